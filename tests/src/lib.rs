@@ -34,6 +34,7 @@ pub mod matcher;
 pub mod model;
 pub mod normalise;
 pub mod permissions;
+pub mod person;
 pub mod placeholder;
 pub mod process;
 pub mod proxy;

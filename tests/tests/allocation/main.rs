@@ -3,8 +3,12 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod audits;
+mod ledger_on_any_server;
 mod orders;
 mod stored;
+mod webhook;
+mod webhook_of_a_server;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

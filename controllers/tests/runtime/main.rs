@@ -1,0 +1,11 @@
+//! Watches, start-up, shutdown and metrics against scripted API servers.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod cidrs;
+mod ending;
+mod follow;
+mod ledger_watches;
+mod metrics;
+mod shadow_cidrs;
+mod standby;

@@ -1,0 +1,7 @@
+//! The commands that read a cluster or files.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod explain;
+mod ranges;
+mod simulate;

@@ -1,0 +1,11 @@
+//! The endpoint controllers as a process: logs, metrics, traces, permissions and replicas.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod explained;
+mod metrics;
+mod permissions;
+mod reconcile_log;
+mod replicas;
+mod shadow;
+mod traces;

@@ -1,0 +1,20 @@
+//! The lab as a process: conformance, storage faults, kubectl and other clients.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod clients;
+mod conformance;
+mod crash;
+mod disks;
+mod faults;
+mod kubectl;
+mod model;
+mod node_ports;
+mod pools;
+mod recorded;
+mod reports_allocation;
+mod reports_gauges;
+mod reports_ports;
+mod reports_servers;
+mod simulated;
+mod walkthrough;

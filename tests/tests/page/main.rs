@@ -1,0 +1,6 @@
+//! The web page, over HTTP and in a browser.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod browser;
+mod routes;
