@@ -1,4 +1,4 @@
-//! The API server that a whole-system test runs against: a cluster that `TEST_KUBECONFIG` names, a real kube-apiserver from
+//! The API server that a whole-system test runs against: a cluster that `SCM_TEST_KUBECONFIG` names, a real kube-apiserver from
 //! the binaries that `KUBEBUILDER_ASSETS` names (etcd, kube-apiserver and kubectl in one directory, as envtest has them), or
 //! else the lab.
 //!
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// Where a cluster is named.
-pub const CLUSTER: &str = "TEST_KUBECONFIG";
+pub const CLUSTER: &str = "SCM_TEST_KUBECONFIG";
 /// Where the binaries of a real API server are named.
 pub const ASSETS: &str = "KUBEBUILDER_ASSETS";
 /// What stands for the namespace of the test in paths.

@@ -37,6 +37,9 @@ pub struct Output {
 }
 
 /// kubectl on `PATH`, and the newest where `hack/install-kubectl.sh` puts it; those that can be run.
+///
+/// # Panics
+/// If there is none.
 pub async fn programs() -> Vec<PathBuf> {
     let newest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/kubectl/bin/kubectl");
     let mut found = Vec::new();
@@ -51,6 +54,7 @@ pub async fn programs() -> Vec<PathBuf> {
             found.push(program);
         }
     }
+    assert!(!found.is_empty(), "this test needs kubectl on PATH; run it with hack/test-real.sh");
     found
 }
 

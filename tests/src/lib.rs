@@ -40,6 +40,7 @@ pub mod process;
 pub mod proxy;
 pub mod real_server;
 pub mod replay;
+pub mod require;
 pub mod series;
 pub mod settle;
 pub mod suite;

@@ -57,6 +57,17 @@ pub enum ProcessError {
     },
 }
 
+/// Keeps the user's `SCM_*` variables, such as `SCM_DATA_DIR`, from reaching a command. Those set on the command stay.
+pub fn clear_settings(command: &mut Command) -> &mut Command {
+    for (name, _) in std::env::vars_os() {
+        let explicit = command.as_std().get_envs().any(|(set, _)| set == name.as_os_str());
+        if name.to_string_lossy().starts_with("SCM_") && !explicit {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
 /// A running process; killed when dropped.
 #[derive(Debug)]
 pub struct Process {
@@ -72,7 +83,7 @@ impl Process {
         let failed = |source| ProcessError::Io { program: program.clone(), source };
         let file = File::create(log).map_err(failed)?;
         let errors = file.try_clone().map_err(failed)?;
-        command.stdin(Stdio::null()).stdout(file).stderr(errors).kill_on_drop(true);
+        clear_settings(&mut command).stdin(Stdio::null()).stdout(file).stderr(errors).kill_on_drop(true);
         let child = command.spawn().map_err(failed)?;
         Ok(Self { program, child, log: log.to_owned() })
     }

@@ -1,8 +1,7 @@
 //! The webhook where an API server asks it: the configurations and the role of `manifests/webhook`, what is recorded of what it
 //! chooses, and that nothing depends on it.
 //!
-//! Only a kube-apiserver on this machine (`KUBEBUILDER_ASSETS`) asks a webhook on this machine; elsewhere each test says that it
-//! is skipped.
+//! Only a kube-apiserver on this machine (`KUBEBUILDER_ASSETS`) asks a webhook on this machine.
 
 use std::collections::BTreeSet;
 
@@ -26,22 +25,18 @@ const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configurati
 /// The pool has all 16 addresses of this part of the range.
 const POOL: &str = "10.96.16.0/28";
 
-/// A server that asks webhooks of this machine, or nothing and the reason on standard output.
-async fn server() -> Option<ApiServer> {
+/// A server that asks webhooks of this machine.
+async fn server() -> ApiServer {
     let server = ApiServer::start(BINARY).await.unwrap();
-    let Some(reason) = server.asks_no_webhook() else {
-        // Of this type the API server takes the name, and the port from the configuration.
-        let found = json!({"apiVersion": "v1", "kind": "Service",
+    assert_eq!(server.asks_no_webhook(), None, "this test needs KUBEBUILDER_ASSETS");
+    // Of this type the API server takes the name, and the port from the configuration.
+    let found = json!({"apiVersion": "v1", "kind": "Service",
             "metadata": {"name": "service-webhook", "namespace": "kube-system"},
             "spec": {"type": "ExternalName", "externalName": "localhost"}});
-        let there = |namespace: &Value| namespace["status"]["phase"] == "Active";
-        server.until("kube-system", "/api/v1/namespaces/kube-system", there).await.unwrap();
-        server.apply(&found).await.unwrap();
-        return Some(server);
-    };
-    println!("skipped: {reason}");
-    server.stop().await.unwrap();
-    None
+    let there = |namespace: &Value| namespace["status"]["phase"] == "Active";
+    server.until("kube-system", "/api/v1/namespaces/kube-system", there).await.unwrap();
+    server.apply(&found).await.unwrap();
+    server
 }
 
 /// A webhook as a process, and what it asks the server for.
@@ -121,8 +116,9 @@ async fn until_heeded(server: &ApiServer, namespace: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
-    let Some(server) = server().await else { return };
+    let server = server().await;
     make_pool(
         &server,
         &json!({"addresses": [POOL], "nodePorts": [{"firstPort": 31000, "lastPort": 31009}], "fallback": "Forbidden",
@@ -177,8 +173,9 @@ async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn while_it_is_away_or_not_trusted_the_server_chooses_itself() {
-    let Some(server) = server().await else { return };
+    let server = server().await;
     make_pool(&server, &json!({"addresses": [POOL]})).await;
     let webhook = Webhook::start(&server, Account::Webhook, &[]).await;
     configure(&server, &webhook, "service-control-plane", None).await;
@@ -211,8 +208,9 @@ async fn while_it_is_away_or_not_trusted_the_server_chooses_itself() {
 
 /// Two replicas, each asked about one namespace, choose for Services that are created at the same time.
 #[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn two_replicas_never_choose_the_same() {
-    let Some(server) = server().await else { return };
+    let server = server().await;
     make_pool(&server, &json!({"addresses": [POOL], "fallback": "Forbidden"})).await;
     let other = format!("{}-other", server.namespace);
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": other}});

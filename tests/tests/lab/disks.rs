@@ -1,7 +1,5 @@
 //! Disks that take no writes: one that is full, and one that the kernel made read-only. Reads go on, writes are told to come
 //! back, readiness names the store, and a server whose disk has room again goes on by itself.
-//!
-//! Both need mounts of their own, which only root may make; where that cannot be done the tests say so.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -122,13 +120,10 @@ async fn only_writes_are_refused(client: &Client, refused: &Answer) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_full_disk() {
-    let mount = match Mount::in_memory("size=24m") {
-        Ok(mount) => mount,
-        Err(why) => {
-            return println!("SKIPPED: a full disk was not tried, nothing can be mounted here: {why}");
-        }
-    };
+    service_tests::require::private_namespaces();
+    let mount = Mount::in_memory("size=24m").unwrap();
     let server = start(&mount.data()).await;
     let client = Client::new(server.target.clone());
     assert_eq!(write(&client, "before", 10).await.code, 201);
@@ -162,14 +157,11 @@ async fn a_full_disk() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4 and a loop device"]
 async fn a_disk_that_is_read_only_all_at_once() {
-    let mounted = Mount::of_a_file().and_then(|mount| Ok((mount.trigger()?, mount)));
-    let (trigger, mount) = match mounted {
-        Ok(mounted) => mounted,
-        Err(why) => {
-            return println!("SKIPPED: a read-only disk was not tried, none can be made here: {why}");
-        }
-    };
+    service_tests::require::private_namespaces();
+    let mount = Mount::of_a_file().unwrap();
+    let trigger = mount.trigger().unwrap();
     let server = start(&mount.data()).await;
     let client = Client::new(server.target.clone());
     assert_eq!(write(&client, "before", 10).await.code, 201);

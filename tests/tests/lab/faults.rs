@@ -18,6 +18,7 @@ const PORTS: &str = "30000-32767";
 /// Runs the binary to its end, which must be a failure said in one line.
 async fn fails(arguments: &[&str]) -> String {
     let mut command = Command::new(BINARY);
+    service_tests::process::clear_settings(&mut command);
     command.args(arguments).args(["--v", "0"]).stdin(Stdio::null()).kill_on_drop(true);
     let output = command.output().await.unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
@@ -30,6 +31,7 @@ async fn fails(arguments: &[&str]) -> String {
 #[tokio::test]
 async fn the_last_word_is_json_where_the_log_is() {
     let mut command = Command::new(BINARY);
+    service_tests::process::clear_settings(&mut command);
     command.args([
         "run",
         "--log-format",
@@ -166,6 +168,7 @@ async fn a_leader_that_ends_lets_go_of_its_lease() {
     // The second one leads as soon as the first has let go, without waiting for its lease to expire.
     for leader in ["first", "second"] {
         let mut command = Command::new(BINARY);
+        service_tests::process::clear_settings(&mut command);
         command.args(["run", "--leader-elect-lease-duration=1h", "--kubeconfig"]).arg(&file);
         let process = start_controllers(command, &dir.path().join(leader)).await.unwrap();
         while holder().await.is_none_or(|holder| holder.is_empty()) {

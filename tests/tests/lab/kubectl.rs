@@ -326,12 +326,9 @@ async fn create_of_other_kinds(lab: &Lab) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kubectl"]
 async fn a_person_with_kubectl() {
-    let programs = programs().await;
-    if programs.is_empty() {
-        println!("skipped: there is no kubectl on PATH, and hack/install-kubectl.sh was not run");
-    }
-    for program in programs {
+    for program in programs().await {
         println!("with {}", program.display());
         let lab = Lab::start(BINARY, program, &CONTROLLERS).await;
         apply_and_get(&lab).await;

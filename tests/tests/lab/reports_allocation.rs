@@ -1,6 +1,6 @@
 //! Reports P01, P03, P09, P13: what is given, kept and freed. Each test says which lines of its report it holds.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -223,16 +223,12 @@ async fn p13_a_full_range_grows() {
     let more = json!({"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "more"},
         "spec": {"cidrs": ["10.97.8.0/26"]}});
     assert_eq!(lab.client.call("POST", SERVICE_CIDRS, &more).await.unwrap().0, 201);
-    let started = std::time::Instant::now();
-    loop {
+    let grown = service_tests::eventually::eventually("an address of the new range", async || {
         let (code, service) = lab.create("grown", &plain).await.unwrap();
-        if code == 201 {
-            assert!(ledger::text(&service, "spec.clusterIP").starts_with("10.97.8."));
-            break;
-        }
-        assert!(started.elapsed() < Duration::from_secs(2), "{service}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        (code == 201).then_some(service)
+    })
+    .await;
+    assert!(ledger::text(&grown, "spec.clusterIP").starts_with("10.97.8."));
     for address in ["10.97.8.0", "10.97.8.63"] {
         let (code, status) =
             lab.create("edge", &json!({"clusterIP": address, "ports": [{"port": 80}]})).await.unwrap();

@@ -34,8 +34,9 @@ async fn ready(lab: &Lab, service: &str, count: usize) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_lab_of_any_families_has_endpoints() {
-    let Some(program) = programs().await.into_iter().next() else { return println!("skipped: no kubectl") };
+    let program = programs().await.remove(0);
     let (v4, v6) = ("10.96.0.0/12", "fd00:10:96::/112");
     for (ranges, kind, begin) in [
         (&[v6][..], "IPv6", "fd00:10:244:"),
@@ -227,6 +228,7 @@ async fn a_lost_node(lab: &Lab) {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn a_cluster_to_look_at() {
     for program in programs().await {
         let more = ["--nodes", "3", "--zones", "a,b"];

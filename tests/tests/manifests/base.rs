@@ -396,13 +396,10 @@ fn the_page_says_what_the_files_say() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kubectl"]
 async fn kubectl_takes_the_manifests() {
     let manifests = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests");
-    let programs = programs().await;
-    if programs.is_empty() {
-        println!("skipped: there is no kubectl on PATH, and hack/install-kubectl.sh was not run");
-    }
-    for program in programs {
+    for program in programs().await {
         let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
         let all = lab.ok(&format!("kustomize {manifests}")).await;
         assert_eq!(all.matches("\nkind: ").count(), 6, "{all}");

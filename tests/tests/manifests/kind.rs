@@ -81,11 +81,9 @@ const SHOWN: [(&str, &str); 25] = [
 ];
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn the_page_can_be_followed_command_by_command() {
-    if programs().await.is_empty() {
-        println!("skipped: there is no kubectl on PATH, and hack/install-kubectl.sh was not run");
-        return;
-    }
+    programs().await;
     let lab = Lab::start_with(BINARY, &["10.96.0.0/12"], "30000-32767", &[CONTROLLERS]).await.unwrap();
     let dir = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(
@@ -152,7 +150,7 @@ async fn asked(what: &str) -> (bool, String) {
 }
 
 #[tokio::test]
-async fn the_script_installs_what_it_says() {
+async fn the_script_issues_the_expected_command_lines() {
     for (what, config, installed) in [
         ("endpoints", true, &[(".", "deployment/service-controller-manager")][..]),
         ("ledger", false, &[("ledger", "deployment/service-ledger")]),

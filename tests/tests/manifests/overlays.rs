@@ -35,17 +35,14 @@ fn file(path: &str) -> Vec<Value> {
     read(&std::fs::read_to_string(manifests().join(path)).unwrap())
 }
 
-/// What kustomize makes of a folder; `None` where there is no kubectl.
-async fn rendered(folder: &str) -> Option<Vec<Value>> {
-    let Some(program) = programs().await.into_iter().next() else {
-        println!("skipped: there is no kubectl on PATH, and hack/install-kubectl.sh was not run");
-        return None;
-    };
+/// What kustomize makes of a folder.
+async fn rendered(folder: &str) -> Vec<Value> {
+    let program = programs().await.remove(0);
     let output =
         tokio::process::Command::new(program).arg("kustomize").arg(manifests().join(folder)).output();
     let output = output.await.unwrap();
     assert!(output.status.success(), "{folder}: {}", String::from_utf8_lossy(&output.stderr));
-    Some(read(&String::from_utf8(output.stdout).unwrap()))
+    read(&String::from_utf8(output.stdout).unwrap())
 }
 
 fn all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
@@ -74,9 +71,10 @@ fn run_args(objects: &[Value]) -> RunArgs {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn every_folder_is_one_whole() {
     for folder in [".", "crds", "ledger", "allocation", "shadow", "webhook", "proxy"] {
-        let Some(objects) = rendered(folder).await else { return };
+        let objects = rendered(folder).await;
         let names: BTreeSet<(String, String)> = objects
             .iter()
             .map(|object| (object["kind"].to_string(), object["metadata"]["name"].to_string()))
@@ -91,8 +89,9 @@ async fn every_folder_is_one_whole() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn allocation_is_the_ledger_and_one_controller_more() {
-    let Some(objects) = rendered("allocation").await else { return };
+    let objects = rendered("allocation").await;
     let enabled = |objects: &[Value]| -> BTreeSet<String> {
         run_args(objects).controllers.selection.enabled().map(|c| c.name().to_owned()).collect()
     };
@@ -209,8 +208,9 @@ async fn who_only_plans_may_only_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs kubectl"]
 async fn who_allocates_may_write_services() {
-    let Some(objects) = rendered("allocation").await else { return };
+    let objects = rendered("allocation").await;
     let controllers = arguments(&objects).into_iter().find(|a| a.starts_with("--controllers")).unwrap();
     let server = ApiServer::lab(BINARY, &["--controllers=none", "--allocation=reconcile"]).await.unwrap();
     let lease = "--leader-elect-resource-name=service-ledger";

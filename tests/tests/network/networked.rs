@@ -1,6 +1,4 @@
 //! `lab --network`: packets to Services arrive, logs say from where, commands run in pods, and nothing is left behind.
-//!
-//! Needs root, kubectl and curl; without them it says that it is skipped.
 
 use std::{
     process::Stdio,
@@ -73,22 +71,17 @@ async fn made(id: u32) -> Vec<String> {
     made
 }
 
-/// kubectl, where everything that the test needs is there.
-async fn possible() -> Option<std::path::PathBuf> {
-    let root = run("id", &["-u"]).await.0.trim() == "0";
-    let tools = run("curl", &["--version"]).await.1 == Some(0) && run("ip", &["-V"]).await.1 == Some(0);
-    let kubectl = programs().await.into_iter().next();
-    if !root || !tools || kubectl.is_none() {
-        println!("skipped: needs root, kubectl, curl and ip");
-        return None;
-    }
-    kubectl
+/// Isolates the test from the host and returns kubectl.
+async fn prepare() -> std::path::PathBuf {
+    service_tests::require::private_namespaces();
+    service_tests::require::programs(&["curl", "setpriv"]);
+    programs().await.remove(0)
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
 async fn services_carry_traffic_and_nothing_is_left_behind() {
-    let Some(program) = possible().await else { return };
-    let _alone = crate::ONE_AT_A_TIME.lock().await;
+    let program = prepare().await;
     let lab = Lab::start(BINARY, program.clone(), &["--nodes", "2", "--network"]).await;
     let id = lab.server.process.id().unwrap();
     lab.ok_with("apply -f -", PODS).await;
@@ -131,6 +124,7 @@ async fn refused(before: &[&str]) -> String {
     let lab = ["lab", "--nodes", "1", "--network", "--secure-port", "0"];
     let words = [before, &[BINARY], &lab].concat();
     let mut command = Command::new(words[0]);
+    service_tests::process::clear_settings(&mut command);
     command.args(&words[1..]).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
     assert!(!output.status.success());
@@ -138,17 +132,11 @@ async fn refused(before: &[&str]) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
 async fn a_lab_that_cannot_have_its_network_says_so_and_ends() {
-    if possible().await.is_none() {
-        return;
-    }
-    let _alone = crate::ONE_AT_A_TIME.lock().await;
+    prepare().await;
     let nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    if run(nobody[0], &[&nobody[1..], &[BINARY, "--version"]].concat()).await.1 == Some(0) {
-        has(&refused(&nobody).await, &["error: --network makes network namespaces, which only root may"]);
-    } else {
-        println!("skipped without root: setpriv, or a program that others may run, is missing");
-    }
+    has(&refused(&nobody).await, &["error: --network makes network namespaces, which only root may"]);
     // A machine whose network has the lab's addresses.
     let name = format!("scm-taken-{}", std::process::id());
     let ip = async |line: &str| run("ip", &line.split(' ').collect::<Vec<_>>()).await.1 == Some(0);
@@ -218,9 +206,9 @@ async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
 async fn pods_run_what_they_say() {
-    let Some(program) = possible().await else { return };
-    let _alone = crate::ONE_AT_A_TIME.lock().await;
+    let program = prepare().await;
     let lab = Lab::start(BINARY, program, &["--nodes", "1", "--network"]).await;
     lab.ok_with("apply -f -", PROGRAMS).await;
     let phase = |pod: &str| format!("get pod {pod} -o jsonpath={{.status.phase}}");

@@ -1,7 +1,5 @@
 //! `proxy` as a process of its own, in a network namespace, on a lab that it reaches by a passage which the test opens and closes: what it
 //! does while the API server is away, beside another proxy, on a Node without an address, and at its end.
-//!
-//! Needs root, kubectl, ip and nft; without them it says that it is skipped.
 
 use std::{
     fs::File,
@@ -140,20 +138,17 @@ async fn until_says(process: &mut Process, words: &str) {
     }
 }
 
-async fn possible() -> Option<PathBuf> {
-    let root = run("id", &["-u"]).await.0.trim() == "0";
-    let tools = run("ip", &["-V"]).await.1 && run("nft", &["--version"]).await.1;
-    let kubectl = programs().await.into_iter().next();
-    if !root || !tools || kubectl.is_none() {
-        println!("skipped: needs root, kubectl, ip and nft");
-        return None;
-    }
-    kubectl
+/// Isolates the test from the host and returns kubectl.
+async fn prepare() -> PathBuf {
+    service_tests::require::private_namespaces();
+    service_tests::require::programs(&["nft", "setpriv"]);
+    programs().await.remove(0)
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, nft and setpriv"]
 async fn rules_stay_while_the_api_server_is_away() {
-    let Some(program) = possible().await else { return };
+    let program = prepare().await;
     let lab = Person::start(BINARY, program, &["--nodes", "1"]).await;
     lab.ok_with("apply -f -", OBJECTS).await;
     let (namespace, kubeconfig) = (Namespace::new().await, lab.kubectl.kubeconfig.clone());
@@ -211,12 +206,10 @@ async fn rules_stay_while_the_api_server_is_away() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, nft and setpriv"]
 async fn without_root_it_says_so_and_ends() {
     let nobody = ["--reuid", "65534", "--regid", "65534", "--clear-groups", BINARY];
-    if !run("setpriv", &[&nobody[..], &["--version"]].concat()).await.1 {
-        println!("skipped: needs root, setpriv, and a program that others may run");
-        return;
-    }
+    prepare().await;
     // Of the API server nothing is known yet.
     let config = serde_json::json!({"apiVersion": "v1", "kind": "Config", "current-context": "c",
         "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],

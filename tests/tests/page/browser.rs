@@ -1,7 +1,7 @@
 //! The page in a real browser, headless Chromium: opened by the link that the lab prints, used by pointer and by keys, light
 //! and dark, narrow and wide. With `PAGE_PICTURES=DIR` it keeps pictures of what it saw.
 //!
-//! Needs Debian's `chromium` and `chromium-driver`, or the same by other means; without them it says that it is skipped.
+//! Needs Debian's `chromium` and `chromium-driver`, or the same by other means.
 
 use std::path::PathBuf;
 
@@ -22,16 +22,12 @@ struct Looker {
 }
 
 impl Looker {
-    /// None if there is no browser.
-    async fn start(more: &[&str]) -> Option<Self> {
-        if !browser::is_there().await {
-            println!("skipped: there is no chromedriver, so nobody looks at the page");
-            return None;
-        }
+    async fn start(more: &[&str]) -> Self {
+        assert!(browser::is_there().await, "this test needs chromedriver on PATH");
         let lab = Lab::start_with(BINARY, &["10.96.0.0/12", "fd00:10:96::/112"], "30000-32767", more)
             .await
             .unwrap();
-        Some(Self { lab, browser: Browser::start().await.unwrap() })
+        Self { lab, browser: Browser::start().await.unwrap() }
     }
 
     async fn open(&self) {
@@ -79,8 +75,9 @@ impl Looker {
 const PANEL: &str = "document.querySelector('.panel').textContent";
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn a_person_looks_at_addresses_and_ports() {
-    let Some(looker) = Looker::start(&[]).await else { return };
+    let looker = Looker::start(&[]).await;
     looker.browser.look(1400, 1000, false).await.unwrap();
     looker.create("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
     looker.open().await;
@@ -134,8 +131,9 @@ async fn a_person_looks_at_addresses_and_ports() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
-    let Some(looker) = Looker::start(&["--nodes=3", "--zones=a,b,c"]).await else { return };
+    let looker = Looker::start(&["--nodes=3", "--zones=a,b,c"]).await;
     looker.browser.look(1400, 1100, false).await.unwrap();
     let spec = json!({"selector": {"app": "web"}, "trafficDistribution": "PreferSameZone", "ports": [{"name": "http", "port": 80}]});
     looker.create("web", &spec).await;
@@ -179,8 +177,9 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
-    let Some(looker) = Looker::start(&[]).await else { return };
+    let looker = Looker::start(&[]).await;
     looker.browser.look(1400, 1000, false).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "banks"}, "spec": {
         "addresses": ["10.96.4.0/24"], "nodePorts": [{"firstPort": 30100, "lastPort": 30199}], "reservations": [
@@ -212,8 +211,9 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn who_has_no_session_is_asked_for_a_token() {
-    let Some(looker) = Looker::start(&[]).await else { return };
+    let looker = Looker::start(&[]).await;
     looker.browser.open(&format!("{}/page/", looker.lab.server.target.url())).await.unwrap();
     looker.until("document.querySelector('h1')?.textContent === 'Who looks?'").await;
     looker.picture("sign-in-light").await;
@@ -229,8 +229,9 @@ async fn who_has_no_session_is_asked_for_a_token() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn every_view_can_be_used_without_a_pointer_and_has_names() {
-    let Some(looker) = Looker::start(&["--nodes=1"]).await else { return };
+    let looker = Looker::start(&["--nodes=1"]).await;
     looker.open().await;
     for hash in ["#/addresses", "#/ports", "#/services", "#/service/default/kubernetes", "#/reconciles"] {
         looker.go(hash).await;
@@ -268,8 +269,9 @@ async fn every_view_can_be_used_without_a_pointer_and_has_names() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromedriver"]
 async fn the_arithmetic_of_the_browser() {
-    let Some(looker) = Looker::start(&[]).await else { return };
+    let looker = Looker::start(&[]).await;
     looker.open().await;
     let model =
         |script: &str| format!("return import(location.origin + '/page/model.js').then((m) => ({script}))");

@@ -427,13 +427,9 @@ NAME        PARENTREF
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kubectl"]
 async fn the_session_shows_what_it_showed() {
-    let programs = programs().await;
-    let Some(program) = programs.last() else {
-        println!("skipped: there is no kubectl on PATH, and hack/install-kubectl.sh was not run");
-        return;
-    };
-    let session = Session::start(program.clone()).await;
+    let session = Session::start(programs().await.pop().unwrap()).await;
     a_service_and_its_address(&session).await;
     endpoints_behind_it(&session).await;
     configuration_of_the_proxy(&session).await;

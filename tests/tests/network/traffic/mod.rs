@@ -1,7 +1,5 @@
 //! The session of a course about Services and kube-proxy, typed on a laptop and on nodes of `lab --network`: every command of it, with
 //! kubectl, nft, conntrack and curl, and what it shows. Addresses, ages and generated names vary.
-//!
-//! Needs root and these programs; without them it says that it is skipped.
 
 #[path = "../../lab/walkthrough/manifests.rs"]
 mod manifests;
@@ -16,38 +14,27 @@ use terminal::Terminal;
 const KUBE_PROXY: &str = "KUBE_PROXY_BINARY";
 const TOOLS: [&str; 6] = ["ip", "nft", "conntrack", "curl", "xxd", "base32"];
 
-/// kubectl, where everything that the session needs is there.
-async fn possible() -> Option<std::path::PathBuf> {
-    let mut missing: Vec<&str> = Vec::new();
-    for tool in TOOLS {
-        if terminal::sh(&format!("command -v {tool}"), &[]).await.code != Some(0) {
-            missing.push(tool);
-        }
-    }
-    if terminal::sh("id -u", &[]).await.out.trim() != "0" {
-        missing.push("root");
-    }
-    let kubectl = programs().await.into_iter().next();
-    if kubectl.is_none() {
-        missing.push("kubectl");
-    }
-    if missing.is_empty() {
-        return kubectl;
-    }
-    println!("skipped: the session needs {}", missing.join(", "));
-    None
+/// Isolates the test from the host and returns kubectl.
+async fn prepare() -> std::path::PathBuf {
+    service_tests::require::private_namespaces();
+    service_tests::require::programs(&TOOLS);
+    programs().await.remove(0)
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, nft, conntrack, curl and xxd"]
 async fn a_whole_session() {
-    let Some(program) = possible().await else { return };
-    let _alone = crate::ONE_AT_A_TIME.lock().await;
-    session(Terminal::start(program.clone(), &[]).await).await;
-    // What is expected of our rules is what kube-proxy's rules do.
-    match std::env::var(KUBE_PROXY) {
-        Ok(proxy) => session(Terminal::start(program, &["--proxy-command", &proxy]).await).await,
-        Err(_) => println!("skipped on kube-proxy's rules: {KUBE_PROXY} names no kube-proxy"),
-    }
+    let program = prepare().await;
+    session(Terminal::start(program, &[]).await).await;
+}
+
+/// The same expectations hold for kube-proxy's rules.
+#[tokio::test]
+#[ignore = "needs KUBE_PROXY_BINARY, root, kubectl, nft, conntrack, curl and xxd"]
+async fn the_same_session_on_kube_proxy() {
+    let proxy = service_tests::require::variable(KUBE_PROXY);
+    let program = prepare().await;
+    session(Terminal::start(program, &["--proxy-command", &proxy]).await).await;
 }
 
 async fn session(terminal: Terminal) {
