@@ -13,6 +13,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY api api
 COPY allocators allocators
+COPY client client
 COPY controllers controllers
 COPY lab lab
 COPY manager manager

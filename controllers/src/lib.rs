@@ -1,41 +1,16 @@
-//! Reconcilers that keep EndpointSlices, Endpoints and mirrors true.
+//! The Service controllers in one crate.
 //!
-//! The one shape is `watch → cache → key → plan → apply → report`: watches fill caches of small
-//! structs and their indexes, events name the Services to look at, a pure plan says what to write,
-//! and a thin layer sends it. This crate never serves an API and never decides on addresses.
+//! [`runtime`] starts the controllers. The other modules are re-exported from `service-client` and from the runtime,
+//! endpoints, allocation and diagnostics crates.
 
-pub mod allocation;
-pub mod api;
-mod backoff;
-mod bounded;
-pub mod cache;
-mod client;
-mod concurrency;
-pub mod controller;
-mod deadline;
-pub mod differences;
-pub mod endpoints;
-pub mod endpointslice;
-pub mod error;
-pub mod explain;
-pub mod feed;
-pub mod index;
-pub mod keys;
-pub mod leadership;
-pub mod lease;
-pub mod ledger;
-pub mod mirroring;
-pub mod objects;
-pub mod readiness;
-pub mod reconcile;
-pub mod report;
-pub mod requests;
 pub mod runtime;
-pub mod servicecidr;
-pub mod simulate;
-mod subsets;
-mod target_ports;
-pub mod text;
-pub mod verdict;
-pub mod watch;
-pub mod webhook;
+
+use service_client::bounded;
+pub use service_client::{api, error, keys, leadership, objects, text, watch};
+pub use service_controllers_allocation::{allocation, ledger, servicecidr, webhook};
+pub use service_controllers_diagnostics::{explain, simulate};
+pub use service_controllers_endpoints::{
+    differences, endpoints, endpointslice, feed, mirroring, reconcile, requests,
+};
+use service_controllers_runtime::client;
+pub use service_controllers_runtime::{cache, controller, index, lease, readiness, report, verdict};

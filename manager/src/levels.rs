@@ -9,8 +9,13 @@ use service_controllers::controller::Controller;
 const TOLD_ELSEWHERE: &str =
     "kube_client::client::builder=off,kube_client::client::tls=off,rustls_platform_verifier=off";
 /// What is ours.
-const OURS: [&str; 4] =
-    ["service_lab", "service_controllers", "service_nodeproxy", "service_controller_manager"];
+const OURS: [&str; 5] = [
+    "service_client",
+    "service_lab",
+    "service_controllers",
+    "service_nodeproxy",
+    "service_controller_manager",
+];
 
 /// All controllers that write lines of their own.
 fn controllers() -> impl Iterator<Item = Controller> {

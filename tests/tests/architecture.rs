@@ -17,7 +17,12 @@ use syn::{
 const CRATES: &[&str] = &[
     "allocators",
     "api",
+    "client",
     "controllers",
+    "controllers/allocation",
+    "controllers/diagnostics",
+    "controllers/endpoints",
+    "controllers/runtime",
     "lab/apiserver",
     "lab/machinery",
     "lab/network",

@@ -1,0 +1,82 @@
+//! Classifies the error responses of an API server.
+
+use std::time::Duration;
+
+use http::{HeaderMap, StatusCode, header};
+use serde::Deserialize;
+
+use crate::api::RequestError;
+use crate::error::{in_a_line, with_causes};
+use crate::leadership::NotLeading;
+
+/// Of an answer to a write only the metadata is read, and a large object is not worth sending back
+/// (API concepts, "alternate representations of resources").
+pub const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
+
+/// A server that asks for a longer wait is not believed: nobody would look at what it was about for as long.
+const LONGEST_WAIT: Duration = Duration::from_mins(5);
+
+/// The part of a `Status` that says what went wrong.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    message: String,
+    reason: String,
+    details: Option<Details>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Details {
+    causes: Vec<StatusCause>,
+    retry_after_seconds: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StatusCause {
+    reason: String,
+}
+
+/// When the server wants to be asked again, if it says so in seconds.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}
+
+/// What an answer that is no success means.
+pub fn request_error(code: StatusCode, after: Option<Duration>, body: &[u8]) -> RequestError {
+    let status: Status = serde_json::from_slice(body).unwrap_or_else(|_| Status {
+        message: String::from_utf8_lossy(body).into_owned(),
+        ..Status::default()
+    });
+    let details = status.details.unwrap_or_default();
+    let message = in_a_line(&status.message);
+    let after = after.or(details.retry_after_seconds.map(Duration::from_secs));
+    let after = after.map(|after| after.min(LONGEST_WAIT));
+    match code {
+        StatusCode::CONFLICT if status.reason == "AlreadyExists" => RequestError::Exists(message),
+        StatusCode::CONFLICT | StatusCode::GONE => RequestError::Conflict(message),
+        StatusCode::NOT_FOUND => RequestError::NotFound(message),
+        StatusCode::FORBIDDEN if details.causes.iter().any(|c| c.reason == "NamespaceTerminating") => {
+            RequestError::NamespaceTerminating
+        }
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+            RequestError::Busy { message, after }
+        }
+        code if code.is_server_error() => RequestError::Unknown(format!("{code}: {message}")),
+        code => RequestError::Rejected { code: code.as_u16(), message },
+    }
+}
+
+/// What an error of kube's own calls means.
+pub fn request_error_of(error: &kube::Error) -> RequestError {
+    match error {
+        kube::Error::Api(status) => {
+            let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            request_error(code, None, &serde_json::to_vec(status).unwrap_or_default())
+        }
+        kube::Error::Service(error) if error.is::<NotLeading>() => RequestError::NotLeading(NotLeading),
+        kube::Error::SerdeError(error) => RequestError::Unknown(format!("unreadable answer: {error}")),
+        error => RequestError::Unreachable(with_causes(error)),
+    }
+}

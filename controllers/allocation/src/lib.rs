@@ -1,0 +1,12 @@
+//! Allocation of cluster IPs and node ports on a cluster: ledger, controllers and admission webhook.
+//!
+//! The ledger caches which Service holds which value. The allocation, audit, range and pool controllers and the webhook
+//! read it; the rules that they apply are in `service-allocators`. The ServiceCIDR controller is here too.
+
+pub mod allocation;
+pub mod ledger;
+pub mod servicecidr;
+pub mod webhook;
+
+use service_client::{api, backoff, bounded, keys, leadership, objects, text, watch};
+use service_controllers_runtime::{cache, client, controller, index, readiness, reconcile, report};

@@ -1,0 +1,11 @@
+//! Explains and simulates Services from a snapshot of a cluster.
+//!
+//! Calls the same plans as the controllers and does no I/O: the caller supplies the objects and prints the reports.
+
+pub mod explain;
+pub mod simulate;
+
+use service_client::{api, keys, objects, text};
+use service_controllers_allocation::servicecidr;
+use service_controllers_endpoints::{endpoints, endpointslice, mirroring, requests, target_ports};
+use service_controllers_runtime::{cache, index, subsets, verdict};

@@ -1,0 +1,18 @@
+//! What the Service controllers share: work queue, leader election, caches, Events and reports.
+//!
+//! The index is here because the endpoint controllers, the ServiceCIDR controller and the diagnostics all read it. This
+//! crate contains no controller.
+
+pub mod cache;
+pub mod client;
+mod concurrency;
+pub mod controller;
+pub mod index;
+pub mod lease;
+pub mod readiness;
+pub mod reconcile;
+pub mod report;
+pub mod subsets;
+pub mod verdict;
+
+use service_client::{api, backoff, deadline, error, keys, leadership, objects, text};

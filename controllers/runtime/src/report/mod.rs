@@ -1,0 +1,14 @@
+//! What people and dashboards get to see: the log of failures, Events and metrics.
+
+pub mod cause;
+pub mod events;
+pub mod failures;
+pub mod lines;
+pub mod log;
+pub mod look;
+pub mod metrics;
+pub mod note;
+pub mod reconcile;
+pub mod trigger;
+pub mod words;
+mod written;
