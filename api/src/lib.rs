@@ -7,6 +7,18 @@
 //!
 //! A create is `default`, then `prepare_create`, then (elsewhere) allocation, then
 //! `validate_create`. An update is `default`, `prepare_update`, allocation, `validate_update`.
+//!
+//! ```
+//! use k8s_openapi::api::core::v1::Service;
+//!
+//! let mut service: Service = serde_json::from_str(
+//!     r#"{"metadata": {"name": "web", "namespace": "shop"}, "spec": {"ports": [{"port": 70000}]}}"#,
+//! )?;
+//! service_api::service::default(&mut service);
+//! let errors = service_api::service::validate_create(&service);
+//! assert!(errors.iter().any(|error| error.to_string().starts_with("spec.ports[0].port: Invalid value")));
+//! # Ok::<(), serde_json::Error>(())
+//! ```
 
 pub mod address;
 pub mod bad_value;
@@ -14,6 +26,7 @@ pub mod bad_value;
 #[allow(clippy::duplicated_attributes, reason = "each column has a type")]
 pub mod crds;
 pub mod cut;
+pub mod duration;
 pub mod endpoints;
 pub mod endpointslice;
 pub mod errors;
@@ -21,6 +34,7 @@ pub mod fields;
 pub mod ipaddress;
 pub mod labels;
 pub mod meta;
+pub mod metrics_text;
 pub mod names;
 pub mod object;
 pub mod path;

@@ -9,8 +9,9 @@ use service_controllers::controller::Controller;
 const TOLD_ELSEWHERE: &str =
     "kube_client::client::builder=off,kube_client::client::tls=off,rustls_platform_verifier=off";
 /// What is ours.
-const OURS: [&str; 5] = [
+const OURS: [&str; 6] = [
     "service_client",
+    "service_tls",
     "service_lab",
     "service_controllers",
     "service_nodeproxy",

@@ -26,12 +26,12 @@ pub mod trace;
 use std::{
     ffi::OsString,
     io::{self, Write as _},
-    path::Path,
     process::ExitCode,
     time::Duration,
 };
 
 use clap::FromArgMatches as _;
+#[cfg(target_os = "linux")]
 use service_lab_network::{agnhost, nslookup, wget};
 
 use plugin::CalledAs;
@@ -51,8 +51,8 @@ pub fn main() -> ExitCode {
 /// Does what the arguments say; the first is the program's name.
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let program = arguments.first().and_then(|program| Path::new(program).file_name()?.to_str());
-    match program {
+    #[cfg(target_os = "linux")]
+    match arguments.first().and_then(|program| std::path::Path::new(program).file_name()?.to_str()) {
         Some(agnhost::NAME) => return in_a_pod(agnhost::run, &arguments[1..]),
         Some(nslookup::NAME) => return in_a_pod(nslookup::run, &arguments[1..]),
         Some(wget::NAME) => return in_a_pod(wget::run, &arguments[1..]),
@@ -81,6 +81,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// What the program is in pods of the lab under another name.
 #[allow(clippy::print_stdout, clippy::print_stderr)]
+#[cfg(target_os = "linux")]
 fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) -> ExitCode {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     match run(&words) {

@@ -21,7 +21,7 @@ pub fn on_signal() -> io::Result<CancellationToken> {
         tracing::info!(signal = first, "stopping");
         cancelled.cancel();
         let second = next().await;
-        tracing::warn!(signal = second, "ending at once");
+        tracing::warn!(signal = second, "exiting immediately");
         std::process::exit(130);
     });
     Ok(token)

@@ -1,7 +1,7 @@
-//! The lab's own certificate authority and the certificate its server shows.
+//! TLS for every server of the product: a local CA, certificate reloading ([`reload`]) and the HTTPS accept loop ([`server`]).
 //!
-//! The authority is kept in the data directory, so that a kubeconfig outlives a restart; the server's certificate is
-//! made anew at each start and never leaves memory.
+//! The lab stores its CA in the data directory, so that a kubeconfig outlives a restart. Serving certificates are generated
+//! at each start and never leave memory.
 
 use std::fs;
 use std::io;
@@ -19,6 +19,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{RootCertStore, ServerConfig, crypto::ring};
 
 mod private_file;
+pub mod reload;
+pub mod server;
 
 pub use private_file::write_private;
 
@@ -137,7 +139,7 @@ impl Authority {
 
 /// Whether clients could trust this certificate, and it is of this key.
 fn check_certificate(pem: &str, key: &KeyPair) -> Result<(), String> {
-    let none = |why: &dyn std::fmt::Display| format!("ca.crt is no certificate: {why}");
+    let none = |why: &dyn std::fmt::Display| format!("ca.crt is not a valid certificate: {why}");
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|error| none(&error))?;
     RootCertStore::empty().add(certificate.clone()).map_err(|error| none(&error))?;
     let public = key.public_key_raw();
@@ -203,8 +205,8 @@ mod tests {
         let mut zeroed = whole.clone().into_bytes();
         zeroed[200..264].fill(0);
         for (damaged, why) in [
-            (&whole.as_bytes()[..40], "ca.crt is no certificate"),
-            (zeroed.as_slice(), "ca.crt is no certificate"),
+            (&whole.as_bytes()[..40], "ca.crt is not a valid certificate"),
+            (zeroed.as_slice(), "ca.crt is not a valid certificate"),
             (other.as_bytes(), "ca.crt is not the certificate of ca.key"),
         ] {
             fs::write(dir.path().join("ca.crt"), damaged).unwrap();

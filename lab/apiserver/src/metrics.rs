@@ -3,13 +3,13 @@
 //! Nothing is kept for the gauges: each scrape reads the counters of the ledger, so they are right from the first scrape on,
 //! and a range that is gone has no series. The names and labels are upstream's.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry as Metrics;
+pub use service_api::metrics_text::plain;
 
 use crate::registry::LabIndex;
 use crate::registry::ledger_index::Usage;
@@ -26,29 +26,6 @@ pub fn render(store: &Store<LabIndex>) -> Result<String, fmt::Error> {
     let mut text = String::new();
     prometheus_client::encoding::text::encode_registry(&mut text, &metrics)?;
     Ok(text)
-}
-
-/// The same as Prometheus' text format has it, in which a counter's family is called as its series are.
-pub fn plain(open: &str) -> String {
-    const END: &str = "_total";
-    let mut text = String::with_capacity(open.len());
-    let counters: BTreeSet<&str> = open
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"))
-        .filter(|name| !name.ends_with(END))
-        .collect();
-    for line in open.lines() {
-        let about = ["# HELP ", "# TYPE "].iter().find_map(|start| line.strip_prefix(start));
-        match about.and_then(|about| about.split_once(' ')) {
-            Some((name, rest)) if counters.contains(name) => {
-                let start = &line[..line.len() - name.len() - 1 - rest.len()];
-                text.extend([start, name, END, " ", rest, "\n"]);
-            }
-            _ if line == "# EOF" || line.starts_with("# UNIT ") => {}
-            _ => text.extend([line, "\n"]),
-        }
-    }
-    text
 }
 
 /// A moment's fill of all ranges.

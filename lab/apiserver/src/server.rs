@@ -6,24 +6,18 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::Router;
-use axum::extract::Request;
-use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use rustls::ServerConfig;
 use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
+use service_tls::server::{Options, serve};
 use service_tls::{Authority, TlsError, write_private};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt as _;
 
 use crate::bootstrap::{self, BootstrapError, Keeper, RangeOrigin};
 use crate::http::auth::Token;
@@ -39,14 +33,8 @@ use crate::registry::{Allocation, LabIndex, Registry, kinds};
 use crate::store::{Store, StoreError, StoreOptions};
 use crate::{address, event_ttl, gc, kubeconfig, namespace_defaults, namespace_lifecycle, repair};
 
-/// How long a client may take to shake hands.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How long a client may take to send the head of a request.
+/// How long a client may take to send the header of a request.
 const HEAD: Duration = Duration::from_secs(30);
-/// How long requests under way may go on when the server ends.
-const DRAIN: Duration = Duration::from_secs(5);
-/// While connections cannot be accepted, that is told so often.
-const REMIND: Duration = Duration::from_mins(1);
 
 /// The controllers that belong to the API server's side and run in its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -397,72 +385,17 @@ impl Bound {
         tasks.spawn(bootstrap::keep(self.api(), own_objects, self.keeper, app.shared.closing.clone()));
         tasks.spawn(event_ttl::run(self.api(), self.event_ttl, app.shared.closing.clone()));
         tasks.spawn(repair::run(self.api(), app.shared.closing.clone()));
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.tls));
-        let service = router(Arc::clone(&app));
-        let (mut connections, mut told) = (JoinSet::new(), None);
         app.health.set_ready(true);
         tracing::info!(address = %self.address, "serving");
-        loop {
-            let accepted = tokio::select! {
-                () = shutdown.cancelled() => break,
-                Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-                accepted = self.listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, _)) => {
-                    let (acceptor, service) = (acceptor.clone(), service.clone());
-                    connections.spawn(connection(stream, acceptor, service, app.shared.closing.clone()));
-                }
-                Err(error) => {
-                    // Out of file descriptors, most likely: what is open must be able to go on.
-                    if told.is_none_or(|told: Instant| told.elapsed() >= REMIND) {
-                        told = Some(Instant::now());
-                        tracing::warn!(%error, "connections are not accepted; told once a minute");
-                    }
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                }
-            }
-        }
-        app.health.set_ready(false);
-        drop(self.listener);
-        app.shared.closing.cancel();
-        let drained = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(DRAIN, drained).await.is_err() {
-            tracing::warn!("connections did not end in time");
-        }
+        let options = Options { idle_timeout: HEAD, ..Options::default() };
+        let (tls, closing) = (self.tls, app.shared.closing.clone());
+        let serving =
+            serve(self.listener, move || Arc::clone(&tls), router(Arc::clone(&app)), options, closing);
+        tokio::join!(serving, async {
+            shutdown.cancelled().await;
+            app.health.set_ready(false);
+            app.shared.closing.cancel();
+        });
         tasks.shutdown().await;
-    }
-}
-
-/// Serves one connection until it ends or the server does.
-async fn connection(stream: TcpStream, acceptor: TlsAcceptor, service: Router, closing: CancellationToken) {
-    let _ = stream.set_nodelay(true);
-    let handshake = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream));
-    let stream = match handshake.await {
-        Ok(Ok(stream)) => stream,
-        Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake"),
-        Err(_) => return tracing::debug!("TLS handshake took too long"),
-    };
-    let service = service.map_request(|request: Request<Incoming>| request.map(axum::body::Body::new));
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD);
-    builder.http2().timer(TokioTimer::new()).max_concurrent_streams(1000);
-    let served =
-        builder.serve_connection_with_upgrades(TokioIo::new(stream), TowerToHyperService::new(service));
-    let mut served = std::pin::pin!(served);
-    let mut ending = false;
-    loop {
-        tokio::select! {
-            result = served.as_mut() => {
-                if let Err(error) = result {
-                    tracing::debug!(%error, "connection");
-                }
-                return;
-            }
-            () = closing.cancelled(), if !ending => {
-                ending = true;
-                served.as_mut().graceful_shutdown();
-            }
-        }
     }
 }

@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use crate::{duration, sctp};
+use service_api::duration;
+
+use crate::sctp;
 
 /// What the program is called to be this.
 pub const NAME: &str = "agnhost";
@@ -73,7 +75,7 @@ impl Wanted {
             match (name, value) {
                 ("timeout", value) => {
                     wanted.patience =
-                        duration::of(value).ok_or(format!("--timeout: {value:?} is no duration"))?;
+                        duration::parse(value).ok_or(format!("--timeout: {value:?} is no duration"))?;
                 }
                 ("protocol", "tcp") => wanted.sctp = false,
                 ("protocol", "sctp") => wanted.sctp = true,

@@ -9,12 +9,10 @@
 //!                                  \-- node (192.168.10.21) -- veth -- pod (10.244.2.2)
 //! ```
 
-#[cfg(not(target_os = "linux"))]
-compile_error!("`lab --network` makes network namespaces of Linux and cannot be built for another system");
+#![cfg(target_os = "linux")]
 
 pub mod agnhost;
 mod dns;
-mod duration;
 mod error;
 mod exec;
 mod fabric;

@@ -2,11 +2,11 @@
 //! when they change.
 
 use std::{
-    fmt, io,
+    fmt,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 
 use parking_lot::RwLock;
@@ -17,13 +17,10 @@ use rustls::{
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use service_tls::{Authority, TlsError};
-use tokio::time::{Instant, sleep};
+use service_tls::{Authority, TlsError, reload};
 
 /// One that is made here holds for a year at least, and is made anew after so long.
 const RENEW: Duration = Duration::from_hours(24 * 180);
-/// Whether files have changed is looked at so often.
-const LOOK: Duration = Duration::from_mins(1);
 
 /// A certificate that cannot be had.
 #[derive(Debug, thiserror::Error)]
@@ -97,34 +94,22 @@ impl Certificate {
         Ok(Arc::new(config))
     }
 
-    /// Keeps it fresh for ever. One that cannot be read stays as it was, which is told.
+    /// Reloads or regenerates the certificate forever.
     pub async fn keep_fresh(self: Arc<Self>) {
-        let (mut made, mut seen) = (Instant::now(), self.source.changed());
-        loop {
-            sleep(LOOK).await;
-            let changed = self.source.changed();
-            let due = match self.source {
-                Source::Made(_) => made.elapsed() >= RENEW,
-                Source::Files { .. } => changed != seen,
-            };
-            if due {
-                (made, seen) = (Instant::now(), changed);
-                self.renew();
-            }
-        }
+        let period = match self.source {
+            Source::Made(_) => RENEW,
+            Source::Files { .. } => reload::FILE_PERIOD,
+        };
+        reload::every(period, || self.renew()).await;
     }
 
-    fn renew(&self) {
-        match self.source.get() {
-            Ok(new) => {
-                *self.shown.write() = Arc::new(new);
-                tracing::info!("the certificate of the port for metrics and readiness is renewed");
-            }
-            Err(error) => tracing::warn!(
-                %error,
-                "the certificate of the port for metrics and readiness stays as it was"
-            ),
+    fn renew(&self) -> Result<(), CertificateError> {
+        let new = self.source.get()?;
+        if new.cert != self.shown.read().cert {
+            *self.shown.write() = Arc::new(new);
+            tracing::info!("loaded a new serving certificate");
         }
+        Ok(())
     }
 }
 
@@ -142,7 +127,7 @@ impl Source {
                     .and_then(Iterator::collect::<Result<Vec<_>, _>>)
                     .map_err(|error| failed("--tls-cert-file", certificate, &error))?;
                 if chain.is_empty() {
-                    return Err(failed("--tls-cert-file", certificate, &"there is no certificate in it"));
+                    return Err(failed("--tls-cert-file", certificate, &"the file contains no certificate"));
                 }
                 let key = PrivateKeyDer::from_pem_file(key)
                     .map_err(|error| failed("--tls-private-key-file", key, &error))?;
@@ -150,15 +135,6 @@ impl Source {
             }
         };
         Ok(CertifiedKey::from_der(chain, key, &ring::default_provider())?)
-    }
-
-    /// When its files were written last.
-    fn changed(&self) -> Option<[Option<SystemTime>; 2]> {
-        let written = |file: &Path| -> io::Result<SystemTime> { std::fs::metadata(file)?.modified() };
-        match self {
-            Self::Made(_) => None,
-            Self::Files { certificate, key } => Some([written(certificate).ok(), written(key).ok()]),
-        }
     }
 }
 
@@ -179,12 +155,12 @@ mod tests {
         let shown = Certificate::from_files(&certificate, &key).unwrap();
         let first = shown.shown.read().cert.clone();
         std::fs::write(&key, "no key").unwrap();
-        shown.renew();
+        shown.renew().unwrap_err();
         assert_eq!(shown.shown.read().cert, first, "what cannot be used changes nothing");
         Authority::load_or_generate(&dir.path().join(".")).unwrap();
         std::fs::rename(dir.path().join("ca.crt"), &certificate).unwrap();
         std::fs::rename(dir.path().join("ca.key"), &key).unwrap();
-        shown.renew();
+        shown.renew().unwrap();
         assert_ne!(shown.shown.read().cert, first);
         shown.server_config().unwrap();
     }
@@ -193,7 +169,7 @@ mod tests {
     fn one_that_is_made_is_made_anew() {
         let shown = Certificate::made(&["127.0.0.1".parse().unwrap()]).unwrap();
         let first = shown.shown.read().cert.clone();
-        shown.renew();
+        shown.renew().unwrap();
         assert_ne!(shown.shown.read().cert, first);
     }
 }

@@ -14,36 +14,14 @@ use std::{
     time::Duration,
 };
 
-use axum::Router;
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo},
-    server::conn::auto::Builder,
-    service::TowerToHyperService,
-};
 use rustls::ServerConfig;
-use tokio::{
-    io::AsyncWriteExt as _,
-    net::{TcpListener, TcpStream},
-    task::JoinSet,
-    time::{Instant, sleep, timeout},
-};
-use tokio_rustls::TlsAcceptor;
+use service_tls::server::{self, Options};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 pub use access::Access;
 pub use certificate::{Certificate, CertificateError};
 pub use routes::Shown;
-
-/// After a connection could not be accepted, the next one is waited for after so long.
-const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
-/// While connections cannot be accepted, that is told so often.
-const REMIND: Duration = Duration::from_mins(1);
-/// A client that does not finish its handshake by then is let go.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// The first byte of a TLS connection: a handshake record.
-const TLS_HANDSHAKE: u8 = 0x16;
-/// What a client gets that does not speak TLS, in the words of Go's server.
-const NO_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// A port that is bound and not served yet.
 #[derive(Debug)]
@@ -96,55 +74,10 @@ impl Bound {
 
     /// Serves until the token is cancelled, then ends the open connections.
     pub async fn serve(self, shown: Shown, shutdown: CancellationToken) {
-        let (router, acceptor) = (routes::router(shown), TlsAcceptor::from(self.tls));
-        let (mut connections, mut told) = (JoinSet::new(), None);
-        loop {
-            let stream = tokio::select! {
-                () = shutdown.cancelled() => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = self.listener.accept() => match accepted {
-                    Ok((stream, _)) => stream,
-                    Err(error) => {
-                        // Out of file descriptors, most likely: the controllers, on the same thread, must be able to go on.
-                        if told.is_none_or(|told: Instant| told.elapsed() >= REMIND) {
-                            told = Some(Instant::now());
-                            tracing::warn!(%error, "a connection to the port for metrics and readiness is not accepted");
-                        }
-                        sleep(ACCEPT_AGAIN).await;
-                        continue;
-                    }
-                },
-            };
-            let (router, acceptor, shutdown) = (router.clone(), acceptor.clone(), shutdown.clone());
-            connections.spawn(async move {
-                tokio::select! {
-                    () = shutdown.cancelled() => {}
-                    served = connection(stream, router, acceptor) => if let Err(error) = served {
-                        tracing::debug!(%error, "admin connection");
-                    },
-                }
-            });
-        }
-        while connections.join_next().await.is_some() {}
+        let options = Options { grace: Duration::ZERO, ..Options::default() };
+        let Self { listener, tls, .. } = self;
+        server::serve(listener, move || Arc::clone(&tls), routes::router(shown), options, shutdown).await;
     }
-}
-
-async fn connection(mut stream: TcpStream, router: Router, acceptor: TlsAcceptor) -> io::Result<()> {
-    let greeted = async {
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        if first[0] == TLS_HANDSHAKE {
-            return acceptor.accept(stream).await.map(Some);
-        }
-        stream.write_all(NO_TLS).await?;
-        stream.shutdown().await.map(|()| None)
-    };
-    let Some(stream) = timeout(HANDSHAKE, greeted).await.map_err(io::Error::other)?? else { return Ok(()) };
-    let service = TowerToHyperService::new(router);
-    Builder::new(TokioExecutor::new())
-        .serve_connection(TokioIo::new(stream), service)
-        .await
-        .map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use rustls::{
 };
 use service_controllers::readiness::Readiness;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower::service_fn;
 

@@ -2,7 +2,6 @@
 
 mod complaint;
 mod controllers;
-mod duration;
 mod examples;
 mod explain;
 mod lab;
@@ -34,6 +33,7 @@ pub use reference::reference;
 pub use run::{
     DiffArgs, LeaseArgs, LeaseError, LedgerArgs, RateArgs, RepairMode, RunArgs, ServingArgs, SyncArgs,
 };
+use service_api::duration;
 pub use shell::{CompletionArgs, ManArgs};
 pub use simulate::SimulateArgs;
 pub use survey::{OutputFormat, RangesArgs};

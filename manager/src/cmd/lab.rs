@@ -31,7 +31,7 @@ use tower::ServiceExt as _;
 use super::{
     CommandError, controllers,
     explain::Explains,
-    lab_network::{self, ApiServer},
+    lab_network,
     private_directory::{self, PrivateDirectory},
 };
 use crate::{
@@ -67,12 +67,12 @@ pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), Com
     let networked = network.map(|network| {
         network.announce();
         bound.serve_pods(network.pods());
-        let server = ApiServer {
-            address: local(bound.address()),
-            client: client.clone(),
-            kubeconfig: place.file.clone(),
-        };
-        tokio::spawn(network.run(server, shutdown.clone()))
+        tokio::spawn(network.run(
+            local(bound.address()),
+            client.clone(),
+            place.file.clone(),
+            shutdown.clone(),
+        ))
     });
     let serving = tokio::spawn(bound.run(shutdown.clone()));
     let simulating =

@@ -40,16 +40,6 @@ pub(super) struct Network {
     command: Vec<String>,
 }
 
-/// How the nodes' programs reach the API server.
-pub(super) struct ApiServer {
-    /// Its address on this machine.
-    pub address: SocketAddr,
-    /// The way of those in this process.
-    pub client: Client,
-    /// The way of the others.
-    pub kubeconfig: PathBuf,
-}
-
 /// Why there is no network.
 #[derive(Debug, thiserror::Error)]
 pub enum LabNetworkError {
@@ -113,8 +103,14 @@ impl Network {
     }
 
     /// Runs the proxies and follows the pods, until `shutdown`; then everything that was made is removed.
-    pub(super) async fn run(self, server: ApiServer, shutdown: CancellationToken) {
-        let _reached = self.fabric.pass_on_to(server.address);
+    pub(super) async fn run(
+        self,
+        api_server: SocketAddr,
+        client: Client,
+        kubeconfig: PathBuf,
+        shutdown: CancellationToken,
+    ) {
+        let _reached = self.fabric.pass_on_to(api_server);
         if let Err(error) = self.publish_configuration() {
             tracing::warn!(%error, "the configuration of the proxies is not shown");
         }
@@ -122,9 +118,9 @@ impl Network {
         for (node, namespace) in self.fabric.nodes() {
             let rules = NodeRules { settings: self.settings(&node), node: node.clone(), namespace };
             let started = if self.command.is_empty() {
-                rules.start(server.client.clone(), shutdown.clone())
+                rules.start(client.clone(), shutdown.clone())
             } else {
-                rules.start_program(&self.command, &server.kubeconfig, shutdown.clone())
+                rules.start_program(&self.command, &kubeconfig, shutdown.clone())
             };
             match started {
                 Ok(proxy) => proxies.push(proxy),

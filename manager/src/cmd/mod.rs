@@ -3,8 +3,10 @@
 mod controllers;
 mod explain;
 mod lab;
+#[cfg_attr(not(target_os = "linux"), path = "lab_network_unsupported.rs")]
 pub mod lab_network;
 mod logs;
+#[cfg(target_os = "linux")]
 mod node_proxy;
 mod private_directory;
 mod proxy;

@@ -20,7 +20,6 @@ use axum::{
     extract::{ConnectInfo, Query, Request, State},
     http::{StatusCode, Uri},
     response::{IntoResponse as _, Response},
-    serve::{Listener, ListenerExt as _},
 };
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -140,8 +139,7 @@ pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
                 streams::tcp(&namespace, port).map(|listener| http(&mut tasks, listener, server.clone()))
             }
             Protocol::Https => streams::tcp(&namespace, port)
-                .and_then(|listener| streams::Tls::over(listener, &of.addresses))
-                .map(|listener| http(&mut tasks, listener, server.clone())),
+                .and_then(|listener| https(&mut tasks, listener, &of.addresses, server.clone())),
             Protocol::Tcp => streams::tcp(&namespace, port).map(|listener| {
                 let server = server.clone();
                 tasks.spawn(async move { tcp(listener, server).await });
@@ -161,12 +159,28 @@ pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
     tasks
 }
 
-fn http<L: Listener<Addr = SocketAddr>>(tasks: &mut JoinSet<()>, listener: L, server: ContainerServer) {
+fn https(
+    tasks: &mut JoinSet<()>,
+    listener: TcpListener,
+    addresses: &[IpAddr],
+    server: ContainerServer,
+) -> io::Result<()> {
+    let config = streams::tls(addresses)?;
+    let (closing, closed) = (server.closing.clone(), server.closed.clone());
+    let router = Router::new().fallback(answer).with_state(server);
+    // The pod's own grace period ends the task.
+    let options = service_tls::server::Options { grace: Duration::MAX, ..Default::default() };
+    tasks.spawn(async move {
+        service_tls::server::serve(listener, move || Arc::clone(&config), router, options, closing).await;
+        closed.cancel();
+    });
+    Ok(())
+}
+
+fn http(tasks: &mut JoinSet<()>, listener: TcpListener, server: ContainerServer) {
     let (closing, closed) = (server.closing.clone(), server.closed.clone());
     let service = Router::new().fallback(answer).with_state(server);
     let service = service.into_make_service_with_connect_info::<SocketAddr>();
-    // Whatever is done with a connection, this is how axum tells of its other end.
-    let listener = listener.tap_io(|_| {});
     tasks.spawn(async move {
         let _ = axum::serve(listener, service).with_graceful_shutdown(closing.cancelled_owned()).await;
         closed.cancel();

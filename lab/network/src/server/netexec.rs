@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use tokio::{process::Command, time::sleep};
 
 use super::{ContainerServer, OUTPUT, dial, when};
-use crate::{duration, exec, upload};
+use service_api::duration;
+
+use crate::{exec, upload};
 
 /// Answers a request.
 pub(super) async fn answer(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
@@ -93,7 +95,7 @@ impl Exit {
     fn of(query: &HashMap<String, String>) -> Option<Self> {
         let duration = |name: &str| match query.get(name).map_or("", String::as_str) {
             "" => Some(Duration::ZERO),
-            text => duration::of(text),
+            text => duration::parse(text),
         };
         let code = match query.get("code").map_or("", String::as_str) {
             "" => 0,

@@ -3,26 +3,14 @@
 use std::{
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::OnceLock,
-    time::Duration,
+    sync::{Arc, OnceLock},
 };
 
-use axum::serve::Listener;
+use rustls::ServerConfig;
 use service_tls::Authority;
-use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::mpsc,
-    task::AbortHandle,
-    time::timeout,
-};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio::net::TcpListener;
 
 use crate::{namespace::Namespace, sctp};
-
-/// How long a client may take for its first words.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Connections that wait to be served.
-const WAITING: usize = 16;
 
 /// Both families by one socket, or IPv4 where there is nothing else.
 pub(super) fn bind<T: Send>(
@@ -56,62 +44,10 @@ fn authority() -> Option<&'static Authority> {
     AUTHORITY.get_or_init(|| Authority::generate().ok()).as_ref()
 }
 
-/// Connections in TLS, each after its handshake.
-pub(super) struct Tls {
-    address: SocketAddr,
-    connections: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
-    accepting: AbortHandle,
-}
-
-impl Tls {
-    /// Speaks TLS at a listener, with a certificate for these addresses and the loopback ones.
-    pub(super) fn over(listener: TcpListener, addresses: &[IpAddr]) -> io::Result<Self> {
-        let authority = authority().ok_or_else(|| io::Error::other("no key can be made"))?;
-        let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        let names: Vec<IpAddr> = addresses.iter().copied().chain(loopback).collect();
-        let acceptor = TlsAcceptor::from(authority.server_config(&names).map_err(io::Error::other)?);
-        let address = listener.local_addr()?;
-        let (sender, connections) = mpsc::channel(WAITING);
-        let accepting = tokio::spawn(accept(listener, acceptor, sender)).abort_handle();
-        Ok(Self { address, connections, accepting })
-    }
-}
-
-impl Drop for Tls {
-    fn drop(&mut self) {
-        self.accepting.abort();
-    }
-}
-
-/// A handshake that takes long holds up no other one.
-async fn accept(
-    mut listener: TcpListener,
-    acceptor: TlsAcceptor,
-    to: mpsc::Sender<(TlsStream<TcpStream>, SocketAddr)>,
-) {
-    loop {
-        let (stream, peer) = Listener::accept(&mut listener).await;
-        let (acceptor, to) = (acceptor.clone(), to.clone());
-        tokio::spawn(async move {
-            if let Ok(Ok(stream)) = timeout(HANDSHAKE, acceptor.accept(stream)).await {
-                let _ = to.send((stream, peer)).await;
-            }
-        });
-    }
-}
-
-impl Listener for Tls {
-    type Io = TlsStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.connections.recv().await {
-            Some(connection) => connection,
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.address)
-    }
+/// The TLS configuration of a pod, with a certificate for these addresses and the loopback ones.
+pub(super) fn tls(addresses: &[IpAddr]) -> io::Result<Arc<ServerConfig>> {
+    let authority = authority().ok_or_else(|| io::Error::other("failed to generate a key"))?;
+    let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+    let names: Vec<IpAddr> = addresses.iter().copied().chain(loopback).collect();
+    authority.server_config(&names).map_err(io::Error::other)
 }

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use kube::Client;
 use service_controllers::error::with_causes;
 use service_controllers::webhook::tls::{self, Certificate, REPLACED_AFTER, TlsError};
+use service_tls::reload;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -122,28 +123,17 @@ impl Keeper {
 
     /// A certificate that can not be read leaves the one before in use.
     async fn follow_files(&self) {
-        let mut told = self.shown.borrow().fault.clone();
-        loop {
-            sleep(LOOK).await;
-            match self.source.make() {
-                Ok(certificate) => {
-                    if let Some(fault) =
-                        certificate.fault.as_ref().filter(|fault| told.as_ref() != Some(*fault))
-                    {
-                        tracing::warn!("{fault}: {UNHEARD}");
-                    }
-                    told.clone_from(&certificate.fault);
-                    self.shown.send_replace(Arc::new(certificate));
+        reload::every(reload::FILE_PERIOD, || {
+            self.source.make().map(|new| {
+                if new.fault != self.shown.borrow().fault
+                    && let Some(fault) = &new.fault
+                {
+                    tracing::warn!("{fault}: {UNHEARD}");
                 }
-                Err(error) => {
-                    let text = error.to_string();
-                    if told.as_ref() != Some(&text) {
-                        tracing::warn!(error = text, "the certificate before stays in use");
-                        told = Some(text);
-                    }
-                }
-            }
-        }
+                self.shown.send_replace(Arc::new(new));
+            })
+        })
+        .await;
     }
 
     async fn rotate(&self, client: &Client, configuration: &str, trusted: Pending) {

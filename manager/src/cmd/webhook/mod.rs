@@ -30,7 +30,8 @@ pub(super) use certificate::WebhookCertificateError;
 /// Serves until a signal comes.
 pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), CommandError> {
     let share = args.share()?;
-    let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
+    let signal = shutdown::on_signal().map_err(CommandError::Signals)?;
+    let shutdown = serve::after_drain(signal.clone());
     let shown_there = super::run::certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let admin = admin::bind(bind_address, secure_port, shown_there.server_config()?).await?;
@@ -41,7 +42,7 @@ pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), C
     tracing::info!(%address, "the webhook listens");
     let client = tokio::select! {
         client = cluster::connect(args.kubeconfig.as_deref(), Watched::default()) => client?,
-        () = shutdown.cancelled() => return Ok(()),
+        () = signal.cancelled() => return Ok(()),
     };
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -69,7 +70,7 @@ pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), C
     });
     let certificate = keeper.current();
     let keeping = keeper.keep(client, trusted, shutdown.clone());
-    let serving = serve::serve(listener, webhook, certificate, shutdown.clone());
+    let serving = serve::serve(listener, webhook, certificate, signal, shutdown.clone());
     tokio::join!(feeding, keeping, serving);
     shutdown.cancel();
     if let Err(error) = admin.await {

@@ -12,33 +12,23 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto::Builder,
-    service::TowerToHyperService,
-};
 use parking_lot::Mutex;
 use rustls::AlertDescription;
 use service_controllers::webhook::{Stage, Webhook, tls::Certificate};
+use service_tls::server::{self, Options};
 use tokio::{
-    net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
-    task::JoinSet,
-    time::{Instant, sleep, timeout},
+    net::TcpListener,
+    sync::watch,
+    time::{Instant, sleep},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 /// An object has 1.5 MiB at most in etcd; a question may have it twice, and JSON is larger.
 const LARGEST_BODY: usize = 8 * 1024 * 1024;
-/// The most connections at once: API servers have a few each.
-const CONNECTIONS: usize = 256;
-/// A handshake that takes longer has failed.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// After a connection could not be accepted, the next one is waited for after so long.
-const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
-/// At the end, questions under way are answered within so long.
-const GRACE: Duration = Duration::from_secs(5);
+/// An API server opens one connection for each concurrent request.
+const CONNECTIONS: usize = 1024;
+/// How long requests are still served after SIGTERM, while the pod's endpoint is being removed.
+const DRAIN: Duration = Duration::from_secs(3);
 
 /// That somebody does not trust the webhook's certificate is told again after so long.
 const REMIND: Duration = Duration::from_mins(5);
@@ -84,6 +74,7 @@ pub(super) async fn serve(
     listener: TcpListener,
     webhook: Webhook,
     certificate: watch::Receiver<Arc<Certificate>>,
+    draining: CancellationToken,
     shutdown: CancellationToken,
 ) {
     let router = Router::new()
@@ -91,59 +82,23 @@ pub(super) async fn serve(
         .route("/validate", post(validate))
         .layer(DefaultBodyLimit::max(LARGEST_BODY))
         .with_state(webhook);
-    let seats = Arc::new(Semaphore::new(CONNECTIONS));
-    let mut connections = JoinSet::new();
-    let distrust = Arc::new(Distrust::default());
-    loop {
-        let seat = tokio::select! {
-            () = shutdown.cancelled() => break,
-            seat = Arc::clone(&seats).acquire_owned() => seat,
-        };
-        let (stream, client) = tokio::select! {
-            () = shutdown.cancelled() => break,
-            accepted = listener.accept() => match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "a connection to the webhook is not accepted");
-                    sleep(ACCEPT_AGAIN).await;
-                    continue;
-                }
-            },
-        };
-        while connections.try_join_next().is_some() {}
-        let config = Arc::clone(&certificate.borrow().config);
-        let (router, shutdown, distrust) = (router.clone(), shutdown.clone(), Arc::clone(&distrust));
-        connections.spawn(async move {
-            if let Err(error) = connection(stream, TlsAcceptor::from(config), router, shutdown).await {
-                distrust.note(&error, client);
-                tracing::debug!(%error, "a connection to the webhook");
-            }
-            drop(seat);
-        });
-    }
-    let all = async { while connections.join_next().await.is_some() {} };
-    if timeout(GRACE, all).await.is_err() {
-        tracing::debug!("connections to the webhook are cut");
-    }
+    let distrust = Distrust::default();
+    let on_error = Arc::new(move |error: &io::Error, client| distrust.note(error, client));
+    let options = Options { max_connections: CONNECTIONS, draining, on_error, ..Options::default() };
+    server::serve(listener, move || Arc::clone(&certificate.borrow().config), router, options, shutdown)
+        .await;
 }
 
-async fn connection(
-    stream: TcpStream,
-    acceptor: TlsAcceptor,
-    router: Router,
-    shutdown: CancellationToken,
-) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    let stream = timeout(HANDSHAKE, acceptor.accept(stream)).await??;
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HANDSHAKE);
-    let serving = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
-    let mut serving = std::pin::pin!(serving);
-    tokio::select! {
-        served = serving.as_mut() => return served.map_err(io::Error::other),
-        () = shutdown.cancelled() => serving.as_mut().graceful_shutdown(),
-    }
-    serving.await.map_err(io::Error::other)
+/// A token that is cancelled when the drain period after `signal` is over.
+pub(super) fn after_drain(signal: CancellationToken) -> CancellationToken {
+    let shutdown = CancellationToken::new();
+    let drained = shutdown.clone();
+    tokio::spawn(async move {
+        signal.cancelled().await;
+        sleep(DRAIN).await;
+        drained.cancel();
+    });
+    shutdown
 }
 
 async fn mutate(State(webhook): State<Webhook>, body: Bytes) -> Response {

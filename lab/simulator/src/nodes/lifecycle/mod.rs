@@ -167,17 +167,8 @@ fn annotation<'a>(pod: &'a Value, name: &str) -> Option<&'a str> {
 /// A duration such as `500ms`, `10s` or `2m`, in milliseconds; a bare number is seconds.
 pub(super) fn millis(text: &str) -> Option<i64> {
     let text = text.trim();
-    let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let factor: u32 = match unit {
-        "ms" => 1,
-        "" | "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return None,
-    };
-    let seconds: f64 = number.parse().ok()?;
-    let length = std::time::Duration::try_from_secs_f64(seconds * f64::from(factor) / 1000.0).ok()?;
+    let unit = if text.contains(char::is_alphabetic) { "" } else { "s" };
+    let length = service_api::duration::parse(&format!("{text}{unit}"))?;
     i64::try_from(length.as_millis()).ok()
 }
 

@@ -6,56 +6,45 @@ use std::{fmt, str::FromStr, time::Duration};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GoDuration(pub Duration);
 
-/// A text that is no duration.
+/// An invalid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     /// Not a number with a unit.
-    #[error("it must be numbers with units, such as 500ms, 4s or 1m30s")]
+    #[error("expected a duration such as 500ms, 4s or 1m30s")]
     Form,
     /// Below zero.
-    #[error("it must not be negative")]
+    #[error("the duration must not be negative")]
     Negative,
     /// Beyond what can be waited for.
-    #[error("it is too long")]
+    #[error("the duration is too long")]
     TooLong,
 }
 
-const UNITS: [(&str, f64); 6] =
-    [("ns", 1e-9), ("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
-/// A century: all that is meant, and far from where adding to a clock overflows.
-const LONGEST_SECONDS: f64 = 100.0 * 365.0 * 86_400.0;
+/// A century: longer than any real setting, and far from overflowing a clock.
+const LONGEST: Duration = Duration::from_hours(100 * 365 * 24);
 
 impl FromStr for GoDuration {
     type Err = DurationError;
 
     fn from_str(text: &str) -> Result<Self, DurationError> {
-        if text == "0" {
-            return Ok(Self(Duration::ZERO));
-        }
         if text.starts_with('-') {
             return Err(DurationError::Negative);
         }
-        let mut rest = text;
-        let mut seconds = 0.0;
-        while !rest.is_empty() {
-            let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(DurationError::Form)?;
-            let number: f64 = rest[..digits].parse().map_err(|_| DurationError::Form)?;
-            let end = rest[digits..]
-                .find(|c: char| c.is_ascii_digit() || c == '.')
-                .map_or(rest.len(), |at| digits + at);
-            let unit =
-                UNITS.iter().find(|(name, _)| *name == &rest[digits..end]).ok_or(DurationError::Form)?;
-            seconds += number * unit.1;
-            rest = &rest[end..];
-        }
-        if text.is_empty() {
+        // kube's parser accepts an empty string, and panics on an inner sign or an overflow.
+        if text.is_empty() || text.len() > 64 || text.contains('-') {
             return Err(DurationError::Form);
         }
-        if seconds > LONGEST_SECONDS {
+        if text.split(char::is_alphabetic).any(|number| number.parse().is_ok_and(|n: f64| n > 1e14)) {
             return Err(DurationError::TooLong);
         }
-        Ok(Self(Duration::from_secs_f64(seconds)))
+        let duration = Duration::from(text.parse::<kube_core::Duration>().map_err(|_| DurationError::Form)?);
+        if duration > LONGEST { Err(DurationError::TooLong) } else { Ok(Self(duration)) }
     }
+}
+
+/// Parses a duration, for callers that report their own error.
+pub fn parse(text: &str) -> Option<Duration> {
+    text.parse().ok().map(|GoDuration(duration)| duration)
 }
 
 impl fmt::Display for GoDuration {
@@ -105,6 +94,8 @@ mod tests {
     #[case("4 s", DurationError::Form)]
     #[case("4d", DurationError::Form)]
     #[case("1.2.3s", DurationError::Form)]
+    #[case("1s-5s", DurationError::Form)]
+    #[case("99999999999999999999999h", DurationError::TooLong)]
     #[case("-1s", DurationError::Negative)]
     #[case("9999999999h", DurationError::TooLong)]
     fn refused(#[case] text: &str, #[case] error: DurationError) {

@@ -1,0 +1,44 @@
+//! `lab --network` on systems other than Linux: an error at run time.
+
+use std::{future, net::SocketAddr, path::PathBuf, sync::Arc};
+
+use ipnet::IpNet;
+use kube::Client;
+use service_lab_apiserver::{http::pods::PodServer, registry::verbs::Api};
+use service_lab_simulator::nodes::{Prober, SimulatedNode};
+use tokio_util::sync::CancellationToken;
+
+/// Has no values on this system.
+pub(super) enum Network {}
+
+/// The system has no network namespaces.
+#[derive(Debug, thiserror::Error)]
+#[error("--network requires Linux; omit the flag, or run the lab in a Linux virtual machine")]
+pub struct LabNetworkError;
+
+pub(super) fn make(
+    _: Arc<Api>,
+    _: &[SimulatedNode],
+    _: &[IpNet],
+    _: &[String],
+) -> future::Ready<Result<Network, LabNetworkError>> {
+    future::ready(Err(LabNetworkError))
+}
+
+impl Network {
+    pub(super) fn announce(&self) {
+        match *self {}
+    }
+
+    pub(super) fn pods(&self) -> Arc<dyn PodServer> {
+        match *self {}
+    }
+
+    pub(super) fn prober(&self) -> Arc<dyn Prober> {
+        match *self {}
+    }
+
+    pub(super) fn run(self, _: SocketAddr, _: Client, _: PathBuf, _: CancellationToken) -> future::Ready<()> {
+        match self {}
+    }
+}
