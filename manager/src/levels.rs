@@ -36,7 +36,7 @@ pub fn controller(name: &str) -> Result<Controller, UnknownController> {
 
 /// A name that no controller has.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{name:?} is no controller with a level of its own; there are {known}")]
+#[error("unknown controller {name:?}; expected one of {known}")]
 pub struct UnknownController {
     name: String,
     known: String,
@@ -55,7 +55,7 @@ pub struct ControllerLevel {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerLevelError {
     /// It has no `=`, or no number behind it.
-    #[error("it must be CONTROLLER=LEVEL, such as endpointslice-controller=4")]
+    #[error("expected CONTROLLER=LEVEL, such as endpointslice-controller=4")]
     Form,
     /// There is no such controller.
     #[error(transparent)]
@@ -160,9 +160,10 @@ mod tests {
     fn a_level_is_read_by_the_name_of_the_controller() {
         let read = "service-cidr-controller=6".parse::<ControllerLevel>();
         assert_eq!(read, Ok(ControllerLevel { controller: Controller::Cidrs, level: 6 }));
-        for (text, part) in
-            [("endpoints-controller", "CONTROLLER=LEVEL"), ("a=4", "there are endpointslice-controller")]
-        {
+        for (text, part) in [
+            ("endpoints-controller", "CONTROLLER=LEVEL"),
+            ("a=4", "expected one of endpointslice-controller"),
+        ] {
             let error = text.parse::<ControllerLevel>().unwrap_err().to_string();
             assert!(error.contains(part), "{error}");
         }

@@ -23,7 +23,7 @@ pub(crate) struct HoldersOf(pub(crate) Token);
 impl Authority for HoldersOf {
     fn may_look<'a>(&'a self, token: Option<&'a str>) -> Later<'a, Result<(), Refused>> {
         let holds = token.is_some_and(|token| self.0.admits(token));
-        let message = "the lab's token, or a link that was made with it, opens the page".to_owned();
+        let message = "the web UI requires the lab's token or the link that the lab printed".to_owned();
         let answer =
             if holds { Ok(()) } else { Err(Refused { status: http::StatusCode::UNAUTHORIZED, message }) };
         Box::pin(std::future::ready(answer))

@@ -30,7 +30,7 @@ pub enum TraceError {
     #[error("{FILTER_VARIABLE}: {0}")]
     Filter(#[from] ParseError),
     /// Somebody else did.
-    #[error("the log is set up already")]
+    #[error("logging is already initialised")]
     Twice,
 }
 
@@ -48,10 +48,10 @@ struct Inner {
 #[derive(Debug, thiserror::Error)]
 pub enum VerbosityError {
     /// There is no log.
-    #[error("this process has no log")]
+    #[error("logging is not initialised")]
     NoLog,
     /// The filter cannot be replaced.
-    #[error("the verbosity stays as it is: {0}")]
+    #[error("failed to change the log level: {0}")]
     Reload(#[from] tracing_subscriber::reload::Error),
 }
 

@@ -9,6 +9,7 @@ pub mod partial;
 mod pod;
 mod service;
 mod slice;
+pub mod typed;
 
 use std::fmt;
 

@@ -442,7 +442,7 @@ mod tests {
             request_error(StatusCode::SERVICE_UNAVAILABLE, None, body),
         ] {
             assert!(
-                crate::backoff::Backoff::default().after(&refused) < Duration::from_mins(7),
+                service_client::backoff::Backoff::default().after(&refused) < Duration::from_mins(7),
                 "{refused:?}"
             );
         }

@@ -15,4 +15,4 @@ pub mod report;
 pub mod subsets;
 pub mod verdict;
 
-use service_client::{api, backoff, deadline, error, keys, leadership, objects, text};
+use service_client::{api, deadline, error, keys, leadership, objects, text};

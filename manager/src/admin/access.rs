@@ -50,7 +50,7 @@ pub enum Denied {
         reason: String,
     },
     /// The API server does not say.
-    #[error("the API server was asked whether this is allowed, and did not say: {0}")]
+    #[error("failed to check permissions with the API server: {0}")]
     Unknown(String),
 }
 
@@ -111,7 +111,7 @@ impl Access {
         };
         let answer = timeout(REVIEW, reviewed)
             .await
-            .unwrap_or_else(|_| Err(Denied::Unknown(format!("nothing came within {REVIEW:?}"))));
+            .unwrap_or_else(|_| Err(Denied::Unknown(format!("no response within {REVIEW:?}"))));
         if !matches!(answer, Err(Denied::Unknown(_))) {
             let mut answers = self.answers.lock();
             answers.retain(|_, (at, _)| now.duration_since(*at) < KEPT);
@@ -149,7 +149,7 @@ impl Access {
         let status = match reviewed {
             Ok(reviewed) => reviewed.status.unwrap_or_default(),
             Err(error) if is_not_served(&error) => {
-                return Err(forbidden(": the API server has no SubjectAccessReview to ask by".to_owned()));
+                return Err(forbidden(": the API server has no SubjectAccessReview API".to_owned()));
             }
             Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
         };
@@ -169,14 +169,14 @@ impl Access {
         let status = match reviews.create(&PostParams::default(), &review).await {
             Ok(reviewed) => reviewed.status.unwrap_or_default(),
             Err(error) if is_not_served(&error) => {
-                let why = "the API server has no TokenReview to ask by";
+                let why = "the API server has no TokenReview API";
                 return Err(Denied::Unauthorized(why.to_owned()));
             }
             Err(error) => return Err(Denied::Unknown(in_a_line(&with_causes(&error)))),
         };
         if !status.authenticated.unwrap_or_default() {
             let why = status.error.filter(|error| !error.is_empty());
-            let why = why.unwrap_or_else(|| "the API server does not know the token".to_owned());
+            let why = why.unwrap_or_else(|| "the API server rejected the token".to_owned());
             return Err(Denied::Unauthorized(in_a_line(&why)));
         }
         Ok(status.user.unwrap_or_default())

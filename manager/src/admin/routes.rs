@@ -91,8 +91,9 @@ type Said = (StatusCode, String);
 
 /// The level that a body says, or what is wrong with it.
 fn level(body: &str) -> Result<u8, Said> {
-    let wrong =
-        |_| (StatusCode::BAD_REQUEST, format!("{:?} is no level: a number is asked for\n", body.trim()));
+    let wrong = |_| {
+        (StatusCode::BAD_REQUEST, format!("{:?} is not a valid log level: expected a number\n", body.trim()))
+    };
     body.trim().parse().map_err(wrong)
 }
 
@@ -131,7 +132,7 @@ async fn own_level(
 /// Takes it back: from now on the level of all is that of the controller.
 async fn no_own_level(State(shown): State<Shown>, Path(name): Path<String>) -> Result<String, Said> {
     set_own(&shown, &name, None)?;
-    Ok(format!("{name} logs as all others\n"))
+    Ok(format!("{name} logs at the global level\n"))
 }
 
 fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), Said> {

@@ -146,7 +146,10 @@ async fn the_verbosity_is_changed_by_a_put() {
         format!("{head} {}\r\n\r\n{body}", body.len())
     };
     let refused = send(address, &put("many")).await;
-    assert!(refused.starts_with("HTTP/1.1 400") && refused.contains("\"many\" is no level"), "{refused}");
+    assert!(
+        refused.starts_with("HTTP/1.1 400") && refused.contains("\"many\" is not a valid log level"),
+        "{refused}"
+    );
     // Nothing is logged in this process.
     let refused = send(address, &put("4")).await;
     assert!(refused.starts_with("HTTP/1.1 500") && verbosity.set(4).is_err(), "{refused}");

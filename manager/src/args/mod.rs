@@ -42,7 +42,7 @@ pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
 use clap::{Parser, Subcommand};
 use service_api::labels::Selector;
 
-/// Gives Kubernetes Services their addresses and ports and keeps the EndpointSlices behind them true.
+/// Allocates cluster IPs and node ports, keeps EndpointSlices up to date, and explains its decisions.
 #[derive(Debug, Clone, PartialEq, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
 pub struct Cli {
@@ -54,37 +54,37 @@ pub struct Cli {
 /// What the binary can do.
 #[derive(Debug, Clone, PartialEq, Subcommand)]
 pub enum Command {
-    /// Run an embedded API server with the controllers in it: no cluster, no etcd, no containers.
+    /// Run an embedded API server and the controllers, with no cluster, etcd or containers.
     #[command(after_help = examples::LAB)]
     Lab(LabArgs),
     /// Run the controllers against any Kubernetes API server.
     #[command(after_help = examples::RUN)]
     Run(RunArgs),
-    /// Print what the controllers would write to a cluster, and write nothing; ends with 1 if that is anything, and with 2 if it
-    /// could not compare.
+    /// Print what the controllers would write to a cluster. Exits with status 1 if there are differences, and 2 if the
+    /// comparison failed.
     #[command(after_help = examples::DIFF)]
     Diff(DiffArgs),
     /// Explain why pods are endpoints of a Service or are not, and where addresses and ports come from.
     #[command(after_help = examples::EXPLAIN)]
     Explain(ExplainArgs),
-    /// Print what the controllers would write for manifests, a dump or a cluster, what if something were otherwise, and what
-    /// that costs; nothing is written.
+    /// Print what the controllers would write for manifests, a dump or a cluster, and the effect and cost of a
+    /// proposed change.
     #[command(after_help = examples::SIMULATE)]
     Simulate(SimulateArgs),
     /// Program this node's packet rules from Services and EndpointSlices, as kube-proxy does.
     #[command(after_help = examples::PROXY)]
     Proxy(ProxyArgs),
-    /// Show the ranges of cluster IPs and node ports: how full they are, who blocks their removal, what clashes, and what
-    /// another range would mean.
+    /// Show cluster IP and node port ranges: usage, conflicts, Services that block removal, and the effect of a
+    /// different range.
     #[command(after_help = examples::RANGES)]
     Ranges(RangesArgs),
-    /// Run the admission webhook: it chooses values for Services that a ServicePool is for, before the API server does.
+    /// Run the admission webhook, which allocates cluster IPs and node ports from ServicePools.
     #[command(after_help = examples::WEBHOOK)]
     Webhook(WebhookArgs),
-    /// Show what the log of the controllers says of an object, a controller or a reconcile.
+    /// Filter the reconciliation log by object, controller or reconcile ID.
     #[command(after_help = examples::LOGS)]
     Logs(LogsArgs),
-    /// Print what makes a shell complete this command: put it where the shell looks for completions.
+    /// Print a shell completion script.
     #[command(after_help = examples::COMPLETION)]
     Completion(CompletionArgs),
     /// Write the manual pages, one for each command.

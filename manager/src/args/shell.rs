@@ -8,7 +8,7 @@ use clap_complete::aot::Shell;
 /// Arguments of `completion`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Args)]
 pub struct CompletionArgs {
-    /// The shell.
+    /// The shell to generate completions for.
     #[arg(value_name = "SHELL")]
     pub shell: Shell,
 }
@@ -16,7 +16,7 @@ pub struct CompletionArgs {
 /// Flags of `man`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ManArgs {
-    /// Where the pages are written; the directory is made if it is not there.
+    /// Output directory, created if it is missing.
     #[arg(long, env = "SCM_DIR", value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
 }

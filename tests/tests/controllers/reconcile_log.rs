@@ -260,7 +260,7 @@ async fn the_level_of_one_controller_is_changed_while_it_runs() {
     let of_others = |line: &str| line.contains("DEBUG") && !line.contains("waits is left out");
     assert_eq!(beside.output().lines().find(|line| of_others(line)), None);
     let (code, said) = beside.ask_controllers_to("DELETE", own, "", None).await.unwrap();
-    assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs as all others\n"));
+    assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at the global level\n"));
     let before = beside.output().matches("DEBUG").count();
     set_ready(&beside, true).await;
     beside.until_logged(&["now ready"]).await.unwrap();

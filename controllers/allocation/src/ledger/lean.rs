@@ -10,7 +10,7 @@ use k8s_openapi::api::networking::v1::{IPAddress, IPAddressSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
 
-use super::watched;
+use crate::objects::typed;
 use crate::objects::{IdentityWire, ObjectKind, Watched};
 
 /// A kind that is read lean.
@@ -99,11 +99,11 @@ impl<K: Kept> Watched for Lean<K> {
     const KIND: ObjectKind = K::KIND;
 
     fn version(&self) -> &str {
-        watched::version(self.0.metadata())
+        typed::version(self.0.metadata())
     }
 
     fn identity(&self) -> IdentityWire {
-        watched::identity(self.0.metadata())
+        typed::identity(self.0.metadata())
     }
 }
 

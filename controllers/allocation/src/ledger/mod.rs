@@ -14,7 +14,6 @@ mod feed;
 mod known;
 mod lean;
 mod services;
-mod watched;
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use crate::text::{Address, Labels, Text, Uid};
 
 /// What to write for an `Endpoints` object, and what is worth telling.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct MirrorPlan {
+pub struct MirrorPlan {
     /// The writes.
     pub writes: Vec<SliceWrite>,
     /// Addresses left out because a subset has too many.

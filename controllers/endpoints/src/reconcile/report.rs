@@ -22,7 +22,7 @@ use crate::requests::slices::SliceWrite;
 
 /// What a look came to.
 #[derive(Debug)]
-pub(crate) enum Looked {
+pub enum Looked {
     /// There was nothing to write; there may be something later.
     Right {
         /// After how long, if that is known.
@@ -41,7 +41,7 @@ pub(crate) enum Looked {
 
 /// Why a look did not put an object right, by the step that failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LookError {
+pub enum LookError {
     /// What has to be known before the next write could not be read.
     #[error("cannot {verb} {object}: {error}")]
     Read {
@@ -66,7 +66,7 @@ pub(crate) enum LookError {
 
 /// A write that was not carried out, as far as is known.
 #[derive(Debug)]
-pub(crate) struct RefusedWrite {
+pub struct RefusedWrite {
     verb: Verb,
     /// Resource and, unless the server was to choose it, name.
     object: String,
@@ -110,7 +110,7 @@ fn object(resource: Resource, name: Option<&str>) -> String {
 ///
 /// # Errors
 /// If something has to be written again.
-pub fn ended(
+pub(crate) fn ended(
     trigger: impl FnOnce() -> String,
     refused: Vec<RefusedWrite>,
     end: End,

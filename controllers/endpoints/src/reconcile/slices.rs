@@ -115,7 +115,7 @@ pub trait SliceState: Send {
 ///
 /// # Errors
 /// If they cannot be read.
-pub async fn read<S: SliceState>(
+pub(crate) async fn read<S: SliceState>(
     context: &Context<S>,
     key: &Key,
     read: &SliceRead,

@@ -5,8 +5,7 @@
 pub mod endpoints;
 pub mod slices;
 
-use serde::ser::SerializeStruct;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use crate::cache::Owner;
 use crate::text::{Labels, Text, Uid};
@@ -40,21 +39,4 @@ fn delete_body(uid: &Uid) -> Result<Vec<u8>, serde_json::Error> {
         "kind": "DeleteOptions",
         "preconditions": {"uid": uid},
     }))
-}
-
-impl Serialize for Owner {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut out = serializer.serialize_struct("OwnerReference", 6)?;
-        out.serialize_field("apiVersion", &*self.api_version)?;
-        out.serialize_field("kind", &*self.kind)?;
-        out.serialize_field("name", &*self.name)?;
-        out.serialize_field("uid", &self.uid)?;
-        if let Some(controller) = self.controller {
-            out.serialize_field("controller", &controller)?;
-        }
-        if let Some(block) = self.block {
-            out.serialize_field("blockOwnerDeletion", &block)?;
-        }
-        out.end()
-    }
 }

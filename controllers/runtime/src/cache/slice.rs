@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use serde::ser::SerializeStruct;
+use serde::{Serialize, Serializer};
 
 use super::{Endpoint, Interners, Ports, label, version};
 use crate::keys;
@@ -94,6 +95,23 @@ pub struct Owner {
     pub controller: Option<bool>,
     /// Whether its deletion waits for the object.
     pub block: Option<bool>,
+}
+
+impl Serialize for Owner {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut out = serializer.serialize_struct("OwnerReference", 6)?;
+        out.serialize_field("apiVersion", &*self.api_version)?;
+        out.serialize_field("kind", &*self.kind)?;
+        out.serialize_field("name", &*self.name)?;
+        out.serialize_field("uid", &self.uid)?;
+        if let Some(controller) = self.controller {
+            out.serialize_field("controller", &controller)?;
+        }
+        if let Some(block) = self.block {
+            out.serialize_field("blockOwnerDeletion", &block)?;
+        }
+        out.end()
+    }
 }
 
 impl Owner {

@@ -80,7 +80,7 @@ impl Listings {
 }
 
 /// What a list did not have: namespace and name.
-pub type Missing = Vec<(Text, Text)>;
+pub(crate) type Missing = Vec<(Text, Text)>;
 
 impl Index {
     /// A list of this kind begins.

@@ -37,7 +37,7 @@ pub struct Withheld {
 
 /// The reasons for which hints are withheld; the list is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum WithheldCause {
+pub enum WithheldCause {
     /// A ready node lacks its zone or its CPU.
     InsufficientNodeInfo,
     /// All ready nodes are in one zone, or there are none.
@@ -53,7 +53,7 @@ pub(crate) enum WithheldCause {
 impl WithheldCause {
     /// A stable name for Events and metrics.
     #[must_use]
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::InsufficientNodeInfo => "InsufficientNodeInfo",
             Self::SingleZone => "NodesInOneZoneOnly",

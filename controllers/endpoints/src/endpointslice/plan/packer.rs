@@ -72,7 +72,7 @@ pub(crate) struct Counts {
 
 /// Lays out the slices of a family, each with its group; what nobody wants is dropped at once.
 #[must_use]
-pub fn works(
+pub(crate) fn works(
     inputs: &Inputs<'_>,
     scope: &Scope<'_>,
     family: AddressType,

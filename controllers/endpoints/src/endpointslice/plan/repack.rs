@@ -12,7 +12,7 @@ use crate::requests::slices::SliceWrite;
 
 /// The writes that empty one slice into others and take it away.
 #[derive(Clone, Debug)]
-pub(crate) struct Repack {
+pub struct Repack {
     /// First: the slices that take its endpoints.
     pub fill: Vec<SliceWrite>,
     /// When these are carried out: the end of the slice.

@@ -1,4 +1,4 @@
-//! The kinds that the ledger watches, as `watch` knows objects: which one it is, and which version of it.
+//! [`Watched`] for kinds that are decoded whole.
 
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
@@ -8,12 +8,12 @@ use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use crate::objects::{IdentityWire, ObjectKind, Watched};
 
 /// The version that metadata name.
-pub(super) fn version(meta: &ObjectMeta) -> &str {
+pub fn version(meta: &ObjectMeta) -> &str {
     meta.resource_version.as_deref().unwrap_or_default()
 }
 
 /// The object that metadata are of.
-pub(super) fn identity(meta: &ObjectMeta) -> IdentityWire {
+pub fn identity(meta: &ObjectMeta) -> IdentityWire {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     IdentityWire {
         name: text(&meta.name),
