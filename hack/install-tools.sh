@@ -1,0 +1,152 @@
+#!/usr/bin/env bash
+# Installs the tools that the ignored tests and the linters need, and prints the variables that locate them:
+#
+#   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
+#
+# Groups (default: all of them):
+#   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
+#   old-kubernetes  Kubernetes 1.30 and 1.32 with etcd from conda-forge    KUBE_BIN_1_30, KUBE_BIN_1_32
+#   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
+#   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
+#   browser         Chromium and ChromeDriver from Debian
+#   linters         ShellCheck from Debian; ruff and mypy from PyPI
+#
+# To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
+# Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser and
+# ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
+set -euo pipefail
+
+kubernetes=1.34.3
+kubernetes_1_30=1.30.3
+kubernetes_1_32=1.32.3
+etcd=3.4.16
+helm=4.2.0
+ruff=0.14.0
+mypy=1.18.2
+
+cache=$(realpath -m "${SCM_TOOLS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/service-controller-manager}")
+path_prefix=
+apt_updated=
+
+# Standard output is for `eval`, so installers write to standard error.
+exec 3>&1 >&2
+
+die() { echo "error: $*"; exit 1; }
+print_export() { printf 'export %s=%q\n' "$1" "$2" >&3; }
+
+# once DIRECTORY COMMAND...: runs COMMAND to fill DIRECTORY, unless an earlier run completed.
+once() {
+    local directory=$1
+    shift
+    [ ! -e "$directory/.complete" ] || return 0
+    echo "Installing ${directory##*/}"
+    rm -rf "$directory"
+    "$@"
+    touch "$directory/.complete"
+}
+
+conda_create() {
+    local conda
+    conda=$(command -v micromamba || command -v mamba || command -v conda) ||
+        die "micromamba, mamba or conda is required; install one, or name your own binaries (see $0 --help)"
+    "$conda" create --yes --quiet --override-channels --channel conda-forge --prefix "$@"
+}
+
+# kubernetes_directory VARIABLE PACKAGE...: installs the packages and points VARIABLE at them, unless it is set.
+kubernetes_directory() {
+    local variable=$1 prefix program
+    shift
+    if [ -z "${!variable:-}" ]; then
+        prefix=$cache/$(tr '= ' '-_' <<<"$*")
+        once "$prefix" conda_create "$prefix" "$@"
+        printf -v "$variable" %s "$prefix/bin"
+    fi
+    for program in kube-apiserver etcd; do
+        [ -x "${!variable}/$program" ] || die "$variable=${!variable} does not contain $program"
+    done
+    printf -v "$variable" %s "$(realpath "${!variable}")"
+    print_export "$variable" "${!variable}"
+}
+
+apt_update() {
+    [ -n "$apt_updated" ] || [ "$(id -u)" != 0 ] || apt-get -qq update
+    apt_updated=yes
+}
+
+# apt_install PROGRAM:PACKAGE...: installs the package of each program that is not on PATH.
+apt_install() {
+    local pair missing=()
+    for pair in "$@"; do
+        command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
+    done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+        die "install these packages, or run this script as root on Debian: ${missing[*]}"
+    fi
+    echo "Installing ${missing[*]}"
+    apt_update
+    DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# Unpacked rather than installed, so that no service starts on the host.
+unpack_runtime() {
+    local package
+    command -v apt-get >/dev/null || die "apt-get is required; or set CONTAINER_RUNTIME_ROOT to a directory with Debian's layout"
+    apt_update
+    mkdir -p "$1"
+    (cd "$1" && apt-get -qq download containerd runc containernetworking-plugins busybox-static)
+    for package in "$1"/*.deb; do
+        dpkg -x "$package" "$1"
+        rm "$package"
+    done
+    [ -e "$1/bin" ] || ln -s usr/bin "$1/bin"
+}
+
+# pip_create DIRECTORY PROGRAM VERSION: only the program goes into DIRECTORY/path, so the user's python3 stays first on PATH.
+pip_create() {
+    python3 -m venv "$1"
+    "$1/bin/pip" install --quiet --disable-pip-version-check "$2==$3"
+    mkdir "$1/path"
+    ln -s "../bin/$2" "$1/path/$2"
+}
+
+pip_install() {
+    ! command -v "$1" >/dev/null || return 0
+    once "$cache/$1-$2" pip_create "$cache/$1-$2" "$1" "$2"
+    path_prefix+=$cache/$1-$2/path:
+}
+
+install_group() {
+    case $1 in
+        kubernetes)
+            kubernetes_directory KUBE_BIN "kubernetes-server=$kubernetes" "etcd=$etcd" "kubernetes-helm=$helm"
+            print_export KUBEBUILDER_ASSETS "${KUBEBUILDER_ASSETS:-$KUBE_BIN}"
+            print_export KUBE_PROXY_BINARY "${KUBE_PROXY_BINARY:-$KUBE_BIN/kube-proxy}"
+            path_prefix=$KUBE_BIN:$path_prefix
+            ;;
+        old-kubernetes)
+            kubernetes_directory KUBE_BIN_1_30 "kubernetes-server=$kubernetes_1_30" "etcd=$etcd"
+            kubernetes_directory KUBE_BIN_1_32 "kubernetes-server=$kubernetes_1_32" "etcd=$etcd"
+            ;;
+        runtime)
+            [ -n "${CONTAINER_RUNTIME_ROOT:-}" ] || once "$cache/runtime" unpack_runtime "$cache/runtime"
+            print_export CONTAINER_RUNTIME_ROOT "${CONTAINER_RUNTIME_ROOT:-$cache/runtime}"
+            ;;
+        network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq xxd:xxd ;;
+        browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
+        linters)
+            apt_install shellcheck:shellcheck
+            pip_install ruff "$ruff"
+            pip_install mypy "$mypy"
+            ;;
+        -h | --help) sed -n '2,/^set /s/^# \?//p' "$0"; exit ;;
+        *) die "unknown group '$1'; see $0 --help" ;;
+    esac
+}
+
+[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser linters
+mkdir -p "$cache"
+exec 4>"$cache/.lock"
+flock 4
+for group in "$@"; do install_group "$group"; done
+print_export PATH "$path_prefix$PATH"
