@@ -1,5 +1,4 @@
-# The controllers in the cluster whose Services they keep; docs/on-a-cluster.md says what comes before. A test holds this
-# against the command line, what the process serves and rbac.yaml (tests/tests/manifests.rs).
+# The endpoint controllers. Disable them in kube-controller-manager first; see docs/on-a-cluster.md.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -9,8 +8,11 @@ metadata:
     app.kubernetes.io/name: service-controller-manager
     app.kubernetes.io/component: control-plane
 spec:
-  # One works, the other waits for its Lease.
+  # One replica leads; the other stands by.
   replicas: 2
+  # With hostNetwork, a new pod can start only after an old one has released the port.
+  strategy:
+    rollingUpdate: {maxUnavailable: 1}
   selector:
     matchLabels:
       app.kubernetes.io/name: service-controller-manager
@@ -32,46 +34,49 @@ spec:
         runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              preference:
+                matchExpressions:
+                  - {key: node-role.kubernetes.io/control-plane, operator: Exists}
       tolerations:
-        - key: node-role.kubernetes.io/control-plane
-          operator: Exists
-          effect: NoSchedule
-        # A node that says it is not ready is no reason to leave the cluster's endpoints as they are.
-        - key: node.kubernetes.io/not-ready
-          operator: Exists
-          effect: NoSchedule
+        - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+        # Some pod networks need endpoints before a node can become Ready.
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoSchedule}
+        # Leave a failed node sooner than the default of 300 s.
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      # Replicas share a node only when no other node is schedulable.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # A cluster of one node runs both there.
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: service-controller-manager
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: service-controller-manager
+            matchLabels: {app.kubernetes.io/name: service-controller-manager}
       containers:
         - name: service-controller-manager
-          # In no registry under this name: kustomization.yaml says where yours is.
+          # Set your registry in kustomization.yaml.
           image: service-controller-manager:0.1.0
           imagePullPolicy: IfNotPresent
           args:
             - run
-            # Those that are switched off in kube-controller-manager, and no more.
+            # Exactly the controllers that are disabled in kube-controller-manager.
             - --controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller
             - --leader-elect=true
-            # All addresses of the pod, IPv6 included: the kubelet asks at the pod's, a port-forward at the loopback one.
+            # All addresses, including IPv6: probes use the pod IP and port-forward uses loopback.
             - --bind-address=0.0.0.0
             - --secure-port=10257
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - name: metrics
               containerPort: 10257
               protocol: TCP
-          # The API server has 10 s to answer at the start; without an answer the process ends and says so in its log.
           startupProbe:
             httpGet:
               path: /livez
@@ -94,8 +99,7 @@ spec:
               scheme: HTTPS
             periodSeconds: 5
             timeoutSeconds: 5
-          # Measured peaks (hack/bench/controllers.sh): 35 MiB with 10,000 pods behind 1,000 Services, 70 MiB with 40,000
-          # behind 2,000. No limit of CPU: what it would hold up is a pod that is gone and still gets traffic.
+          # See docs/performance.md for memory use. There is no CPU limit, because throttling delays endpoint removal.
           resources:
             requests:
               cpu: 50m

@@ -1,11 +1,12 @@
-# `kubectl apply -k manifests`: the service account with its role, and the Deployment. kind.yaml is for `kind`, not for this.
+# `kubectl apply -k manifests`: the EndpointSlice, Endpoints and mirroring controllers.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - rbac.yaml
   - deployment.yaml
+  - disruption-budget.yaml
 images:
-  # Where the nodes get the image that the Dockerfile makes.
+  # Set newName and newTag to where you pushed the image.
   - name: service-controller-manager
     newName: service-controller-manager
     newTag: 0.1.0

@@ -1,16 +1,5 @@
-# `kubectl apply -f manifests/policies.yaml` beside manifests/: one replica stays while nodes are drained, and nobody has to reach the
-# pods but whoever scrapes and the kubelet.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: service-controller-manager
-  namespace: kube-system
-spec:
-  minAvailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: service-controller-manager
----
+# Optional: `kubectl apply -f manifests/policies.yaml`.
+# Allows ingress only to the metrics and health port, from any source.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,4 @@
-# What `service-controller-manager run` needs, and no more: `kubectl apply -f manifests/rbac.yaml`, then run it as this
-# service account. A test keeps this true in both directions (tests/tests/permissions.rs).
+# The permissions of `service-controller-manager run`. A test compares them with its requests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -39,7 +38,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Who asks for metrics, and whether they may, is for the API server to say.
+  # Delegated authentication and authorization for /metrics.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]

@@ -1,5 +1,5 @@
-# `kubectl apply -k manifests/allocation`: what manifests/ledger has, and service-allocation-controller with it: for an API server that
-# gives Services no addresses and no ports. On one that does (kube-apiserver), apply manifests/ledger.
+# `kubectl apply -k manifests/allocation`: manifests/ledger plus service-allocation-controller, for an API server that does
+# not allocate cluster IPs and node ports. With kube-apiserver, apply manifests/ledger instead.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# What service-allocation-controller needs beyond the other controllers of the ledger (tests/tests/manifests_overlays.rs).
+# The permissions that service-allocation-controller needs in addition to the ledger's.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

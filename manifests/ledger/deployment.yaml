@@ -5,10 +5,11 @@ metadata:
   namespace: kube-system
 spec:
   minAvailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: service-ledger}
 ---
-# Nobody has to reach it but whoever scrapes and the kubelet.
+# Allows ingress only to the metrics and health port, from any source.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -28,13 +29,17 @@ metadata:
   name: service-ledger
   namespace: kube-system
 spec:
-  # One works, the other waits for its Lease.
+  # One replica leads; the other stands by.
   replicas: 2
+  # With hostNetwork, a new pod can start only after an old one has released the port.
+  strategy:
+    rollingUpdate: {maxUnavailable: 1}
   selector:
     matchLabels: {app: service-ledger}
   template:
     metadata:
       labels: {app: service-ledger}
+      annotations: {kubectl.kubernetes.io/default-container: service-ledger}
     spec:
       serviceAccountName: service-ledger
       enableServiceLinks: false
@@ -44,12 +49,43 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              preference:
+                matchExpressions:
+                  - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+      tolerations:
+        - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+        # Leave a failed node sooner than the default of 300 s.
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      # Replicas share a node only when no other node is schedulable.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels: {app: service-ledger}
+      # The CRDs are not resources of this folder, because deleting a CRD deletes all of its objects.
+      initContainers:
+        - name: install-crds
+          image: service-controller-manager:0.1.0
+          imagePullPolicy: IfNotPresent
+          args: [install-crds]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests: {cpu: 20m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
       containers:
         - name: service-ledger
           image: service-controller-manager:0.1.0
@@ -58,20 +94,23 @@ spec:
             - run
             - --controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller
             - --leader-elect-resource-name=service-ledger
-            # That of kube-apiserver; NodePortRanges add to it.
+            # Must match kube-apiserver's; NodePortRanges add to it.
             - --service-node-port-range=30000-32767
             - --repair=safe
             - --bind-address=0.0.0.0
             - --secure-port=10257
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - {name: metrics, containerPort: 10257, protocol: TCP}
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: HTTPS}
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics, scheme: HTTPS}
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             requests: {cpu: 20m, memory: 64Mi}
             limits: {memory: 256Mi}

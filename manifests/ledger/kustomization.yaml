@@ -1,10 +1,10 @@
-# `kubectl apply -k manifests/ledger`: our kinds, and the controllers that keep the ledger of addresses and node ports true,
-# beside an API server that allocates itself.
+# `kubectl apply -k manifests/ledger`: the controllers that record and audit cluster IPs and node ports.
+# Its pods install the CRDs; `kubectl delete -k` keeps the CRDs and their objects.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-  - ../crds
   - rbac.yaml
+  - rbac-crds.yaml
   - deployment.yaml
 images:
   - name: service-controller-manager

@@ -1,5 +1,4 @@
-# The least rights that the controllers of the ledger can do with. A test keeps this true in both directions
-# (tests/tests/ledger_manifests.rs).
+# The permissions of the ledger's controllers. A test compares them with their requests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -14,14 +13,14 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # What is wrong is read anew before it is told.
+  # `get` confirms a finding before it is reported.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, list, watch]
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list, watch]
-  # The entry of a living Service is made again; one that no Service has is freed. `patch` is for --protect-addresses.
+  # Missing objects are recreated and leaked ones deleted. `patch` is for --protect-addresses.
   - apiGroups: [networking.k8s.io]
     resources: [ipaddresses]
     verbs: [create, delete, get, list, patch, watch]
@@ -40,7 +39,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
-  # Who asks for metrics, and whether they may, is for the API server to say.
+  # Delegated authentication and authorization for /metrics.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]

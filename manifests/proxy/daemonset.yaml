@@ -1,4 +1,4 @@
-# One proxy on each node, in the node's network. Give --cluster-cidr the cluster's pod networks.
+# One proxy on each node, in the node's network namespace. The settings for your cluster are in kustomization.yaml.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -20,6 +20,10 @@ spec:
       serviceAccountName: service-node-proxy
       priorityClassName: system-node-critical
       hostNetwork: true
+      enableServiceLinks: false
+      securityContext:
+        seccompProfile:
+          type: RuntimeDefault
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
@@ -30,17 +34,12 @@ spec:
           args:
             - proxy
             - --hostname-override=$(NODE_NAME)
-            - --cluster-cidr=10.244.0.0/16
           env:
             - name: NODE_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            # The cluster IP of the API server works only once the proxy does: put the control plane's own address here.
-            - name: KUBERNETES_SERVICE_HOST
-              value: kubernetes.control-plane.internal
-            - name: KUBERNETES_SERVICE_PORT
-              value: "6443"
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             runAsUser: 0
             allowPrivilegeEscalation: false

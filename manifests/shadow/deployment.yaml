@@ -1,4 +1,4 @@
-# Nobody has to reach it but whoever scrapes and the kubelet.
+# Allows ingress only to the metrics and health port, from any source.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -18,7 +18,7 @@ metadata:
   name: service-shadow
   namespace: kube-system
 spec:
-  # It has no Lease: each replica would tell the same.
+  # There is no leader election, so a second replica would repeat every report.
   replicas: 1
   selector:
     matchLabels: {app: service-shadow}
@@ -33,6 +33,8 @@ spec:
         runAsUser: 65532
         runAsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
       containers:
         - name: service-shadow
           image: service-controller-manager:0.1.0
@@ -42,19 +44,22 @@ spec:
             - --shadow
             - --shadow-grace=30s
             - --controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller,service-cidr-controller,ip-address-audit-controller
-            # That of kube-apiserver; NodePortRanges add to it.
+            # Must match kube-apiserver's; NodePortRanges add to it.
             - --service-node-port-range=30000-32767
             - --bind-address=0.0.0.0
             - --secure-port=10257
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - {name: metrics, containerPort: 10257, protocol: TCP}
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: HTTPS}
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: metrics, scheme: HTTPS}
             periodSeconds: 5
+            timeoutSeconds: 5
           resources:
             requests: {cpu: 20m, memory: 64Mi}
             limits: {memory: 256Mi}

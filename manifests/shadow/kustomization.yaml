@@ -1,5 +1,5 @@
-# `kubectl apply -k manifests/shadow`: every controller plans beside those that are in charge, and nothing is written. What lasts and
-# differs is logged once and counted in service_controller_shadow_differences.
+# `kubectl apply -k manifests/shadow`: read-only controllers alongside upstream's. Each persistent difference is logged once
+# and counted in service_controller_shadow_differences.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

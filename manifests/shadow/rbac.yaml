@@ -1,4 +1,4 @@
-# Who writes nothing needs to read only. A test keeps this true in both directions (tests/tests/manifests_overlays.rs).
+# Shadow mode needs only read permissions. A test compares them with its requests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -13,7 +13,7 @@ rules:
   - apiGroups: [""]
     resources: [namespaces, nodes, pods]
     verbs: [get, list, watch]
-  # What is shown of a difference is read when it is told.
+  # `get` confirms a difference before it is reported.
   - apiGroups: [""]
     resources: [endpoints, services]
     verbs: [get, list, watch]
@@ -26,7 +26,7 @@ rules:
   - apiGroups: [service-control-plane.io]
     resources: [nodeportranges, nodeports, servicepools]
     verbs: [get, list, watch]
-  # Who asks for metrics, and whether they may, is for the API server to say.
+  # Delegated authentication and authorization for /metrics.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]

@@ -1,9 +1,10 @@
-# `kubectl apply -k manifests/webhook`: our kinds, and the admission webhook that steers by ServicePools.
+# `kubectl apply -k manifests/webhook`: the admission webhook that allocates from ServicePools.
+# Its pods install the CRDs; `kubectl delete -k` keeps the CRDs and their objects.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-  - ../crds
   - rbac.yaml
+  - rbac-crds.yaml
   - statefulset.yaml
   - configuration.yaml
 images:

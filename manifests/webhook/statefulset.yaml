@@ -15,10 +15,11 @@ metadata:
   namespace: kube-system
 spec:
   minAvailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: service-webhook}
 ---
-# The API server asks at one port, whoever scrapes and the kubelet at the other.
+# Allows ingress only to the admission port and the metrics and health port, from any source.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -48,9 +49,52 @@ spec:
   template:
     metadata:
       labels: {app: service-webhook}
+      annotations: {kubectl.kubernetes.io/default-container: webhook}
     spec:
       serviceAccountName: service-webhook
       priorityClassName: system-cluster-critical
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      nodeSelector:
+        kubernetes.io/os: linux
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              preference:
+                matchExpressions:
+                  - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+      tolerations:
+        - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+        # Leave a failed node sooner than the default of 300 s.
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+      # Replicas share a node only when no other node is schedulable.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels: {app: service-webhook}
+      # The CRDs are not resources of this folder, because deleting a CRD deletes all of its objects.
+      initContainers:
+        - name: install-crds
+          image: service-controller-manager
+          imagePullPolicy: IfNotPresent
+          args: [install-crds]
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests: {cpu: 20m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
       containers:
         - name: webhook
           image: service-controller-manager
@@ -59,18 +103,22 @@ spec:
             - name: SCM_REPLICA_INDEX
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+          terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - {name: webhook, containerPort: 9443}
             - {name: metrics, containerPort: 10257}
           readinessProbe:
             httpGet: {path: /readyz, port: metrics, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 5
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: HTTPS}
+            timeoutSeconds: 5
+            failureThreshold: 6
           resources:
             requests: {cpu: 50m, memory: 64Mi}
+            limits: {memory: 256Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            runAsNonRoot: true
-            runAsUser: 65532
             capabilities: {drop: [ALL]}

@@ -257,7 +257,7 @@ fn the_image_is_the_one_that_the_dockerfile_makes() {
         (kustomization.api_version.as_str(), kustomization.kind.as_str()),
         ("kustomize.config.k8s.io/v1beta1", "Kustomization")
     );
-    assert_eq!(kustomization.resources, ["rbac.yaml", "deployment.yaml"]);
+    assert_eq!(kustomization.resources, ["rbac.yaml", "deployment.yaml", "disruption-budget.yaml"]);
     let image = container().image.unwrap();
     let (name, tag) = image.split_once(':').unwrap();
     assert_eq!(tag, env!("CARGO_PKG_VERSION"));
@@ -402,9 +402,9 @@ async fn kubectl_takes_the_manifests() {
     for program in programs().await {
         let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
         let all = lab.ok(&format!("kustomize {manifests}")).await;
-        assert_eq!(all.matches("\nkind: ").count(), 6, "{all}");
-        // The lab has no roles: everyone who knows its token may do anything.
-        let known = all.split("---\n").filter(|object| !object.contains("rbac.authorization.k8s.io"));
+        assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
+        // The lab serves neither RBAC nor PodDisruptionBudgets.
+        let known = all.split("---\n").filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
         let known = known.collect::<Vec<_>>().join("---\n");
         let misspelt = known.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
         has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);

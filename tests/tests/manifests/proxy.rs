@@ -38,7 +38,7 @@ fn arguments() -> ProxyArgs {
 fn the_command_line_knows_the_arguments() {
     let args = arguments();
     assert_eq!(args.hostname_override.as_deref(), Some("one"));
-    assert!(!args.rules.cluster_cidr.is_empty(), "pods' traffic is known by their networks");
+    assert!(KUSTOMIZATION.contains("--cluster-cidr="), "pod traffic is recognised by its CIDR");
     assert!(!args.instead.cleanup && !args.instead.dry_run);
     let named = container().env.unwrap();
     let node = named.iter().find(|of| of.name == "NODE_NAME").unwrap();
