@@ -1,0 +1,141 @@
+#!/usr/bin/env python3
+"""Lists the public Rust items of a release that the working tree has lost or changed.
+
+Usage: hack/check-public-api.py [REVISION]    (default: 1cebba0)
+
+Compares rustdoc's JSON for both trees: paths, signatures, trait implementations, and the members
+of structs and enums that callers can construct or match. cargo-semver-checks does not follow
+re-exports between crates, on which the service-controllers facade relies.
+Exits with status 1 if anything differs.
+"""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+Json = dict[str, Any]
+ROOT = Path(__file__).resolve().parent.parent
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+
+
+def document(tree: Path) -> dict[str, Json]:
+    """Returns rustdoc's JSON for each product crate."""
+    for stale in TARGET.glob("doc/service_*.json"):
+        stale.unlink()
+    flags = "-Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow"
+    env = os.environ | {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(TARGET)}
+    command = "cargo doc --quiet --no-deps --lib --workspace --exclude service-tests"
+    subprocess.run(command.split(), cwd=tree, env=env, check=True)
+    return {file.stem: json.loads(file.read_text()) for file in TARGET.glob("doc/service_*.json")}
+
+
+def shape(value: Any) -> Any:
+    """Removes what callers cannot observe from a signature: IDs, module paths and parameter names."""
+    if isinstance(value, list):
+        return [shape(member) for member in value]
+    if not isinstance(value, dict):
+        return value
+    kept = {key: shape(member) for key, member in value.items() if key not in ("id", "const", "is_const", "expr")}
+    if "path" in kept:
+        kept["path"] = kept["path"].split("::")[-1]
+    if "is_c_variadic" in kept:
+        kept["inputs"] = [type_ for _, type_ in kept["inputs"]]
+    return kept
+
+
+class Api:
+    """The items that are reachable from the roots of a workspace's crates."""
+
+    def __init__(self, crates: dict[str, Json]) -> None:
+        self.crates = crates
+        self.definitions = {
+            (tuple(entry["path"]), entry["kind"]): (name, int(id_))
+            for name, crate in crates.items()
+            for id_, entry in crate["paths"].items()
+            if entry["crate_id"] == 0 and id_ in crate["index"]
+        }
+
+    def items(self) -> dict[str, Any]:
+        return dict(pair for name, crate in self.crates.items() for pair in self.walk(name, crate["root"], name))
+
+    def members(self, crate: str, ids: list[int | None], path: str) -> Iterator[tuple[str, Any]]:
+        for id_ in ids:
+            if id_ is None:
+                continue
+            item = self.crates[crate]["index"][str(id_)]
+            if use := item["inner"].get("use"):
+                yield from self.walk(crate, use["id"], path if use["is_glob"] else f"{path}::{use['name']}")
+            else:
+                yield from self.walk(crate, id_, f"{path}::{item['name']}")
+
+    def walk(self, crate: str, id_: int, path: str) -> Iterator[tuple[str, Any]]:
+        index = self.crates[crate]["index"]
+        if str(id_) not in index:
+            entry = self.crates[crate]["paths"][str(id_)]
+            if home := self.definitions.get((tuple(entry["path"]), entry["kind"])):
+                yield from self.walk(*home, path)
+            else:
+                yield path, entry["path"][-1]
+            return
+        ((kind, body),) = index[str(id_)]["inner"].items()
+        if kind in ("module", "trait"):
+            yield f"{path} ({kind})", None
+            yield from self.members(crate, body["items"], path)
+        elif kind in ("struct", "enum", "variant"):
+            ids, closed = fields(body)
+            yield f"{path} ({kind})", shape(body.get("generics"))
+            if closed and "non_exhaustive" not in index[str(id_)]["attrs"]:
+                yield f"{path} (member list)", sorted(index[str(member)]["name"] for member in ids)
+            yield from self.members(crate, ids, path)
+            for impl in (index[str(impl)]["inner"]["impl"] for impl in body.get("impls", [])):
+                if impl["trait"] is None:
+                    yield from self.members(crate, impl["items"], path)
+                elif not impl["blanket_impl"] and not impl["is_negative"]:
+                    trait = shape(impl["trait"])
+                    if not impl["is_synthetic"] or trait["path"] in ("Send", "Sync"):
+                        yield f"{path}: {trait['path']}{trait['args'] or ''}", None
+        else:
+            yield f"{path} ({kind})", shape(body)
+
+
+def fields(body: Json) -> tuple[list[int | None], bool]:
+    """Returns the public fields or variants of a type, and whether it has no others."""
+    if "variants" in body:
+        return body["variants"], not body["has_stripped_variants"]
+    if isinstance(body["kind"], str):
+        return [], True
+    (form,) = body["kind"].values()
+    if isinstance(form, list):
+        return form, None not in form
+    return form["fields"], not form["has_stripped_fields"]
+
+
+def report(old: dict[str, Any], new: dict[str, Any]) -> int:
+    """Prints the differences and returns the exit status."""
+    broken = [path for path in old if path not in new or old[path] != new[path]]
+    for path in broken:
+        listed = path in new and path.endswith("(member list)")
+        print("changed" if path in new else "missing", path, *(sorted({*old[path]} ^ {*new[path]}) if listed else []))
+    print(f"{len(old) - len(broken)} of {len(old)} public items are unchanged")
+    return int(bool(broken) or not old)
+
+
+def main() -> int:
+    revision = sys.argv[1] if len(sys.argv) > 1 else "1cebba0"
+    with tempfile.TemporaryDirectory() as released:
+        archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
+        subprocess.run(["tar", "-xm", "-C", released], input=archive, check=True)
+        old = Api(document(Path(released))).items()
+    # Both trees share the target directory, where cargo compares modification times.
+    for root in subprocess.check_output(["git", "ls-files", "*/src/lib.rs"], cwd=ROOT, text=True).split():
+        (ROOT / root).touch()
+    return report(old, Api(document(ROOT)).items())
+
+
+if __name__ == "__main__":
+    sys.exit(main())
