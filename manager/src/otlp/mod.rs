@@ -120,17 +120,24 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
         SpanExporter::builder().with_tonic().with_endpoint(&config.endpoint).with_timeout(TIMEOUT).build();
     let mut exporter =
         built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), why: error.to_string() })?;
-    let attributes = [KeyValue::new("service.version", env!("CARGO_PKG_VERSION"))];
-    exporter.set_resource(
-        &Resource::builder()
-            .with_service_name("service-controller-manager")
-            .with_attributes(attributes)
-            .build(),
-    );
+    exporter.set_resource(&resource(&Resource::builder().build()));
     let (sender, receiver) = mpsc::channel(WAITING);
     let (lost, stop) = (Arc::new(Mutex::new(0)), CancellationToken::new());
     let sending = send_all(exporter, receiver, Arc::clone(&lost), stop.clone(), config.endpoint.clone());
     Ok((Spans { sender, lost }, Sending { task: tokio::spawn(sending), stop }))
+}
+
+/// Our default attributes, overridden by those `detected` from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.
+fn resource(detected: &Resource) -> Resource {
+    let instance = std::env::var("HOSTNAME").unwrap_or_else(|_| uuid::Uuid::new_v4().to_string());
+    // The SDK fills in a placeholder when no service name is configured.
+    let configured = detected.iter().filter(|(_, value)| !value.as_str().starts_with("unknown_service"));
+    Resource::builder_empty()
+        .with_service_name("service-controller-manager")
+        .with_attribute(KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
+        .with_attribute(KeyValue::new("service.instance.id", instance))
+        .with_attributes(configured.map(|(key, value)| KeyValue::new(key.clone(), value.clone())))
+        .build()
 }
 
 async fn send_all(

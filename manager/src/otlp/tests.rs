@@ -46,3 +46,13 @@ async fn nobody_waits_for_a_collector_that_is_away() {
     assert_eq!(*spans.lost.lock(), WAITING as u64);
     sending.finish().await;
 }
+
+#[test]
+fn the_environment_overrides_the_service_name() {
+    for (detected, expected) in [("ledger", "ledger"), ("unknown_service:scm", "service-controller-manager")]
+    {
+        let resource = resource(&Resource::builder_empty().with_service_name(detected).build());
+        assert_eq!(resource.get(&"service.name".into()), Some(expected.into()));
+        assert!(resource.get(&"service.instance.id".into()).is_some());
+    }
+}
