@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use serde::Deserialize;
 
 use crate::leadership::NotLeading;
-use crate::objects::{EndpointsWire, SliceWire};
+use crate::objects::{EndpointsWire, ObjectKind, SliceWire};
 use crate::text::Text;
 
 /// The kind of object a request is about.
@@ -228,6 +228,14 @@ pub enum WatchError {
     /// The answer is nothing an API server says.
     #[error("unreadable answer: {0}")]
     Unreadable(String),
+}
+
+impl WatchError {
+    /// Whether this error means that the server lacks `kind` and that its consumers can run without it.
+    #[must_use]
+    pub const fn is_not_served(&self, kind: ObjectKind) -> bool {
+        matches!(self, Self::Refused(RequestError::NotFound(_))) && kind.if_not_served().is_some()
+    }
 }
 
 /// What a request came to.

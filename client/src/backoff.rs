@@ -17,11 +17,17 @@ impl Backoff {
     /// The wait after one more failure.
     #[must_use]
     pub fn after(&mut self, error: &RequestError) -> Duration {
+        self.after_at_most(error, LONGEST)
+    }
+
+    /// Like [`after`](Self::after), but doubling stops at `longest`. Jitter and `Retry-After` may exceed it.
+    #[must_use]
+    pub fn after_at_most(&mut self, error: &RequestError, longest: Duration) -> Duration {
         if let RequestError::Busy { after: Some(after), .. } = error {
             // A server that has more to refuse asks for longer waits itself; longer ones still would leave its time unused.
             return after.mul_f64(1.0 + 0.25 * rand::random::<f64>()).max(FIRST);
         }
-        let wait = FIRST.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(LONGEST);
+        let wait = FIRST.saturating_mul(2_u32.saturating_pow(self.failures.min(16))).min(longest);
         self.failures += 1;
         wait.mul_f64(0.75 + 0.5 * rand::random::<f64>())
     }

@@ -16,12 +16,18 @@ const REQUEST: Duration = Duration::from_secs(30);
 
 /// The server did not answer in time. Whether it did what it was asked for is not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no answer of the API server within {0:?}")]
+#[error("timed out after {0:?}")]
 struct Overdue(Duration);
 
 /// The same client, in which a request has 30 s to be answered whole. It is not for watches: [`Guard`](crate::watch::guard::Guard) ends those.
 #[must_use]
 pub fn bounded(client: &kube::Client) -> kube::Client {
+    bounded_by(client, REQUEST)
+}
+
+/// Like [`bounded`], with another time limit.
+#[must_use]
+pub fn bounded_by(client: &kube::Client, limit: Duration) -> kube::Client {
     let inner = client.clone();
     let service = service_fn(move |request: Request<Body>| {
         let inner = inner.clone();
@@ -31,7 +37,7 @@ pub fn bounded(client: &kube::Client) -> kube::Client {
                 let body: Bytes = body.collect().await?.to_bytes();
                 Ok::<_, BoxError>(Response::from_parts(parts, Full::new(body)))
             };
-            timeout(REQUEST, exchange).await.map_err(|_| Overdue(REQUEST))?
+            timeout(limit, exchange).await.map_err(|_| Overdue(limit))?
         }
     });
     kube::Client::new(service, client.default_namespace())

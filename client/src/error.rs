@@ -42,7 +42,10 @@ pub fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
             text = format!("{text}: {cause}");
         }
     }
-    text
+    // Names of the libraries' internal layers mean nothing to an operator.
+    ["ServiceError: ", "HyperError: ", "client error (Connect): ", "client error (SendRequest): "]
+        .iter()
+        .fold(text, |text, layer| text.replace(layer, ""))
 }
 
 /// Others' words in a form that is part of a line of the log or of an Event: in one line, and no longer than

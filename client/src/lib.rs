@@ -6,12 +6,15 @@
 pub mod api;
 pub mod backoff;
 pub mod bounded;
+pub mod cause;
+pub mod connect;
 pub mod deadline;
 pub mod error;
 pub mod keys;
 pub mod leadership;
 pub mod metrics;
 pub mod objects;
+pub mod retry;
 pub mod status;
 pub mod text;
 pub mod watch;

@@ -247,10 +247,10 @@ async fn kinds_that_are_not_installed_are_named_once_each_and_again_when_they_co
         };
         ["nodeports", "nodeportranges", "servicepools"].iter().map(of_kind).collect::<Vec<_>>()
     };
-    assert_eq!(told(&lines, "WARN", "install it (manifests/crds)"), [1; 3], "{lines:#?}");
+    assert_eq!(told(&lines, "WARN", "kubectl apply -k manifests/crds"), [1; 3], "{lines:#?}");
     run.server.lacks_ours.store(false, Ordering::Relaxed);
     let lines = run.lines_of(200).await;
-    assert_eq!(told(&lines, "INFO", "the API server serves the kind now"), [1; 3], "{lines:#?}");
+    assert_eq!(told(&lines, "INFO", "the API server now serves"), [1; 3], "{lines:#?}");
     assert_eq!(lines.len(), 3, "{lines:#?}");
 }
 

@@ -6,8 +6,7 @@ use std::str::FromStr;
 use service_controllers::controller::Controller;
 
 /// What the client and its TLS say of a failed request, whoever made it says too, and knows what for.
-const TOLD_ELSEWHERE: &str =
-    "kube_client::client::builder=off,kube_client::client::tls=off,rustls_platform_verifier=off";
+const TOLD_ELSEWHERE: &str = "kube_client::client=off,rustls_platform_verifier=off";
 /// What is ours.
 const OURS: [&str; 6] = [
     "service_client",

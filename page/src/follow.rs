@@ -1,29 +1,30 @@
-//! Watches that keep the tables: one per kind, on kube-runtime.
+//! The watches that fill the tables, one per kind.
 //!
-//! Owns what a failure means for what is shown: a kind that the server does not have, or does not let us read, is said
-//! and tried again; the others go on.
+//! A kind that is missing or failing is marked in its table while the others carry on.
 
 use std::{sync::Arc, time::Duration};
 
-use futures::StreamExt as _;
-use k8s_openapi::api::core::v1 as core;
-use kube::{
-    Api, Client,
-    core::PartialObjectMeta,
-    runtime::watcher::{self, Event, watcher},
+use kube::Client;
+use serde::Deserialize;
+use service_client::{
+    api::{RequestError, WatchError},
+    objects::{IdentityWire, Lenient, ObjectKind, Read, Watched},
+    watch::{
+        guard::{Guard, Observer},
+        outage::Outage,
+        stream::{WatchEvent, follow},
+    },
 };
-use tokio::{task::JoinSet, time::sleep};
+use tokio::task::JoinSet;
 
 use crate::{
     kinds::{self, Kind, Shown, key_of},
     run::Run,
-    tables::State,
+    tables::{State, Tables},
 };
 
-/// A watch that failed is tried again after so long.
-const AGAIN: Duration = Duration::from_secs(5);
-/// One of a kind that the server does not have, after so long.
-const ABSENT: Duration = Duration::from_secs(30);
+/// A broken connection is shown once the backoff has grown to this: the first reconnects usually succeed.
+const REPEATED: Duration = Duration::from_secs(1);
 
 /// Follows all kinds until it is dropped.
 pub(crate) fn all(client: &Client, run: &Arc<Run>) -> JoinSet<()> {
@@ -35,101 +36,101 @@ pub(crate) fn all(client: &Client, run: &Arc<Run>) -> JoinSet<()> {
     watches.spawn(one::<kinds::NodePort>(client.clone(), Arc::clone(run)));
     watches.spawn(one::<kinds::PortRange>(client.clone(), Arc::clone(run)));
     watches.spawn(one::<kinds::Pool>(client.clone(), Arc::clone(run)));
-    watches.spawn(nodes(client.clone(), Arc::clone(run)));
+    watches.spawn(one::<kinds::Node>(client.clone(), Arc::clone(run)));
     watches
 }
 
-async fn one<S: Shown + kube::Resource<DynamicType = kube::core::ApiResource>>(
-    client: Client,
+async fn one<S: Shown>(client: Client, run: Arc<Run>) {
+    let observer = Arc::new(TableState { run: Arc::clone(&run), kind: S::KIND });
+    let guard = Guard::new(Object::<S>::KIND, observer, None);
+    let take = |event| run.change(|tables| apply::<S>(tables, event));
+    follow(&client, &guard, &Outage::default(), take).await;
+}
+
+fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
+    match event {
+        WatchEvent::ListBegins => tables.list_begins(S::KIND),
+        WatchEvent::ListEnds => tables.list_ends(S::KIND),
+        WatchEvent::Restored => {}
+        WatchEvent::Gone(object) => tables.remove(S::KIND, &object.identity().key()),
+        WatchEvent::Seen(object) => match object.read {
+            Read::Whole(object) => tables.set(S::KIND, key_of(object.0.meta()), object.0.row()),
+            Read::Unreadable(unreadable) => unreadable.0.log_undecodable(Object::<S>::KIND, &unreadable.1),
+            Read::Partial(_) => {}
+        },
+    }
+}
+
+/// Makes a shown kind watchable.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(transparent)]
+struct Object<S>(S);
+
+impl<S: Shown> Watched for Object<S> {
+    const KIND: ObjectKind = match S::KIND {
+        Kind::Services => ObjectKind::Services,
+        Kind::Slices => ObjectKind::Slices,
+        Kind::Addresses => ObjectKind::Addresses,
+        Kind::Cidrs => ObjectKind::Cidrs,
+        Kind::NodePorts => ObjectKind::NodePorts,
+        Kind::PortRanges => ObjectKind::NodePortRanges,
+        Kind::Pools => ObjectKind::Pools,
+        Kind::Nodes => ObjectKind::Nodes,
+    };
+    const METADATA_ONLY: bool = matches!(S::KIND, Kind::Nodes);
+
+    fn version(&self) -> &str {
+        self.0.meta().resource_version.as_deref().unwrap_or_default()
+    }
+
+    fn identity(&self) -> IdentityWire {
+        self.0.meta().into()
+    }
+}
+
+/// Shows the state of a watch in its table.
+struct TableState {
     run: Arc<Run>,
-) {
-    let api: Api<S> = Api::all_with(client, &S::KIND.resource());
-    follow(api, &run, S::KIND, |object| (key_of(Shown::meta(object)), object.row())).await;
+    kind: Kind,
 }
 
-/// Of nodes only the metadata is read.
-async fn nodes(client: Client, run: Arc<Run>) {
-    let api: Api<PartialObjectMeta<core::Node>> = Api::all(client);
-    let row = |node: &PartialObjectMeta<core::Node>| {
-        let node = kinds::Node { metadata: node.metadata.clone() };
-        (key_of(&node.metadata), node.row())
-    };
-    follow(api, &run, Kind::Nodes, row).await;
-}
+impl Observer for TableState {
+    fn answered(&self, _: ObjectKind) {}
 
-async fn follow<K>(api: Api<K>, run: &Run, kind: Kind, row: impl Fn(&K) -> (String, String))
-where
-    K: kube::Resource + Clone + serde::de::DeserializeOwned + std::fmt::Debug + Send + 'static,
-{
-    let mut events = std::pin::pin!(watcher(api, watcher::Config::default()));
-    while let Some(event) = events.next().await {
-        match event {
-            Ok(Event::Init) => run.change(|tables| tables.list_begins(kind)),
-            Ok(Event::InitApply(object) | Event::Apply(object)) => {
-                let (key, row) = row(&object);
-                run.change(|tables| tables.set(kind, key, row));
-            }
-            Ok(Event::InitDone) => run.change(|tables| tables.list_ends(kind)),
-            Ok(Event::Delete(object)) => {
-                let key = key_of(object.meta());
-                run.change(|tables| tables.remove(kind, &key));
-            }
-            Err(error) => {
-                let (state, again) = failure(&error);
-                if let Some(state) = state {
-                    run.change(|tables| tables.set_state(kind, state));
-                }
-                sleep(again).await;
-            }
+    fn listed(&self, _: ObjectKind) {}
+
+    fn works(&self, _: ObjectKind) {
+        self.run.change(|tables| tables.set_state(self.kind, State::Current));
+    }
+
+    fn failed(&self, _: ObjectKind, error: &WatchError, again: Duration) {
+        if let Some(state) = state_after(error, again) {
+            self.run.change(|tables| tables.set_state(self.kind, state));
         }
     }
 }
 
-/// What an error means for what is shown, and when the watch is tried again. One that ends and is begun anew is none.
-fn failure(error: &watcher::Error) -> (Option<State>, Duration) {
-    let failing = |error: &kube::Error| match error {
-        kube::Error::Api(status) if status.code == 404 => (Some(State::Absent), ABSENT),
-        kube::Error::Api(status) if status.code == 403 => {
-            (Some(State::Failing(status.message.clone())), ABSENT)
-        }
-        kube::Error::Api(status) => (Some(State::Failing(status.message.clone())), AGAIN),
-        error => (Some(State::Failing(with_causes(error))), AGAIN),
-    };
+fn state_after(error: &WatchError, backoff: Duration) -> Option<State> {
     match error {
-        watcher::Error::NoResourceVersion => (Some(State::Failing(error.to_string())), AGAIN),
-        watcher::Error::InitialListFailed(error) | watcher::Error::WatchStartFailed(error) => failing(error),
-        watcher::Error::WatchError(_) | watcher::Error::WatchFailed(_) => (None, Duration::from_millis(500)),
+        WatchError::Refused(RequestError::NotFound(_)) => Some(State::Absent),
+        WatchError::Refused(RequestError::Rejected { message, .. }) => Some(State::Failing(message.clone())),
+        WatchError::Refused(_) => Some(State::Failing(error.to_string())),
+        _ => (backoff >= REPEATED).then(|| State::Failing(error.to_string())),
     }
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.ends_with(&more) {
-            text = format!("{text}: {more}");
-        }
-        cause = error.source();
-    }
-    text
 }
 
 #[cfg(test)]
 mod tests {
-    use kube::core::Status;
-
     use super::*;
 
-    fn refused(code: u16) -> (Option<State>, Duration) {
-        let status = Status { code, message: "why".to_owned(), ..Status::default() };
-        failure(&watcher::Error::InitialListFailed(kube::Error::Api(Box::new(status))))
-    }
-
     #[test]
-    fn what_a_refused_list_means() {
-        assert_eq!(refused(404), (Some(State::Absent), ABSENT));
-        assert_eq!(refused(403), (Some(State::Failing("why".to_owned())), ABSENT));
-        assert_eq!(refused(500), (Some(State::Failing("why".to_owned())), AGAIN));
+    fn only_lasting_failures_are_shown() {
+        let rejected = |error: RequestError| state_after(&error.into(), Duration::ZERO);
+        assert_eq!(rejected(RequestError::NotFound(String::new())), Some(State::Absent));
+        let forbidden = RequestError::Rejected { code: 403, message: "why".to_owned() };
+        assert_eq!(rejected(forbidden), Some(State::Failing("why".to_owned())));
+        let broken = WatchError::Broken("reset".to_owned());
+        assert_eq!(state_after(&broken, Duration::ZERO), None);
+        assert_eq!(state_after(&broken, REPEATED), Some(State::Failing(broken.to_string())));
     }
 }

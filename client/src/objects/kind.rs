@@ -86,6 +86,23 @@ impl ObjectKind {
         }
     }
 
+    /// For a kind that a supported server may lack: what is off without it, and the remedy.
+    #[must_use]
+    pub const fn if_not_served(self) -> Option<(&'static str, &'static str)> {
+        const UPGRADE: &str = "it needs Kubernetes 1.33 or later";
+        const INSTALL: &str = "install the CRDs with `kubectl apply -k manifests/crds`";
+        match self {
+            Self::Cidrs => Some(("ServiceCIDR support is off", UPGRADE)),
+            Self::Addresses => Some(("cluster IP allocation and auditing are off", UPGRADE)),
+            Self::NodePorts => Some(("node ports are not recorded", INSTALL)),
+            Self::NodePortRanges => Some(("only --service-node-port-range defines node ports", INSTALL)),
+            Self::Pools => Some(("pools are off", INSTALL)),
+            Self::Nodes | Self::Services | Self::Pods | Self::Slices | Self::Endpoints | Self::Namespaces => {
+                None
+            }
+        }
+    }
+
     /// The path of all objects of this kind.
     #[must_use]
     pub fn path(self) -> String {

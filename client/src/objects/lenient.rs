@@ -24,6 +24,9 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// Its kind.
     const KIND: ObjectKind;
 
+    /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
+    const METADATA_ONLY: bool = false;
+
     /// Its version.
     fn version(&self) -> &str;
 
@@ -33,6 +36,39 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// The metadata, if it came alone: of a kind that is not watched so it never does.
     fn metadata_alone(&mut self) -> Option<MetaWire> {
         None
+    }
+}
+
+impl From<&ObjectMeta> for IdentityWire {
+    fn from(meta: &ObjectMeta) -> Self {
+        Self {
+            name: meta.name.clone().unwrap_or_default(),
+            namespace: meta.namespace.clone().unwrap_or_default(),
+            uid: meta.uid.clone().unwrap_or_default(),
+            resource_version: meta.resource_version.clone().unwrap_or_default(),
+        }
+    }
+}
+
+impl IdentityWire {
+    /// `namespace/name`, or the name of a cluster-scoped object.
+    #[must_use]
+    pub fn key(&self) -> String {
+        if self.namespace.is_empty() {
+            self.name.clone()
+        } else {
+            format!("{}/{}", self.namespace, self.name)
+        }
+    }
+
+    /// Logs that this object is skipped because it failed to decode.
+    pub fn log_undecodable(&self, kind: ObjectKind, error: &str) {
+        tracing::error!(
+            kind = kind.resource(),
+            object = self.key(),
+            error,
+            "skipping an object that cannot be decoded"
+        );
     }
 }
 
@@ -153,6 +189,10 @@ impl<K: Watched> kube::Resource for Lenient<K> {
 
     fn plural((): &()) -> Cow<'_, str> {
         K::KIND.resource().into()
+    }
+
+    fn metadata_api() -> bool {
+        K::METADATA_ONLY
     }
 
     fn meta(&self) -> &ObjectMeta {

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{Request, Response, header};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
@@ -20,23 +20,21 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tower::service_fn;
 
 use super::lines::Lines;
+use super::request::{self, JSON};
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
-use crate::error::{in_a_line, with_causes};
-use crate::keys;
+use crate::error::with_causes;
 use crate::objects::{ObjectKind, partial};
-use crate::status::{METADATA, request_error, retry_after};
+use crate::status::METADATA;
 
 /// The server ends a watch after so long; another one continues where it ended.
 pub const WATCH: Duration = Duration::from_secs(290);
 /// A server that does not keep to that is gone.
 const OVERDUE: Duration = Duration::from_secs(15);
-/// A page of a list that takes longer has failed.
-const PAGE: Duration = Duration::from_mins(1);
 /// A watch that ended sooner without an event is not begun again at once.
 const SHORT: Duration = Duration::from_secs(1);
 /// A line longer than any object (the API server stores at most 1.5 MiB) is no line.
@@ -52,6 +50,14 @@ pub trait Observer: Send + Sync {
     fn works(&self, kind: ObjectKind);
     /// The watch failed and is tried again after a while.
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration);
+}
+
+/// Ignores everything.
+impl Observer for () {
+    fn answered(&self, _: ObjectKind) {}
+    fn listed(&self, _: ObjectKind) {}
+    fn works(&self, _: ObjectKind) {}
+    fn failed(&self, _: ObjectKind, _: &WatchError, _: Duration) {}
 }
 
 /// What is known of the watch of a kind.
@@ -106,7 +112,19 @@ struct ListMeta {
 
 /// Whether a version was given out before another.
 fn is_before(now: &str, version: &str) -> bool {
-    matches!((now.parse::<u64>(), version.parse::<u64>()), (Ok(now), Ok(version)) if now < version)
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    (now.len(), now) < (version.len(), version) && is_number(now) && is_number(version)
+}
+
+/// The controllers store versions as 64-bit numbers, like etcd. Logs once if the server's do not fit.
+fn check_width(version: &str) {
+    static LOGGED: AtomicBool = AtomicBool::new(false);
+    if version.parse::<u64>().is_err() && !LOGGED.swap(true, Ordering::Relaxed) {
+        tracing::error!(
+            version,
+            "the API server's resource versions are not 64-bit integers; the controllers do not support this storage backend"
+        );
+    }
 }
 
 impl Guard {
@@ -234,6 +252,7 @@ impl Guard {
     ) -> Result<Response<Answer>, WatchError> {
         let (parts, _) = request.into_parts();
         let (path, query) = (parts.uri.path().to_owned(), parts.uri.query().unwrap_or_default().to_owned());
+        let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or(JSON);
         match query.split('&').find_map(|part| part.strip_prefix("resourceVersion=")) {
             Some(version) if query.split('&').any(|part| part == "watch=true") => {
                 let (asked, version) = (version, self.go_on_from(version));
@@ -242,9 +261,9 @@ impl Guard {
                     &format!("resourceVersion={version}"),
                     1,
                 );
-                self.watch(client, &path, &query, &version).await
+                self.watch(client, &path, &query, accept, &version).await
             }
-            _ => self.list(client, &path, &query).await,
+            _ => self.list(client, &path, &query, accept).await,
         }
     }
 
@@ -254,10 +273,11 @@ impl Guard {
         client: &kube::Client,
         path: &str,
         query: &str,
+        accept: &str,
     ) -> Result<Response<Answer>, WatchError> {
         let (uri, mut backoff) = (format!("{path}?{}", query.trim_start_matches('&')), Backoff::default());
         let body = loop {
-            match page(client, &uri).await {
+            match request::page(client, &uri, accept).await {
                 Err(WatchError::Refused(busy @ RequestError::Busy { .. })) if query.contains("continue=") => {
                     let wait = backoff.after(&busy);
                     self.observer.failed(self.kind, &busy.into(), wait);
@@ -268,6 +288,7 @@ impl Guard {
         };
         self.answered();
         let ListMeta { resource_version, r#continue } = list_meta(&body)?;
+        check_width(&resource_version);
         let mut known = self.known.lock();
         if is_before(&resource_version, &known.version) {
             known.restored = true;
@@ -296,6 +317,7 @@ impl Guard {
         client: &kube::Client,
         path: &str,
         query: &str,
+        accept: &str,
         version: &str,
     ) -> Result<Response<Answer>, WatchError> {
         if self.ended_at_once(version) {
@@ -312,7 +334,7 @@ impl Guard {
             return Ok(gone("the server was put back to an earlier state"));
         }
         if check {
-            let now = list_meta(&page(client, &format!("{path}?limit=1")).await?)?.resource_version;
+            let now = list_meta(&request::probe(client, path, query).await?)?.resource_version;
             self.answered();
             let mut known = self.known.lock();
             known.check = false;
@@ -322,12 +344,12 @@ impl Guard {
             }
         }
         let only_metadata = self.partial.as_ref().is_some_and(|partial| partial.load(Ordering::Relaxed));
-        let accept = if only_metadata { METADATA } else { "application/json" };
+        let accept = if only_metadata { METADATA } else { accept };
         let uri = format!("{path}?{}", query.trim_start_matches('&'));
-        let opened = timeout(PAGE, get(client, &uri, accept)).await;
-        let body = match opened.map_err(|_| silent("none to the watch in time")).and_then(|opened| opened) {
+        let body = match request::open(client, &uri, accept).await {
             Err(WatchError::Expired(message)) => return Ok(gone(&message)),
-            body => body?,
+            // The server may come back from a backup.
+            body => body.inspect_err(|_| self.known.lock().check = true)?,
         };
         self.answered();
         self.cut.store(false, Ordering::Relaxed);
@@ -402,41 +424,6 @@ fn gone(message: &str) -> Response<Answer> {
     Response::new(whole(line.into()))
 }
 
-/// Reads one page of a list.
-async fn page(client: &kube::Client, uri: &str) -> Result<Bytes, WatchError> {
-    let read = async { get(client, uri, "application/json").await?.collect().await.map_err(|e| broken(&e)) };
-    Ok(timeout(PAGE, read).await.map_err(|_| silent("a page took too long"))??.to_bytes())
-}
-
-/// Sends a GET; gives the body of a good answer.
-async fn get(client: &kube::Client, uri: &str, accept: &'static str) -> Result<Body, WatchError> {
-    let request = Request::get(uri)
-        .header(header::ACCEPT, HeaderValue::from_static(accept))
-        .header(header::USER_AGENT, HeaderValue::from_static(keys::USER_AGENT))
-        .body(Body::empty())
-        .map_err(|error| WatchError::Unreadable(error.to_string()))?;
-    let response = client.send(request).await.map_err(silent)?;
-    let (status, after) = (response.status(), retry_after(response.headers()));
-    let body = response.into_body();
-    if status.is_success() {
-        return Ok(body);
-    }
-    let said: Bytes = body.collect().await.map_err(|e| broken(&e))?.to_bytes();
-    match request_error(status, after, &said) {
-        RequestError::Conflict(message) if status == StatusCode::GONE => Err(WatchError::Expired(message)),
-        error => Err(error.into()),
-    }
-}
-
-/// There is no answer.
-fn silent(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> WatchError {
-    RequestError::Unreachable(with_causes(&*error.into())).into()
-}
-
-fn broken(error: &(dyn std::error::Error + 'static)) -> WatchError {
-    WatchError::Broken(in_a_line(&with_causes(error)))
-}
-
 /// Why the body of a watch ended before its time. (kube warns of each unexpected end by itself; one outage is one line.)
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -469,9 +456,7 @@ impl WatchBody {
 
     /// Nothing comes for now: whether the watch has lasted for a while, and whether it lasts for too long.
     fn poll_waiting(&mut self, context: &mut Context<'_>) -> Poll<BrokenOff> {
-        if self.guard.partial.is_some() {
-            *self.guard.waker.lock() = Some(context.waker().clone());
-        }
+        *self.guard.waker.lock() = Some(context.waker().clone());
         if self.proves.as_mut().is_some_and(|proves| proves.as_mut().poll(context).is_ready()) {
             self.proves = None;
             self.guard.works();

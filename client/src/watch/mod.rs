@@ -1,10 +1,11 @@
-//! Watches: a kind is listed and followed for ever.
+//! Lists and watches that survive every failure.
 //!
-//! `stream` follows a kind with kube's watcher, `guard` gives that what it does not see, `lines` puts
-//! events into the form that it reads, `outage` ends the waits for a server
-//! that gave no answer. What the events say is the feed's business.
+//! [`stream`] drives kube's watcher and backs off. [`guard`] handles what that watcher overlooks. [`health`] records which
+//! caches are stale and which kinds are not served. [`outage`] ends backoffs early when the server returns.
 
 pub mod guard;
+pub mod health;
 mod lines;
 pub mod outage;
+mod request;
 pub mod stream;

@@ -1,12 +1,13 @@
-//! Follows a kind for ever, across all failures: kube's watcher, with a wait after each of its errors.
+//! Follows a kind across all failures: kube's watcher, with a backoff after each error.
 //!
-//! Owns which wait follows which failure; nothing here holds objects.
+//! Owns the retry policy of watches. It holds no objects.
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use kube::core::{ClusterResourceScope, Status};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, runtime};
@@ -21,8 +22,16 @@ use crate::error::{in_a_line, with_causes};
 use crate::objects::{Lenient, ObjectKind, Watched};
 use crate::status::request_error_of;
 
-/// Refused credentials are tried again after so long at most: as often as they are read again.
-const CREDENTIALS: Duration = Duration::from_secs(10);
+/// Longest backoff while the server is unreachable. Such attempts cost it nothing, and recovery waits for the next one.
+const UNREACHABLE: Duration = Duration::from_secs(3);
+/// Longest backoff before a watch is reopened, or after 401.
+const REOPEN: Duration = Duration::from_secs(6);
+/// Longest backoff before a list, which is expensive.
+const RELIST: Duration = Duration::from_secs(30);
+/// How often to check whether a missing CRD was installed.
+const MISSING_CRD: Duration = Duration::from_secs(5);
+/// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
+const MISSING_BUILT_IN: Duration = Duration::from_secs(30);
 
 /// What a watch yields.
 #[derive(Debug)]
@@ -39,10 +48,23 @@ pub enum WatchEvent<O> {
     ListEnds,
 }
 
-/// The settings of kube's watcher for a kind.
-fn config(kind: ObjectKind) -> watcher::Config {
-    #[allow(clippy::cast_possible_truncation)] // 290
-    watcher::Config::default().page_size(kind.page_size()).timeout(WATCH.as_secs() as u32)
+/// Which objects of a kind to follow. The default is all of them.
+#[derive(Clone, Debug, Default)]
+pub struct Selectors {
+    /// A label selector.
+    pub labels: Option<String>,
+    /// A field selector.
+    pub fields: Option<String>,
+}
+
+fn config(kind: ObjectKind, selectors: &Selectors) -> watcher::Config {
+    watcher::Config {
+        label_selector: selectors.labels.clone(),
+        field_selector: selectors.fields.clone(),
+        page_size: Some(kind.page_size()),
+        timeout: u32::try_from(WATCH.as_secs()).ok(),
+        ..watcher::Config::default()
+    }
 }
 
 /// What a watch can be of: an object that can always be decoded, whatever the server sends.
@@ -58,53 +80,88 @@ pub trait Followed:
 
 impl<K: Watched> Followed for Lenient<K> {}
 
-/// The waits after failures.
+/// One backoff per class of failure, so that a long outage does not slow the retries of a server that is starting.
 #[derive(Debug, Default)]
 struct Waits {
-    /// There is no answer, or none that helps.
-    outages: Backoff,
-    /// A watch is answered and ends at once.
-    short: Backoff,
-    /// A list is called for. A server that calls for one is there: it does not wait for as long as one that was not.
-    lists: Backoff,
+    unreachable: Backoff,
+    /// Error responses.
+    rejected: Backoff,
+    /// Responses that break off or cannot be decoded.
+    broken: Backoff,
+    /// Expired versions.
+    relists: Backoff,
+    /// Whether the next request is a list.
+    listing: bool,
 }
 
 impl Waits {
     fn progress(&mut self, guard: &Guard) {
         let (answered, proven) = guard.take_progress();
         if answered {
-            self.outages.reset();
+            self.unreachable.reset();
         }
+        // A successful list proves nothing about the watch: RBAC may allow one and deny the other.
         if proven {
-            self.short.reset();
-            self.lists.reset();
+            *self = Self { listing: self.listing, ..Self::default() };
         }
     }
 
-    fn after(&mut self, error: &WatchError) -> Duration {
-        let unknown = || RequestError::Unknown(error.to_string());
+    fn after(&mut self, kind: ObjectKind, error: &WatchError) -> Duration {
+        if error.is_not_served(kind) {
+            return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };
+        }
+        let longest = if self.listing { RELIST } else { REOPEN };
+        let unknown = RequestError::Unknown(String::new());
         match error {
-            WatchError::Refused(error) => self.outages.after(error),
-            WatchError::Expired(_) | WatchError::Back { .. } => self.lists.after(&unknown()),
-            WatchError::Broken(_) | WatchError::Unreadable(_) => self.short.after(&unknown()),
+            WatchError::Refused(error @ RequestError::Unreachable(_)) => {
+                self.unreachable.after_at_most(error, UNREACHABLE)
+            }
+            WatchError::Refused(error @ RequestError::Rejected { code: 401, .. }) => {
+                self.rejected.after_at_most(error, REOPEN)
+            }
+            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
+            WatchError::Expired(_) | WatchError::Back { .. } => {
+                self.rejected.reset();
+                self.relists.after_at_most(&unknown, RELIST)
+            }
+            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.after_at_most(&unknown, longest),
         }
     }
 }
 
-/// Follows a kind for ever. `take` gets every event. A wait for a server that gave no answer ends when `outage` says that it
-/// gave one.
+/// Lists and watches all objects of a kind, passing every event to `take`. Never returns.
+///
+/// A backoff for an unreachable server ends early when `outage` reports a response.
 pub async fn follow<O: Followed>(
     client: &kube::Client,
     guard: &Arc<Guard>,
     outage: &Outage,
+    take: impl FnMut(WatchEvent<O>),
+) {
+    follow_with(client, guard, outage, &Selectors::default(), take).await;
+}
+
+/// Like [`follow`], for the objects that match `selectors`.
+pub async fn follow_with<O: Followed>(
+    client: &kube::Client,
+    guard: &Arc<Guard>,
+    outage: &Outage,
+    selectors: &Selectors,
     mut take: impl FnMut(WatchEvent<O>),
 ) {
-    let api: Api<O> = Api::all(guard.around(client));
-    let mut events = std::pin::pin!(runtime::watcher(api, config(guard.kind())));
+    let start =
+        || runtime::watcher(Api::<O>::all(guard.around(client)), config(guard.kind(), selectors)).boxed();
+    let mut events = start();
     let mut waits = Waits::default();
     while let Some(event) = events.next().await {
+        if event.is_err() {
+            waits.progress(guard);
+        }
         match event {
-            Ok(event) => taken(guard, event, &mut take),
+            Ok(event) => {
+                waits.listing = matches!(event, Event::Init | Event::InitApply(_));
+                taken(guard, event, &mut take);
+            }
             // kube's watcher lists anew for the code alone: it is told so once more, in its words.
             Err(watcher::Error::WatchError(status)) if is_expired_without_code(&status) => {
                 guard.expire(&status.message);
@@ -118,13 +175,15 @@ pub async fn follow<O: Followed>(
                 guard.observer().failed(guard.kind(), &reason(guard, error), Duration::ZERO);
             }
             Err(error) => {
-                waits.progress(guard);
                 let error = reason(guard, error);
-                let again = waits.after(&error);
+                let again = waits.after(guard.kind(), &error);
+                if error.is_not_served(guard.kind()) {
+                    // If the kind returns, it is a new collection and needs a list.
+                    events = start();
+                }
                 let silent = matches!(error, WatchError::Refused(RequestError::Unreachable(_)));
                 let unauthorized =
                     matches!(error, WatchError::Refused(RequestError::Rejected { code: 401, .. }));
-                let again = if unauthorized { again.min(CREDENTIALS) } else { again };
                 guard.observer().failed(guard.kind(), &error, again);
                 if silent {
                     outage.unanswered();
@@ -137,6 +196,29 @@ pub async fn follow<O: Followed>(
             }
         }
     }
+}
+
+/// [`follow_with`] as an endless stream. It reads from the server only when all earlier events were consumed.
+pub fn events<O: Followed>(
+    client: kube::Client,
+    guard: Arc<Guard>,
+    selectors: Selectors,
+) -> impl Stream<Item = WatchEvent<O>> + Send + Unpin {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let mut following = async move {
+        // The receiver lives as long as this future.
+        let take = move |event: WatchEvent<O>| drop(sender.send(event));
+        follow_with(&client, &guard, &Outage::default(), &selectors, take).await;
+    }
+    .boxed()
+    .fuse();
+    futures::stream::poll_fn(move |context| {
+        let event = receiver.try_recv().or_else(|_| {
+            let _ = following.poll_unpin(context);
+            receiver.try_recv()
+        });
+        event.map_or(Poll::Pending, |event| Poll::Ready(Some(event)))
+    })
 }
 
 fn taken<O: Followed>(guard: &Guard, event: Event<O>, take: &mut impl FnMut(WatchEvent<O>)) {

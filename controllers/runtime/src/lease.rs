@@ -13,12 +13,12 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
 };
 use kube::{Api, Client, api::PostParams};
+use service_client::{bounded::bounded_by, watch::health::WatchHealth};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::RequestError;
+use crate::api::{RequestError, WatchError};
 use crate::client::request_error_of;
-use crate::error::with_causes;
 use crate::leadership::{Leadership, Moment};
 use crate::report::cause::Cause;
 use crate::report::failures::Subject;
@@ -28,6 +28,9 @@ use crate::report::log::{About, Failure, FailureLog};
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 /// A pause that lasts longer by this than it should says that the process did not run.
 const STALL: Duration = Duration::from_secs(1);
+
+/// A leader steps down when a watch keeps failing for this long although the Lease can be renewed.
+const STALE_LEADER: Duration = Duration::from_secs(30);
 
 /// Who takes part in which election, and how patient it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +84,10 @@ fn next(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed
     let transitions = spec.and_then(|spec| spec.lease_transitions).unwrap_or_default();
     LeaseSpec {
         holder_identity: Some(candidate.identity.clone()),
-        lease_duration_seconds: Some(i32::try_from(candidate.duration.as_secs().max(1)).unwrap_or(i32::MAX)),
+        // Rounded up: a standby must not take over before the renew deadline.
+        lease_duration_seconds: Some(
+            i32::try_from(candidate.duration.as_nanos().div_ceil(1_000_000_000).max(1)).unwrap_or(i32::MAX),
+        ),
         acquire_time: Some(acquired.unwrap_or_else(|| now.clone())),
         renew_time: Some(now),
         // As client-go counts: an orderly handover is one too.
@@ -100,19 +106,52 @@ pub struct Election {
     /// Why the last try came to nothing, if it did.
     failed: Option<String>,
     failures: Arc<FailureLog>,
+    watches: WatchHealth,
+    /// Since when every renewal has succeeded and found a failing watch.
+    stale_since: Option<Instant>,
 }
 
 impl Election {
     /// A replica that has not tried yet, and who is told whether it leads.
     #[must_use]
+    #[allow(clippy::needless_pass_by_value)] // a released signature
     pub fn new(
         client: Client,
         candidate: Candidate,
         leadership: Leadership,
         failures: Arc<FailureLog>,
     ) -> Self {
-        let api = Api::namespaced(client, &candidate.namespace);
-        Self { api, candidate, leadership, seen: None, failed: None, failures }
+        // One request on a dead connection must not use up the term.
+        let limit = (candidate.renew_deadline / 2).max(LAST_ATTEMPT);
+        let api = Api::namespaced(bounded_by(&client, limit), &candidate.namespace);
+        let watches = WatchHealth::default();
+        Self { api, candidate, leadership, seen: None, failed: None, failures, watches, stale_since: None }
+    }
+
+    /// Makes this replica leave the Lease to others while one of `watches` is stale.
+    #[must_use]
+    pub fn requiring_fresh(self, watches: WatchHealth) -> Self {
+        Self { watches, ..self }
+    }
+
+    /// The reason to step down, if a watch has been failing for too long. Throttling and relists do not count: another
+    /// replica would only add load.
+    fn stale_too_long(&mut self) -> Option<String> {
+        let failure = self.watches.failures().into_iter().find(|failure| {
+            failure.stale
+                && !matches!(
+                    failure.error,
+                    WatchError::Refused(RequestError::Busy { .. })
+                        | WatchError::Expired(_)
+                        | WatchError::Back { .. }
+                )
+        });
+        let Some(failure) = failure.filter(|_| self.failed.is_none()) else {
+            self.stale_since = None;
+            return None;
+        };
+        (self.stale_since.get_or_insert_with(Instant::now).elapsed() >= STALE_LEADER)
+            .then(|| format!("stepped down after {STALE_LEADER:?} with a stale cache: {failure}"))
     }
 
     /// Waits until this replica leads; `false` if it is to end before that.
@@ -132,10 +171,12 @@ impl Election {
                         identity = self.candidate.identity,
                         "leading"
                     );
+                    // The Lease was just read over a live connection; the watches may be on an older one.
+                    self.watches.reopen_all();
                     return true;
                 }
                 Some(Attempt::AnotherLeads) => self.tell_leader(&mut leader),
-                Some(Attempt::Overtaken) | None => {}
+                Some(Attempt::Overtaken | Attempt::Stale) | None => {}
             }
             tokio::select! {
                 () = shutdown.cancelled() => return false,
@@ -165,11 +206,12 @@ impl Election {
     }
 
     async fn renew(&mut self, shutdown: &CancellationToken) -> TermEnd {
+        let mut last_attempt = Duration::ZERO;
         loop {
             let pause = Moment::now();
             tokio::select! {
                 () = shutdown.cancelled() => return TermEnd::Released,
-                () = sleep(self.candidate.retry_period) => {}
+                () = sleep(self.candidate.retry_period.saturating_sub(last_attempt)) => {}
             }
             let Some(left) = self.leadership.left().filter(|left| !left.is_zero()) else {
                 return self.overdue(pause.elapsed());
@@ -179,7 +221,8 @@ impl Election {
                 tried = timeout(left, self.attempt()) => tried,
                 () = overdue(shutdown) => continue,
             };
-            if tried.is_err() && asked.elapsed() > left + STALL {
+            last_attempt = asked.elapsed();
+            if !matches!(tried, Ok(Ok(_))) && last_attempt > left + STALL {
                 // Nobody waited for the answer: the server is not to blame.
                 self.failed = None;
                 return self.overdue(pause.elapsed());
@@ -188,7 +231,10 @@ impl Election {
                 Some(Attempt::Leads(sent)) => self.leadership.begin(sent, self.candidate.renew_deadline),
                 Some(Attempt::AnotherLeads) => return TermEnd::Taken,
                 // If somebody wrote in between, perhaps a label, the next try sees whose the lease is.
-                Some(Attempt::Overtaken) | None => {}
+                Some(Attempt::Overtaken | Attempt::Stale) | None => {}
+            }
+            if let Some(why) = self.stale_too_long() {
+                return TermEnd::Overdue(why);
             }
             if self.leadership.check().is_err() {
                 return self.overdue(pause.elapsed());
@@ -233,7 +279,12 @@ impl Election {
 
     /// One try to take or to renew the lease.
     async fn attempt(&mut self) -> Result<Attempt, kube::Error> {
-        let Some(lease) = self.api.get_opt(&self.candidate.name).await? else {
+        let lease = self.api.get_opt(&self.candidate.name).await?;
+        let stale = self.watches.failures().iter().any(|failure| failure.stale);
+        let Some(lease) = lease else {
+            if stale {
+                return Ok(Attempt::Stale);
+            }
             let spec = next(None, &self.candidate, Timestamp::now(), false);
             let lease = Lease { metadata: self.metadata(), spec: Some(spec) };
             let sent = Moment::now();
@@ -247,6 +298,9 @@ impl Election {
         let decision = decide(&spec, seen_for, &self.candidate);
         if decision == Decision::Wait {
             return Ok(Attempt::AnotherLeads);
+        }
+        if decision == Decision::Take && stale {
+            return Ok(Attempt::Stale);
         }
         let renewed = decision == Decision::Renew;
         // The version in the metadata makes this fail when another replica was faster.
@@ -272,7 +326,7 @@ impl Election {
         match timeout(self.candidate.retry_period, released).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                let why = with_causes(&error);
+                let why = request_error_of(&error).to_string();
                 tracing::warn!(
                     why,
                     "cannot release the lease; another replica can take it when it has expired"
@@ -306,6 +360,8 @@ enum Attempt {
     AnotherLeads,
     /// The lease was written in between; by whom is not known.
     Overtaken,
+    /// The lease is free, but this replica's caches are stale.
+    Stale,
 }
 
 /// How holding a lease ended.
@@ -371,6 +427,12 @@ mod tests {
     #[case(None, 0, Decision::Take)]
     fn decisions(#[case] holder: Option<&str>, #[case] seen_for: u64, #[case] decision: Decision) {
         assert_eq!(decide(&held_by(holder), Duration::from_secs(seen_for), &candidate()), decision);
+    }
+
+    #[test]
+    fn a_fractional_duration_is_rounded_up() {
+        let candidate = Candidate { duration: Duration::from_millis(2900), ..candidate() };
+        assert_eq!(next(None, &candidate, Timestamp::UNIX_EPOCH, false).lease_duration_seconds, Some(3));
     }
 
     #[test]

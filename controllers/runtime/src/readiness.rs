@@ -1,13 +1,21 @@
 //! Whether the process is ready: a set of named checks, and what of it is still pending.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use service_client::watch::health::WatchHealth;
+
+/// A watch may fail for this long before the process is unready. A routine reconnect takes less.
+const STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// The checks; shared by everyone who reports or asks.
 #[derive(Debug, Clone, Default)]
-pub struct Readiness(Arc<Mutex<BTreeMap<String, State>>>);
+pub struct Readiness {
+    checks: Arc<Mutex<BTreeMap<String, State>>>,
+    watches: Arc<Mutex<WatchHealth>>,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -27,31 +35,50 @@ impl Readiness {
     /// Adds something to wait for. If there are several of a name, the first that is there counts.
     pub fn wait_for(&self, name: impl Into<String>) -> Pending {
         let name = name.into();
-        self.0.lock().insert(name.clone(), State::Pending);
+        self.checks.lock().insert(name.clone(), State::Pending);
         Pending { name, readiness: self.clone() }
+    }
+
+    /// Makes the process unready whenever one of these watches is stale.
+    pub fn require_fresh(&self, watches: WatchHealth) {
+        *self.watches.lock() = watches;
+    }
+
+    /// The stale kinds, if any. The errors are left to the log, because `/readyz` needs no authentication.
+    fn stale(&self) -> Option<String> {
+        let failures = self.watches.lock().failures();
+        let stale = failures.iter().filter(|failure| failure.stale && failure.duration >= STALE_AFTER);
+        let kinds: BTreeSet<&str> = stale.map(|failure| failure.kind.resource()).collect();
+        (!kinds.is_empty()).then(|| kinds.into_iter().collect::<Vec<_>>().join(", "))
     }
 
     /// What is still pending.
     pub fn pending(&self) -> Vec<String> {
-        let checks = self.0.lock();
-        checks.iter().filter(|(_, state)| **state == State::Pending).map(|(name, _)| name.clone()).collect()
+        let checks = self.checks.lock();
+        checks
+            .iter()
+            .filter(|(_, state)| **state == State::Pending)
+            .map(|(name, _)| name.clone())
+            .chain(self.stale().map(|_| "watches".to_owned()))
+            .collect()
     }
 
     /// All checks in a line each, as Kubernetes' components write them.
     #[must_use]
     pub fn verbose(&self) -> String {
-        let checks = self.0.lock();
+        let checks = self.checks.lock();
         let line = |(name, state): (&String, &State)| match state {
             State::Done => format!("[+]{name} ok\n"),
             State::Pending => format!("[-]{name} failed: its first list is not complete\n"),
         };
-        checks.iter().map(line).collect()
+        let stale = self.stale().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));
+        checks.iter().map(line).chain(stale).collect()
     }
 }
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.readiness.0.lock().insert(std::mem::take(&mut self.name), State::Done);
+        self.readiness.checks.lock().insert(std::mem::take(&mut self.name), State::Done);
     }
 }
 

@@ -6,6 +6,7 @@
 mod settings;
 mod watches;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -61,6 +62,7 @@ pub async fn start(
     let (set, rest) = Set::new(&client, settings, shutdown.clone());
     let measured: Arc<dyn Measured> = set.clone();
     set.settings.metrics.attach(Arc::downgrade(&measured));
+    set.settings.readiness.require_fresh(set.settings.metrics.watches().health().clone());
     let mut tasks = JoinSet::new();
     tasks.spawn(rest.events);
     tasks.spawn(Arc::clone(&set).probe(client.clone()));
@@ -69,7 +71,13 @@ pub async fn start(
         () = set.watch(&client, rest.called, &mut tasks) => {}
         () = shutdown.cancelled() => return Ok(()),
     }
-    tracing::info!(sizes = ?set.sizes(), "caches are filled");
+    if !set.settings.controllers.is_empty() {
+        let Sizes { nodes, pods, services, .. } = set.sizes();
+        tracing::info!(
+            sizes = format!("{services} Services, {pods} pods, {nodes} nodes"),
+            "caches are filled"
+        );
+    }
     set.settings.ready.cancel();
     let ended = set.lead_or_follow(client, rest.requests, shutdown).await;
     tasks.shutdown().await;
@@ -86,6 +94,9 @@ struct Set {
     recheck: Recheck,
     cidrs: Arc<Mutex<servicecidr::state::State>>,
     leads: Arc<AtomicBool>,
+    cidr_gate: Mutex<CidrGate>,
+    /// Per kind, cancelled when its first list is complete or it turns out not to be served.
+    first_lists: Mutex<BTreeMap<ObjectKind, CancellationToken>>,
     /// The watches that bring mostly our own echoes.
     echoes: Mutex<Vec<Arc<Guard>>>,
     leadership: Leadership,
@@ -93,6 +104,15 @@ struct Set {
     failures: Arc<FailureLog>,
     settings: Settings,
     shutdown: CancellationToken,
+}
+
+/// Lets the ServiceCIDR controller write only while this replica leads and knows the IPAddresses. Without them, every
+/// range would look unused.
+#[derive(Default)]
+struct CidrGate {
+    leads: bool,
+    has_addresses: bool,
+    open: Arc<AtomicBool>,
 }
 
 /// The other ends of what a set consists of.
@@ -135,6 +155,8 @@ impl Set {
             recheck,
             cidrs: Arc::default(),
             leads,
+            cidr_gate: Mutex::default(),
+            first_lists: Mutex::default(),
             echoes: Mutex::default(),
             leadership,
             reporter,
@@ -157,7 +179,8 @@ impl Set {
         };
         let (namespace, name) = (candidate.namespace.clone(), candidate.name.clone());
         let (leadership, failures) = (self.leadership.clone(), Arc::clone(&self.failures));
-        let mut election = Election::new(client, candidate, leadership, failures);
+        let watches = self.settings.metrics.watches().health().clone();
+        let mut election = Election::new(client, candidate, leadership, failures).requiring_fresh(watches);
         if !election.win(&shutdown).await {
             return Ok(());
         }
@@ -195,10 +218,11 @@ impl Set {
         self.feed.lead(&states);
         // From now on their metadata will do.
         self.echoes.lock().iter().for_each(|guard| guard.reopen());
-        self.recheck.all();
+        self.update_cidr_gate(|gate| gate.leads = true);
         let overdue = async {
             stop.cancelled().await;
             self.leads.store(false, Ordering::Relaxed);
+            self.update_cidr_gate(|gate| gate.leads = false);
             tokio::time::sleep(GRACE).await;
         };
         tokio::pin!(overdue);
@@ -266,6 +290,15 @@ impl Set {
             }
         }
         states
+    }
+
+    fn update_cidr_gate(&self, change: impl FnOnce(&mut CidrGate)) {
+        let mut gate = self.cidr_gate.lock();
+        change(&mut gate);
+        let open = gate.leads && gate.has_addresses;
+        if !gate.open.swap(open, Ordering::Relaxed) && open {
+            self.recheck.all();
+        }
     }
 
     fn server_answered(&self) {
@@ -361,6 +394,17 @@ impl Observer for Set {
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        if error.is_not_served(kind) {
+            self.server_answered();
+            self.failures.works(&Subject::Watch(kind));
+            if kind == ObjectKind::Addresses {
+                self.update_cidr_gate(|gate| gate.has_addresses = false);
+            }
+            if let Some(first_list) = self.first_lists.lock().get(&kind) {
+                first_list.cancel();
+            }
+            return;
+        }
         self.settings.metrics.watches().failed(kind);
         let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
         self.failures.failed(&Subject::Watch(kind), &[failure], Some(again));

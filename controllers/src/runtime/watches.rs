@@ -73,6 +73,7 @@ impl Set {
     /// Readiness waits for the first list of a kind. The token is cancelled when it is complete.
     fn await_list(&self, kind: ObjectKind, tasks: &mut JoinSet<()>) -> CancellationToken {
         let (listed, pending) = (CancellationToken::new(), self.settings.readiness.wait_for(kind.resource()));
+        self.first_lists.lock().insert(kind, listed.clone());
         let complete = listed.clone();
         tasks.spawn(async move {
             complete.cancelled().await;
@@ -102,7 +103,7 @@ impl Set {
 
     fn guard(self: &Arc<Self>, kind: ObjectKind, partial: Option<Arc<AtomicBool>>) -> Arc<Guard> {
         let observer: Arc<dyn Observer> = self.clone();
-        Guard::new(kind, observer, partial)
+        self.settings.metrics.watches().health().guard(kind, observer, partial)
     }
 
     /// Follows one kind; the token is cancelled when its first list is complete. Of a kind that is mostly our own echoes,
@@ -144,6 +145,9 @@ impl Set {
             WatchEvent::Restored => self.feed.restored(K::KIND),
             WatchEvent::ListEnds => {
                 self.feed.list_ends(K::KIND);
+                if K::KIND == ObjectKind::Addresses {
+                    self.update_cidr_gate(|gate| gate.has_addresses = true);
+                }
                 listed.cancel();
             }
             WatchEvent::Seen(object) => match object.read {
@@ -165,9 +169,7 @@ impl Set {
     fn pass_over(&self, kind: ObjectKind, identity: &IdentityWire, error: &str) {
         self.settings.metrics.watches().unreadable(kind);
         self.feed.is_there(kind, &identity.namespace, &identity.name);
-        let IdentityWire { name, namespace, .. } = identity;
-        let object = if namespace.is_empty() { name.clone() } else { format!("{namespace}/{name}") };
-        tracing::error!(kind = kind.resource(), object, error, "an object cannot be read and is passed over");
+        identity.log_undecodable(kind, error);
     }
 
     /// Runs the ServiceCIDR controller, which has a watch of its own; the token is cancelled when its first list is complete.
@@ -181,7 +183,7 @@ impl Set {
         let context = Arc::new(servicecidr::reconcile::Context {
             api: kube::Api::all(self.leadership.fence(&bounded(client))),
             index: Arc::clone(&self.index),
-            leads: Arc::clone(&self.leads),
+            leads: Arc::clone(&self.cidr_gate.lock().open),
             failures: Arc::clone(&self.failures),
             reporter: self.reporter.clone(),
             metrics: self.settings.metrics.clone(),

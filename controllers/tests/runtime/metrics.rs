@@ -1,6 +1,7 @@
 //! Every series there is, by name, type and labels: dashboards are written against these.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
@@ -65,6 +66,8 @@ service_controller_slice_writes_per_endpoint_change histogram
 service_controller_unreadable_objects_total counter kind
 service_controller_watch_errors_total counter kind
 service_controller_watch_lists_total counter kind
+service_controller_watch_stale_seconds gauge kind
+service_controller_kind_served gauge kind
 workqueue_adds_total counter name
 workqueue_depth gauge name
 workqueue_longest_running_processor_seconds gauge name
@@ -140,6 +143,7 @@ async fn every_series_is_listed() {
     metrics.watches().listed(ObjectKind::Pods);
     metrics.watches().failed(ObjectKind::Pods);
     metrics.watches().unreadable(ObjectKind::Pods);
+    let _watch = metrics.watches().health().guard(ObjectKind::Pods, Arc::new(()), None);
     let requests = metrics.requests();
     requests.name_host("10.96.0.1:443");
     requests.sent(&Method::PUT, 1000);

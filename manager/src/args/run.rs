@@ -10,9 +10,12 @@ use super::{ControllersArg, GoDuration, LoggingArgs, OpenPath, PlaceArgs};
 /// Flags of `run`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct RunArgs {
-    /// How to reach the API server; without it the environment of a pod in the cluster.
+    /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
+    /// Kubeconfig context to use, looked up in `~/.kube/config` if no file is given. Defaults to the current context.
+    #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
+    pub context: Option<String>,
     /// Which controllers run.
     #[command(flatten)]
     pub controllers: ControllersArg,

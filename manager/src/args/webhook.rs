@@ -11,9 +11,12 @@ use super::{LoggingArgs, ServingArgs};
 /// Flags of `webhook`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct WebhookArgs {
-    /// How to reach the API server; without it the environment of a pod in the cluster.
+    /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
+    /// Kubeconfig context to use, looked up in `~/.kube/config` if no file is given. Defaults to the current context.
+    #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
+    pub context: Option<String>,
     /// Port that the API server asks; 0 takes any free one.
     #[arg(long, env = "SCM_WEBHOOK_PORT", value_name = "PORT", default_value_t = 9443)]
     pub webhook_port: u16,

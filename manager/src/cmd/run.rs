@@ -52,11 +52,15 @@ pub(super) async fn run(
     registry.register_collector(Box::new(ProcessMetrics));
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     settings.metrics = Metrics::register(&mut registry);
+    if args.shadow {
+        settings.metrics.watches().health().expect_missing_kinds();
+    }
     let gauges = Gauges::register(&mut registry);
     let watched =
         Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
+    let place = cluster::Place { file: args.kubeconfig.clone(), context: args.context.clone(), server: None };
     let client = tokio::select! {
-        client = cluster::connect(args.kubeconfig.as_deref(), watched) => client?,
+        client = cluster::connect(place, watched) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
     settings.kube_api_qps = args.rate.kube_api_qps;

@@ -160,7 +160,7 @@ impl<K: Kernel> Agent<K> {
     }
 
     async fn run(mut self, client: Client, shutdown: &CancellationToken) {
-        let mut inputs = pin!(watches(&client, &self.settings));
+        let mut inputs = pin!(watches(&client, &self.settings, self.metrics.watches_failing.clone()));
         let mut period = every(self.settings.sync_period);
         loop {
             let due = self.due();
@@ -222,15 +222,6 @@ impl<K: Kernel> Agent<K> {
                 self.cluster.on_node(seen)
             }
             Input::Cidr(seen) => self.cluster.on_cidr(seen),
-            Input::Failed(kind, error) => {
-                // A server that does not know ServiceCIDRs has none.
-                self.reporter.watch_failed(kind, &error);
-                return;
-            }
-            Input::Works(kind) => {
-                self.reporter.watch_works(kind);
-                return;
-            }
         };
         self.touch(touched);
     }

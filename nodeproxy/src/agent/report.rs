@@ -5,10 +5,7 @@ use std::{collections::BTreeSet, io, net::SocketAddr};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Client,
-    runtime::{
-        events::{Event, EventType, Recorder, Reporter as Source},
-        watcher,
-    },
+    runtime::events::{Event, EventType, Recorder, Reporter as Source},
 };
 use service_api::address::Family;
 
@@ -21,7 +18,6 @@ const RIVAL: usize = 3;
 pub(super) struct Reporter {
     recorder: Recorder,
     metrics: Metrics,
-    failing: BTreeSet<&'static str>,
     stopped: bool,
     refused: BTreeSet<ServiceKey>,
     without: BTreeSet<Family>,
@@ -34,29 +30,11 @@ impl Reporter {
         Self {
             recorder: Recorder::new(client, source),
             metrics,
-            failing: BTreeSet::new(),
             stopped: false,
             refused: BTreeSet::new(),
             without: BTreeSet::new(),
             edits: 0,
         }
-    }
-
-    pub(super) fn watch_failed(&mut self, kind: &'static str, error: &watcher::Error) {
-        if self.failing.insert(kind) {
-            tracing::warn!(kind, %error, "a watch fails; the rules stay as they are and it is tried again");
-        }
-        self.count_watches();
-    }
-
-    pub(super) fn watch_works(&mut self, kind: &'static str) {
-        self.failing.remove(kind);
-        tracing::info!(kind, "the watch works again");
-        self.count_watches();
-    }
-
-    fn count_watches(&self) {
-        self.metrics.watches_failing.set(i64::try_from(self.failing.len()).unwrap_or(0));
     }
 
     /// A node without an address takes no node port traffic.

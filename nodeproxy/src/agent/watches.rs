@@ -1,17 +1,25 @@
 //! The watches, as one stream.
 
-use std::fmt::Debug;
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt as _, stream::select_all};
+use futures::{
+    Stream, StreamExt as _,
+    stream::{BoxStream, select_all},
+};
 use jiff::Timestamp;
-use kube::{
-    Api, Client, Resource,
-    runtime::{
-        WatchStreamExt as _,
-        watcher::{self, Config, Event, watcher},
+use kube::{Client, Resource};
+use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
+use service_client::{
+    api::WatchError,
+    cause::Cause,
+    objects::{IdentityWire, Lenient, ObjectKind, Read, Watched},
+    watch::{
+        guard::Observer,
+        health::WatchHealth,
+        stream::{Selectors, WatchEvent, events},
     },
 };
-use serde::de::DeserializeOwned;
 
 use super::Settings;
 use crate::{
@@ -28,10 +36,6 @@ pub(super) enum Input {
     Slice(Seen<SliceWire>),
     Node(Seen<NodeWire>),
     Cidr(Seen<ServiceCidrWire>),
-    /// A watch failed; it is tried again.
-    Failed(&'static str, watcher::Error),
-    /// A watch that failed works.
-    Works(&'static str),
 }
 
 /// Which lists are complete.
@@ -60,49 +64,122 @@ pub(super) fn trigger(seen: &Seen<SliceWire>) -> Option<Timestamp> {
     slice.metadata.annotations.as_ref()?.get(TRIGGER)?.parse().ok()
 }
 
-/// All watches.
-pub(super) fn watches(client: &Client, settings: &Settings) -> impl Stream<Item = Input> + use<> {
+/// All watches. `failing` is kept at the number that are failing. Failures never reach the loop: the rules stay in place.
+pub(super) fn watches(
+    client: &Client,
+    settings: &Settings,
+    failing: Gauge,
+) -> impl Stream<Item = Input> + use<> {
     let ours = match &settings.proxy_name {
         Some(name) => format!("{PROXY_NAME_LABEL}={name}"),
         None => format!("!{PROXY_NAME_LABEL}"),
     };
-    let labelled = Config::default().labels(&format!("{ours},!{HEADLESS_LABEL}"));
-    let node = Config::default().fields(&format!("metadata.name={}", settings.node_name));
+    let labelled = Selectors { labels: Some(format!("{ours},!{HEADLESS_LABEL}")), fields: None };
+    let node = Selectors { labels: None, fields: Some(format!("metadata.name={}", settings.node_name)) };
+    let monitor = Arc::new(Monitor { health: WatchHealth::default(), failing, logged: Mutex::default() });
+    monitor.health.expect_missing_kinds();
     select_all([
-        one(client, labelled.clone(), "Services", Input::Service).boxed(),
-        one(client, labelled, "EndpointSlices", Input::Slice).boxed(),
-        one(client, node, "Node", Input::Node).boxed(),
-        one(client, Config::default(), "ServiceCIDRs", Input::Cidr).boxed(),
+        monitor.watch(client, labelled.clone(), Input::Service),
+        monitor.watch(client, labelled, Input::Slice),
+        monitor.watch(client, node, Input::Node),
+        monitor.watch(client, Selectors::default(), Input::Cidr),
     ])
 }
 
-fn one<K>(
-    client: &Client,
-    config: Config,
-    kind: &'static str,
-    wrap: fn(Seen<K>) -> Input,
-) -> impl Stream<Item = Input> + use<K>
-where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
-{
-    let mut failing = false;
-    watcher(Api::<K>::all(client.clone()), config).default_backoff().flat_map(move |event| {
-        let inputs = match event {
-            Ok(event) => {
-                let works = std::mem::take(&mut failing).then_some(Input::Works(kind));
-                let seen = match event {
-                    Event::Init => Seen::ListBegins,
-                    Event::InitApply(object) | Event::Apply(object) => Seen::Object(object),
-                    Event::Delete(object) => Seen::Gone(object),
-                    Event::InitDone => Seen::ListEnds,
-                };
-                [works, Some(wrap(seen))]
-            }
-            Err(error) => {
-                failing = true;
-                [Some(Input::Failed(kind, error)), None]
-            }
-        };
-        futures::stream::iter(inputs.into_iter().flatten())
-    })
+/// A cause that is normal in passing, such as a closed connection, is logged once a watch has failed for this long.
+const LASTING: Duration = Duration::from_secs(2);
+
+/// Logs each cause of an outage once, and its end.
+struct Monitor {
+    health: WatchHealth,
+    failing: Gauge,
+    logged: Mutex<HashSet<Cause>>,
 }
+
+impl Monitor {
+    fn watch<K: Watched + Resource + Default>(
+        self: &Arc<Self>,
+        client: &Client,
+        selectors: Selectors,
+        wrap: fn(Seen<K>) -> Input,
+    ) -> BoxStream<'static, Input> {
+        let guard = self.health.guard(K::KIND, self.clone(), None);
+        events::<Lenient<K>>(client.clone(), guard, selectors)
+            .filter_map(move |event| std::future::ready(convert(event).map(wrap)))
+            .boxed()
+    }
+
+    fn update(&self) {
+        let failing = self.health.failures().len();
+        self.failing.set(i64::try_from(failing).unwrap_or(i64::MAX));
+        if failing == 0 && !std::mem::take(&mut *self.logged.lock()).is_empty() {
+            tracing::info!("all watches have recovered");
+        }
+    }
+}
+
+impl Observer for Monitor {
+    fn answered(&self, _: ObjectKind) {}
+
+    fn listed(&self, _: ObjectKind) {}
+
+    fn works(&self, _: ObjectKind) {
+        self.update();
+    }
+
+    fn failed(&self, kind: ObjectKind, error: &WatchError, _: Duration) {
+        self.update();
+        let Some(failure) = self.health.failures().into_iter().find(|failure| failure.kind == kind) else {
+            return;
+        };
+        let cause = Cause::of_watch(error);
+        let passing = cause.is_usual() || (cause.worth_telling() > 1 && failure.duration < LASTING);
+        if !passing && self.logged.lock().insert(cause.clone()) {
+            tracing::warn!(kind = kind.resource(), lacks = cause.lacks(), %error, "{}", cause.words().trouble);
+        } else {
+            tracing::debug!(kind = kind.resource(), %error, "{}", cause.words().trouble);
+        }
+    }
+}
+
+fn convert<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Option<Seen<K>> {
+    match event {
+        WatchEvent::ListBegins => Some(Seen::ListBegins),
+        WatchEvent::ListEnds => Some(Seen::ListEnds),
+        // The proxy does not compare versions, so the list that follows is enough.
+        WatchEvent::Restored => None,
+        WatchEvent::Seen(object) => match object.read {
+            Read::Whole(whole) => Some(Seen::Object(*whole)),
+            Read::Partial(_) => None,
+            Read::Unreadable(unreadable) => {
+                unreadable.0.log_undecodable(K::KIND, &unreadable.1);
+                None
+            }
+        },
+        WatchEvent::Gone(Lenient { read: Read::Whole(whole), .. }) => Some(Seen::Gone(*whole)),
+        WatchEvent::Gone(object) => {
+            let (identity, mut gone) = (object.identity(), K::default());
+            gone.meta_mut().name = Some(identity.name);
+            gone.meta_mut().namespace = Some(identity.namespace);
+            Some(Seen::Gone(gone))
+        }
+    }
+}
+
+macro_rules! watched {
+    ($($object:ty: $kind:ident),*) => {$(
+        impl Watched for $object {
+            const KIND: ObjectKind = ObjectKind::$kind;
+
+            fn version(&self) -> &str {
+                self.metadata.resource_version.as_deref().unwrap_or_default()
+            }
+
+            fn identity(&self) -> IdentityWire {
+                (&self.metadata).into()
+            }
+        }
+    )*};
+}
+
+watched!(ServiceWire: Services, SliceWire: Slices, NodeWire: Nodes, ServiceCidrWire: Cidrs);

@@ -23,14 +23,13 @@ use super::Ledger;
 use super::entry::{EntryKind, version_in};
 use super::known::Known;
 use super::lean::Lean;
-use crate::api::{RequestError, WatchError};
-use crate::client::request_error_of;
+use crate::api::WatchError;
 use crate::objects::{IdentityWire, Lenient, ObjectKind, Read, Watched};
 use crate::report::cause::Cause;
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::metrics::WatchMetrics;
-use crate::watch::guard::{Guard, Observer};
+use crate::watch::guard::Observer;
 use crate::watch::outage::Outage;
 use crate::watch::stream::{WatchEvent, follow};
 
@@ -100,7 +99,6 @@ pub fn feed(
             biased;
             () = shutdown.cancelled() => {}
             ended = watches.join_next() => raise(ended),
-            () = source.probe() => {}
         }
     };
     (Fed { complete }, work)
@@ -209,7 +207,7 @@ impl Source {
         let source = Arc::clone(self);
         Box::pin(async move {
             let observer: Arc<dyn Observer> = source.clone();
-            let guard = Guard::new(K::KIND, observer, None);
+            let guard = source.metrics.health().guard(K::KIND, observer, None);
             // What was known when a list began and has not come in it yet.
             let mut missing = HashSet::new();
             let take = |event| source.take(&handlers, event, &mut missing);
@@ -256,9 +254,7 @@ impl Source {
     /// Counts and names an object that cannot be read; what was known of it stays.
     fn pass_over(&self, kind: ObjectKind, identity: &IdentityWire, error: &str) {
         self.metrics.unreadable(kind);
-        let IdentityWire { name, namespace, .. } = identity;
-        let object = if namespace.is_empty() { name.clone() } else { format!("{namespace}/{name}") };
-        tracing::error!(kind = kind.resource(), object, error, "an object cannot be read and is passed over");
+        identity.log_undecodable(kind, error);
     }
 
     fn settle(&self, kind: ObjectKind, said: fn(&mut Known, &'static str)) {
@@ -266,7 +262,16 @@ impl Source {
             said(known, kind.resource());
             known.is_complete()
         });
-        if complete {
+        if complete && !self.complete.is_cancelled() {
+            let sizes = self.ledger.with(|known| {
+                let [addresses, ports] =
+                    [EntryKind::Address, EntryKind::Port].map(|kind| known.names_of(kind).count());
+                let (services, pools) = (known.services().count(), known.pools().len());
+                format!(
+                    "{services} Services, {addresses} IPAddresses, {ports} NodePorts, {pools} ServicePools"
+                )
+            });
+            tracing::info!(sizes, "ledger caches are filled");
             self.complete.cancel();
         }
     }
@@ -274,16 +279,6 @@ impl Source {
     fn server_answered(&self) {
         self.failures.answered();
         self.outage.answered();
-    }
-
-    /// Asks a server that answers nobody whether it does again. Never ends.
-    async fn probe(&self) {
-        // Any answer will do.
-        let ask = || async {
-            let asked = self.client.apiserver_version().await;
-            !asked.is_err_and(|error| matches!(request_error_of(&error), RequestError::Unreachable(_)))
-        };
-        self.outage.probe(ask, || self.server_answered()).await;
     }
 }
 
@@ -301,12 +296,13 @@ impl Observer for Source {
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        if error.is_not_served(kind) {
+            self.failures.works(&Subject::LedgerWatch(kind));
+            return self.settle(kind, Known::lacks);
+        }
         self.metrics.failed(kind);
         let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
         self.failures.failed(&Subject::LedgerWatch(kind), &[failure], Some(again));
-        if matches!(error, WatchError::Refused(RequestError::NotFound(_))) {
-            self.settle(kind, Known::lacks);
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::json;
+use service_client::backoff::Backoff;
 use tokio::sync::mpsc;
 
 use super::cause::Cause;
@@ -15,11 +16,15 @@ use super::lines::line_of;
 use super::log::{About, Failure, FailureLog};
 use super::look::LookId;
 use super::note::Note;
-use crate::api::{ApiServer, Resource, Verb, Write};
+use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
 use crate::keys;
 
 /// So many Events may wait; more are dropped and counted.
 const WAITING: usize = 1000;
+/// Attempts per Event, as in client-go.
+const ATTEMPTS: u32 = 12;
+/// Bytes of an object's name that fit into an Event's name before the timestamp.
+const NAME_PREFIX: usize = 230;
 
 /// The way to the server.
 #[derive(Clone, Debug)]
@@ -29,25 +34,14 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// A reporter, and the task that sends what it is told until all reporters are gone. What cannot be sent is dropped;
-    /// `failures` tells that.
+    /// A reporter, and the task that sends what it is told until all reporters are gone. Transient failures are retried;
+    /// `failures` logs all of them.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
         let (notes, mut waiting) = mpsc::channel(WAITING);
         let task = async move {
             while let Some((note, look)) = waiting.recv().await {
                 let write = event(&note, look, jiff::Timestamp::now());
-                match api.write(&write).await {
-                    Ok(_) => failures.works(&Subject::Events),
-                    Err(error) => {
-                        let about = About {
-                            verb: Some(write.verb.name()),
-                            object: Some("events"),
-                            trigger: Some(note.reason),
-                        };
-                        let failure = Failure { about, cause: &Cause::of(&error), why: &error };
-                        failures.failed(&Subject::Events, &[failure], None);
-                    }
-                }
+                deliver(&*api, &failures, &write, note.reason).await;
             }
         };
         (Self { notes, dropped: Arc::default() }, task)
@@ -93,6 +87,34 @@ impl Reporter {
     }
 }
 
+/// Creates an Event, retrying while the server is unreachable or overloaded.
+async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reason: &str) {
+    let mut backoff = Backoff::default();
+    for attempt in 1..=ATTEMPTS {
+        let error = match api.write(write).await {
+            // The name is fixed, so an attempt whose response was lost leaves no duplicate.
+            Ok(_) | Err(RequestError::Exists(_)) => return failures.works(&Subject::Events),
+            Err(error) => error,
+        };
+        let cause = Cause::of(&error);
+        let transient = cause.is_silence() || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
+        let again = (transient && attempt < ATTEMPTS).then(|| backoff.after(&error));
+        let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
+        failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], again);
+        let Some(again) = again else { return };
+        tokio::time::sleep(again).await;
+    }
+}
+
+/// A valid DNS subdomain, even if the object is named by an IPv6 address or its name has the maximum length.
+fn event_name(object: &str, now: jiff::Timestamp) -> String {
+    let valid = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
+    let prefix: String = object.chars().map(valid).take(NAME_PREFIX).collect();
+    let time = format!("{:x}", now.as_nanosecond());
+    let labels = prefix.split('.').map(|label| label.trim_matches('-')).filter(|label| !label.is_empty());
+    labels.chain([time.as_str()]).collect::<Vec<_>>().join(".")
+}
+
 /// The request that writes a note as an Event at a time.
 #[must_use]
 pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
@@ -108,8 +130,7 @@ pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
     if !note.namespace.is_empty() {
         involved["namespace"] = json!(&*note.namespace);
     }
-    let mut metadata =
-        json!({"name": format!("{}.{:x}", note.name, now.as_nanosecond()), "namespace": &*namespace});
+    let mut metadata = json!({"name": event_name(&note.name, now), "namespace": &*namespace});
     if let Some(look) = look {
         metadata["annotations"] = json!({keys::RECONCILE_ID: look.to_string()});
     }
@@ -135,5 +156,20 @@ pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
         name: None,
         status: false,
         body: body.to_string().into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn event_names_are_dns_subdomains() {
+        let name = |object: &str| event_name(object, jiff::Timestamp::from_nanosecond(0xab).unwrap());
+        assert_eq!(
+            ["web", "10.96.0.5", "fd00::a", "fd00::", "::"].map(name),
+            ["web.ab", "10.96.0.5.ab", "fd00--a.ab", "fd00.ab", "ab"]
+        );
+        assert!(event_name(&"a".repeat(253), jiff::Timestamp::MAX).len() <= 253);
     }
 }

@@ -1,6 +1,7 @@
 //! What people and dashboards get to see: the log of failures, Events and metrics.
 
-pub mod cause;
+pub use service_client::cause;
+
 pub mod events;
 pub mod failures;
 pub mod lines;

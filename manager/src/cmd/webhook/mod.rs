@@ -40,8 +40,9 @@ pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), C
     let keeper = Keeper::start(&args)?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
     tracing::info!(%address, "the webhook listens");
+    let place = cluster::Place { file: args.kubeconfig.clone(), context: args.context.clone(), server: None };
     let client = tokio::select! {
-        client = cluster::connect(args.kubeconfig.as_deref(), Watched::default()) => client?,
+        client = cluster::connect(place, Watched::default()) => client?,
         () = signal.cancelled() => return Ok(()),
     };
     let mut registry = Registry::default();

@@ -3,6 +3,7 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
+use service_client::watch::health::WatchHealth;
 
 use super::labels::{WatchLabel, Word};
 use crate::objects::ObjectKind;
@@ -13,6 +14,7 @@ pub struct WatchMetrics {
     lists: Family<WatchLabel, Counter>,
     errors: Family<WatchLabel, Counter>,
     unreadable: Family<WatchLabel, Counter>,
+    health: WatchHealth,
 }
 
 impl WatchMetrics {
@@ -31,7 +33,14 @@ impl WatchMetrics {
         ] {
             registry.register(format!("service_controller_{name}"), help, family.clone());
         }
+        registry.register_collector(Box::new(new.health.clone()));
         new
+    }
+
+    /// The state of the watches that these metrics describe.
+    #[must_use]
+    pub const fn health(&self) -> &WatchHealth {
+        &self.health
     }
 
     /// A list of a kind began.

@@ -2,7 +2,7 @@
 //!
 //! Owns the reading of the file; connects to nothing and remembers nothing.
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use kube::{
     Config,
@@ -60,13 +60,30 @@ pub(super) struct Read {
     pub(super) context: String,
 }
 
-/// Reads the settings for a context of a file, or for its current one.
+/// Merges `files` as kubectl does (the first to set a value wins) and selects a context. An error names the files at fault.
 pub(super) async fn read(
-    file: &Path,
+    files: &[PathBuf],
     context: Option<&str>,
+    server: Option<&http::Uri>,
     environment: &Environment,
-) -> Result<Read, FileError> {
-    from(Kubeconfig::read_from(file)?, context, environment).await
+) -> Result<Read, (PathBuf, Box<FileError>)> {
+    let mut merged = Kubeconfig::default();
+    for file in files {
+        let failed = |error: KubeconfigError| (file.clone(), Box::new(FileError::from(error)));
+        let mut next = Kubeconfig::read_from(file).map_err(failed)?;
+        // kubectl writes an empty string for an unset context.
+        next.current_context.take_if(|name| name.is_empty());
+        merged = merged.merge(next).map_err(failed)?;
+    }
+    if let Some(server) = server {
+        for cluster in merged.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
+            cluster.server = Some(server.to_string());
+        }
+    }
+    from(merged, context, environment).await.map_err(|error| {
+        let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
+        (names.join(":").into(), Box::new(error))
+    })
 }
 
 async fn from(
@@ -77,9 +94,14 @@ async fn from(
     if let Some(context) = context {
         kubeconfig.current_context = Some(context.to_owned());
     }
-    let own_proxy = meant(&kubeconfig)?.proxy_url.as_ref().is_some_and(|url| !url.is_empty());
+    let cluster = meant(&kubeconfig)?;
+    let ca_file =
+        cluster.certificate_authority.clone().filter(|_| cluster.certificate_authority_data.is_none());
+    let own_proxy = cluster.proxy_url.as_ref().is_some_and(|url| !url.is_empty());
     let context = kubeconfig.current_context.clone().unwrap_or_default();
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    // kube rereads this file every minute, so a CA that was removed from it is no longer trusted.
+    config.root_cert_file = ca_file.map(PathBuf::from);
     if !own_proxy {
         // kube takes HTTPS_PROXY for every server, this machine and those of NO_PROXY included.
         config.proxy_url = environment.proxy_for(&config.cluster_url)?;

@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn the_page_about_the_log_has_every_trouble() {
-        let page = include_str!("../../../../docs/log.md");
+        let page = include_str!("../../docs/log.md");
         let text = String::new;
         for cause in [
             Cause::Unreachable,

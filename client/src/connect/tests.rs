@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use kube::config::InClusterError;
 use rstest::rstest;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -9,7 +10,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::*;
+use super::{error::missing_in_pod, *};
 
 /// A server for one request, which it gives the head of.
 async fn serve(answer: &'static str, credentials: AuthInfo) -> (Client, JoinHandle<String>) {
@@ -209,7 +210,7 @@ async fn credentials_that_are_refused_later_are_read_again(#[case] command: bool
     std::fs::write(&wanted, "one").unwrap();
     let url = guarded(wanted.clone()).await;
     write_kubeconfig(&file, &url, &user(dir.path(), command, "one"), "c");
-    let client = connect(Some(&file), Watched::default()).await.unwrap();
+    let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
     std::fs::write(&wanted, "two").unwrap();
     // Another context is current by now, and is not what these controllers were started for.
     write_kubeconfig(&file, &url, &user(dir.path(), command, "two"), "d");
@@ -223,7 +224,7 @@ async fn a_kubeconfig_that_leads_elsewhere_is_not_followed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://one:1", "{}", "c");
-    let mut source = Source { file: Some(file.clone()), ..Source::default() };
+    let mut source = Source { files: vec![file.clone()], ..Source::default() };
     source.read().await.unwrap();
     write_kubeconfig(&file, "http://two:1", "{}", "c");
     let error = source.read().await.unwrap_err().to_string();
@@ -247,7 +248,7 @@ async fn a_program_for_credentials_that_hangs_does_not_stop_the_process() {
         }
     };
     tokio::select! {
-        connected = connect(Some(&file), Watched::default()) => panic!("{:?}", connected.err()),
+        connected = connect(Some(file.as_path()), Watched::default()) => panic!("{:?}", connected.err()),
         () = other => {}
     }
     std::fs::write(&go, "").unwrap();
@@ -258,7 +259,7 @@ async fn a_token_that_no_request_can_carry_is_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://127.0.0.1:1", r#"{"token": "one\ntwo"}"#, "c");
-    let error = connect(Some(&file), Watched::default()).await.err().unwrap().to_string();
+    let error = connect(Some(file.as_path()), Watched::default()).await.err().unwrap().to_string();
     assert!(error.contains("http://127.0.0.1:1/") && error.contains("line end"), "{error}");
 }
 
@@ -279,10 +280,54 @@ async fn credentials_that_do_not_expire_any_more_are_taken() {
     let user = user(dir.path(), true, "one");
     std::fs::write(dir.path().join("login"), script).unwrap();
     write_kubeconfig(&file, &url, &user, "c");
-    let client = connect(Some(&file), Watched::default()).await.unwrap();
+    let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
     assert!(let_in(&client).await);
     std::fs::write(&later, "").unwrap();
     assert!(!let_in(&client).await, "kube does not take them");
     let again = async { while !let_in(&client).await {} };
     tokio::time::timeout(Duration::from_mins(1), again).await.unwrap();
+}
+
+#[tokio::test]
+async fn kubeconfig_files_are_merged_and_the_first_value_wins() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = ["empty", "unset", "current", "first", "second"].map(|name| dir.path().join(name));
+    std::fs::write(&files[0], "").unwrap();
+    std::fs::write(&files[1], "current-context: \"\"\nclusters: null\n").unwrap();
+    std::fs::write(&files[2], "current-context: c\n").unwrap();
+    write_kubeconfig(&files[3], "http://one:1", "{}", "d");
+    write_kubeconfig(&files[4], "http://two:1", "{}", "d");
+    let mut source = Source { files: files.to_vec(), ..Source::default() };
+    assert_eq!(source.read().await.unwrap().cluster_url, "http://one:1/");
+    let mut overridden = Source { address: Some("three:1".into()), server: None, ..source.clone() };
+    assert_eq!(overridden.read().await.unwrap().cluster_url, "https://three:1/");
+    std::fs::write(&files[4], "clusters: 7").unwrap();
+    let error = source.read().await.unwrap_err().to_string();
+    assert!(error.starts_with(&format!("kubeconfig {}: ", files[4].display())), "{error}");
+}
+
+#[tokio::test]
+async fn an_http_proxy_gets_a_connect_request_with_its_credentials() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = Config::new("http://api.invalid:8080".parse().unwrap());
+    config.proxy_url = Some(format!("http://me:p%40ss@{}", listener.local_addr().unwrap()).parse().unwrap());
+    let client = client(config, Source::default(), Watched::default()).await.unwrap();
+    tokio::spawn(async move { client.apiserver_version().await });
+    let (mut stream, _) = listener.accept().await.unwrap();
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(stream.read_u8().await.unwrap().into());
+    }
+    assert!(head.starts_with("CONNECT api.invalid:8080 ") && head.contains("Basic bWU6cEBzcw=="), "{head}");
+}
+
+#[rstest]
+#[case("v1.29.4-eks-036c24b", true)]
+#[case("v1.9.0", true)]
+#[case("v1.30.0+k3s1", false)]
+#[case("v2.0.0", false)]
+#[case("v0.0.0-master", false)]
+#[case("unknown", false)]
+fn old_versions_are_recognised(#[case] version: &str, #[case] unsupported: bool) {
+    assert_eq!(is_unsupported(version), unsupported);
 }

@@ -1,6 +1,5 @@
-//! What all requests go through: it marks them, and is made anew when the API server refuses the credentials.
-//!
-//! Owns when that is tried. How it is done is the caller's: credentials may come from a file, a command or a pod.
+//! The outermost layer of a client: sets the user agent, counts requests, and reloads credentials and CA certificates
+//! when authentication or TLS fails.
 
 use std::{
     fmt,
@@ -16,62 +15,38 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use kube::client::{AuthError, Body, ClientBuilder, DynBody};
+use kube::client::{AuthError, Body, DynBody};
 use parking_lot::Mutex;
-use service_controllers::report::metrics::RequestMetrics;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
-use tower::{BoxError, Layer, Service, util::BoxService};
+use tower::{BoxError, Service};
 
-use super::{ClusterError, Watched, token_file::TokenFile};
+use super::{ClusterError, Watched, token_file::TokenFile, transport::Transport};
+use crate::{error::with_causes, metrics::RequestMetrics};
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
 /// How often credentials are asked for at most: whoever gives refused ones gives them again.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-const READ_AGAIN: &str = "the API server refused the credentials; they were read again";
-const NOT_READ: &str = "the API server refused the credentials, and they cannot be read again";
+const RELOADED: &str = "reloaded the credentials and CA certificates after an authentication failure";
+const NOT_RELOADED: &str = "failed to reload the credentials and CA certificates";
 
-/// kube's way to a server: base URL, credentials, TLS.
-type Way = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
-/// Makes a new line from what the credentials are now.
-pub(super) type Make = Box<dyn Fn() -> BoxFuture<'static, Result<Line, ClusterError>> + Send>;
+/// Builds a session from the current credentials.
+pub(super) type Make = Box<dyn Fn() -> BoxFuture<'static, Result<Session, ClusterError>> + Send>;
 
-/// A way to a server, with the token that is no part of it.
-pub(super) struct Line {
-    way: Way,
-    token: Option<TokenFile>,
+/// A transport and the token file, which is read separately.
+pub(super) struct Session {
+    pub(super) transport: Transport,
+    pub(super) token: Option<TokenFile>,
 }
 
-impl Line {
-    /// Takes kube's way out of its builder.
-    pub(super) fn new(builder: ClientBuilder<Way>, token: Option<TokenFile>) -> Option<Self> {
-        let taken = Taken::default();
-        builder.with_layer(&taken);
-        let way = taken.0.into_inner()?;
-        Some(Self { way, token })
-    }
-}
-
-/// A layer that keeps what it is laid around.
-#[derive(Default)]
-struct Taken(Mutex<Option<Way>>);
-
-impl Layer<Way> for Taken {
-    type Service = ();
-
-    fn layer(&self, way: Way) {
-        *self.0.lock() = Some(way);
-    }
-}
-
-/// Reads the credentials again while the server refuses them, and keeps the line that comes of it until it is taken.
+/// Reads the credentials again while the server refuses them, and keeps the session that comes of it until it is taken.
 struct Renewal {
     make: Mutex<Make>,
     state: Mutex<State>,
-    /// Told when there is a line to take.
+    /// Told when there is a session to take.
     renewed: Arc<Notify>,
     /// Whether they were accepted since the log last told of a refusal: told once, not with every attempt.
     accepted: AtomicBool,
@@ -81,7 +56,7 @@ struct Renewal {
 struct State {
     asked: Option<Instant>,
     under_way: bool,
-    made: Option<Line>,
+    made: Option<Session>,
 }
 
 impl Renewal {
@@ -103,8 +78,8 @@ impl Renewal {
             renewal.tell(made.as_ref().err());
             let mut state = renewal.state.lock();
             state.under_way = false;
-            if let Ok(line) = made {
-                state.made = Some(line);
+            if let Ok(session) = made {
+                state.made = Some(session);
                 drop(state);
                 renewal.renewed.notify_one();
             }
@@ -114,24 +89,24 @@ impl Renewal {
     fn tell(&self, failure: Option<&ClusterError>) {
         let first = self.accepted.swap(false, Relaxed);
         match failure {
-            None if first => tracing::info!("{READ_AGAIN}"),
-            None => tracing::debug!("{READ_AGAIN}"),
-            Some(error) if first => tracing::warn!(%error, "{NOT_READ}"),
-            Some(error) => tracing::debug!(%error, "{NOT_READ}"),
+            None if first => tracing::info!("{RELOADED}"),
+            None => tracing::debug!("{RELOADED}"),
+            Some(error) if first => tracing::warn!(%error, "{NOT_RELOADED}"),
+            Some(error) => tracing::debug!(%error, "{NOT_RELOADED}"),
         }
     }
 }
 
-/// The line of the moment.
+/// The session of the moment.
 pub(super) struct Connection {
-    line: Line,
+    session: Session,
     renewal: Arc<Renewal>,
     requests: RequestMetrics,
 }
 
 impl Connection {
-    /// Begins with a line that was made by `make`.
-    pub(super) fn new(line: Line, make: Make, watched: Watched) -> Self {
+    /// Begins with a session that was made by `make`.
+    pub(super) fn new(session: Session, make: Make, watched: Watched) -> Self {
         let Watched { requests, renewed } = watched;
         let renewal = Renewal {
             make: Mutex::new(make),
@@ -139,13 +114,13 @@ impl Connection {
             renewed,
             accepted: AtomicBool::new(true),
         };
-        Self { line, renewal: Arc::new(renewal), requests }
+        Self { session, renewal: Arc::new(renewal), requests }
     }
 }
 
 impl fmt::Debug for Connection {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Connection").field("token", &self.line.token).finish_non_exhaustive()
+        formatter.debug_struct("Connection").field("token", &self.session.token).finish_non_exhaustive()
     }
 }
 
@@ -154,30 +129,30 @@ impl Service<Request<Body>> for Connection {
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
-    /// Takes a new line when it is there; until then the old one serves.
+    /// Takes a new session when it is there; until then the old one serves.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
-        if let Some(line) = self.renewal.state.lock().made.take() {
-            self.line = line;
+        if let Some(session) = self.renewal.state.lock().made.take() {
+            self.session = session;
         }
-        self.line.way.poll_ready(context)
+        self.session.transport.poll_ready(context)
     }
 
     /// A request that says whose it is keeps its word: a header of kube's configuration would be there twice.
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let headers = request.headers_mut();
         headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
-        if let Some(token) = &self.line.token {
+        if let Some(token) = &self.session.token {
             headers.insert(header::AUTHORIZATION, token.authorization(std::time::Instant::now()));
         }
         let counted = Counted::begin(self.requests.clone(), &request);
-        let answer = self.line.way.call(request);
+        let answer = self.session.transport.call(request);
         let renewal = Arc::clone(&self.renewal);
         Box::pin(async move {
             let answer = answer.await;
             counted.answered(answer.as_ref().ok().map(Response::status));
             // What comes of other errors says nothing about credentials.
             let answer = answer.inspect_err(|error| {
-                if is_stuck(error) {
+                if is_stuck(error) || is_tls_failure(error) {
                     renewal.ask();
                 }
             })?;
@@ -254,22 +229,28 @@ fn is_stuck(error: &BoxError) -> bool {
     matches!(error.downcast_ref(), Some(AuthError::UnrefreshableTokenResponse))
 }
 
+/// Whether either side rejected the other's certificate. The rustls error is nested in `io::Error`s, which hide its type.
+fn is_tls_failure(error: &BoxError) -> bool {
+    let text = with_causes(&**error);
+    text.contains("invalid peer certificate") || text.contains("received fatal alert")
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::AtomicU16;
 
-    use tower::{ServiceExt as _, service_fn};
+    use tower::{ServiceExt as _, service_fn, util::BoxService};
 
     use super::*;
 
-    /// A line to a server that answers with a status.
-    fn line(status: Arc<AtomicU16>) -> Line {
-        let way = service_fn(move |_| {
+    /// A session to a server that answers with a status.
+    fn session(status: Arc<AtomicU16>) -> Session {
+        let transport = service_fn(move |_| {
             let status = status.load(Relaxed);
             let body: Box<DynBody> = Box::new(Body::empty().map_err(BoxError::from));
             async move { Ok(Response::builder().status(status).body(body)?) }
         });
-        Line { way: BoxService::new(way), token: None }
+        Session { transport: BoxService::new(transport), token: None }
     }
 
     #[tokio::test(start_paused = true)]
@@ -281,10 +262,10 @@ mod tests {
         let (next, counted) = (Arc::clone(&status), Arc::clone(&made));
         let again: Make = Box::new(move || {
             counted.fetch_add(1, Relaxed);
-            let line = line(Arc::clone(&next));
-            Box::pin(async move { Ok(line) })
+            let session = session(Arc::clone(&next));
+            Box::pin(async move { Ok(session) })
         });
-        let mut connection = Connection::new(line(Arc::clone(&status)), again, Watched::default());
+        let mut connection = Connection::new(session(Arc::clone(&status)), again, Watched::default());
         for told in [1, 2] {
             for _ in 0..30 {
                 let ready = connection.ready().await.unwrap();

@@ -1,0 +1,291 @@
+//! From a kubeconfig, or a pod's environment, to a client for an API server that has responded.
+//!
+//! Owns credentials, their renewal and the transport. It does not know what is requested.
+
+mod connection;
+mod error;
+mod kubeconfig;
+mod proxy;
+mod token_file;
+mod transport;
+
+pub use error::ClusterError;
+pub use kubeconfig::FileError;
+pub use proxy::ProxyError;
+pub use token_file::TokenFileError;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::BoxFuture;
+use http::Uri;
+use kube::{
+    Client, Config,
+    client::AuthError,
+    config::{AuthInfo, ExecConfig},
+};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{metrics::RequestMetrics, retry::retrying};
+use connection::{Connection, Session};
+use error::{PLACEHOLDER, REACHABLE_WITHIN};
+use kubeconfig::Read;
+use token_file::TokenFile;
+
+const RETRY: Duration = Duration::from_millis(500);
+/// The oldest supported Kubernetes release.
+const OLDEST_SUPPORTED: (u32, u32) = (1, 30);
+
+/// Where the connection settings come from.
+#[derive(Debug, Clone, Default)]
+struct Source {
+    /// Kubeconfig files to merge; with none, the pod's environment is used.
+    files: Vec<PathBuf>,
+    /// The context of that file, once it has been read: it is not left for another one that becomes current later.
+    context: Option<String>,
+    /// Overrides the server.
+    address: Option<String>,
+    /// The server that was found there at the start.
+    server: Option<Uri>,
+}
+
+impl Source {
+    /// Reads the settings as they are now, and remembers where they lead.
+    async fn read(&mut self) -> Result<Config, ClusterError> {
+        let address = self.address.as_deref().map(server_url).transpose()?;
+        let config = if self.files.is_empty() {
+            in_cluster(address)?
+        } else {
+            let environment = proxy::Environment::of_process();
+            let Read { config, context } =
+                kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
+                    .await
+                    .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
+            self.context = Some(context);
+            config
+        };
+        let now = &config.cluster_url;
+        if !matches!(now.scheme_str(), Some("http" | "https")) {
+            return Err(ClusterError::Url(now.to_string()));
+        }
+        match &self.server {
+            Some(before) if before != now => {
+                Err(ClusterError::Moved { before: before.to_string(), now: now.to_string() })
+            }
+            _ => {
+                self.server = Some(now.clone());
+                Ok(config)
+            }
+        }
+    }
+}
+
+/// Parses a server's address; the scheme defaults to HTTPS.
+fn server_url(address: &str) -> Result<Uri, ClusterError> {
+    let scheme = if address.contains("://") { "" } else { "https://" };
+    format!("{scheme}{address}").parse().map_err(|_| ClusterError::Url(address.to_owned()))
+}
+
+/// The settings of the pod's service account, for `address` if one is given.
+fn in_cluster(address: Option<Uri>) -> Result<Config, ClusterError> {
+    let Some(address) = address else {
+        return match std::env::var("KUBERNETES_SERVICE_HOST") {
+            Ok(host) if host.starts_with(PLACEHOLDER) => Err(ClusterError::Url(host)),
+            _ => Ok(Config::incluster()?),
+        };
+    };
+    // The service account's token is never sent without TLS.
+    let pod = Config::incluster().ok().filter(|_| address.scheme_str() == Some("https"));
+    let mut config = pod.unwrap_or_else(|| Config::new(address.clone()));
+    config.cluster_url = address;
+    Ok(config)
+}
+
+/// Observers of a client.
+#[derive(Debug, Clone, Default)]
+pub struct Watched {
+    /// Counts requests.
+    pub requests: RequestMetrics,
+    /// Notified when credentials were reloaded.
+    pub renewed: Arc<Notify>,
+}
+
+/// The values of `--kubeconfig`, `--context` and `--master`.
+#[derive(Debug, Clone, Default)]
+pub struct Place {
+    /// The kubeconfig file. It overrides `KUBECONFIG`.
+    pub file: Option<PathBuf>,
+    /// The context; defaults to the current one.
+    pub context: Option<String>,
+    /// The API server's address. It overrides the kubeconfig's or the pod's; without either, no credentials are sent.
+    pub server: Option<String>,
+}
+
+impl From<Option<&Path>> for Place {
+    fn from(file: Option<&Path>) -> Self {
+        Self { file: file.map(Path::to_owned), ..Self::default() }
+    }
+}
+
+impl Place {
+    fn source(self, use_home: bool) -> Source {
+        let Self { file, context, server } = self;
+        let files = file.map(|file| vec![file]).or_else(listed_files).unwrap_or_else(|| {
+            let home = std::env::home_dir().map(|home| home.join(".kube/config"));
+            home.into_iter().filter(|file| context.is_some() || (use_home && file.is_file())).collect()
+        });
+        Source { files, context, address: server, server: None }
+    }
+}
+
+/// Connects a long-running component: by the given file, `KUBECONFIG`, or the pod's service account.
+///
+/// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
+/// The client does not retry: a create that is sent twice may be applied twice.
+pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
+    start(place.into().source(false), watched).await
+}
+
+/// Connects a one-off command to the server that kubectl would use. GET requests are [retried](retrying).
+pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
+    Ok(retrying(&start(place.into().source(true), watched).await?))
+}
+
+async fn start(mut source: Source, watched: Watched) -> Result<Client, ClusterError> {
+    let config = source.read().await?;
+    let url = config.cluster_url.to_string();
+    if let Some(authority) = config.cluster_url.authority() {
+        watched.requests.name_host(authority.as_str());
+    }
+    let client = client(config, source, watched).await?;
+    reach(&client, &url).await?;
+    Ok(client)
+}
+
+/// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing ones too.
+fn listed_files() -> Option<Vec<PathBuf>> {
+    let list = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty())?;
+    Some(std::env::split_paths(&list).filter(|file| file.exists()).collect())
+}
+
+/// Whether a version such as `v1.29.4-eks-036c24b` is older than the oldest supported release.
+fn is_unsupported(version: &str) -> bool {
+    let mut numbers = version.trim_start_matches('v').split('.').map_while(|part| part.parse::<u32>().ok());
+    // Development builds report v0.0.0.
+    numbers.next().zip(numbers.next()).is_some_and(|release| ((1, 0)..OLDEST_SUPPORTED).contains(&release))
+}
+
+/// Waits until the API server answers.
+async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
+    let deadline = Instant::now() + REACHABLE_WITHIN;
+    loop {
+        let Ok(answer) = timeout_at(deadline, client.apiserver_version()).await else {
+            return Err(ClusterError::Silent { url: url.to_owned() });
+        };
+        match answer {
+            Ok(version) => {
+                tracing::info!(url, version = version.git_version, "connected to the API server");
+                if is_unsupported(&version.git_version) {
+                    let (major, minor) = OLDEST_SUPPORTED;
+                    tracing::warn!(
+                        version = version.git_version,
+                        "this Kubernetes version is not supported; upgrade the cluster to {major}.{minor} or later"
+                    );
+                }
+                return Ok(());
+            }
+            Err(kube::Error::Api(status)) if matches!(status.code, 401 | 403) => {
+                return Err(ClusterError::Refused { url: url.to_owned(), message: status.message.clone() });
+            }
+            // It is there, and whoever ends, starts again and lists all anew makes it no less busy.
+            Err(kube::Error::Api(status)) if status.code == 429 => {
+                tracing::info!(url, "API server is busy");
+                return Ok(());
+            }
+            Err(source) if Instant::now() + RETRY >= deadline => {
+                return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
+            }
+            Err(error) => tracing::debug!(%error, url, "API server does not answer yet"),
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// A client that reads its credentials again where the server refuses them.
+async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
+    let namespace = config.default_namespace.clone();
+    let again = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
+        let mut source = source.clone();
+        Box::pin(async move { session(source.read().await?).await })
+    };
+    let connection = Connection::new(session(config).await?, Box::new(again), watched);
+    Ok(Client::new(connection, namespace))
+}
+
+/// A way to the server, with the credentials that are there now. A command that gives them may take its time, in which the
+/// process can be told to end.
+async fn session(config: Config) -> Result<Session, ClusterError> {
+    let url = config.cluster_url.to_string();
+    let session = tokio::task::spawn_blocking(move || session_now(config)).await;
+    session.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))
+}
+
+fn session_now(mut config: Config) -> Result<Session, ClusterError> {
+    let url = config.cluster_url.to_string();
+    let token = token_file(&mut config.auth_info)
+        .map_err(|source| ClusterError::Token { url: url.clone(), source })?;
+    let exec = config.auth_info.exec.clone();
+    let transport = transport::build(&config).map_err(|error| no_client(error, url, exec.as_ref()))?;
+    Ok(Session { transport, token })
+}
+
+/// Takes the token file out of the credentials: kube sends what is in it as it is, with the line end, which no server takes.
+/// As with client-go a token beside it counts only if the file has none.
+fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFileError> {
+    let Some(path) = credentials.token_file.take() else { return Ok(None) };
+    match TokenFile::open(path, std::time::Instant::now()) {
+        Ok(file) => {
+            credentials.token = None;
+            Ok(Some(file))
+        }
+        Err(error) if credentials.token.is_some() => {
+            tracing::warn!(%error, "the token file cannot be used; the token beside it in the kubeconfig is");
+            Ok(None)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Why there is no client, with the program's name and words where a program gets the credentials.
+fn no_client(error: kube::Error, url: String, exec: Option<&ExecConfig>) -> ClusterError {
+    let reason = match (&error, exec) {
+        (kube::Error::Auth(AuthError::AuthExecStart(source)), Some(exec)) => {
+            let hint = exec.install_hint.iter().flat_map(|hint| hint.lines()).map(str::trim);
+            let hint: Vec<&str> = hint.filter(|line| !line.is_empty()).collect();
+            Some(format!("cannot be started: {source} {}", hint.join(" ")))
+        }
+        (kube::Error::Auth(AuthError::AuthExecRun { out, .. }), Some(_)) => {
+            let said = String::from_utf8_lossy(&out.stderr);
+            let said: Vec<&str> = said.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+            Some(format!("failed ({}): {}", out.status, said.join(" ")))
+        }
+        _ => None,
+    };
+    match reason {
+        Some(reason) => ClusterError::Plugin {
+            url,
+            command: exec.and_then(|exec| exec.command.clone()).unwrap_or_default(),
+            reason: reason.trim_end_matches([' ', ':']).to_owned(),
+        },
+        None => ClusterError::Client { url, source: Box::new(error) },
+    }
+}
+
+#[cfg(test)]
+mod tests;

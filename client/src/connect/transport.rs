@@ -1,0 +1,227 @@
+//! The HTTP stack under every request: TCP, proxies, TLS and the detection of dead connections.
+//!
+//! Reads and watches share one HTTP/2 connection, checked with pings. Writes use a pool of HTTP/1.1 connections. All
+//! have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
+
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::{HeaderValue, Method, Request, Response, Uri};
+use http_body_util::BodyExt as _;
+use hyper::rt::{Read, Write};
+use hyper_rustls::{DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName};
+use hyper_timeout::TimeoutConnector;
+use hyper_util::{
+    client::legacy::{
+        Client, ResponseFuture,
+        connect::{
+            Connection, HttpConnector,
+            proxy::{SocksV5, Tunnel},
+        },
+    },
+    rt::{TokioExecutor, TokioTimer},
+};
+use kube::{
+    Config,
+    client::{Body, ConfigExt as _, DynBody, RustlsTlsError},
+};
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use tokio::time::{Instant, timeout};
+use tower::{BoxError, Service, ServiceBuilder, service_fn, util::BoxService};
+
+use crate::error::with_causes;
+
+/// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next one.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+/// Unanswered probes after which a connection is closed.
+const KEEPALIVE_PROBES: u32 = 2;
+/// Idle time before an HTTP/2 ping, and the wait for its reply. Unlike keepalive probes, pings cross TCP load balancers.
+const PING: Duration = Duration::from_secs(10);
+/// Limit for the TCP handshake, short so that the kernel's SYN backoff does not outlast an outage.
+const TCP_CONNECT: Duration = Duration::from_secs(5);
+/// Limit for name resolution and the TCP, proxy and TLS handshakes together.
+const CONNECT: Duration = Duration::from_secs(20);
+/// Limit for response headers. kube-apiserver gives up on a request after 60 s.
+const HEADERS: Duration = Duration::from_secs(65);
+/// A request that its caller abandons after this long is taken to have met a dead connection.
+const SUSPECT: Duration = Duration::from_secs(2);
+/// Minimum time between two warnings about lost connections.
+const WARN_EVERY: Duration = Duration::from_mins(1);
+/// HTTP/2 receive window of one response, in bytes.
+const STREAM_WINDOW: u32 = 1 << 20;
+/// Large enough that watches which are not being read cannot block the others.
+const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
+
+/// Sends requests to one server, adding its base URL and credentials.
+pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
+
+/// Builds the transport for `config`. Blocks while a credential plugin runs.
+pub(super) fn build(config: &Config) -> Result<Transport, kube::Error> {
+    let auth = config.auth_layer()?;
+    let new_pool = match config.proxy_url.as_ref().map(|url| (url, url.scheme_str())) {
+        None => pools(config, tcp())?,
+        Some((url, Some("socks5"))) => pools(config, SocksV5::new(url.clone(), tcp()))?,
+        Some((url, Some("http" | "https"))) => {
+            pools(config, tunnel(url, config.rustls_https_connector_with_connector(tcp())?))?
+        }
+        Some((url, _)) => {
+            return Err(kube::Error::ProxyProtocolUnsupported { proxy_url: Box::new(url.clone()) });
+        }
+    };
+    let state = Mutex::new(State { pool: new_pool(), generation: 0, warned: None });
+    let connections = Arc::new(Connections { new_pool, state });
+    let service = ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(auth)
+        .layer(config.extra_headers_layer()?)
+        .service(service_fn(move |request: Request<Body>| Arc::clone(&connections).send(request)));
+    Ok(BoxService::new(service))
+}
+
+fn tcp() -> HttpConnector {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_connect_timeout(Some(TCP_CONNECT));
+    tcp.set_keepalive(Some(KEEPALIVE));
+    tcp.set_keepalive_interval(Some(KEEPALIVE));
+    tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+    // Keepalive is suspended while sent data is unacknowledged.
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(KEEPALIVE * (KEEPALIVE_PROBES + 1)));
+    tcp
+}
+
+fn tunnel<C>(proxy: &Uri, connector: C) -> Tunnel<C> {
+    let tunnel = Tunnel::new(proxy.clone(), connector);
+    match proxy_authorization(proxy) {
+        Some(header) => tunnel.with_auth(header),
+        None => tunnel,
+    }
+}
+
+/// Basic credentials from the `user:password@` part of a proxy URL.
+fn proxy_authorization(proxy: &Uri) -> Option<HeaderValue> {
+    let (credentials, _) = proxy.authority()?.as_str().rsplit_once('@')?;
+    let credentials: Vec<u8> = percent_encoding::percent_decode_str(credentials).collect();
+    HeaderValue::try_from(format!("Basic {}", STANDARD.encode(credentials))).ok()
+}
+
+/// Sends a request on a pooled connection.
+type Pool = Box<dyn Fn(Request<Body>) -> ResponseFuture + Send>;
+/// Creates an empty pool.
+type NewPool = Box<dyn Fn() -> Pool + Send + Sync>;
+
+fn pools<C>(config: &Config, connector: C) -> Result<NewPool, kube::Error>
+where
+    C: Service<Uri> + Clone + Send + Sync + 'static,
+    C::Response: Connection + Read + Write + Send + Unpin + 'static,
+    C::Future: Send + 'static,
+    C::Error: Into<BoxError>,
+{
+    let name: Arc<dyn ResolveServerName + Send + Sync> = match config.tls_server_name.clone() {
+        Some(name) => Arc::new(FixedServerNameResolver::new(
+            ServerName::try_from(name)
+                .map_err(|error| kube::Error::RustlsTls(RustlsTlsError::InvalidServerName(error)))?,
+        )),
+        None => Arc::new(DefaultServerNameResolver::default()),
+    };
+    let http1 = config.rustls_client_config()?;
+    let mut http2 = http1.clone();
+    // client-go honours the same variable.
+    if std::env::var_os("DISABLE_HTTP2").is_none_or(|value| value.is_empty()) {
+        http2.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    }
+    let [reads, writes] = [(connector.clone(), http2), (connector, http1)].map(|(connector, tls)| {
+        let mut connector =
+            TimeoutConnector::new(HttpsConnector::new(connector, tls, false, Arc::clone(&name)));
+        connector.set_connect_timeout(Some(CONNECT));
+        connector
+    });
+    Ok(Box::new(move || -> Pool {
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(PING)
+            .http2_keep_alive_timeout(PING)
+            .http2_keep_alive_while_idle(true)
+            .http2_initial_stream_window_size(STREAM_WINDOW)
+            .http2_initial_connection_window_size(CONNECTION_WINDOW);
+        let writes = builder.build::<_, Body>(writes.clone());
+        // A connection that carries only watches looks idle to the pool.
+        let reads = builder.pool_idle_timeout(None).build::<_, Body>(reads.clone());
+        Box::new(move |request: Request<Body>| {
+            if request.method() == Method::GET { reads.request(request) } else { writes.request(request) }
+        })
+    }))
+}
+
+/// The connection pool. It is replaced when one connection fails, because its idle ones lead to the same peer.
+struct Connections {
+    new_pool: NewPool,
+    state: Mutex<State>,
+}
+
+struct State {
+    pool: Pool,
+    /// Counts replacements, so that many failures of one pool replace it once.
+    generation: u64,
+    warned: Option<Instant>,
+}
+
+impl Connections {
+    async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Box<DynBody>>, BoxError> {
+        tracing::trace!(method = %request.method(), url = %request.uri(), "sending request");
+        let (response, generation) = {
+            let state = self.state.lock();
+            ((state.pool)(request), state.generation)
+        };
+        let mut waiting = Waiting { connections: &self, generation, since: Some(Instant::now()) };
+        let Ok(response) = timeout(HEADERS, response).await else {
+            return Err(format!("timed out after {HEADERS:?}").into());
+        };
+        waiting.since = None;
+        drop(waiting);
+        let response = response.inspect_err(|_| self.replace_pool(generation))?;
+        Ok(response.map(|body| -> Box<DynBody> {
+            Box::new(body.map_err(move |error| {
+                self.lost(generation, &error);
+                BoxError::from(error)
+            }))
+        }))
+    }
+
+    /// Requests in flight keep their connections.
+    fn replace_pool(&self, generation: u64) {
+        let mut state = self.state.lock();
+        if state.generation == generation {
+            state.generation += 1;
+            state.pool = (self.new_pool)();
+        }
+    }
+
+    fn lost(&self, generation: u64, error: &hyper::Error) {
+        self.replace_pool(generation);
+        let mut state = self.state.lock();
+        if state.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            state.warned = Some(Instant::now());
+            tracing::warn!(why = with_causes(error), "lost the connection to the API server; reconnecting");
+        }
+    }
+}
+
+/// A request without a response. Callers have their own timeouts, which show here only as a drop.
+struct Waiting<'a> {
+    connections: &'a Connections,
+    generation: u64,
+    since: Option<Instant>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if self.since.is_some_and(|since| since.elapsed() >= SUSPECT) {
+            self.connections.replace_pool(self.generation);
+        }
+    }
+}

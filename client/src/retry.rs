@@ -1,0 +1,106 @@
+//! Retries for the GET requests of one-off commands. Watches and writes have their own policies.
+
+use std::time::Duration;
+
+use http::{Method, Request, Response};
+use kube::{Client, client::Body};
+use tokio::time::{Instant, sleep};
+use tower::service_fn;
+
+use crate::{bounded::bounded_by, status::retry_after};
+
+/// Time limit of one attempt, including the response body. kube-apiserver has the same.
+const ATTEMPT: Duration = Duration::from_mins(1);
+/// No attempt starts later than this after the first.
+const BUDGET: Duration = Duration::from_secs(90);
+/// Retries when the server sends `Retry-After`.
+const REQUESTED_RETRIES: u32 = 10;
+/// Retries otherwise.
+const RETRIES: u32 = 5;
+/// The first delay; it doubles with each retry.
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+
+/// Wraps `client` so that a GET is retried after a connection error, a timeout, 429, 500, 502, 503 or 504.
+///
+/// `Retry-After` is honoured. When the retries or 90 s are used up, the last result is returned. Watches and other
+/// methods pass through unchanged.
+#[must_use]
+pub fn retrying(client: &Client) -> Client {
+    let (plain, bounded) = (client.clone(), bounded_by(client, ATTEMPT));
+    let service = service_fn(move |request: Request<Body>| {
+        let (plain, bounded) = (plain.clone(), bounded.clone());
+        async move {
+            let is_watch =
+                request.uri().query().unwrap_or_default().split('&').any(|part| part == "watch=true");
+            if is_watch || request.method() != Method::GET {
+                return plain.send(request).await;
+            }
+            let (head, _) = request.into_parts();
+            let (start, mut retries) = (Instant::now(), 0);
+            loop {
+                let result = bounded.send(Request::from_parts(head.clone(), Body::empty())).await;
+                let left = BUDGET.saturating_sub(start.elapsed());
+                let Some(delay) = delay(&result, retries).filter(|delay| *delay < left) else {
+                    return result;
+                };
+                tracing::debug!(url = %head.uri, again = ?delay, "request failed; retrying");
+                sleep(delay).await;
+                retries += 1;
+            }
+        }
+    });
+    Client::new(service, client.default_namespace())
+}
+
+/// The delay before the next attempt, or `None` if the result is final.
+fn delay(result: &Result<Response<Body>, kube::Error>, retries: u32) -> Option<Duration> {
+    let requested = match result {
+        Ok(response) if matches!(response.status().as_u16(), 429 | 500 | 502..=504) => {
+            retry_after(response.headers())
+        }
+        Ok(_) => return None,
+        Err(_) => None,
+    };
+    match requested {
+        Some(delay) => (retries < REQUESTED_RETRIES).then_some(delay.max(FIRST_DELAY)),
+        None => (retries < RETRIES).then(|| FIRST_DELAY * 2_u32.pow(retries)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    };
+
+    use super::*;
+
+    #[rstest::rstest]
+    #[case::backoff(Method::GET, 503, "", 6, 6)]
+    #[case::retry_after(Method::GET, 429, "2", 11, 20)]
+    #[case::beyond_the_budget(Method::GET, 429, "18446744073709551615", 1, 0)]
+    #[case::forbidden(Method::GET, 403, "", 1, 0)]
+    #[case::write(Method::POST, 503, "1", 1, 0)]
+    #[tokio::test(start_paused = true)]
+    async fn retries_are_bounded(
+        #[case] method: Method,
+        #[case] status: u16,
+        #[case] after: &'static str,
+        #[case] attempts: u32,
+        #[case] virtual_seconds: u64,
+    ) {
+        let (count, start) = (Arc::new(AtomicU32::new(0)), Instant::now());
+        let counted = Arc::clone(&count);
+        let server = service_fn(move |_: Request<Body>| {
+            counted.fetch_add(1, Relaxed);
+            std::future::ready(
+                Response::builder().status(status).header("retry-after", after).body(Body::empty()),
+            )
+        });
+        let request = Request::builder().method(method).body(Body::empty()).unwrap();
+        let response = retrying(&Client::new(server, "default")).send(request).await.unwrap();
+        assert_eq!(response.status(), status);
+        assert_eq!((count.load(Relaxed), start.elapsed().as_secs()), (attempts, virtual_seconds));
+    }
+}

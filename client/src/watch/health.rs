@@ -1,0 +1,178 @@
+//! The state of a process's watches: which caches are stale, and which kinds the server does not serve.
+//!
+//! Readiness, leader election and metrics read it. It also logs a missing kind, once per process.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use tokio::time::Instant;
+
+use super::guard::{Guard, Observer};
+use crate::api::WatchError;
+use crate::objects::ObjectKind;
+
+/// The state of all watches that were created with [`guard`](Self::guard). Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct WatchHealth(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    watches: Vec<Watch>,
+    not_served: BTreeSet<ObjectKind>,
+    missing_is_expected: bool,
+}
+
+#[derive(Debug)]
+struct Watch {
+    kind: ObjectKind,
+    guard: Weak<Guard>,
+    has_data: bool,
+    failure: Option<(Instant, WatchError)>,
+}
+
+/// A watch that failed and has not recovered.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("cannot list or watch {}: {error}", kind.resource())]
+#[non_exhaustive]
+pub struct WatchFailure {
+    /// The kind.
+    pub kind: ObjectKind,
+    /// The latest error.
+    pub error: WatchError,
+    /// Time since the first error.
+    pub duration: Duration,
+    /// Whether the consumer has received objects, which may now be out of date.
+    pub stale: bool,
+}
+
+impl WatchHealth {
+    /// Like [`Guard::new`], and tracks the watch.
+    #[must_use]
+    pub fn guard(
+        &self,
+        kind: ObjectKind,
+        observer: Arc<dyn Observer>,
+        partial: Option<Arc<AtomicBool>>,
+    ) -> Arc<Guard> {
+        let mut state = self.0.lock();
+        let tracker = Tracker { health: self.clone(), index: state.watches.len(), observer };
+        let guard = Guard::new(kind, Arc::new(tracker), partial);
+        state.watches.push(Watch { kind, guard: Arc::downgrade(&guard), has_data: false, failure: None });
+        guard
+    }
+
+    /// Logs missing kinds as information instead of warnings.
+    pub fn expect_missing_kinds(&self) {
+        self.0.lock().missing_is_expected = true;
+    }
+
+    /// The watches that are failing. A kind that is [not served](WatchError::is_not_served) does not count.
+    #[must_use]
+    pub fn failures(&self) -> Vec<WatchFailure> {
+        let failure = |watch: &Watch| {
+            let (since, error) = watch.failure.clone()?;
+            Some(WatchFailure { kind: watch.kind, error, duration: since.elapsed(), stale: watch.has_data })
+        };
+        self.0
+            .lock()
+            .watches
+            .iter()
+            .filter(|watch| watch.guard.strong_count() > 0)
+            .filter_map(failure)
+            .collect()
+    }
+
+    /// Reopens every watch at its last version, without a list.
+    pub fn reopen_all(&self) {
+        let guards: Vec<_> = self.0.lock().watches.iter().filter_map(|watch| watch.guard.upgrade()).collect();
+        for guard in guards {
+            guard.reopen();
+        }
+    }
+}
+
+impl Collector for WatchHealth {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let (mut stale, mut served) = (BTreeMap::new(), BTreeMap::new());
+        let state = self.0.lock();
+        for Watch { kind, failure, .. } in &state.watches {
+            let seconds = failure.as_ref().map_or(0.0, |(since, _)| since.elapsed().as_secs_f64());
+            let longest = stale.entry(*kind).or_insert(0.0);
+            *longest = seconds.max(*longest);
+            served.insert(*kind, f64::from(!state.not_served.contains(kind)));
+        }
+        for (name, help, values) in [
+            (
+                "service_controller_watch_stale_seconds",
+                "Time since a watch failed, or 0 while it works",
+                stale,
+            ),
+            ("service_controller_kind_served", "Whether the API server serves a watched kind", served),
+        ] {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for (kind, value) in values {
+                family.encode_family(&[("kind", kind.resource())])?.encode_gauge(&value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Records the state of one watch, then notifies its consumer.
+struct Tracker {
+    health: WatchHealth,
+    index: usize,
+    observer: Arc<dyn Observer>,
+}
+
+impl Observer for Tracker {
+    fn answered(&self, kind: ObjectKind) {
+        let mut state = self.health.0.lock();
+        state.watches[self.index].has_data = true;
+        if state.not_served.remove(&kind) {
+            tracing::info!(watch = kind.resource(), "the API server now serves {}", kind.name());
+        }
+        drop(state);
+        self.observer.answered(kind);
+    }
+
+    fn listed(&self, kind: ObjectKind) {
+        self.observer.listed(kind);
+    }
+
+    fn works(&self, kind: ObjectKind) {
+        self.health.0.lock().watches[self.index].failure = None;
+        self.observer.works(kind);
+    }
+
+    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        let mut state = self.health.0.lock();
+        let watch = &mut state.watches[self.index];
+        let since = watch.failure.take().map_or_else(Instant::now, |(since, _)| since);
+        if let Some((effect, remedy)) = kind.if_not_served().filter(|_| error.is_not_served(kind)) {
+            watch.has_data = false;
+            if state.not_served.insert(kind) {
+                let (name, group, version) = (kind.name(), kind.group(), kind.version());
+                let message = format!(
+                    "the API server does not serve {name} ({group}/{version}), so {effect}; {remedy}"
+                );
+                if state.missing_is_expected {
+                    tracing::info!(watch = kind.resource(), "{message}");
+                } else {
+                    tracing::warn!(watch = kind.resource(), "{message}");
+                }
+            }
+        } else {
+            watch.failure = Some((since, error.clone()));
+        }
+        drop(state);
+        self.observer.failed(kind, error, again);
+    }
+}
