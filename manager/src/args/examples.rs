@@ -2,72 +2,72 @@
 
 pub(super) const LAB: &str = "\
 Examples:
-  # A cluster to try Services on, with kubectl: no Docker, no etcd
+  # Start a demo cluster for kubectl, with no Docker or etcd
   service-controller-manager lab --demo
-  # Three nodes in two zones, a kubeconfig in this directory, objects that outlive the process
+  # Simulate three nodes in two zones, write a kubeconfig and persist objects
   service-controller-manager lab --nodes 3 --zones a,b --kubeconfig-out kubeconfig --data-dir data";
 
 pub(super) const RUN: &str = "\
 Examples:
-  # The controllers for the cluster that a kubeconfig leads to, as the only replica
+  # Run a single replica against the cluster of a kubeconfig
   service-controller-manager run --kubeconfig ~/.kube/config --leader-elect=false
-  # Beside kube-controller-manager, without writing: what would be written otherwise is in the log and in the metrics
+  # Run read-only alongside kube-controller-manager; report differences in the log and metrics
   service-controller-manager run --kubeconfig ~/.kube/config --shadow
-  # With a log for programs, and traces of reconciles for a collector
+  # Log as JSON and export reconcile traces
   service-controller-manager run --log-format json --tracing-config-file tracing.yaml";
 
 pub(super) const DIFF: &str = "\
 Examples:
-  # What would change if these controllers took over a cluster; ends with 1 if that is anything
+  # Show what would change if these controllers took over
   service-controller-manager diff
-  # Of one namespace, in the cluster of another context of kubectl
+  # Compare one namespace in another kubeconfig context
   service-controller-manager diff --context staging -n demo
-  # Of slices alone, in slices of up to 500 endpoints
+  # Compare only EndpointSlices, with up to 500 endpoints each
   service-controller-manager diff --controllers endpointslice-controller --max-endpoints-per-slice 500";
 
 pub(super) const EXPLAIN: &str = "\
 Examples:
-  # Why the pods behind a Service are its endpoints, or are not
+  # Show why a Service's pods are or are not endpoints
   service-controller-manager explain service demo/hello
-  # Who holds a node port, by a dump of a cluster
+  # Find the Service that holds a node port in a cluster dump
   service-controller-manager explain node-port 30080 --dump cluster.yaml
-  # Of all Services with a label, one after the other
+  # Explain all Services with a label
   service-controller-manager explain services -l app=web -n demo
-  # As a plugin of kubectl, for a program
+  # Run as a kubectl plugin and print JSON
   kubectl svcplane explain svc/hello -n demo -o json";
 
 pub(super) const SIMULATE: &str = "\
 Examples:
-  # What manifests would lead to, and what each write costs
+  # Show the writes that manifests would cause, and their cost
   service-controller-manager simulate -f manifests.yaml
-  # What it would cost a cluster to have smaller slices, or to drain a node
+  # Estimate the cost of smaller slices, or of draining a node
   service-controller-manager simulate --from-server --set max-endpoints-per-slice=50
   service-controller-manager simulate -f cluster.yaml --set node.node-1=drained -o json";
 
 pub(super) const PROXY: &str = "\
 Examples:
-  # The rules of this node
+  # Program this node
   service-controller-manager proxy --kubeconfig /etc/kubernetes/proxy.conf
-  # What they would be for a dump of a cluster, without touching the kernel
+  # Print the rules for a cluster dump without changing the kernel
   service-controller-manager proxy --dry-run --dump cluster.yaml --hostname-override node-1";
 
 pub(super) const RANGES: &str = "\
 Examples:
-  # How full the ranges of a cluster are
+  # Show the usage of a cluster's ranges
   service-controller-manager ranges
-  # What of it Services of one namespace hold, in the cluster of another context of kubectl
+  # Show the usage by one namespace, in another kubeconfig context
   service-controller-manager ranges --context staging -n demo
-  # Who would have to be created anew with another range, by a dump, for a program
+  # List the Services that a different range would force you to recreate
   service-controller-manager ranges --dump cluster.yaml --if-cidr 10.112.0.0/16 -o json";
 
 pub(super) const WEBHOOK: &str = "\
 Examples:
-  # As the first of three replicas, with the cluster's settings from the environment of the pod
-  service-controller-manager webhook --replica-index 0 --replicas 3";
+  # Run in a pod, with its service account
+  service-controller-manager webhook";
 
 pub(super) const COMPLETION: &str = "\
 Examples:
-  # For this shell, and for all that follow
+  # Enable completion in this shell, or install it permanently
   source <(service-controller-manager completion bash)
   service-controller-manager completion bash > /etc/bash_completion.d/service-controller-manager
   service-controller-manager completion zsh > ~/.zfunc/_service-controller-manager
@@ -75,18 +75,19 @@ Examples:
 
 pub(super) const MAN: &str = "\
 Examples:
-  # Where man looks for the pages of one user
+  # Install the manual pages for the current user
   service-controller-manager man --dir ~/.local/share/man/man1";
 
 pub(super) const LOGS: &str = "\
 Examples:
-  # Why the endpoints of a Service changed in the last ten minutes
+  # Show why the endpoints of a Service changed in the last ten minutes
   kubectl logs -n kube-system deploy/service-controller-manager | service-controller-manager logs --object demo/hello --since 10m
-  # What led to an Event: its annotation service-control-plane.io/reconcile-id has the number
+  # Show the reconcile behind an Event; the ID is in its annotation service-control-plane.io/reconcile-id
   service-controller-manager logs --id 4be1f0c3a2d59e77 controllers.log
-  # About the Services and pods with a label
+  # Show lines about the Services and pods with a label
   service-controller-manager logs -l app=web -n demo controllers.log
-  # All problems, for a program
+  # Print all warnings and errors as JSON
   service-controller-manager logs --level warn -o json controllers.log
 
-What cannot be read as a line of the log is shown as it is and counted on the standard error.";
+Unrecognized lines are counted on standard error. They are printed unchanged unless a filter selects an object,
+namespace, controller or reconcile ID.";

@@ -11,7 +11,7 @@ pub struct OpenPath {
 
 /// No such path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no path: it begins with `/` and may have one `*`, at its end")]
+#[error("{0:?} is not a valid path: it must start with `/` and may have one `*`, at the end")]
 pub struct OpenPathError(String);
 
 impl FromStr for OpenPath {
