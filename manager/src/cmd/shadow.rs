@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use http::{Method, Request};
+use http::Request;
 use kube::Client;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use crate::{
     args::DiffArgs,
     cluster::{self, Watched},
     progress::Progress,
-    shadow::{Differences, Withheld, describe},
+    shadow::{Differences, OVER, Withheld, describe},
     shutdown,
 };
 
@@ -42,6 +42,7 @@ pub(super) async fn tell(
             () = shutdown.cancelled() => return,
             _ = looks.tick() => {}
         }
+        differences.verify(&client, grace).await;
         for write in differences.lasting(grace, Instant::now()) {
             tracing::warn!("{}", in_words(&client, &write).await);
         }
@@ -50,7 +51,7 @@ pub(super) async fn tell(
 
 /// A difference in words, with the row of `docs/differences.md` that explains it.
 async fn in_words(client: &Client, write: &Withheld) -> String {
-    let live = live(client, write).await;
+    let live = write.live(client).await;
     let row = row(client, write, live.as_ref()).await;
     describe(write, live.as_ref(), row)
 }
@@ -77,13 +78,19 @@ async fn row(client: &Client, write: &Withheld, live: Option<&Value>) -> Option<
     None
 }
 
-/// The object that a write is about, as it is.
-async fn live(client: &Client, write: &Withheld) -> Option<Value> {
-    if write.method == Method::POST {
-        return None;
+/// Waits until the differences in the first plans have either ended or outlasted `grace`.
+async fn observe(differences: &Differences, client: &Client, grace: Duration) {
+    let progress = Progress::new("possible differences; waiting for the grace period");
+    let (start, enough) = (Instant::now(), grace.saturating_add(FIRST_PLANS));
+    while start.elapsed() < enough
+        || (start.elapsed() < enough.saturating_add(OVER) && differences.any_undecided(grace, Instant::now()))
+    {
+        // Nothing is reported yet, so only changed plans need a comparison.
+        differences.verify(client, Duration::MAX).await;
+        progress.set(differences.count() as u64);
+        sleep(LISTED).await;
     }
-    let path = write.path.strip_suffix("/status").unwrap_or(&write.path);
-    client.request(Request::get(path).body(Vec::new()).ok()?).await.ok()
+    differences.verify(client, grace).await;
 }
 
 /// Prints what the controllers would write to a cluster; with anything to print that is an error.
@@ -107,7 +114,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
     let ledger = tokio::spawn(controllers::start_ledger(shadow.clone(), of_ledger, work.clone()));
     let running = tokio::spawn(runtime::start(shadow, settings, work.clone()));
     let looked = async {
-        let progress = Progress::new("kinds not listed yet");
+        let progress = Progress::new("resource types left to list");
         ready.cancelled().await;
         loop {
             let pending = listed.pending().len();
@@ -118,12 +125,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
             sleep(LISTED).await;
         }
         drop(progress);
-        let progress = Progress::new("differences so far, until they have lasted");
-        let enough = sleep(grace + FIRST_PLANS);
-        tokio::pin!(enough);
-        while tokio::time::timeout(LISTED, &mut enough).await.is_err() {
-            progress.set(differences.count() as u64);
-        }
+        observe(&differences, &client, grace).await;
     };
     tokio::pin!(running);
     tokio::select! {
@@ -141,7 +143,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
     if let Err(error) = ledger.await {
         std::panic::resume_unwind(error.into_panic());
     }
-    let progress = Progress::new("differences put into words");
+    let progress = Progress::new("differences described");
     let mut told = Vec::with_capacity(lasting.len());
     for write in &lasting {
         told.push(in_words(&client, write).await);

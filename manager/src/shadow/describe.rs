@@ -27,6 +27,18 @@ pub(crate) fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>
     if let Some(row) = row {
         let _ = write!(text, " (docs/differences.md: {row})");
     }
+    let fields = changed_fields(write, live);
+    for field in fields.iter().take(FIELDS) {
+        let _ = write!(text, "\n  {field}");
+    }
+    if fields.len() > FIELDS {
+        let _ = write!(text, "\n  and {} more fields", fields.len() - FIELDS);
+    }
+    text
+}
+
+/// One line for each field of `live` that the write would change.
+pub(super) fn changed_fields(write: &Withheld, live: Option<&Value>) -> Vec<String> {
     let mut fields = Vec::new();
     match (&write.method, live) {
         (&Method::DELETE, _) => {}
@@ -37,13 +49,7 @@ pub(crate) fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>
         (&Method::PATCH, Some(live)) => compare("", live, &write.body, true, &mut fields),
         _ => compare("", &Value::Null, &write.body, true, &mut fields),
     }
-    for field in fields.iter().take(FIELDS) {
-        let _ = write!(text, "\n  {field}");
-    }
-    if fields.len() > FIELDS {
-        let _ = write!(text, "\n  and {} more fields", fields.len() - FIELDS);
-    }
-    text
+    fields
 }
 
 /// The fields that a JSON patch (RFC 6902) changes; one that it only tests is none.
@@ -62,14 +68,15 @@ fn operations(live: &Value, patch: &Value, fields: &mut Vec<String>) {
 
 /// The fields in which `new` differs from `old`; of a patch, what it leaves out stays.
 fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec<String>) {
+    let set_by_server = |key: &str| path == ".metadata" && OF_THE_SERVER.contains(&key);
     match (old, new) {
         (_, Value::Object(after)) if !after.is_empty() => {
-            for (key, value) in after.iter().filter(|(key, _)| !OF_THE_SERVER.contains(&key.as_str())) {
+            for (key, value) in after.iter().filter(|(key, _)| !set_by_server(key)) {
                 compare(&format!("{path}.{key}"), &old[key], value, partial, fields);
             }
             let gone = old.as_object().filter(|_| !partial).into_iter().flatten();
             for (key, value) in gone.filter(|(key, _)| !after.contains_key(*key)) {
-                if !OF_THE_SERVER.contains(&key.as_str()) {
+                if !set_by_server(key) {
                     fields.push(format!("{path}.{key}: {value} -> nothing"));
                 }
             }
@@ -129,6 +136,13 @@ mod tests {
             describe(&write, Some(&live), None),
             "would patch /s\n  .metadata.finalizers.1: \"g\" -> nothing\n  .metadata.labels.a/b: \"1\" -> \"2\"\n  .metadata.annotations.c: \"d\""
         );
+    }
+
+    #[test]
+    fn a_uid_in_a_reference_is_a_difference() {
+        let owned_by = |uid| json!({"metadata": {"uid": uid, "ownerReferences": [{"uid": uid}]}});
+        let write = Withheld { method: Method::PUT, path: "/s".into(), body: owned_by(2) };
+        assert_eq!(changed_fields(&write, Some(&owned_by(1))), [".metadata.ownerReferences[0].uid: 1 -> 2"]);
     }
 
     #[test]

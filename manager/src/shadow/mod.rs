@@ -1,21 +1,16 @@
-//! Controllers that plan and do not write: what they would write is answered with "not now" and remembered.
+//! Shadow mode: the controllers' reads reach the API server, and their writes are recorded and rejected with a 429.
 //!
-//! ```text
-//!   controllers --> client --reads--> API server
-//!                     |
-//!                     +--writes--> Differences: what they are about, since when, how often
-//! ```
-//!
-//! Owns which differences there are and when one has lasted. A controller that is told "not now" plans again a second
-//! later, from what is there by then: a difference that is asked for no more is over. It never sends a write.
+//! A controller plans again about a second after each rejection. A difference is persistent when the controller still
+//! attempts the write after the grace period and, for an update, the same field has differed throughout.
 
 mod describe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use http::{Method, Request, Response, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -31,8 +26,9 @@ use tower::{BoxError, service_fn};
 
 pub(crate) use describe::describe;
 
-/// A difference that nobody asked to write for so long is over: each is asked for again after a second or a little more.
-const OVER: Duration = Duration::from_secs(5);
+/// A difference ends when its write has not been attempted for this long.
+pub(crate) const OVER: Duration = Duration::from_secs(5);
+const CONCURRENT_READS: usize = 8;
 
 /// A write that was not sent.
 #[derive(Debug, Clone, PartialEq)]
@@ -46,6 +42,16 @@ pub(crate) struct Withheld {
 }
 
 impl Withheld {
+    /// Reads the object that the write would change.
+    pub(crate) async fn live(&self, client: &Client) -> Option<Value> {
+        if self.method == Method::POST {
+            return None;
+        }
+        let path = self.path.strip_suffix("/status").unwrap_or(&self.path);
+        let read = client.request(Request::get(path).body(Vec::new()).ok()?);
+        tokio::time::timeout(OVER, read).await.ok()?.ok()
+    }
+
     /// Whether it is about an object in this namespace.
     pub(crate) fn is_in(&self, namespace: &str) -> bool {
         let mut parts = self.path.split('/').skip_while(|part| *part != "namespaces").skip(1);
@@ -58,7 +64,29 @@ struct Difference {
     write: Withheld,
     first: Instant,
     last: Instant,
-    told: bool,
+    reported: bool,
+    /// Whether the write has changed since it was last compared with the live object.
+    replanned: bool,
+    /// The field changes common to all comparisons since `first`; `None` before the first comparison.
+    fields: Option<BTreeSet<String>>,
+}
+
+impl Difference {
+    fn new(write: Withheld, now: Instant) -> Self {
+        Self { write, first: now, last: now, reported: false, replanned: false, fields: None }
+    }
+
+    fn is_update(&self) -> bool {
+        matches!(self.write.method, Method::PUT | Method::PATCH)
+    }
+
+    fn outlasted(&self, grace: Duration) -> bool {
+        self.last.duration_since(self.first) >= grace
+    }
+
+    fn needs_comparison(&self, grace: Duration) -> bool {
+        self.is_update() && (self.replanned || (self.outlasted(grace) && !self.reported))
+    }
 }
 
 /// What the controllers would write, and do not.
@@ -73,9 +101,9 @@ impl Differences {
     /// None yet; how many there are is shown in `registry`.
     pub(crate) fn register(registry: &mut Registry) -> Arc<Self> {
         let differences = Self::default();
-        let help = "Differences between plan and cluster that outlived the grace period, now";
+        let help = "Current number of differences between plan and cluster that outlasted the grace period";
         registry.register("service_controller_shadow_differences", help, differences.now.clone());
-        let help = "Differences between plan and cluster that outlived the grace period, ever";
+        let help = "Total number of differences between plan and cluster that outlasted the grace period";
         registry.register("service_controller_shadow_differences_seen", help, differences.seen.clone());
         Arc::new(differences)
     }
@@ -83,11 +111,61 @@ impl Differences {
     fn note(&self, write: Withheld, now: Instant) {
         let mut all = self.all.lock();
         match all.get_mut(&subject(&write)) {
-            Some(known) => (known.write, known.last) = (write, now),
+            Some(known) => {
+                known.replanned |= known.write != write;
+                (known.write, known.last) = (write, now);
+            }
             None => {
-                all.insert(subject(&write), Difference { write, first: now, last: now, told: false });
+                all.insert(subject(&write), Difference::new(write, now));
             }
         }
+    }
+
+    /// Compares the updates that have changed, or are about to be reported, with the live objects.
+    pub(crate) async fn verify(&self, client: &Client, grace: Duration) {
+        stream::iter(self.take_unverified(grace))
+            .for_each_concurrent(CONCURRENT_READS, |write| async move {
+                if let Some(live) = write.live(client).await {
+                    self.compare(&write, &live);
+                }
+            })
+            .await;
+    }
+
+    fn take_unverified(&self, grace: Duration) -> Vec<Withheld> {
+        let mut writes = Vec::new();
+        for difference in self.all.lock().values_mut().filter(|known| known.needs_comparison(grace)) {
+            difference.replanned = false;
+            writes.push(difference.write.clone());
+        }
+        writes
+    }
+
+    /// Ends a difference if plan and object agree, and restarts it if they now differ only in other fields.
+    fn compare(&self, write: &Withheld, live: &Value) {
+        let fields: BTreeSet<String> = describe::changed_fields(write, Some(live)).into_iter().collect();
+        let mut all = self.all.lock();
+        if fields.is_empty() {
+            all.remove(&subject(write));
+        } else if let Some(known) = all.get_mut(&subject(write)) {
+            match &mut known.fields {
+                Some(earlier) if earlier.is_disjoint(&fields) => {
+                    *earlier = fields;
+                    (known.first, known.reported) = (known.last, false);
+                }
+                Some(earlier) => earlier.retain(|field| fields.contains(field)),
+                None => known.fields = Some(fields),
+            }
+        }
+    }
+
+    /// Whether a difference is older than `grace` but has been neither confirmed by another attempt nor ended.
+    pub(crate) fn any_undecided(&self, grace: Duration, now: Instant) -> bool {
+        self.all.lock().values().any(|known| {
+            now.duration_since(known.first) >= grace
+                && now.duration_since(known.last) < OVER
+                && !known.outlasted(grace)
+        })
     }
 
     /// How many there are now, whether they have lasted or not.
@@ -99,12 +177,11 @@ impl Differences {
     pub(crate) fn lasting(&self, grace: Duration, now: Instant) -> Vec<Withheld> {
         let mut all = self.all.lock();
         all.retain(|_, difference| now.duration_since(difference.last) < OVER);
-        let has_lasted = |difference: &&mut Difference| now.duration_since(difference.first) >= grace;
         let mut lasting = Vec::new();
         let mut count = 0;
-        for difference in all.values_mut().filter(has_lasted) {
+        for difference in all.values_mut().filter(|known| known.outlasted(grace)) {
             count += 1;
-            if !std::mem::replace(&mut difference.told, true) {
+            if !std::mem::replace(&mut difference.reported, true) {
                 self.seen.inc();
                 lasting.push(difference.write.clone());
             }
@@ -188,6 +265,47 @@ mod tests {
         tokio::time::advance(OVER).await;
         assert_eq!(differences.lasting(grace, Instant::now()), []);
         assert_eq!(differences.now.get(), 0);
+    }
+
+    /// Counts the reports in a minute during which `state` gives each second's planned and live object.
+    fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
+        let (differences, grace, start) = (Differences::default(), Duration::from_secs(10), Instant::now());
+        for second in 0..60 {
+            let ((body, live), now) = (state(second), start + Duration::from_secs(second));
+            differences.note(Withheld { body, ..write("/slice") }, now);
+            for write in differences.take_unverified(grace) {
+                differences.compare(&write, &live);
+            }
+            differences.lasting(grace, now);
+        }
+        differences.seen.get()
+    }
+
+    #[test]
+    fn a_series_of_brief_differences_is_not_reported() {
+        assert_eq!(reports(|second| (json!({"pod": second + 1}), json!({"pod": second}))), 0);
+    }
+
+    #[test]
+    fn an_empty_diff_is_not_reported() {
+        assert_eq!(reports(|_| (json!({"pod": 1}), json!({"pod": 1}))), 0);
+    }
+
+    #[test]
+    fn a_persistent_difference_in_a_busy_object_is_reported_once() {
+        assert_eq!(
+            reports(|second| (json!({"pod": second + 1, "port": 1}), json!({"pod": second, "port": 2}))),
+            1
+        );
+    }
+
+    #[test]
+    fn a_single_attempt_does_not_outlast_a_short_grace_period() {
+        let (differences, grace, start) = (Differences::default(), Duration::from_secs(1), Instant::now());
+        differences.note(write("/once"), start);
+        assert_eq!(differences.lasting(grace, start + 2 * grace), []);
+        assert!(differences.any_undecided(grace, start + 2 * grace));
+        assert!(!differences.any_undecided(grace, start + OVER));
     }
 
     #[test]
