@@ -14,6 +14,7 @@ pub mod logs;
 mod objects;
 pub mod otlp;
 mod output;
+mod overlap;
 mod page;
 mod paint;
 mod plugin;
@@ -67,9 +68,10 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let mut command = called_as.command();
     let parsed = command.try_get_matches_from_mut(arguments);
-    let parsed = parsed.and_then(|matches| args::Cli::from_arg_matches(&matches));
+    let parsed = parsed.and_then(|matches| args::Action::from_arg_matches(&matches));
     match parsed.map_err(|error| error.format(&mut command)) {
-        Ok(cli) => run(cli),
+        Ok(args::Action::Library(command)) => run(args::Cli { command: *command }),
+        Ok(args::Action::InstallCrds(place)) => run_to_completion(cmd::install_crds::run(&place)),
         Err(error) if !error.use_stderr() => {
             // Help and version; a closed pipe is no reason to complain.
             let _ = error.print();
@@ -94,6 +96,17 @@ fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) ->
             ExitCode::from(FAILED)
         }
     }
+}
+
+/// Runs a short command that has no log.
+fn run_to_completion<E: std::fmt::Display>(command: impl Future<Output = Result<(), E>>) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return complain(&format!("cannot start threads: {error}"), FAILED),
+    };
+    let result = runtime.block_on(command);
+    runtime.shutdown_timeout(LAST);
+    result.map_or_else(|error| complain(&error.to_string(), FAILED), |()| ExitCode::SUCCESS)
 }
 
 fn run(cli: args::Cli) -> ExitCode {

@@ -11,7 +11,7 @@ use std::{
 
 use clap::{Command, CommandFactory as _};
 
-use crate::args::Cli;
+use crate::args::Program;
 
 /// What kubectl calls the plugin.
 pub(crate) const NAME: &str = "kubectl svcplane";
@@ -46,8 +46,8 @@ impl CalledAs {
     #[must_use]
     pub(crate) fn command(self) -> Command {
         match self {
-            Self::Itself => Cli::command(),
-            Self::Plugin | Self::Completion => Cli::command().bin_name(NAME),
+            Self::Itself => Program::command(),
+            Self::Plugin | Self::Completion => Program::command().bin_name(NAME),
         }
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn complete(words: Vec<OsString>) -> String {
     let words: Vec<OsString> = std::iter::once(OsString::from(NAME)).chain(words).collect();
     let last = words.len() - 1;
     let here = std::env::current_dir().ok();
-    let found = clap_complete::engine::complete(&mut Cli::command(), words, last.max(1), here.as_deref());
+    let found = clap_complete::engine::complete(&mut Program::command(), words, last.max(1), here.as_deref());
     let mut out = String::new();
     let mut then = NO_FILES;
     for candidate in found.unwrap_or_default().iter().filter(|candidate| !candidate.is_hide_set()) {

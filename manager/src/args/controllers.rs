@@ -114,7 +114,7 @@ impl Controller {
         }
     }
 
-    fn by_name(name: &str) -> Option<Self> {
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|controller| controller.name() == name || controller.alias() == name)
     }
 }

@@ -91,3 +91,8 @@ Examples:
 
 Unrecognized lines are counted on standard error. They are printed unchanged unless a filter selects an object,
 namespace, controller or reconcile ID.";
+
+pub(super) const INSTALL_CRDS: &str = "\
+Examples:
+  # Install ServicePool, NodePortRange and NodePort; CRDs from a newer release are left unchanged
+  service-controller-manager install-crds --context staging";

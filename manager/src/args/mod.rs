@@ -9,6 +9,7 @@ mod logging;
 mod logs;
 mod open_path;
 mod place;
+mod program;
 mod proxy;
 mod ranges;
 mod reference;
@@ -27,6 +28,7 @@ pub use logging::{LogFormat, LoggingArgs};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};
 pub use open_path::{OpenPath, OpenPathError};
 pub use place::PlaceArgs;
+pub(crate) use program::{Action, Program};
 pub use proxy::{DetectLocalMode, InsteadArgs, ProxyArgs, RuleArgs, RuleFormat, RunningArgs};
 pub use ranges::{RangeError, ServiceRanges};
 pub use reference::reference;
@@ -123,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        Cli::command().debug_assert();
+        Program::command().debug_assert();
     }
 
     /// The command lines of some help, without what a shell does with their output.
@@ -135,14 +137,14 @@ mod tests {
 
     #[test]
     fn every_command_has_examples_that_can_be_given() {
-        for command in Cli::command().get_subcommands() {
+        for command in Program::command().get_subcommands() {
             let help =
                 command.get_after_help().unwrap_or_else(|| panic!("{}", command.get_name())).to_string();
             let lines = command_lines(&help);
             assert!(!lines.is_empty(), "{}", command.get_name());
             for line in lines {
                 assert_eq!(line[1], command.get_name());
-                Cli::try_parse_from(&line).unwrap_or_else(|error| panic!("{line:?}: {error}"));
+                Program::try_parse_from(&line).unwrap_or_else(|error| panic!("{line:?}: {error}"));
             }
         }
     }
@@ -160,7 +162,7 @@ mod tests {
 
     #[test]
     fn every_flag_is_an_environment_variable_too() {
-        for command in Cli::command().get_subcommands() {
+        for command in Program::command().get_subcommands() {
             let of_clap = |flag: &&clap::Arg| ["help", "version"].contains(&flag.get_id().as_str());
             for flag in command
                 .get_opts()

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::{Arg, Command, CommandFactory as _};
 
-use super::Cli;
+use super::Program;
 
 const HEAD: &str = "\
 # Command line
@@ -16,7 +16,7 @@ writes it anew. Every flag is an environment variable too; the flag wins.
 /// The page in Markdown.
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
-    let mut root = Cli::command();
+    let mut root = Program::command();
     root.build();
     for command in root.get_subcommands().filter(|command| command.get_name() != "help") {
         section(&mut page, command);

@@ -2,6 +2,7 @@
 
 mod controllers;
 mod explain;
+pub(crate) mod install_crds;
 mod lab;
 #[cfg_attr(not(target_os = "linux"), path = "lab_network_unsupported.rs")]
 pub mod lab_network;

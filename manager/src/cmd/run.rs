@@ -108,6 +108,10 @@ pub(super) async fn run(
     let serving = tokio::spawn(admin.serve(shown, shutdown.child_token()));
     tokio::spawn(certificate.keep_fresh());
     tokio::spawn(keep_a_timer_near());
+    if !args.shadow {
+        let selection = args.controllers.selection.clone();
+        tokio::spawn(crate::overlap::warn_once(client.clone(), selection, args.kubeconfig.is_none()));
+    }
     let client = match shadow {
         Some(differences) => {
             tracing::info!("shadow mode: nothing is written");

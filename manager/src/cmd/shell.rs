@@ -8,7 +8,7 @@ use std::{
 use clap::CommandFactory as _;
 
 use super::CommandError;
-use crate::args::{Cli, CompletionArgs, ManArgs};
+use crate::args::{CompletionArgs, ManArgs, Program};
 
 /// Manual pages that cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -20,7 +20,7 @@ pub struct ManError {
 
 /// Prints the completions of a shell.
 pub(super) fn completion(args: CompletionArgs) -> Result<(), CommandError> {
-    let (mut script, mut command) = (Vec::new(), Cli::command());
+    let (mut script, mut command) = (Vec::new(), Program::command());
     let name = command.get_name().to_owned();
     clap_complete::aot::generate(args.shell, &mut command, name, &mut script);
     match io::stdout().lock().write_all(&script) {
@@ -37,5 +37,5 @@ pub(super) fn man(args: &ManArgs) -> Result<(), CommandError> {
 
 fn pages(dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), dir)
+    clap_mangen::generate_to(Program::command().disable_help_subcommand(true), dir)
 }

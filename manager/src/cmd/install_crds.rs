@@ -1,0 +1,110 @@
+//! `install-crds`: applies the CRDs that this binary was built with. It never deletes or downgrades one.
+
+use std::{
+    io::{self, Write as _},
+    time::Duration,
+};
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use kube::{
+    Api, ResourceExt as _,
+    api::{Patch, PatchParams},
+    runtime::wait::{Condition as _, conditions::is_crd_established},
+};
+use semver::Version;
+use service_controllers::error::with_causes;
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    args::PlaceArgs,
+    cluster::{self, ClusterError, Watched},
+};
+
+/// The annotation that records which release applied a CRD.
+const INSTALLED_BY: &str = "service-control-plane.io/installed-by-version";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const TIMEOUT: Duration = Duration::from_mins(1);
+const POLL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InstallError {
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error("cannot install CRD {name}: {}", describe(source))]
+    Request { name: String, source: Box<kube::Error> },
+    #[error(
+        "CRD {0} is being deleted; remove the finalizers of its objects (kubectl get {0}), then try again"
+    )]
+    Terminating(String),
+    #[error("timed out waiting for CRD {0} to be established; see kubectl describe crd {0}")]
+    Timeout(String),
+}
+
+fn describe(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) if status.code == 403 => {
+            format!("{}; grant the permissions in manifests/ledger/rbac-crds.yaml", status.message)
+        }
+        kube::Error::Api(status) => status.message.clone(),
+        error => with_causes(error),
+    }
+}
+
+pub(crate) async fn run(place: &PlaceArgs) -> Result<(), InstallError> {
+    let api = Api::all(cluster::connect_as_kubectl(place, Watched::default()).await?);
+    for definition in service_api::crds::definitions() {
+        let name = definition.name_any();
+        let outcome = timeout(TIMEOUT, install(&api, definition)).await;
+        let outcome = outcome.map_err(|_| InstallError::Timeout(name.clone()))??;
+        // A closed pipe must not interrupt the installation.
+        let _ = writeln!(io::stdout(), "customresourcedefinition/{name} {outcome}");
+    }
+    Ok(())
+}
+
+/// Installs one CRD and returns the outcome in kubectl's words.
+async fn install(
+    api: &Api<CustomResourceDefinition>,
+    mut definition: CustomResourceDefinition,
+) -> Result<&'static str, InstallError> {
+    let name = definition.name_any();
+    let failed = |source| InstallError::Request { name: name.clone(), source: Box::new(source) };
+    let before = api.get_opt(&name).await.map_err(failed)?;
+    if let Some(before) = &before {
+        if before.metadata.deletion_timestamp.is_some() {
+            return Err(InstallError::Terminating(name));
+        }
+        // With an older schema, the API server would prune the newer fields from stored objects.
+        if before.annotations().get(INSTALLED_BY).is_some_and(|installed| is_newer(installed, VERSION)) {
+            return Ok("unchanged (installed by a newer release)");
+        }
+    }
+    definition.annotations_mut().insert(INSTALLED_BY.to_owned(), VERSION.to_owned());
+    let parameters = PatchParams::apply("service-controller-manager").force();
+    let mut current = api.patch(&name, &parameters, &Patch::Apply(&definition)).await.map_err(failed)?;
+    while !is_crd_established().matches_object(Some(&current)) {
+        sleep(POLL).await;
+        current = api.get(&name).await.map_err(failed)?;
+    }
+    Ok(match before {
+        None => "created",
+        Some(before) if before.spec == current.spec => "unchanged",
+        Some(_) => "configured",
+    })
+}
+
+fn is_newer(installed: &str, ours: &str) -> bool {
+    matches!((Version::parse(installed), Version::parse(ours)), (Ok(installed), Ok(ours)) if installed > ours)
+}
+
+#[cfg(test)]
+mod tests {
+    #[rstest::rstest]
+    #[case("0.10.0", true)]
+    #[case("0.9.0", false)]
+    #[case("0.9.0-rc.1", false)]
+    #[case("edited", false)]
+    fn versions_compare_as_semver(#[case] installed: &str, #[case] newer: bool) {
+        assert_eq!(super::is_newer(installed, "0.9.0"), newer);
+    }
+}

@@ -1,0 +1,146 @@
+//! Warns when kube-controller-manager still runs an endpoint controller that this process also runs.
+//!
+//! Its command line is visible where it runs as a pod, as with kubeadm. Elsewhere the evidence is a new write in the
+//! `managedFields` of a sample of objects. Both checks are best effort; the watches report failing requests.
+
+use std::{fmt::Debug, time::Duration};
+
+use jiff::Timestamp;
+use k8s_openapi::api::{
+    core::v1::{Endpoints, Pod},
+    discovery::v1::EndpointSlice,
+};
+use kube::{
+    Api, Client, Resource, ResourceExt as _,
+    api::{ListParams, ObjectMeta},
+};
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+
+use crate::args::{Controller, ControllerSelection};
+
+const UPSTREAM: &str = "kube-controller-manager";
+const REPLACED: [Controller; 3] =
+    [Controller::EndpointSlice, Controller::Endpoints, Controller::EndpointSliceMirroring];
+const PERIOD: Duration = Duration::from_secs(30);
+/// Objects read per kind and period, whatever the size of the cluster.
+const SAMPLE: u32 = 100;
+
+/// Checks periodically, and returns after the first warning.
+pub(crate) async fn warn_once(client: Client, selection: ControllerSelection, in_cluster: bool) {
+    let ours: Vec<Controller> = REPLACED.into_iter().filter(|c| selection.enables(*c)).collect();
+    if ours.is_empty() {
+        return;
+    }
+    let started = Timestamp::now();
+    if !in_cluster {
+        sleep(PERIOD).await;
+    }
+    let evidence = loop {
+        if let Ok(Some(evidence)) = timeout(PERIOD, find_evidence(&client, &ours, started)).await {
+            break evidence;
+        }
+        sleep(PERIOD).await;
+    };
+    let disabled: Vec<String> = ours.iter().map(|controller| format!("-{}", controller.name())).collect();
+    tracing::warn!(
+        evidence,
+        "{UPSTREAM} still runs its endpoint controllers, so writes will conflict; add {} to its --controllers flag on \
+         every control plane node, or run with --shadow",
+        disabled.join(",")
+    );
+}
+
+async fn find_evidence(client: &Client, ours: &[Controller], since: Timestamp) -> Option<String> {
+    let parameters = ListParams::default().labels(&format!("component={UPSTREAM}")).limit(SAMPLE);
+    let pods = Api::<Pod>::namespaced(client.clone(), "kube-system").list(&parameters).await.ok()?;
+    let lists: Vec<_> = pods.iter().filter_map(|pod| Some((pod, controllers_flag(pod)?))).collect();
+    if !lists.is_empty() {
+        return lists.iter().find_map(|(pod, list)| {
+            let shared = ours.iter().find(|controller| enables(list, **controller))?;
+            Some(format!("pod kube-system/{} enables {}", pod.name_any(), shared.name()))
+        });
+    }
+    let slices = sample::<EndpointSlice>(client).await;
+    let slices = slices.iter().filter_map(|slice| Some(("EndpointSlice", slice, slice_controller(slice)?)));
+    let endpoints = sample::<Endpoints>(client).await;
+    let endpoints = endpoints.iter().map(|object| ("Endpoints", object, Controller::Endpoints));
+    let (kind, object, _) = slices
+        .chain(endpoints)
+        .find(|(_, object, controller)| ours.contains(controller) && upstream_wrote(object, since))?;
+    Some(format!("it wrote {kind} {}/{}", object.namespace.as_ref()?, object.name.as_ref()?))
+}
+
+async fn sample<K>(client: &Client) -> Vec<ObjectMeta>
+where
+    K: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug,
+{
+    let page = Api::<K>::all(client.clone()).list_metadata(&ListParams::default().limit(SAMPLE)).await;
+    page.into_iter().flatten().map(|object| object.metadata).collect()
+}
+
+fn slice_controller(slice: &ObjectMeta) -> Option<Controller> {
+    match slice.labels.as_ref()?.get("endpointslice.kubernetes.io/managed-by")?.as_str() {
+        "endpointslice-controller.k8s.io" => Some(Controller::EndpointSlice),
+        "endpointslicemirroring-controller.k8s.io" => Some(Controller::EndpointSliceMirroring),
+        _ => None,
+    }
+}
+
+fn upstream_wrote(object: &ObjectMeta, since: Timestamp) -> bool {
+    object.managed_fields.iter().flatten().any(|entry| {
+        entry.manager.as_deref() == Some(UPSTREAM) && entry.time.as_ref().is_some_and(|time| time.0 > since)
+    })
+}
+
+/// The entries of a pod's `--controllers` flags, or `None` if a wrapper hides the command line.
+fn controllers_flag(pod: &Pod) -> Option<Vec<&str>> {
+    let container = pod.spec.as_ref()?.containers.first()?;
+    let mut words = container.command.iter().chain(&container.args).flatten().map(String::as_str);
+    words.next().filter(|program| program.ends_with(UPSTREAM))?;
+    let mut entries = Vec::new();
+    while let Some(word) = words.next() {
+        let value = if word == "--controllers" { words.next() } else { word.strip_prefix("--controllers=") };
+        entries.extend(value.into_iter().flat_map(|value| value.split(',')));
+    }
+    Some(if entries.is_empty() { vec!["*"] } else { entries })
+}
+
+/// Upstream's rule: the first entry that names the controller decides, and otherwise `*` does.
+fn enables(entries: &[&str], controller: Controller) -> bool {
+    let named =
+        entries.iter().find(|entry| Controller::by_name(entry.trim_start_matches('-')) == Some(controller));
+    named.map_or_else(|| entries.contains(&"*"), |entry| !entry.starts_with('-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[rstest]
+    #[case("kube-controller-manager", Some(true))]
+    #[case("kube-controller-manager --controllers=*,bootstrapsigner", Some(true))]
+    #[case("kube-controller-manager --controllers=*,-endpoints-controller", Some(true))]
+    #[case("kube-controller-manager --controllers=*,-endpointslice-controller", Some(false))]
+    #[case("/bin/kube-controller-manager --controllers * --controllers -endpointslice", Some(false))]
+    #[case("kube-controller-manager --controllers=deployment,not-yet-invented", Some(false))]
+    #[case("sh -c start.sh", None)]
+    fn reads_upstreams_command_line(#[case] line: &str, #[case] expected: Option<bool>) {
+        let command: Vec<&str> = line.split(' ').collect();
+        let pod = json!({"metadata": {}, "spec": {"containers": [{"name": "a", "command": command}]}});
+        let pod: Pod = from_value(pod).unwrap();
+        assert_eq!(controllers_flag(&pod).map(|list| enables(&list, Controller::EndpointSlice)), expected);
+    }
+
+    #[rstest]
+    #[case(UPSTREAM, "2026-01-01T00:00:11Z", true)]
+    #[case(UPSTREAM, "2026-01-01T00:00:09Z", false)]
+    #[case("kubectl-edit", "2026-01-01T00:00:11Z", false)]
+    fn only_a_new_upstream_write_counts(#[case] manager: &str, #[case] time: &str, #[case] expected: bool) {
+        let object = from_value(json!({"managedFields": [{"manager": manager, "time": time}]})).unwrap();
+        assert_eq!(upstream_wrote(&object, "2026-01-01T00:00:10Z".parse().unwrap()), expected);
+    }
+}
