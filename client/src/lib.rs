@@ -15,6 +15,7 @@ pub mod leadership;
 pub mod metrics;
 pub mod objects;
 pub mod retry;
+pub mod source;
 pub mod status;
 pub mod text;
 pub mod watch;

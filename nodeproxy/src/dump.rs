@@ -1,11 +1,10 @@
-//! The rules of a node as text, from a cluster or from a file of objects: nothing is changed and nobody needs to be root.
+//! Prints the rules of a node from a cluster or from files. It changes nothing and needs no privileges.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, path::PathBuf};
 
-use kube::{Api, Client, api::ListParams};
-use serde::Deserialize;
-use serde_json::Value;
+use kube::Client;
 use service_api::address::Family;
+use service_client::source::{self, FetchError, Fetched, Item, Query, Summary};
 
 use crate::{
     agent::Settings,
@@ -31,30 +30,35 @@ pub enum OutputFormat {
     Json,
 }
 
-/// Why there is no text.
+/// Why the rules cannot be printed.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// A file that holds no objects.
-    #[error("the dump cannot be read: {0}")]
+    /// The input cannot be read.
+    #[error("{0}")]
     Parse(String),
-    /// An object that is not as its kind says.
-    #[error("a {kind} in the dump cannot be read: {source}")]
+    /// An object in the text given to [`parse`] does not match the schema of its kind.
+    #[error("{source}")]
     Object {
         /// Its kind.
         kind: String,
-        /// Why not.
+        /// The cause, with the line and the field.
         source: serde_json::Error,
     },
-    /// The server does not tell.
-    #[error("cannot list: {0}")]
+    /// A list request failed.
+    #[error("{}", list_failure(.0))]
     List(#[from] kube::Error),
     /// No such node.
-    #[error("there is no Node {0:?}; --hostname-override says which one")]
+    #[error("Node {0:?} not found; select a node with --hostname-override")]
     Node(String),
 }
 
-/// What a small dump may have beyond its length.
-const SPARE: usize = 1000;
+fn list_failure(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => status.message.clone(),
+        kube::Error::Service(cause) => cause.to_string(),
+        other => other.to_string(),
+    }
+}
 
 /// The objects that rules are made of.
 #[derive(Debug, Default)]
@@ -65,82 +69,85 @@ pub struct Objects {
     cidrs: Vec<ServiceCidrWire>,
 }
 
-/// Lists them.
+/// Lists the objects, in pages.
 pub async fn fetch(client: Client) -> Result<Objects, DumpError> {
-    let all = ListParams::default();
-    let cidrs = match Api::<ServiceCidrWire>::all(client.clone()).list(&all).await {
-        Ok(list) => list.items,
-        // A server before 1.33 has none.
-        Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
-    Ok(Objects {
-        services: Api::all(client.clone()).list(&all).await?.items,
-        slices: Api::all(client.clone()).list(&all).await?.items,
-        nodes: Api::all(client).list(&all).await?.items,
-        cidrs,
-    })
-}
-
-/// Reads objects as `kubectl get -o yaml` or `-o json` prints them: a List, or documents. Other kinds are left out.
-pub fn parse(text: &str) -> Result<Objects, DumpError> {
-    let documents = match serde_json::from_str(text) {
-        Ok(document) => vec![document],
-        Err(_) => documents(text)?,
-    };
     let mut objects = Objects::default();
-    for document in documents {
-        objects.take(document)?;
+    let status = |code, message: &str| {
+        kube::Error::Api(kube::core::Status::failure(message, "").with_code(code).boxed())
+    };
+    // A server before 1.33 has no ServiceCIDRs.
+    for (path, optional) in [
+        ("/api/v1/services", false),
+        ("/apis/discovery.k8s.io/v1/endpointslices", false),
+        ("/api/v1/nodes", false),
+        ("/apis/networking.k8s.io/v1/servicecidrs", true),
+    ] {
+        let failure =
+            match source::fetch(&client, &Query::list(path), &mut |item: Item<'_>| objects.add(item)).await {
+                Ok(Fetched::NotFound) if !optional => {
+                    status(404, &format!("the server does not serve {path}"))
+                }
+                Ok(Fetched::Whole | Fetched::NotFound) => continue,
+                Ok(Fetched::Refused(message)) => status(403, &message),
+                Err(ref error @ FetchError::Status { code, .. }) => status(code, &error.to_string()),
+                Err(error) => kube::Error::Service(error.into()),
+            };
+        return Err(failure.into());
     }
     Ok(objects)
 }
 
-/// The documents of a text in YAML. A dump may be large, but what aliases stand for may not be larger than its text.
-fn documents(text: &str) -> Result<Vec<Value>, DumpError> {
-    let length = text.len() + SPARE;
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_reader_input_bytes: Some(length),
-            max_events: length,
-            max_nodes: length,
-            max_total_scalar_bytes: length,
-            max_documents: length,
-        },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: length },
-    };
-    serde_saphyr::from_multiple_with_options(text, options)
-        .map_err(|error| DumpError::Parse(error.to_string()))
+/// Reads the objects from files, directories and archives; `-` is standard input. Logs skipped input and missing kinds.
+pub fn read(paths: &[PathBuf]) -> Result<Objects, DumpError> {
+    let mut objects = Objects::default();
+    let summary = source::read(paths, &mut |item| objects.add(item));
+    report(&summary.map_err(|error| DumpError::Parse(error.to_string()))?);
+    Ok(objects)
+}
+
+/// Like [`read`], for text in memory, which may be empty.
+pub fn parse(text: &str) -> Result<Objects, DumpError> {
+    let (mut objects, mut invalid) = (Objects::default(), None);
+    let summary = source::read_bytes("<dump>", text.as_bytes(), &mut |item| {
+        objects.add(item).inspect_err(|_| invalid = Some(item.kind.to_owned()))
+    });
+    match (summary, invalid) {
+        (Ok(summary), _) => report(&summary),
+        (Err(source::DumpError::Empty { .. }), _) => {}
+        (Err(error), Some(kind)) => {
+            return Err(DumpError::Object { kind, source: serde::de::Error::custom(error) });
+        }
+        (Err(error), None) => return Err(DumpError::Parse(error.to_string())),
+    }
+    Ok(objects)
+}
+
+fn report(summary: &Summary) {
+    for note in summary.notes() {
+        tracing::warn!("{note}");
+    }
+    for (group, kind, effect) in [
+        ("", "Service", "there are no Service rules"),
+        ("discovery.k8s.io", "EndpointSlice", "the rules reject all Service traffic"),
+        ("networking.k8s.io", "ServiceCIDR", "no rule drops traffic to unallocated cluster IPs"),
+    ] {
+        if !summary.has(group, kind) {
+            tracing::warn!("the input has no {kind}s, so {effect}");
+        }
+    }
 }
 
 impl Objects {
-    fn take(&mut self, value: Value) -> Result<(), DumpError> {
-        let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default().to_owned();
-        match kind.as_str() {
-            "Service" => self.services.push(object(&kind, value)?),
-            "EndpointSlice" => self.slices.push(object(&kind, value)?),
-            "Node" => self.nodes.push(object(&kind, value)?),
-            "ServiceCIDR" => self.cidrs.push(object(&kind, value)?),
-            list if list.ends_with("List") => {
-                let element = list.strip_suffix("List").unwrap_or_default();
-                let items = value.get("items").and_then(Value::as_array).cloned().unwrap_or_default();
-                for mut item in items {
-                    // Items of a list of one kind do not say it again.
-                    if let Value::Object(fields) = &mut item
-                        && !element.is_empty()
-                    {
-                        fields.entry("kind").or_insert_with(|| element.into());
-                    }
-                    self.take(item)?;
-                }
-            }
+    fn add(&mut self, item: Item<'_>) -> Result<(), serde_json::Error> {
+        match (item.group, item.kind) {
+            ("", "Service") => self.services.push(serde_json::from_slice(item.json)?),
+            ("", "Node") => self.nodes.push(serde_json::from_slice(item.json)?),
+            ("discovery.k8s.io", "EndpointSlice") => self.slices.push(serde_json::from_slice(item.json)?),
+            ("networking.k8s.io", "ServiceCIDR") => self.cidrs.push(serde_json::from_slice(item.json)?),
             _ => {}
         }
         Ok(())
     }
-}
-
-fn object<K: for<'de> Deserialize<'de>>(kind: &str, value: Value) -> Result<K, DumpError> {
-    serde_json::from_value(value).map_err(|source| DumpError::Object { kind: kind.to_owned(), source })
 }
 
 /// The rules of the node that the settings name.

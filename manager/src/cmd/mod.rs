@@ -79,8 +79,8 @@ pub enum CommandError {
     /// Objects cannot be listed.
     #[error(transparent)]
     List(#[from] ranges::ListError),
-    /// A file is no dump.
-    #[error("--dump {0}")]
+    /// Input files cannot be read.
+    #[error(transparent)]
     Dump(#[from] DumpError),
     /// Nothing can be explained.
     #[error(transparent)]

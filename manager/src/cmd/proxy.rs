@@ -111,7 +111,7 @@ async fn dry_run(
     kubeconfig: Option<&Path>,
 ) -> Result<(), CommandError> {
     let objects = match &args.instead.dump {
-        Some(file) => dump::parse(&read(file)?).map_err(ProxyError::from)?,
+        Some(file) => dump::read(&crate::objects::dump::split_paths(file)).map_err(ProxyError::from)?,
         None => dump::fetch(cluster::connect(kubeconfig, Watched::default()).await?)
             .await
             .map_err(ProxyError::from)?,

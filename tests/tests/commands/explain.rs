@@ -230,9 +230,9 @@ async fn what_cannot_be_explained_is_said() {
             "{\"kind\":\"PodList\",\"apiVersion\":\"v1\",\"items\":[{\"meta",
             "it ends in the middle of an object",
         ),
-        ("services:\n  web:\n    image: nginx\n", "this is no Kubernetes object"),
-        ("a: [1\n", "no YAML, at line 1"),
-        ("", "Service demo/helo cannot be looked at: the dump has no services"),
+        ("services:\n  web:\n    image: nginx\n", "no Kubernetes objects found"),
+        ("a: [1\n", ":1: invalid YAML"),
+        ("", "no Kubernetes objects found"),
     ] {
         dump(text);
         let said = explain(&["service", "demo/helo", "--dump", path]).await;

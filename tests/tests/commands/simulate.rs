@@ -93,7 +93,7 @@ async fn what_cannot_be_simulated_is_said() {
         (
             "kind: Service\napiVersion: v1\nmetadata: {name: a}\nspec: 7\n",
             &["-f", "-"],
-            "-f -: Service \"a\": invalid type",
+            "Service \"a\": ",
         ),
         (MANIFESTS, &["-f", "-", "--set", "pod.a=b"], "is no edit"),
     ] {

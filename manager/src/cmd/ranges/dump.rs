@@ -87,9 +87,9 @@ spec: {firstPort: 30000, lastPort: 30009}
     #[test]
     fn what_is_wrong_is_said_with_the_file() {
         let error = read_text("{").unwrap_err().to_string();
-        assert!(error.contains("dump: it ends in the middle of an object"), "{error}");
+        assert!(error.contains("dump:1: the input is truncated"), "{error}");
         let error = read_text("kind: Service\napiVersion: v1\nmetadata: {name: a}\nspec: 7\n").unwrap_err();
-        assert!(error.to_string().contains("dump: Service \"a\": invalid type"), "{error}");
+        assert!(error.to_string().contains("dump:4: Service \"a\": spec: invalid type"), "{error}");
         let error = read(&[PathBuf::from("/nowhere")]).unwrap_err().to_string();
         assert!(error.starts_with("/nowhere: No such file"), "{error}");
     }

@@ -9,7 +9,9 @@ const SPECIAL: &[u8] = b"!&*?|>@%`\"'#{}[],:=<~+.";
 
 /// Writes a text as a JSON string; none if it has characters that not every reader takes as they are.
 pub(super) fn string(text: &str, out: &mut Vec<u8>) -> Option<()> {
-    let odd = |c: char| matches!(c, '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}');
+    let odd = |c: char| {
+        matches!(c, '\u{7f}'..='\u{a0}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    };
     let control = |byte: u8| byte < 0x20 && byte != b'\n';
     if text.bytes().any(control) || (!text.is_ascii() && text.chars().any(odd)) || text.contains('\u{7f}') {
         return None;
@@ -122,7 +124,7 @@ pub(super) fn quoted(text: &str, out: &mut Vec<u8>) -> Option<()> {
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => match bytes.next()? {
-                b'"' | b'\\' | b'/' | b'n' | b't' | b'r' | b'b' | b'f' => {}
+                b'"' | b'\\' | b'n' | b't' | b'r' | b'b' | b'f' => {}
                 _ => return None,
             },
             0x20..0x7f => {}

@@ -1,18 +1,25 @@
-//! YAML as kubectl writes it, as JSON: mappings and lists by indentation, scalars in one line, literal blocks.
+//! A fast path from kubectl's YAML to JSON: block mappings and sequences, one-line scalars and literal blocks.
 //!
-//! Dumps are hundreds of megabytes of that, and the YAML library reads some tens a second. Owns what is plain enough to be read
-//! at once; whatever could mean anything else is not, and is left to the library. It never guesses.
+//! It returns what the library would return, or `None`, and then the library parses the text.
 
 mod scalar;
+
+use std::ops::Range;
 
 use self::scalar::{plain, quoted, single};
 
 /// Deeper objects are left to the library.
 const DEEPEST: usize = 64;
+/// YAML limits a key without `?` to 1,024 characters.
+const LONGEST_KEY: usize = 1000;
 
 /// An object as JSON, if it is written plainly enough.
 pub(super) fn to_json(text: &str) -> Option<Vec<u8>> {
-    let mut reader = Reader { rest: text, line: None, out: Vec::with_capacity(text.len()) };
+    // The value of a final literal block depends on its line break.
+    if !text.ends_with('\n') {
+        return None;
+    }
+    let mut reader = Reader { rest: text, line: None, out: Vec::with_capacity(text.len()), keys: Vec::new() };
     reader.next_line()?;
     let indent = reader.line?.indent;
     reader.block(indent, 0)?;
@@ -32,6 +39,8 @@ struct Reader<'a> {
     /// The line that is looked at; none at the end.
     line: Option<Line<'a>>,
     out: Vec<u8>,
+    /// Where the keys of the open mappings are in `out`.
+    keys: Vec<Range<usize>>,
 }
 
 impl<'a> Reader<'a> {
@@ -70,27 +79,40 @@ impl<'a> Reader<'a> {
     }
 
     fn block(&mut self, indent: usize, depth: usize) -> Option<()> {
-        if depth > DEEPEST {
-            return None;
-        }
         if self.line?.text.starts_with("- ") { self.list(indent, depth) } else { self.mapping(indent, depth) }
     }
 
     fn mapping(&mut self, indent: usize, depth: usize) -> Option<()> {
+        if depth > DEEPEST {
+            return None;
+        }
         self.out.push(b'{');
-        let mut first = true;
+        let first_key = self.keys.len();
         while let Some(line) = self.line.filter(|line| line.indent == indent && !line.text.starts_with("- "))
         {
-            if !std::mem::take(&mut first) {
+            if self.keys.len() > first_key {
                 self.out.push(b',');
             }
+            let start = self.out.len();
             let value = self.key(line.text)?;
+            self.keys.push(start..self.out.len());
             self.out.push(b':');
             self.value(value, indent, true, depth)?;
         }
         self.out.push(b'}');
+        self.close_keys(first_key)?;
         // What is indented otherwise belongs to nothing that was read.
         self.line.is_none_or(|line| line.indent < indent || line.text.starts_with("- ")).then_some(())
+    }
+
+    /// Forgets the keys of a finished mapping; `None` if one of them repeats.
+    fn close_keys(&mut self, first: usize) -> Option<()> {
+        let text = |key: &Range<usize>| &self.out[key.clone()];
+        let keys = &mut self.keys[first..];
+        keys.sort_unstable_by_key(text);
+        let unique = keys.windows(2).all(|pair| text(&pair[0]) != text(&pair[1]));
+        self.keys.truncate(first);
+        unique.then_some(())
     }
 
     fn list(&mut self, indent: usize, depth: usize) -> Option<()> {
@@ -118,7 +140,7 @@ impl<'a> Reader<'a> {
 
     /// Writes the key at the front of a line, and gives what stands behind it.
     fn key(&mut self, text: &'a str) -> Option<&'a str> {
-        let end = key_end(text)?;
+        let end = key_end(text).filter(|end| *end < LONGEST_KEY)?;
         let (key, value) = (&text[..end], &text[end + 1..]);
         match key.as_bytes().first()? {
             b'"' => quoted(key, &mut self.out)?,

@@ -1,4 +1,4 @@
-//! Whatever is read at once is read as the library reads it.
+//! Fuzzes the fast path against the library. `PROPTEST_CASES` makes the run longer.
 
 use std::fmt::Write as _;
 
@@ -8,8 +8,7 @@ use serde_json::{Map, Value, json};
 use super::to_json;
 
 fn by_library(text: &str) -> Option<Value> {
-    let options = serde_saphyr::options! { budget: None, with_snippet: false };
-    serde_saphyr::from_str_with_options(text, options).ok()
+    crate::source::library::parse(text).ok()
 }
 
 fn at_once(text: &str) -> Option<Value> {
@@ -154,11 +153,28 @@ fn value() -> impl Strategy<Value = Value> {
     })
 }
 
+const SAMPLE: &str = "a:\n  b: 1\n  c: |\n    x\n\n     z\n  d:\n  - e: 'f'\n    g: \"h\"\n  - 10m\n  - |-\n    i\nj: {}\nk:\n  - -l\n";
+
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    /// Tries one edit at every position of a valid document.
+    #[test]
+    fn edited_documents_agree_with_the_library(
+        inserted in prop_oneof![text(), "[ \n\r\t:#|'\"\\\\a0.\u{fffe}-]{0,4}"],
+        removed in 0..4usize,
+    ) {
+        for at in 0..=SAMPLE.len() - removed {
+            let text = [&SAMPLE[..at], &inserted, &SAMPLE[at + removed..]].concat();
+            if let Some(read) = at_once(&text) {
+                prop_assert_eq!(Some(read), by_library(&text), "{:?}", text);
+            }
+        }
+    }
+
     #[test]
     fn what_is_read_at_once_is_what_the_library_reads(value in value(), indent in 0..3usize) {
-        let Value::Object(map) = &value else { return Ok(()) };
-        prop_assume!(!map.is_empty());
+        let value = json!({"a": value});
         let mut text = String::new();
         printed(&value, indent, &mut text);
         if let Some(read) = at_once(&text) {
@@ -179,8 +195,8 @@ proptest! {
             })
             .collect();
         let text = text.concat();
-        if let (Some(read), Some(expected)) = (at_once(&text), by_library(&text)) {
-            prop_assert_eq!(read, expected, "{}", text);
+        if let Some(read) = at_once(&text) {
+            prop_assert_eq!(Some(read), by_library(&text), "{}", text);
         }
     }
 }

@@ -1,0 +1,202 @@
+//! The last step: decides what is an object, unrelated or damaged, and passes objects to the sink in input order.
+
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::error::{DumpError, Problem, without_position};
+use super::piece::{Entry, Object, Origin};
+use super::summary::Summary;
+use super::{limits, locate};
+
+/// These are taken to be `v1` if they lack an `apiVersion`.
+const CORE_KINDS: [&str; 5] = ["Service", "Pod", "Node", "Endpoints", "Event"];
+
+/// One object and where it came from.
+#[derive(Debug, Clone, Copy)]
+pub struct Item<'a> {
+    /// The API group; empty for the core group.
+    pub group: &'a str,
+    /// The API version without the group.
+    pub version: &'a str,
+    /// The kind.
+    pub kind: &'a str,
+    /// The object. An item of a typed list may lack `apiVersion` and `kind`.
+    pub json: &'a [u8],
+    /// The file, safe to print: `web.yaml`, `<stdin>` or `bundle.tgz:pods.json`. Empty for an API server.
+    pub file: &'a str,
+    /// The line on which the object starts, from 1.
+    pub line: usize,
+    text: &'a [u8],
+}
+
+impl Item<'_> {
+    /// The line of a field such as `spec.ports[0].port`, or of its closest ancestor. Parses the object again.
+    #[must_use]
+    pub fn line_of(&self, field: &str) -> usize {
+        self.line + locate::lines_above(&String::from_utf8_lossy(self.text), field)
+    }
+}
+
+/// Receives objects. An error from deserializing [`Item::json`] is reported with its file, line and field.
+pub type Sink<'a> = dyn FnMut(Item<'_>) -> Result<(), serde_json::Error> + 'a;
+
+/// The fields that show what a document is meant to be.
+#[derive(Debug, Default, Deserialize)]
+struct Outline {
+    metadata: Option<Metadata>,
+    spec: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct Metadata {
+    name: Option<String>,
+    #[serde(rename = "continue")]
+    next_page: Option<String>,
+}
+
+fn metadata(json: &[u8]) -> Metadata {
+    serde_json::from_slice::<Outline>(json).unwrap_or_default().metadata.unwrap_or_default()
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    pub(super) summary: Summary,
+    /// The continue token of the last list.
+    pub(super) next_page: Option<String>,
+    origin: Arc<Origin>,
+    /// Items that wait for the end of their list, where kubectl prints `kind`.
+    untyped: Vec<Object>,
+    untyped_bytes: usize,
+    /// Whether the open list has had a Kubernetes object.
+    has_items: bool,
+}
+
+impl Collector {
+    pub(super) fn take(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+        match entry {
+            Entry::Start(origin) => {
+                *self = Self { origin, summary: std::mem::take(&mut self.summary), ..Self::default() }
+            }
+            Entry::Item(item) if item.head.is_complete() => {
+                self.has_items = true;
+                self.deliver(&item, sink)?;
+            }
+            Entry::Item(mut item) => {
+                item.json.shrink_to_fit();
+                self.untyped_bytes += size_of::<Object>() + item.json.len();
+                if self.untyped_bytes > limits::UNTYPED_BYTES {
+                    return Err(Problem::Untyped.at(&self.origin.name, item.line));
+                }
+                self.untyped.push(Object { yaml: None, ..item });
+            }
+            Entry::Document(object) => {
+                if !self.offer(&object, sink)? {
+                    self.summary.skipped_documents += 1;
+                }
+            }
+            Entry::ListEnd(list) => self.end_list(&list, sink)?,
+            Entry::Damaged { line, problem, resembles_object } => {
+                if resembles_object || self.has_items || !self.origin.discovered {
+                    return Err(problem.at(&self.origin.name, line));
+                }
+                self.summary.skipped_documents += 1;
+            }
+            Entry::Warning { line, message } => self.summary.warn(&self.origin.name, line, &message),
+            Entry::SkippedFile => self.summary.skipped_files += 1,
+            Entry::SkippedLog => self.summary.skipped_logs += 1,
+            Entry::SkippedLine => self.summary.skipped_lines += 1,
+        }
+        Ok(())
+    }
+
+    fn end_list(&mut self, list: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+        if list.yaml.is_some() && list.head.kind.is_empty() && !list.head.api_version.is_empty() {
+            // YAML has no closing bracket: the `kind` after the items is the only sign of a complete list.
+            return Err(Problem::Truncated.at(&self.origin.name, list.line));
+        }
+        let of_items = list.head.of_items();
+        if let Some(head) = &of_items {
+            self.summary.cover(head.group_version().0, &head.kind);
+        }
+        let mut is_unrelated = !std::mem::take(&mut self.has_items) && list.head.kind.is_empty();
+        self.untyped_bytes = 0;
+        for mut item in std::mem::take(&mut self.untyped) {
+            item.head = of_items.clone().unwrap_or(item.head);
+            if list.head.kind == "List" && item.head.kind.is_empty() {
+                self.outline(&item)?;
+                return Err(Problem::Missing("kind").at(&self.origin.name, item.line));
+            }
+            is_unrelated |= !self.offer(&item, sink)?;
+        }
+        self.summary.skipped_documents += usize::from(is_unrelated);
+        self.next_page = metadata(&list.json).next_page.filter(|token| !token.is_empty());
+        if self.next_page.is_some() {
+            self.summary.warn(
+                &self.origin.name,
+                list.line,
+                "the list is incomplete: it has a continue token",
+            );
+        }
+        Ok(())
+    }
+
+    /// Delivers a document if it is a Kubernetes object; returns whether it was one.
+    fn offer(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<bool, DumpError> {
+        let head = &object.head;
+        if !head.is_complete() {
+            let Outline { metadata, spec } = self.outline(object)?;
+            let has_type = !head.kind.is_empty() || !head.api_version.is_empty();
+            // Chart.yaml has an apiVersion, and values.yaml may have a kind.
+            let is_object = if self.origin.discovered {
+                has_type && metadata.is_some()
+            } else {
+                has_type || metadata.is_some() || spec.is_some()
+            };
+            if !is_object {
+                return Ok(false);
+            }
+            let missing = Problem::Missing(if head.kind.is_empty() { "kind" } else { "apiVersion" });
+            if !CORE_KINDS.contains(&head.kind.as_str()) {
+                return Err(missing.at(&self.origin.name, object.line));
+            }
+            self.summary.warn(
+                &self.origin.name,
+                object.line,
+                &format!("{missing}, which kubectl requires; assuming v1"),
+            );
+        }
+        self.deliver(object, sink).map(|()| true)
+    }
+
+    fn outline(&self, object: &Object) -> Result<Outline, DumpError> {
+        match serde_json::from_slice(&object.json) {
+            Err(error) if error.is_syntax() => Err(self.syntax_error(object, &error)),
+            outline => Ok(outline.unwrap_or_default()),
+        }
+    }
+
+    fn syntax_error(&self, object: &Object, error: &serde_json::Error) -> DumpError {
+        Problem::Json(without_position(error))
+            .at(&self.origin.name, object.line + error.line().saturating_sub(1))
+    }
+
+    fn deliver(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+        let Object { head, json, line, .. } = object;
+        let (group, version) = head.group_version();
+        self.summary.objects += 1;
+        self.summary.cover(group, &head.kind);
+        let file = &self.origin.name;
+        let item = Item { group, version, kind: &head.kind, json, file, line: *line, text: object.text() };
+        sink(item).map_err(|error| {
+            if let Err(error) = serde_json::from_slice::<IgnoredAny>(json) {
+                return self.syntax_error(object, &error);
+            }
+            let (field, cause) = (locate::field_of(json, &error), without_position(&error));
+            let reason = if field.is_empty() { cause } else { format!("{field}: {cause}") };
+            let name = metadata(json).name.unwrap_or_default();
+            Problem::Object { kind: head.kind.clone(), name, reason }.at(file, item.line_of(&field))
+        })
+    }
+}

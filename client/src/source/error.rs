@@ -1,0 +1,103 @@
+//! Why input cannot be read, in one line that is safe to print.
+
+use std::borrow::Cow;
+use std::io;
+
+use super::limits;
+use crate::error::in_a_line;
+
+/// Input that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DumpError {
+    /// A file cannot be opened, read or decompressed.
+    #[error("{file}: {}", in_a_line(&source.to_string()))]
+    Read {
+        /// The file.
+        file: String,
+        /// The cause.
+        source: io::Error,
+    },
+    /// A file holds a damaged object or exceeds a limit.
+    #[error("{file}:{line}: {reason}")]
+    Text {
+        /// The file.
+        file: String,
+        /// The line, from 1.
+        line: usize,
+        /// The cause.
+        reason: String,
+    },
+    /// The input holds neither an object nor a list.
+    #[error("{files}: no Kubernetes objects found{}", notes.iter().flat_map(|note| ["; ", note]).collect::<String>())]
+    Empty {
+        /// The paths that were read.
+        files: String,
+        /// What was skipped.
+        notes: Vec<String>,
+    },
+    /// The operating system has no thread to spare.
+    #[error("cannot start a thread: {0}")]
+    Thread(io::Error),
+}
+
+/// What is wrong with a piece of text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Problem {
+    #[error("invalid JSON: {0}")]
+    Json(String),
+    #[error("invalid YAML: {0}")]
+    Yaml(String),
+    #[error("this looks like an unrendered template; render it first, for example with `helm template`")]
+    Template,
+    #[error("the text is not UTF-8, or UTF-16 with a byte order mark")]
+    Encoding,
+    #[error("the input is truncated: it ends in the middle of an object or list")]
+    Truncated,
+    #[error("the object has no {0}")]
+    Missing(&'static str),
+    #[error("the document exceeds the limit of {} MiB", limits::OBJECT_BYTES >> 20)]
+    TooLarge,
+    #[error("nesting exceeds the limit of {} levels", limits::DEPTH)]
+    TooDeep,
+    #[error("the document exceeds the limit of {} values, counting those of aliases", limits::NODES)]
+    TooManyNodes,
+    #[error("YAML aliases expand beyond the limit of {} MiB", limits::ALIAS_BYTES >> 20)]
+    Aliases,
+    #[error("list items without a kind exceed the limit of {} MiB; dump with `-o json`", limits::UNTYPED_BYTES >> 20)]
+    Untyped,
+    #[error("{kind} {name:?}: {reason}")]
+    Object { kind: String, name: String, reason: String },
+}
+
+impl Problem {
+    pub(super) fn at(&self, file: &str, line: usize) -> DumpError {
+        DumpError::Text { file: file.to_owned(), line, reason: in_a_line(&printable(&self.to_string())) }
+    }
+}
+
+/// The message of a JSON error without its position, which is not a position in the user's file.
+pub(super) fn without_position(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    message.strip_suffix(&position).unwrap_or(&message).to_owned()
+}
+
+/// Escapes control characters, including line breaks and bidirectional overrides, for a terminal.
+#[must_use]
+pub fn printable(text: &str) -> Cow<'_, str> {
+    let is_unsafe =
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_unsafe(c) {
+            escaped.extend(c.escape_default());
+        } else {
+            escaped.push(c);
+        }
+    }
+    Cow::Owned(escaped)
+}

@@ -1,0 +1,165 @@
+//! Splits one JSON value into pieces by counting brackets: the whole document, or each item of a list or array.
+
+use super::error::Problem;
+use super::head::Head;
+use super::limits;
+use super::piece::{Piece, Role, Text};
+
+/// The length of the run at the start of `text` that has no quote or bracket.
+fn plain(text: &[u8]) -> usize {
+    /// Most of kubectl's output is indentation.
+    const SPACES: &[u8; 8] = b"        ";
+    let mut at = 0;
+    while at < text.len() && !matches!(text[at], b'"' | b'{' | b'}' | b'[' | b']') {
+        at += 1;
+        if text[at - 1] == b'\n' {
+            while text[at..].first_chunk() == Some(SPACES) {
+                at += SPACES.len();
+            }
+        }
+    }
+    at
+}
+
+/// How far a chunk took the splitter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    NeedsMore,
+    /// The value ended after this many bytes of the chunk.
+    Ended(usize),
+    /// The last piece says why.
+    Failed,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct JsonSplitter {
+    /// The document without its items.
+    outer: Text,
+    item: Option<Text>,
+    /// The line of the first byte that has not been stored.
+    pub(super) line: usize,
+    depth: usize,
+    in_string: bool,
+    escaped: bool,
+    /// The depth inside the array of items, while it is open.
+    items_depth: Option<usize>,
+    is_list: bool,
+    item_head: Option<Head>,
+}
+
+impl JsonSplitter {
+    pub(super) fn new(line: usize) -> Self {
+        Self { outer: Text { bytes: Vec::new(), line, is_json: true }, line, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, chunk: &[u8], pieces: &mut Vec<Piece>) -> Step {
+        self.scan(chunk, pieces).unwrap_or_else(|problem| {
+            self.fail(problem, pieces);
+            Step::Failed
+        })
+    }
+
+    /// Gives up on the value.
+    pub(super) fn fail(&mut self, problem: Problem, pieces: &mut Vec<Piece>) {
+        let mut text = std::mem::take(&mut self.outer);
+        if let Some(item) = self.item.take() {
+            text.bytes.extend(item.bytes);
+            text.line = item.line;
+        } else if self.is_list {
+            text.line = self.line;
+        }
+        pieces.push(Piece::Text(Role::Damaged(problem), text));
+    }
+
+    fn scan(&mut self, chunk: &[u8], pieces: &mut Vec<Piece>) -> Result<Step, Problem> {
+        let (mut at, mut stored) = (0, 0);
+        while at < chunk.len() {
+            if self.in_string {
+                at += self.string(&chunk[at..]);
+                continue;
+            }
+            at += plain(&chunk[at..]);
+            let Some(&byte) = chunk.get(at) else { break };
+            at += 1;
+            if byte == b'"' {
+                self.in_string = true;
+                continue;
+            }
+            let opens = matches!(byte, b'{' | b'[');
+            // The depth outside this bracket. Pieces start and end only near the top.
+            let outside = if opens { self.depth } else { self.depth.saturating_sub(1) };
+            self.depth = outside + usize::from(opens);
+            if outside > 2 && outside < limits::DEPTH {
+                continue;
+            }
+            self.store(&chunk[stored..at - 1])?;
+            stored = at;
+            if opens {
+                self.open(byte, outside)?;
+            } else {
+                self.close(byte, pieces)?;
+            }
+            if self.depth == 0 {
+                let role = if self.is_list { Role::ListEnd } else { Role::Document };
+                pieces.push(Piece::Text(role, std::mem::take(&mut self.outer)));
+                return Ok(Step::Ended(at));
+            }
+        }
+        self.store(&chunk[stored..]).map(|()| Step::NeedsMore)
+    }
+
+    /// Advances inside a string; returns the bytes passed.
+    fn string(&mut self, text: &[u8]) -> usize {
+        if std::mem::take(&mut self.escaped) {
+            return 1;
+        }
+        let Some(found) = memchr::memchr2(b'"', b'\\', text) else { return text.len() };
+        self.escaped = text[found] == b'\\';
+        self.in_string = self.escaped;
+        found + 1
+    }
+
+    fn open(&mut self, bracket: u8, outside: usize) -> Result<(), Problem> {
+        if outside >= limits::DEPTH {
+            return Err(Problem::TooDeep);
+        }
+        if self.items_depth == Some(outside) {
+            self.item = Some(Text { bytes: Vec::new(), line: self.line, is_json: true });
+        }
+        let starts_items =
+            bracket == b'[' && !self.is_list && (outside == 0 || (outside == 1 && self.is_at_items()));
+        self.store(&[bracket])?;
+        if starts_items {
+            (self.is_list, self.items_depth) = (true, Some(self.depth));
+            self.item_head = Head::read(&self.outer.bytes).of_items().filter(Head::is_complete);
+        }
+        Ok(())
+    }
+
+    fn is_at_items(&self) -> bool {
+        let key = self.outer.bytes.trim_ascii_end().strip_suffix(b":");
+        key.is_some_and(|key| key.trim_ascii_end().ends_with(br#""items""#))
+    }
+
+    fn close(&mut self, bracket: u8, pieces: &mut Vec<Piece>) -> Result<(), Problem> {
+        if self.items_depth.take_if(|depth| *depth > self.depth).is_some() && bracket != b']' {
+            return Err(Problem::Json("expected `,` or `]`".to_owned()));
+        }
+        self.store(&[bracket])?;
+        if let Some(item) = self.item.take_if(|_| self.items_depth == Some(self.depth)) {
+            pieces.push(Piece::Text(Role::Item(self.item_head.clone()), item));
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        self.line += memchr::memchr_iter(b'\n', bytes).count();
+        let text = match &mut self.item {
+            Some(item) => item,
+            None if self.items_depth.is_some() => return Ok(()),
+            None => &mut self.outer,
+        };
+        text.bytes.extend_from_slice(bytes);
+        if text.bytes.len() > limits::OBJECT_BYTES { Err(Problem::TooLarge) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,55 @@
+//! Any YAML, parsed by the library with kubectl's rules and within the limits.
+
+use serde_json::Value;
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::{
+    DuplicateKeyPolicy, Error, MessageFormatter as _, NonFiniteFloatPolicy, UserMessageFormatter,
+};
+
+use super::error::Problem;
+use super::limits;
+
+/// Parses one document. An error comes with the number of lines above it.
+pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! {
+            max_depth: limits::DEPTH,
+            max_nodes: limits::NODES,
+            max_events: 2 * limits::NODES,
+            max_aliases: limits::NODES,
+            max_anchors: limits::NODES,
+            max_merge_keys: limits::NODES,
+            max_total_scalar_bytes: text.len() + limits::ALIAS_BYTES,
+            enforce_alias_anchor_ratio: false,
+        },
+        duplicate_keys: DuplicateKeyPolicy::LastWins,
+        legacy_octal_numbers: true,
+        non_finite_float_policy: NonFiniteFloatPolicy::AsString,
+        emit_comments: false,
+        with_snippet: false,
+    };
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+        let line = error.location().and_then(|location| usize::try_from(location.line()).ok()).unwrap_or(1);
+        let above = line.min(text.lines().count()).saturating_sub(1);
+        let is_template = |line: &str| line.contains("{{") && line.contains("}}");
+        match problem(&error) {
+            Problem::Yaml(_) if text.lines().nth(above).is_some_and(is_template) => {
+                (above, Problem::Template)
+            }
+            problem => (above, problem),
+        }
+    })
+}
+
+fn problem(error: &Error) -> Problem {
+    match error {
+        Error::AliasError { error, .. } => problem(error),
+        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => Problem::TooDeep,
+        Error::Budget {
+            breach: BudgetBreach::ScalarBytes { .. } | BudgetBreach::RecordedAnchorBytes { .. },
+            ..
+        } => Problem::Aliases,
+        Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => Problem::TooManyNodes,
+        _ => Problem::Yaml(UserMessageFormatter.format_message(error).into_owned()),
+    }
+}

@@ -1,0 +1,20 @@
+//! Limits on input. `docs/input.md` states each of them.
+
+/// Bytes of one document or list item. etcd stores at most 1.5 MiB per object.
+pub(super) const OBJECT_BYTES: usize = 16 << 20;
+/// Levels of nested mappings and sequences.
+pub(super) const DEPTH: usize = 100;
+/// Keys and values in one document that the YAML library parses.
+pub(super) const NODES: usize = 1_000_000;
+/// Bytes that YAML aliases may add to the whole input.
+pub(super) const ALIAS_BYTES: usize = 16 << 20;
+/// Bytes of list items that wait for a `kind` at the end of their list.
+pub(super) const UNTYPED_BYTES: usize = 256 << 20;
+/// Layers of gzip and tar around a file.
+pub(super) const LAYERS: usize = 6;
+/// Decompressed bytes of one file.
+pub(super) const INFLATED_BYTES: u64 = 16 << 30;
+/// Decompressed bytes per compressed byte. A run of one byte reaches about 1,000.
+pub(super) const INFLATION_RATIO: u64 = 400;
+/// Decompressed bytes to which the ratio does not apply.
+pub(super) const INFLATION_ALLOWANCE: u64 = 64 << 20;

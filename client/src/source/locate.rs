@@ -1,0 +1,107 @@
+//! Maps between field paths and positions in YAML or JSON text. Each call parses the text again.
+
+use std::fmt::Write as _;
+
+use serde_saphyr::granit_parser::{Event, Parser};
+
+/// A line, from 1, and a column in characters, from 0.
+type Position = (usize, usize);
+
+/// An open mapping or sequence.
+struct Level {
+    is_mapping: bool,
+    /// The length of its own path.
+    path: usize,
+    /// Children so far; in a mapping, keys and values alternate.
+    children: usize,
+}
+
+/// Visits every field and element where it starts, and every collection again where it ends.
+fn walk(text: &str, visit: &mut dyn FnMut(&str, Position)) {
+    let (mut path, mut open) = (String::new(), Vec::<Level>::new());
+    for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
+        let (line, column) = (span.start.line(), span.start.col());
+        let key: &str = match &event {
+            Event::MappingEnd | Event::SequenceEnd => {
+                path.truncate(open.pop().map_or(0, |level| level.path));
+                visit(&path, (line, column + 1));
+                continue;
+            }
+            Event::Scalar(text, ..) => text,
+            Event::MappingStart(..) | Event::SequenceStart(..) | Event::Alias(_) => "?",
+            _ => continue,
+        };
+        if let Some(parent) = open.last_mut() {
+            if !parent.is_mapping || parent.children.is_multiple_of(2) {
+                path.truncate(parent.path);
+                let dot = if path.is_empty() { "" } else { "." };
+                let _ = if parent.is_mapping {
+                    write!(path, "{dot}{key}")
+                } else {
+                    write!(path, "[{}]", parent.children)
+                };
+                visit(&path, (line, column));
+            }
+            parent.children += 1;
+        }
+        let is_mapping = matches!(event, Event::MappingStart(..));
+        if is_mapping || matches!(event, Event::SequenceStart(..)) {
+            open.push(Level { is_mapping, path: path.len(), children: 0 });
+        }
+    }
+}
+
+/// The path of the field at which deserializing `json` failed; empty if it is unknown.
+pub(super) fn field_of(json: &[u8], error: &serde_json::Error) -> String {
+    let line = json.split(|byte| *byte == b'\n').nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let column = String::from_utf8_lossy(&line[..error.column().min(line.len())]).chars().count();
+    let mut field = String::new();
+    walk(&String::from_utf8_lossy(json), &mut |path, position| {
+        if position <= (error.line(), column) {
+            path.clone_into(&mut field);
+        }
+    });
+    field
+}
+
+/// The number of lines above a field, or above its closest ancestor that the text has.
+pub(super) fn lines_above(text: &str, field: &str) -> usize {
+    let (mut longest, mut above) = (0, 0);
+    walk(text, &mut |path, (line, _)| {
+        let leads_there =
+            field.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']));
+        if leads_there && path.len() > longest {
+            (longest, above) = (path.len(), line - 1);
+        }
+    });
+    above
+}
+
+/// The number of lines above each element of the sequence at `field`.
+pub(super) fn lines_above_elements(text: &str, field: &str) -> Vec<usize> {
+    let (mut lines, mut next) = (Vec::new(), format!("{field}[0]"));
+    walk(text, &mut |path, (line, _)| {
+        if path == next {
+            lines.push(line - 1);
+            next = format!("{field}[{}]", lines.len());
+        }
+    });
+    lines
+}
+
+/// Whether YAML text defines an anchor. It is parsed only if an `&` stands where one could.
+pub(super) fn has_anchor(text: &[u8]) -> bool {
+    let could_be_one = |at: usize| {
+        text[..at].trim_ascii_end().last().is_none_or(|byte| b":-[{,".contains(byte))
+            && text.get(at + 1).is_some_and(|byte| !b"& \n".contains(byte))
+    };
+    memchr::memchr_iter(b'&', text).any(could_be_one)
+        && Parser::new_from_str(&String::from_utf8_lossy(text)).map_while(Result::ok).any(|(event, _)| {
+            matches!(
+                event,
+                Event::Scalar(_, _, 1.., _)
+                    | Event::MappingStart(_, 1.., _)
+                    | Event::SequenceStart(_, 1.., _)
+            )
+        })
+}

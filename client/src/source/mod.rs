@@ -1,0 +1,34 @@
+//! Kubernetes objects for one-off commands, from files or from an API server.
+//!
+//! Objects reach the caller one at a time, as JSON, so memory does not grow with the input:
+//!
+//! ```text
+//! files -> stream -> {json, yaml} -> piece -> {block, library} -> collect -> sink
+//! |---- one thread splits -------|   |--- all cores parse ----|   |- the caller -|
+//! ```
+//!
+//! `live` feeds the pages of a list through the same steps. Nothing here defaults or validates an object.
+
+mod block;
+mod collect;
+mod error;
+mod files;
+mod head;
+mod json;
+mod library;
+mod limits;
+mod live;
+mod locate;
+mod parallel;
+mod piece;
+mod stream;
+mod summary;
+#[cfg(test)]
+mod tests;
+mod yaml;
+
+pub use collect::{Item, Sink};
+pub use error::{DumpError, printable};
+pub use files::{open_text, read, read_bytes};
+pub use live::{FetchError, Fetched, Query, fetch};
+pub use summary::Summary;

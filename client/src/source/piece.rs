@@ -1,0 +1,206 @@
+//! A piece of input, and its conversion to JSON objects. Pieces are independent, so all cores convert them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::error::{Problem, without_position};
+use super::head::Head;
+use super::{block, library, limits, locate};
+
+/// A file, an archive member or a response.
+#[derive(Debug, Default)]
+pub(super) struct Origin {
+    /// Printable; empty for a response.
+    pub(super) name: String,
+    /// It was found in a directory or archive, so it may have nothing to do with Kubernetes.
+    pub(super) discovered: bool,
+}
+
+/// What the splitters produce.
+#[derive(Debug)]
+pub(super) enum Piece {
+    Text(Role, Text),
+    /// Needs no conversion.
+    Entry(Entry),
+}
+
+#[derive(Debug)]
+pub(super) enum Role {
+    Document,
+    /// A list item, with its type if the list has already declared it.
+    Item(Option<Head>),
+    /// The fields of a list other than its items.
+    ListEnd,
+    /// Text that could not be split.
+    Damaged(Problem),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Text {
+    pub(super) bytes: Vec<u8>,
+    /// The line on which it starts.
+    pub(super) line: usize,
+    pub(super) is_json: bool,
+}
+
+/// What pieces turn into.
+#[derive(Debug)]
+pub(super) enum Entry {
+    /// The following entries come from here.
+    Start(Arc<Origin>),
+    Document(Object),
+    Item(Object),
+    ListEnd(Object),
+    Damaged {
+        line: usize,
+        problem: Problem,
+        resembles_object: bool,
+    },
+    Warning {
+        line: usize,
+        message: String,
+    },
+    SkippedFile,
+    SkippedLog,
+    SkippedLine,
+}
+
+#[derive(Debug)]
+pub(super) struct Object {
+    pub(super) head: Head,
+    pub(super) json: Vec<u8>,
+    /// The text that `json` was converted from, for finding the line of a field.
+    pub(super) yaml: Option<Vec<u8>>,
+    pub(super) line: usize,
+}
+
+impl Object {
+    fn of_value(value: &Value, line: usize) -> Self {
+        let json = value.to_string().into_bytes();
+        Self { head: Head::read(&json), json, yaml: None, line }
+    }
+
+    pub(super) fn text(&self) -> &[u8] {
+        self.yaml.as_deref().unwrap_or(&self.json)
+    }
+}
+
+impl Piece {
+    /// Roughly the bytes it occupies.
+    pub(super) fn weight(&self) -> usize {
+        size_of::<Self>()
+            + match self {
+                Self::Text(_, text) => text.bytes.len(),
+                Self::Entry(Entry::Warning { message, .. }) => message.len(),
+                Self::Entry(_) => 0,
+            }
+    }
+}
+
+/// Converts pieces.
+#[derive(Debug, Default)]
+pub(super) struct Converter {
+    /// Bytes that aliases have added. The limit covers the whole input, since small documents add up.
+    expanded: AtomicUsize,
+}
+
+impl Converter {
+    pub(super) fn convert(&self, pieces: Vec<Piece>) -> Vec<Entry> {
+        let mut entries = Vec::with_capacity(pieces.len());
+        for piece in pieces {
+            match piece {
+                Piece::Entry(entry) => entries.push(entry),
+                Piece::Text(role, text) => self.convert_text(role, text, &mut entries),
+            }
+            if matches!(entries.last(), Some(Entry::Damaged { resembles_object: true, .. })) {
+                // Reading stops at this entry.
+                break;
+            }
+        }
+        entries
+    }
+
+    fn convert_text(&self, role: Role, text: Text, entries: &mut Vec<Entry>) {
+        let line = text.line;
+        let (json, yaml) = match self.to_json(&role, &text) {
+            Ok(Some(json)) => (json, Some(text.bytes)),
+            Ok(None) => (text.bytes, None),
+            Err((above, problem)) => {
+                let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
+                let resembles_object =
+                    has("apiVersion") || (has("metadata") && (has("kind") || has("namespace")));
+                return entries.push(Entry::Damaged { line: line + above, problem, resembles_object });
+            }
+        };
+        let object = |json: Vec<u8>, yaml| Object { head: Head::read(&json), json, yaml, line };
+        match role {
+            Role::Item(Some(head)) => entries.push(Entry::Item(Object { head, json, yaml, line })),
+            Role::Item(None) => flatten(object(json, yaml), Entry::Item, entries),
+            Role::ListEnd => entries.push(Entry::ListEnd(object(json, yaml))),
+            Role::Document | Role::Damaged(_) => flatten(object(json, yaml), Entry::Document, entries),
+        }
+    }
+
+    /// `None` if the text is JSON already. An error comes with the number of lines above it.
+    fn to_json(&self, role: &Role, text: &Text) -> Result<Option<Vec<u8>>, (usize, Problem)> {
+        match role {
+            Role::Damaged(problem) => Err((0, problem.clone())),
+            _ if !text.is_json => self.yaml_to_json(&text.bytes).map(Some),
+            // Items are the bulk of a dump, and the sink parses those that it needs.
+            Role::Item(_) => Ok(None),
+            _ => match serde_json::from_slice::<IgnoredAny>(&text.bytes) {
+                Ok(_) => Ok(None),
+                // Flow-style YAML can start like JSON.
+                Err(error) => self
+                    .yaml_to_json(&text.bytes)
+                    .map(Some)
+                    .map_err(|_| (error.line().saturating_sub(1), Problem::Json(without_position(&error)))),
+            },
+        }
+    }
+
+    fn yaml_to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, (usize, Problem)> {
+        let not_text = |at: usize| (memchr::memchr_iter(b'\n', &bytes[..at]).count(), Problem::Encoding);
+        let text = std::str::from_utf8(bytes).map_err(|error| not_text(error.valid_up_to()))?;
+        if let Some(json) = block::to_json(text) {
+            return Ok(json);
+        }
+        if let Some(at) = memchr::memchr(0, bytes) {
+            return Err(not_text(at));
+        }
+        let json = library::parse(text)?.to_string().into_bytes();
+        // Quotes and escapes alone can double the length.
+        let added = json.len().saturating_sub(2 * text.len());
+        if added > 0 && self.expanded.fetch_add(added, Ordering::Relaxed) + added > limits::ALIAS_BYTES {
+            return Err((0, Problem::Aliases));
+        }
+        Ok(json)
+    }
+}
+
+/// Adds an object, or its items if it is a list that the splitters left whole.
+fn flatten(object: Object, entry: fn(Object) -> Entry, entries: &mut Vec<Entry>) {
+    if object.json == b"null" {
+        return;
+    }
+    let field = if object.json.starts_with(b"[") { "" } else { "items" };
+    if !field.is_empty() && !object.head.kind.ends_with("List") {
+        return entries.push(entry(object));
+    }
+    let mut list: Value = serde_json::from_slice(&object.json).unwrap_or_default();
+    let items = match if field.is_empty() { Some(list.take()) } else { list.get_mut(field).map(Value::take) }
+    {
+        Some(Value::Array(items)) => items,
+        Some(Value::Null) => Vec::new(),
+        _ => return entries.push(entry(object)),
+    };
+    let lines = locate::lines_above_elements(&String::from_utf8_lossy(object.text()), field);
+    for (index, item) in items.into_iter().enumerate().filter(|(_, item)| item.is_object()) {
+        let line = object.line + lines.get(index).copied().unwrap_or_default();
+        flatten(Object::of_value(&item, line), Entry::Item, entries);
+    }
+    entries.push(Entry::ListEnd(Object::of_value(&list, object.line)));
+}

@@ -1,0 +1,203 @@
+//! Separates a text stream into JSON values, YAML documents and the output of tools around them.
+
+use std::io::{self, Read};
+
+use super::error::Problem;
+use super::json::{JsonSplitter, Step};
+use super::limits;
+use super::piece::{Entry, Piece};
+use super::yaml::YamlSplitter;
+
+/// Bytes per read.
+const CHUNK: u64 = 64 << 10;
+/// Bytes examined to tell JSON from YAML.
+const LOOKAHEAD: usize = 256;
+/// Concatenated files have one at the start of each.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// How the messages of kubectl and Helm start.
+const MESSAGES: [&str; 7] = [
+    "Warning: ",
+    "WARNING: ",
+    "Pulled: ",
+    "Digest: ",
+    "MANIFEST:",
+    "No resources found",
+    "Cluster info dumped",
+];
+/// How the messages start that mean that objects are missing.
+const FAILURES: [&str; 3] = ["Error from server", "Error: ", "error: "];
+
+/// Takes pieces out of the vector. An error stops the reading.
+pub(super) type Emit<'a> = dyn FnMut(&mut Vec<Piece>) -> io::Result<()> + 'a;
+
+/// Splits all of `reader`, or up to the first text that cannot be split.
+pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()> {
+    let mut input = Input { reader, buffer: Vec::new(), at: 0, line: 1, ended: false };
+    let (mut yaml, mut pieces, mut in_notes) = (YamlSplitter::default(), Vec::new(), false);
+    loop {
+        if !pieces.is_empty() {
+            emit(&mut pieces)?;
+        }
+        if input.peek(LOOKAHEAD)?.starts_with(BYTE_ORDER_MARK) {
+            input.at += BYTE_ORDER_MARK.len();
+        }
+        if yaml.is_idle() && !in_notes && starts_json(input.peek(LOOKAHEAD)?) {
+            if split_json(&mut input, emit)? {
+                continue;
+            }
+            return Ok(());
+        }
+        let number = input.line;
+        let Some(line) = input.next_line()? else { break };
+        let content = match classify(line) {
+            Line::Separator(rest) => {
+                yaml.finish(&mut pieces);
+                in_notes = false;
+                rest
+            }
+            Line::LogStart(subject) => {
+                let end = [b"==== END logs ", subject].concat();
+                yaml.finish(&mut pieces);
+                pieces.push(Piece::Entry(skip_log(&mut input, &end, number)?));
+                continue;
+            }
+            Line::Content if !in_notes => line,
+            Line::Directive => &[],
+            Line::Failure => {
+                let message = format!("the input may be incomplete: {}", String::from_utf8_lossy(line));
+                pieces.push(Piece::Entry(Entry::Warning { line: number, message }));
+                &[]
+            }
+            kind @ (Line::Content | Line::Message | Line::Notes) => {
+                in_notes |= kind == Line::Notes;
+                pieces.push(Piece::Entry(Entry::SkippedLine));
+                &[]
+            }
+        };
+        if !yaml.push(content, number, &mut pieces) {
+            return emit(&mut pieces);
+        }
+    }
+    yaml.finish(&mut pieces);
+    emit(&mut pieces)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Line<'a> {
+    Content,
+    /// `---` or `...`, and the rest of the line.
+    Separator(&'a [u8]),
+    Directive,
+    /// A log section starts; its last line names the same container.
+    LogStart(&'a [u8]),
+    /// Helm's release notes follow, as free text.
+    Notes,
+    Message,
+    Failure,
+}
+
+fn classify(line: &[u8]) -> Line<'_> {
+    let starts = |prefixes: &[&str]| prefixes.iter().any(|prefix| line.starts_with(prefix.as_bytes()));
+    match line {
+        [] | [b' ' | b'#', ..] => Line::Content,
+        [b'-', b'-', b'-', rest @ ..] | [b'.', b'.', b'.', rest @ ..]
+            if matches!(rest, [] | [b' ' | b'\t' | b'#', ..]) =>
+        {
+            Line::Separator(rest.trim_ascii_start())
+        }
+        b"NOTES:" => Line::Notes,
+        _ if starts(&["%YAML "]) => Line::Directive,
+        _ if starts(&FAILURES) => Line::Failure,
+        _ if starts(&MESSAGES) || is_go_log(line) => Line::Message,
+        _ => line.strip_prefix(b"==== START logs ").map_or(Line::Content, Line::LogStart),
+    }
+}
+
+/// Matches klog's `W0102 15:04:05...` and Helm's `coalesce.go:286: warning...`.
+fn is_go_log(line: &[u8]) -> bool {
+    match line.split(|byte| *byte == b' ').next().unwrap_or_default() {
+        [b'I' | b'W' | b'E', date @ ..] => date.len() == 4 && date.iter().all(u8::is_ascii_digit),
+        word => word.windows(5).any(|part| part.starts_with(b".go:") && part[4].is_ascii_digit()),
+    }
+}
+
+/// Whether the line opens a bracket whose first key is quoted. Other brackets are flow-style YAML.
+fn starts_json(text: &[u8]) -> bool {
+    let mut bytes = text.iter().take(LOOKAHEAD).skip_while(|byte| matches!(byte, b' ' | b'\t'));
+    matches!(bytes.next(), Some(b'{' | b'['))
+        && matches!(bytes.find(|byte| !b"{[ \t\r\n".contains(byte)), None | Some(b'"' | b'}' | b']'))
+}
+
+/// Splits one JSON value; returns whether reading can continue after it.
+fn split_json(input: &mut Input<'_>, emit: &mut Emit<'_>) -> io::Result<bool> {
+    let (mut splitter, mut pieces) = (JsonSplitter::new(input.line), Vec::new());
+    loop {
+        let step = match input.peek(1)? {
+            [] => {
+                splitter.fail(Problem::Truncated, &mut pieces);
+                Step::Failed
+            }
+            chunk => splitter.push(chunk, &mut pieces),
+        };
+        emit(&mut pieces)?;
+        match step {
+            Step::NeedsMore => input.at = input.buffer.len(),
+            Step::Failed => return Ok(false),
+            Step::Ended(length) => {
+                input.at += length;
+                input.line = splitter.line;
+                return Ok(true);
+            }
+        }
+    }
+}
+
+fn skip_log(input: &mut Input<'_>, end: &[u8], start: usize) -> io::Result<Entry> {
+    while let Some(line) = input.next_line()? {
+        // A log need not end with a line break.
+        if line.ends_with(end) {
+            return Ok(Entry::SkippedLog);
+        }
+    }
+    Ok(Entry::Warning {
+        line: start,
+        message: "the input is incomplete: it ends inside this log section".to_owned(),
+    })
+}
+
+/// A buffered reader that can look ahead and counts lines.
+struct Input<'a> {
+    reader: &'a mut dyn Read,
+    buffer: Vec<u8>,
+    at: usize,
+    line: usize,
+    ended: bool,
+}
+
+impl Input<'_> {
+    /// The unread bytes: at least `wanted`, unless the input ends first.
+    fn peek(&mut self, wanted: usize) -> io::Result<&[u8]> {
+        while self.buffer.len() - self.at < wanted && !self.ended {
+            self.buffer.drain(..std::mem::take(&mut self.at));
+            self.ended = ((&mut self.reader).take(CHUNK).read_to_end(&mut self.buffer)? as u64) < CHUNK;
+        }
+        Ok(&self.buffer[self.at..])
+    }
+
+    /// The next line without its line break. One that exceeds the size limit comes in parts.
+    fn next_line(&mut self) -> io::Result<Option<&[u8]>> {
+        let mut length = 0;
+        let has_break = loop {
+            let fresh = &self.peek(length + 1)?[length..];
+            let found = memchr::memchr(b'\n', fresh);
+            length += found.unwrap_or(fresh.len());
+            if found.is_some() || fresh.is_empty() || length > limits::OBJECT_BYTES {
+                break found.is_some();
+            }
+        };
+        let line = &self.buffer[self.at..self.at + length];
+        self.at += length + usize::from(has_break);
+        self.line += usize::from(has_break);
+        Ok((has_break || length > 0).then(|| line.strip_suffix(b"\r").unwrap_or(line)))
+    }
+}

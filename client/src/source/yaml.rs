@@ -1,0 +1,131 @@
+//! Splits the lines of one YAML document into pieces by indentation: the whole document, or each item of a list.
+
+use super::error::Problem;
+use super::piece::{Entry, Piece, Role, Text};
+use super::{limits, locate};
+
+/// A top-level key that every object has once.
+const TYPE_KEYS: [&[u8]; 2] = [b"apiVersion:", b"kind:"];
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum State {
+    #[default]
+    Document,
+    /// After the line `items:`.
+    BeforeItems,
+    /// Among items whose dashes have this indentation.
+    Items(usize),
+    AfterItems,
+    /// The rest stays together, because later items may refer to an anchor.
+    Whole,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct YamlSplitter {
+    /// The document without the items that were split off.
+    outer: Text,
+    item: Text,
+    state: State,
+    seen: [bool; TYPE_KEYS.len()],
+    has_body: bool,
+}
+
+impl YamlSplitter {
+    /// Whether no document is open.
+    pub(super) fn is_idle(&self) -> bool {
+        self.outer.bytes.is_empty()
+    }
+
+    /// Takes a line without its line break. Returns false if the document is too large.
+    pub(super) fn push(&mut self, line: &[u8], number: usize, pieces: &mut Vec<Piece>) -> bool {
+        let content = line.trim_ascii_start();
+        if !is_blank(content) {
+            self.advance(content, line.len() - content.len(), number, pieces);
+        } else if self.is_idle() {
+            return true;
+        }
+        let text = if matches!(self.state, State::Items(_)) { &mut self.item } else { &mut self.outer };
+        if text.bytes.is_empty() {
+            text.line = number;
+        }
+        text.bytes.extend_from_slice(line);
+        text.bytes.push(b'\n');
+        let fits = text.bytes.len() <= limits::OBJECT_BYTES;
+        if !fits {
+            pieces.push(Piece::Text(Role::Damaged(Problem::TooLarge), std::mem::take(text)));
+        }
+        fits
+    }
+
+    /// Ends the document.
+    pub(super) fn finish(&mut self, pieces: &mut Vec<Piece>) {
+        self.end_item(State::AfterItems, pieces);
+        let Self { outer, state, .. } = std::mem::take(self);
+        if !outer.bytes.is_empty() {
+            pieces.push(Piece::Text(
+                if state == State::AfterItems { Role::ListEnd } else { Role::Document },
+                outer,
+            ));
+        }
+    }
+
+    /// Decides which piece a line with content belongs to.
+    fn advance(&mut self, content: &[u8], indent: usize, number: usize, pieces: &mut Vec<Piece>) {
+        let is_dash = matches!(content, [b'-'] | [b'-', b' ', ..]);
+        match self.state {
+            State::BeforeItems if is_dash && !locate::has_anchor(&self.outer.bytes) => {
+                self.state = State::Items(indent)
+            }
+            State::BeforeItems => self.state = State::Whole,
+            State::Items(own) if is_dash && own == indent => self.end_item(self.state, pieces),
+            _ => {}
+        }
+        if indent > 0 || is_dash || !content.contains(&b':') {
+            return;
+        }
+        if matches!(self.state, State::Items(_)) {
+            self.end_item(State::AfterItems, pieces);
+            self.continue_outer_at(number);
+        }
+        if let Some(key) = TYPE_KEYS.iter().position(|key| content.starts_with(key)) {
+            if self.seen[key] && self.has_body {
+                // `kubectl get -o yaml >> file` writes no separator; in a manifest it is a mistake.
+                if self.state == State::Document {
+                    let message = "missing `---` between objects; kubectl would merge them".to_owned();
+                    pieces.push(Piece::Entry(Entry::Warning { line: number, message }));
+                }
+                self.finish(pieces);
+            }
+            self.seen[key] = true;
+        }
+        let items = content.strip_prefix(b"items:");
+        self.has_body |= items.is_some() || content.starts_with(b"metadata:");
+        if let Some(rest) = items.filter(|_| self.state == State::Document) {
+            self.state = if is_blank(rest.trim_ascii_start()) { State::BeforeItems } else { State::Whole };
+        }
+    }
+
+    fn end_item(&mut self, next: State, pieces: &mut Vec<Piece>) {
+        let State::Items(indent) = self.state else { return };
+        let mut item = std::mem::take(&mut self.item);
+        if locate::has_anchor(&item.bytes) {
+            self.continue_outer_at(item.line);
+            self.outer.bytes.extend(item.bytes);
+            self.state = State::Whole;
+        } else {
+            // Without its dash, the item is a document.
+            item.bytes[indent] = b' ';
+            pieces.push(Piece::Text(Role::Item(None), item));
+            self.state = next;
+        }
+    }
+
+    /// Renumbers the outer text so that its next line has its real number, although items were taken out above it.
+    fn continue_outer_at(&mut self, number: usize) {
+        self.outer.line = number.saturating_sub(memchr::memchr_iter(b'\n', &self.outer.bytes).count());
+    }
+}
+
+fn is_blank(content: &[u8]) -> bool {
+    matches!(content, [] | [b'#', ..])
+}
