@@ -118,8 +118,8 @@ impl<'a> Look<'a> {
         let spec = &service["spec"];
         let selects = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
         Ok(match (spec["type"] == "ExternalName", selects) {
-            (true, true) => Some(EXTERNAL_NAME),
-            (_, false) => Some(NO_SELECTOR),
+            (true, _) => Some(EXTERNAL_NAME),
+            (false, false) => Some(NO_SELECTOR),
             (false, true) => None,
         })
     }

@@ -19,15 +19,18 @@ use service_controllers::differences::Named;
 use shadow::Found;
 
 /// Cases whose recorded behaviour ours is better than; each is listed in `docs/differences.md`.
-const BETTER: [(&str, &str); 11] = [
+const BETTER: [(&str, &str); 14] = [
     ("ep-externalname", "an external name has no endpoints"),
     ("ep-hand-edited", "noticed at once"),
     ("ep-no-node", "the other pods are listed"),
     ("ep-unknown-node", "a pod of a node that does not exist is left out, as it is of the slices"),
+    ("eps-edited-manager-label", "noticed at once"),
     ("eps-node-bound-later", "noticed at once"),
+    ("eps-node-deleted", "noticed at once"),
     ("eps-phase-failed-readiness-unchanged", "noticed at once"),
     ("eps-selector-removed", "a slice nobody keeps is deleted"),
     ("eps-slice-held-by-finalizer", "a slice that is being deleted is passed over"),
+    ("eps-slice-owner-removed-by-hand", "noticed at once"),
     ("eps-to-externalname", "an external name has no endpoints"),
     ("eps-zone-label-later", "noticed at once"),
     ("mirror-selector-all-controllers", "a slice nobody keeps is deleted"),

@@ -18,16 +18,13 @@ fn edit(sim: &mut Sim, service: &str, content: bool, change: impl FnOnce(&mut Sl
 }
 
 #[test]
-fn a_slice_without_owner_is_replaced_when_it_is_looked_at() {
-    // Owners alone call for no look.
+fn a_slice_without_owner_is_replaced() {
     let mut sim = served();
     let name = edit(&mut sim, "web", false, |s| s.metadata.owner_references.clear());
-    assert_eq!(sim.settle(), 0);
-    touch(&mut sim, "web");
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // Labels do, also those that are not compared.
+    // Also together with a label that is not compared.
     let mut sim = served();
     let name = edit(&mut sim, "web", true, |s| {
         s.metadata.owner_references.clear();
@@ -46,7 +43,7 @@ fn a_slice_without_owner_is_replaced_when_it_is_looked_at() {
 }
 
 #[test]
-fn a_slice_that_is_given_away_is_missed_at_once_only_if_it_was_not_ours() {
+fn a_slice_that_is_given_away_is_replaced_whoever_wrote_it() {
     let give = |sim: &mut Sim| {
         edit(sim, "web", true, |slice| {
             for (key, value) in &mut slice.metadata.labels.0 {
@@ -58,10 +55,8 @@ fn a_slice_that_is_given_away_is_missed_at_once_only_if_it_was_not_ours() {
     };
     let mut sim = served();
     give(&mut sim);
-    assert_eq!(sim.settle(), 0);
-    sim.set_ready("p1", false);
-    sim.settle();
-    assert_eq!(sim.slices_of("web").count(), 2, "with the next change the Service has a slice again");
+    assert_eq!(sim.settle(), 1);
+    assert_eq!(sim.slices_of("web").count(), 2);
     let mut sim = served();
     sim.restart();
     sim.settle();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use service_controllers::api::{Answer, Reply, Write};
+use service_controllers::api::{Answer, Reply, RequestError, Write};
 use service_controllers::controller::{Controller, Key};
 use service_controllers::index::Index;
 use service_controllers::index::events::EndpointsEvent;
@@ -11,6 +11,7 @@ use service_controllers::mirroring::state::MirrorStep;
 use service_controllers::objects::SliceWire;
 use service_controllers::reconcile::context::Delivery;
 use service_controllers::reconcile::outbox::Outbox;
+use service_controllers::reconcile::pacing::Urgency;
 use service_controllers::reconcile::slices::SliceState;
 use service_controllers::reconcile::step::{SliceJob, SliceRead, Step};
 use service_controllers::requests::slices::request;
@@ -19,6 +20,30 @@ use tokio::time::Instant;
 use super::Sim;
 
 impl Sim {
+    /// Reconciles one of the queued keys once, and leaves the others queued.
+    pub(crate) fn reconcile_one(&mut self, choice: usize) {
+        let mut keys: BTreeSet<Key> = self.cluster.take_asks().into_iter().map(|(key, _)| key).collect();
+        let Some(key) = keys.iter().cycle().nth(choice).cloned() else { return };
+        if !self.reconcile(&key) {
+            keys.remove(&key);
+        }
+        self.cluster.out.lock().asks.extend(keys.into_iter().map(|key| (key, Urgency::Now)));
+    }
+
+    /// Rejects a delete whose UID precondition names another object.
+    pub(super) fn check_precondition(&self, write: &Write, slices: bool, name: &str) -> Answer<()> {
+        let body: serde_json::Value = serde_json::from_slice(&write.body).unwrap();
+        let stored = if slices {
+            self.slices.get(name).map(|s| &s.metadata)
+        } else {
+            self.endpoints.get(name).map(|e| &e.metadata)
+        };
+        match (body["preconditions"]["uid"].as_str(), stored) {
+            (Some(uid), Some(stored)) if uid != stored.uid => Err(RequestError::Conflict(name.into())),
+            _ => Ok(()),
+        }
+    }
+
     /// Looks at a key; gives whether it has to be looked at again.
     pub(super) fn reconcile(&mut self, key: &Key) -> bool {
         match key.controller {

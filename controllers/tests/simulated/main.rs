@@ -13,6 +13,7 @@ mod indexes;
 mod left_out;
 mod mirrors;
 mod objects;
+mod order;
 mod packing;
 mod ranges;
 mod readings;

@@ -390,6 +390,7 @@ impl Sim {
         let slices = write.resource.path(None).ends_with("endpointslices");
         let plural = if slices { "endpointslices" } else { "endpoints" };
         let name = write.name.as_deref().unwrap_or_default().to_owned();
+        self.check_precondition(write, slices, &name)?;
         let meta = if slices {
             self.execute_slice(write, &name, &version)?
         } else {

@@ -5,6 +5,7 @@
 
 mod audits;
 mod ledger_on_any_server;
+mod order_independence;
 mod orders;
 mod stored;
 mod webhook;

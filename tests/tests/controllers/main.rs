@@ -4,6 +4,7 @@
 
 mod explained;
 mod metrics;
+mod order;
 mod permissions;
 mod reconcile_log;
 mod replicas;

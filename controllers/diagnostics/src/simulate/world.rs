@@ -232,7 +232,7 @@ impl World {
         let Some(service) = index.service(namespace, name).cloned() else { return };
         let known = index.endpoints(namespace, name).cloned();
         if !service.has_slices() {
-            let left = known.filter(|known| service.selector.is_some() && known.is_made_here());
+            let left = known.filter(|known| service.external_name && known.is_made_here());
             let Some(known) = left else { return };
             let Ok(sent) = endpoints_request::delete(namespace, name, &known) else { return };
             self.snapshot.index.endpoints_gone(namespace, name);

@@ -86,7 +86,10 @@ impl State {
             return;
         }
         let key = Key::new(WHO, namespace, name);
-        let writing = self.services.get(&key).is_some_and(|state| state.in_flight.is_open());
+        let writing = self
+            .services
+            .get(&key)
+            .is_some_and(|state| state.in_flight.is_open() || state.in_flight.is_uncertain());
         if writing || index.endpoints(namespace, name).is_some() {
             self.of(namespace, name).dirty.all(true, Event::ServiceDeleted, None);
             out.ask(WHO, namespace, name, Urgency::Now);
@@ -117,15 +120,13 @@ impl State {
     pub fn endpoints_changed(&mut self, index: &Index, change: &EndpointsChange, out: &mut Outbox) {
         let (namespace, name) = (&change.namespace, &change.name);
         let Some(service) = index.service(namespace, name) else { return };
-        if !change.gone && service.selector.is_none() {
+        if !change.gone && service.selector.is_none() && !service.external_name {
             return;
         }
         // Edits by hand often come one after the other. And if the server deleted the object with its Service, the event of
         // the Service may still be on its way.
-        self.of(namespace, name).dirty.all(change.edited, Event::of_endpoints(change), None);
-        if change.edited {
-            out.ask(WHO, namespace, name, Urgency::Settle);
-        }
+        self.of(namespace, name).dirty.all(true, Event::of_endpoints(change), None);
+        out.ask(WHO, namespace, name, Urgency::Settle);
     }
 
     /// The server was put back to an earlier state: what is awaited may be otherwise.
@@ -187,8 +188,8 @@ impl State {
         };
         if !service.has_slices() {
             let trigger = state.dirty.clear();
-            // Without a selector it is the user's; with one nobody would put it right any more.
-            let left = known.filter(|known| service.selector.is_some() && known.is_made_here());
+            // An ExternalName keeps nothing made from pods. Otherwise the object now belongs to the user.
+            let left = known.filter(|known| service.external_name && known.is_made_here());
             return match left {
                 Some(known) => state.delete(namespace, name, known, trigger),
                 None => Step::Idle,
@@ -252,10 +253,6 @@ impl State {
                     out.ask(WHO, namespace, name, Urgency::Now);
                 } else {
                     self.services.remove(&job.key);
-                    let mirrored = index.namespace(namespace).is_some_and(|s| s.mirrors.contains_key(name));
-                    if mirrored {
-                        out.ask(Controller::Mirrors, namespace, name, Urgency::Now);
-                    }
                 }
             }
             (Some(_), Err(RequestError::NamespaceTerminating)) => {}
@@ -273,6 +270,14 @@ impl State {
                 }
                 end.failure = Some(error);
             }
+        }
+        // The index drops the watch event of our own write, so the mirroring controller would miss it.
+        let mirrored = match index.service(namespace, name) {
+            Some(service) => service.selector.is_none(),
+            None => index.namespace(namespace).is_some_and(|space| space.mirrors.contains_key(name)),
+        };
+        if mirrored {
+            out.ask(Controller::Mirrors, namespace, name, Urgency::Now);
         }
         (end, waited)
     }

@@ -91,9 +91,8 @@ impl State {
             }
             return;
         }
-        // What is under way ends first: its answer is still wanted.
         let key = Key::new(WHO, namespace, name);
-        if !self.services.get(&key).is_some_and(|state| state.tracker.in_flight.is_open()) {
+        if self.services.get(&key).is_some_and(|state| state.tracker.is_settled()) {
             self.services.remove(&key);
         }
     }
@@ -108,14 +107,11 @@ impl State {
         }
     }
 
-    /// A node came, changed or went. The end of a node says nothing about its pods: their endpoints stay until their
-    /// Service is looked at again.
+    /// A Node was added, changed or deleted.
     pub fn node_changed(&mut self, change: &NodeChange, out: &mut Outbox) {
         for (namespace, service) in &change.services {
-            self.of(namespace, service).dirty.all(!change.gone, Event::of_node(change), Some(&change.name));
-            if !change.gone {
-                out.ask(WHO, namespace, service, Urgency::Now);
-            }
+            self.of(namespace, service).dirty.all(true, Event::of_node(change), Some(&change.name));
+            out.ask(WHO, namespace, service, Urgency::Now);
         }
         for (namespace, service) in &change.shares {
             self.of(namespace, service).dirty.all(true, Event::ZoneShares, None);
@@ -137,10 +133,6 @@ impl State {
         now: Instant,
         out: &mut Outbox,
     ) -> SliceStep {
-        let Some(service) = index.service(namespace, name) else {
-            self.services.remove(&Key::new(WHO, namespace, name));
-            return Step::Idle;
-        };
         let max_per_slice = self.max_per_slice;
         let state = self.of(namespace, name);
         if state.tracker.in_flight.is_open() {
@@ -150,6 +142,11 @@ impl State {
             state.tracker.in_flight.begin();
             return Step::Read(read);
         }
+        // Only after the read: the index must hold a slice that arrives before its Service.
+        let Some(service) = index.service(namespace, name) else {
+            self.services.remove(&Key::new(WHO, namespace, name));
+            return Step::Idle;
+        };
         if !state.dirty.is_due() {
             return state.repack(index, service, max_per_slice, now);
         }
@@ -301,7 +298,7 @@ impl ServiceState {
         let space = index.namespace(&service.namespace);
         let slices = space.map_or(&[][..], |space| space.slices_of(SliceKeeper::Slices, &service.name));
         let plan = plan::without_pods(service, slices);
-        let lost = service.selector.is_none();
+        let lost = service.selector.is_none() && !service.external_name;
         if lost && !plan.writes.is_empty() {
             let rest = if index.endpoints(&service.namespace, &service.name).is_some() {
                 "the Endpoints object of that name is now yours to edit and is mirrored"

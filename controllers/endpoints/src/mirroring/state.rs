@@ -117,13 +117,6 @@ impl State {
 
     /// What to do for the mirror of the `Endpoints` of this name. Begins to await answers unless that is nothing.
     pub fn step(&mut self, index: &Index, namespace: &Text, name: &Text, out: &mut Outbox) -> MirrorStep {
-        let Some(space) = index.namespace(namespace) else { return MirrorStep::Slices(Step::Idle) };
-        let slices = space.slices_of(SliceKeeper::Mirrors, name);
-        let object = space.endpoints.get(name);
-        if object.is_none() && slices.is_empty() {
-            self.objects.remove(&Key::new(WHO, namespace, name));
-            return MirrorStep::Slices(Step::Idle);
-        }
         let max = self.max_per_subset;
         let state = self.of(namespace, name);
         if state.tracker.in_flight.is_open() {
@@ -133,8 +126,16 @@ impl State {
             state.tracker.in_flight.begin();
             return MirrorStep::Slices(Step::Read(read));
         }
+        // Only after the read: the index must hold a slice that arrives before its Endpoints.
+        let slices =
+            index.namespace(namespace).map_or(&[][..], |space| space.slices_of(SliceKeeper::Mirrors, name));
+        let object = index.endpoints(namespace, name);
+        if object.is_none() && slices.is_empty() {
+            self.objects.remove(&Key::new(WHO, namespace, name));
+            return MirrorStep::Slices(Step::Idle);
+        }
         let has_selector = |service: &Arc<crate::cache::Service>| service.selector.is_some();
-        let service = space.services.get(name);
+        let service = index.service(namespace, name);
         let wanted = object.filter(|object| {
             plan::is_mirrored(object) && service.is_some_and(|service| !has_selector(service))
         });

@@ -45,11 +45,11 @@ impl OwnWrites {
 pub enum Notice {
     /// It is not wrong.
     Never,
-    /// With the next look at the Service: its owners changed.
+    /// At the next reconcile of the Service. The tracker never defers a repair, so it does not return this.
     Later,
     /// It has to be read first: only its metadata came.
     Unread,
-    /// Without waiting for anything else: endpoints, ports, labels or the deletion mark changed.
+    /// Without waiting for anything else: endpoints, ports, labels, owners or the deletion mark changed.
     Now,
 }
 
@@ -60,14 +60,9 @@ impl Notice {
         let same = old.endpoints == new.endpoints
             && old.ports == new.ports
             && old.labels == new.labels
+            && old.owners == new.owners
             && old.deleting == new.deleting;
-        if !same || written.is_none_or(|written| new.generation > written) {
-            Self::Now
-        } else if old.owners != new.owners {
-            Self::Later
-        } else {
-            Self::Never
-        }
+        if !same || written.is_none_or(|written| new.generation > written) { Self::Now } else { Self::Never }
     }
 }
 
@@ -93,15 +88,10 @@ pub struct SliceTracker {
 }
 
 impl SliceTracker {
-    /// Somebody changed the labels by which a slice was this Service's: it is not to be written for it any more. What it
-    /// held is put elsewhere: at the next occasion if we wrote it and somebody keeps it instead of us, otherwise at once.
+    /// A slice was relabelled and no longer belongs to this Service; its endpoints need another slice.
     pub fn left(&mut self, change: &SliceLeft) -> Notice {
-        let old = change.old.as_ref();
-        let ours = old.is_some_and(|old| self.own.generation(&old.uid).is_some());
-        if let Some(old) = old {
-            self.forget(old);
-        }
-        if change.still_kept || !ours { Notice::Now } else { Notice::Later }
+        self.gone(change.old.as_ref());
+        Notice::Now
     }
 
     /// A slice of this Service is not what it was.
@@ -138,6 +128,11 @@ impl SliceTracker {
             // One request for all is less than one for each.
             (Some(_), Some(_)) => Some(SliceRead::All),
         }
+    }
+
+    /// Whether nothing is in flight or unread, so that the tracker can be dropped.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.in_flight.is_open() && self.unknown().is_none()
     }
 
     /// A read ended, with or without finding out what is there; gives what has waited for it.

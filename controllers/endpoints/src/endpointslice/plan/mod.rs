@@ -179,7 +179,9 @@ fn writes(inputs: &Inputs<'_>, family: AddressType, works: Vec<Work>, out: &mut 
             out.push(SliceWrite::Create(fresh));
         }
     }
-    let spared = |old: &Arc<Slice>| recycled.iter().any(|name| *name == old.name);
+    // `kubectl delete --cascade=orphan` strips the owner so that the slice outlives the Service.
+    let orphaned = |old: &Slice| service.deleting && old.owners.is_empty();
+    let spared = |old: &Arc<Slice>| orphaned(old) || recycled.iter().any(|name| *name == old.name);
     out.extend(deletes.iter().filter(|old| !spared(old)).map(|old| SliceWrite::Delete(Arc::clone(old))));
 }
 
