@@ -133,10 +133,9 @@ impl StoreError {
             Error::Io(source) | Error::Storage(LsmError::Io(source)) if !is_damage(source.kind()) => {
                 Self::io(path, action, source)
             }
-            Error::InvalidVersion(version) => Self::Corrupted {
-                path: path.to_owned(),
-                what: format!("the database has the unknown version {version:?}"),
-            },
+            Error::InvalidVersion(_) => {
+                Self::Corrupted { path: path.to_owned(), what: "invalid database version marker".to_owned() }
+            }
             other => Self::Corrupted { path: path.to_owned(), what: other.to_string() },
         }
     }

@@ -71,8 +71,10 @@ impl Directory {
     /// Ends an exchange of databases that a death of the process broke off.
     pub(super) fn settle(&self) -> Result<(), StoreError> {
         let (objects, failed) = (self.objects(), self.failed());
-        if failed.exists() && !objects.exists() {
-            fs::rename(&failed, &objects).map_err(|error| StoreError::io(&failed, "rename", error))?;
+        for original in [&failed, &self.found()] {
+            if original.exists() && !objects.exists() {
+                rename(original, &objects).map_err(|error| StoreError::io(original, "rename", error))?;
+            }
         }
         for leftover in [failed, self.fresh()] {
             remove(&leftover).map_err(|error| StoreError::io(&leftover, "remove", error))?;
@@ -84,6 +86,17 @@ impl Directory {
     pub(super) fn found(&self) -> PathBuf {
         self.path.join("found")
     }
+}
+
+/// Makes the entries of a directory durable. Windows cannot open a directory for that.
+pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+}
+
+/// Renames within one directory. A rename survives a power loss only once that directory is synced.
+pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    to.parent().map_or(Ok(()), sync_directory)
 }
 
 /// Removes a directory, if it is there.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::directory::{private_directory, private_file, remove};
+use super::directory::{private_directory, private_file, remove, rename, sync_directory};
 
 /// The files of one database, set aside: its journals, which are written in place, as copies, and everything else, which is
 /// written once, as second names.
@@ -31,8 +31,9 @@ impl Found {
     pub(super) fn put_back(&self) -> io::Result<()> {
         let spoilt = self.aside.with_extension("spoilt");
         remove(&spoilt)?;
-        fs::rename(&self.objects, &spoilt)?;
-        fs::rename(&self.aside, &self.objects)?;
+        sync_tree(&self.aside)?;
+        rename(&self.objects, &spoilt)?;
+        rename(&self.aside, &self.objects)?;
         remove(&spoilt)
     }
 
@@ -42,7 +43,20 @@ impl Found {
     }
 }
 
-/// The journal files of a database.
+fn sync_tree(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            sync_tree(&path)?;
+        } else {
+            private_file().open(&path)?.sync_all()?;
+        }
+    }
+    sync_directory(directory)
+}
+
+/// The journal files of an open database, which always has one. Their names are private to fjall: if it changes them,
+/// syncing nothing must not pass for success.
 pub(super) fn journals(objects: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(objects)? {
@@ -50,6 +64,9 @@ pub(super) fn journals(objects: &Path) -> io::Result<Vec<PathBuf>> {
         if is_journal(&path) {
             found.push(path);
         }
+    }
+    if found.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::NotFound, "the database has no journal (*.jnl)"));
     }
     Ok(found)
 }

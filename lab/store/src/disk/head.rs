@@ -9,10 +9,11 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::directory::private_file;
+use super::directory::{private_file, rename};
 use crate::error::StoreError;
 
-/// The format of everything in the data directory. Raised when an older program could not read it.
+/// The format of everything in the data directory. Raise it, and add a migration, whenever an older program could not read
+/// the directory. That includes every major upgrade of fjall.
 pub(super) const FORMAT: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"SCMSTORE";
@@ -128,7 +129,7 @@ impl HeadFile {
         let draft = path.with_extension("new");
         let mut file = private_file().create(true).truncate(true).open(&draft).map_err(failed)?;
         file.write_all(&head.encode()).and_then(|()| file.sync_all()).map_err(failed)?;
-        fs::rename(&draft, path).map_err(failed)?;
+        rename(&draft, path).map_err(failed)?;
         Ok(Self { path: path.to_owned(), file, head })
     }
 

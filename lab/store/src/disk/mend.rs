@@ -3,13 +3,13 @@
 //! What a failed database holds, and what of a refused transaction reaches the disk after all, nobody can say; what was
 //! answered is known, for it is in memory. So nothing of the old one is used.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use fjall::PersistMode;
 
 use super::{
     Disk,
-    directory::{close_to_others, private_directory, remove},
+    directory::{close_to_others, private_directory, remove, rename},
     opening,
     record::{self, Summary},
     sync::Syncer,
@@ -62,9 +62,9 @@ impl Disk {
         };
         if path.exists() {
             remove(&failed).map_err(io("remove what failed beside"))?;
-            fs::rename(&path, &failed).map_err(io("set aside"))?;
+            rename(&path, &failed).map_err(io("set aside"))?;
         }
-        fs::rename(fresh, &path).map_err(io("exchange"))?;
+        rename(fresh, &path).map_err(io("exchange"))?;
         remove(&failed).map_err(io("remove what failed beside"))
     }
 }

@@ -252,7 +252,9 @@ fn create(directory: &Directory, unfinished: bool) -> Result<HeadFile, StoreErro
     }
     let head = Head { phase: Phase::Creating, boot: head::boot_id(), committed: 0, synced: 0, digest: 0 };
     let head = HeadFile::create(&directory.head(), head)?;
-    directory::private_directory(&objects).map_err(|error| StoreError::io(&objects, "create", error))?;
+    directory::private_directory(&objects)
+        .and_then(|()| directory::sync_directory(&directory.path))
+        .map_err(|error| StoreError::io(&objects, "create", error))?;
     Ok(head)
 }
 

@@ -3,7 +3,7 @@
 
 use std::{
     cell::RefCell,
-    panic,
+    fs, io, panic,
     path::Path,
     sync::{
         Once,
@@ -48,10 +48,22 @@ pub(super) fn open(path: &Path) -> Result<(Database, Keyspace), StoreError> {
         .map_err(|error| StoreError::io(path, "open", error))?;
     let corrupted = |what: String| StoreError::Corrupted { path: path.to_owned(), what };
     match answer.recv() {
+        Ok(Ok(Err(error @ fjall::Error::InvalidVersion(_)))) => {
+            Err(unsupported_format(path).unwrap_or_else(|| StoreError::database(path, "open", error)))
+        }
         Ok(Ok(opened)) => opened.map_err(|error| StoreError::database(path, "open", error)),
         Ok(Err(panicked)) => Err(corrupted(panicked)),
         Err(_) => Err(corrupted("the database could not be opened".to_owned())),
     }
+}
+
+/// The error for an intact version marker of another format. fjall reports a future format and a damaged marker alike.
+fn unsupported_format(path: &Path) -> Option<StoreError> {
+    let marker = fs::read(path.join("version")).ok()?;
+    let [b'F', b'J', b'L', format @ 1..=u8::MAX, ..] = marker[..] else { return None };
+    let message =
+        format!("unsupported database format {format}; use the version of this program that wrote it");
+    Some(StoreError::io(path, "open", io::Error::new(io::ErrorKind::Unsupported, message)))
 }
 
 fn stop_in_place_of_unwinding() {

@@ -170,6 +170,35 @@ fn a_newer_format_is_not_touched() {
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }
 
+#[rstest]
+#[case(b"FJL\x02", "unsupported database format 2")]
+#[case(b"FJL\x04", "unsupported database format 4")]
+#[case(b"junk", "is corrupted")]
+fn another_database_format_is_not_corruption(#[case] marker: &[u8], #[case] message: &str) {
+    let directory = killed(1);
+    fs::write(directory.path().join("objects/version"), marker).unwrap();
+    let before = listing(directory.path());
+    let error = refusal(directory.path()).to_string();
+    assert!(error.contains(message), "{error}");
+    assert_eq!(listing(directory.path()), before);
+}
+
+#[test]
+fn finding_no_journal_to_sync_is_an_error() {
+    let directory = killed(1);
+    let (objects, journal) = (directory.path().join("objects"), journal(directory.path()));
+    assert!(super::found::journals(&objects).unwrap().contains(&journal));
+    fs::rename(&journal, journal.with_extension("wal")).unwrap();
+    assert!(super::found::journals(&objects).is_err());
+}
+
+#[rstest]
+fn a_crash_between_two_renames_loses_nothing(#[values("found", "objects.failed")] aside: &str) {
+    let directory = killed(3);
+    fs::rename(directory.path().join("objects"), directory.path().join(aside)).unwrap();
+    assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
+}
+
 #[test]
 fn objects_of_a_resource_that_is_not_served_are_kept() {
     let directory = killed(3);
@@ -337,6 +366,9 @@ fn no_damage_goes_unnoticed() {
             ) => {
                 noticed.set(noticed.get() + 1);
                 prop_assert!(listing(directory.path()) == damaged, "{path:?} at {at} was not left as it was");
+            }
+            Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::Unsupported => {
+                prop_assert!(path.ends_with("version"));
             }
             Err(other) => prop_assert!(false, "{path:?} at {at}: {other}"),
             Ok(store) => prop_assert_eq!(&contents(&store), &before, "{:?} at {}", path, at),
