@@ -40,8 +40,10 @@ const CRDS: [&str; 3] = [
     include_str!("../../manifests/crds/nodeports.yaml"),
     include_str!("../../manifests/crds/servicepools.yaml"),
 ];
-/// One test at a time: a kube-apiserver needs much of a machine, and a cluster is the same for all tests.
+/// A cluster is shared, so one test uses it at a time.
 static TURN: Semaphore = Semaphore::const_new(1);
+/// How many kube-apiservers run at a time: starting one keeps a core busy for seconds.
+static SLOTS: Semaphore = Semaphore::const_new(3);
 
 /// Which server there is to run against.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -153,7 +155,7 @@ impl ApiServer {
             Choice::Lab => return Self::started(Self::lab(binary, &["--controllers", "none"]).await?).await,
             // Nobody closes it.
             Choice::Cluster(file) => (TURN.acquire().await.ok(), RealServer::reach(file).await?),
-            Choice::Assets(dir) => (TURN.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
+            Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
         };
         let target = real.target.clone();
         Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(real)) }).await

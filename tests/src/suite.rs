@@ -20,6 +20,9 @@ use crate::{
     replay::{self, Failure, Options, Report, Servers},
 };
 
+/// Starting another kube-apiserver pays off only for this many cases.
+const CASES_PER_SERVER: usize = 4;
+
 /// Runs all cases, at most `at_once` at the same time; the reports come in the order of the cases.
 pub async fn run(cases: Vec<Case>, options: &Options, at_once: usize) -> Vec<Report> {
     let slots = Arc::new(Semaphore::new(at_once.max(1)));
@@ -57,7 +60,7 @@ pub async fn run_on_real(
     }
     let mut reports = Vec::new();
     for (ranges, cases) in by_ranges {
-        let servers = servers.clamp(1, cases.len());
+        let servers = servers.clamp(1, cases.len().div_ceil(CASES_PER_SERVER));
         let waiting = Arc::new(Mutex::new(cases));
         let mut running = JoinSet::new();
         for _ in 0..servers {

@@ -81,7 +81,10 @@ mod tests {
         assert_eq!(talk(ipproto::TCP).unwrap(), "hello");
         match talk(ipproto::SCTP) {
             Ok(heard) => assert_eq!(heard, "hello"),
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => println!("skipped: {error}"),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                let protocols = std::fs::read_to_string("/proc/net/protocols").unwrap();
+                assert!(!protocols.contains("SCTP"), "{error}, but the kernel lists it");
+            }
             Err(error) => panic!("{error}"),
         }
     }

@@ -1,6 +1,6 @@
 //! Every recorded case passes, or is listed in `conformance/known-failures.txt` with a reason that the README allows.
 //!
-//! The cases of the controllers also run beside a kube-apiserver, with `KUBEBUILDER_ASSETS`. `CASES=part` runs only the cases whose name has that part, `KEEP_GOING=1` goes on in a case after a step that failed,
+//! `CASES=part` runs only the cases whose name has that part, `KEEP_GOING=1` goes on in a case after a step that failed,
 //! `CONTROL_PLANE_BINARY=FILE` runs another binary than the one cargo built.
 
 use std::{
@@ -10,11 +10,11 @@ use std::{
 };
 
 use service_tests::{
-    api_server::Choice,
+    api_server::ASSETS,
     case::{Case, load_folder},
     known,
     launch::{GARBAGE_COLLECTOR, Launcher},
-    replay::{Options, Report, Servers},
+    replay::{Options, Servers},
     suite,
 };
 
@@ -23,29 +23,8 @@ fn binary() -> PathBuf {
         .map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")), PathBuf::from)
 }
 
-/// kube-apiservers that run at the same time.
-const REAL_SERVERS: usize = 3;
-
-/// Runs cases on the servers that the environment asks for; none where they would not be the only ones, or say nothing of us.
-async fn run(folder: &str, cases: Vec<Case>, options: &Options, at_once: usize) -> Option<Vec<Report>> {
-    match Choice::of_environment() {
-        Choice::Lab => Some(suite::run(cases, options, at_once).await),
-        Choice::Assets(dir) if folder == "controllers" => {
-            Some(suite::run_on_real(cases, options, &dir, REAL_SERVERS).await.unwrap())
-        }
-        Choice::Assets(_) => {
-            println!("skipped: these cases were recorded from a kube-apiserver and say nothing of one");
-            None
-        }
-        Choice::Cluster(_) => {
-            println!("skipped: these cases need servers that nobody else uses");
-            None
-        }
-    }
-}
-
 /// Runs a folder and holds the outcome against the list, of which only the lines about this folder count.
-async fn folder_passes(folder: &str, at_once: usize) {
+async fn folder_passes(folder: &str, at_once: usize, assets: Option<&Path>) {
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
     let mut cases = load_folder(&recorded.join(folder)).unwrap();
     let list = std::fs::read_to_string(recorded.join("known-failures.txt")).unwrap();
@@ -58,10 +37,11 @@ async fn folder_passes(folder: &str, at_once: usize) {
         cases.retain(|case| case.name.contains(&part));
         known.retain(|name, _| name.contains(&part));
     }
-    if Choice::of_environment() != Choice::Lab {
+    assert!(!cases.is_empty(), "CASES matches no case in conformance/{folder}");
+    if assets.is_some() {
         let collects = |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
         for case in cases.extract_if(.., |case| collects(case)) {
-            println!("skipped: {} needs a garbage collector beside the server", case.name);
+            println!("{} needs a garbage collector and runs only on the lab", case.name);
             known.remove(&case.name);
         }
     }
@@ -71,7 +51,10 @@ async fn folder_passes(folder: &str, at_once: usize) {
         keep_going: std::env::var_os("KEEP_GOING").is_some(),
     };
     let started = Instant::now();
-    let Some(reports) = run(folder, cases, &options, at_once).await else { return };
+    let reports = match assets {
+        Some(assets) => suite::run_on_real(cases, &options, assets, at_once).await.unwrap(),
+        None => suite::run(cases, &options, at_once).await,
+    };
     println!("{}", suite::summary(&reports, started));
     let went: BTreeMap<String, bool> =
         reports.iter().map(|report| (report.name.clone(), report.passed())).collect();
@@ -81,11 +64,18 @@ async fn folder_passes(folder: &str, at_once: usize) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn api() {
-    folder_passes("api", 4).await;
+    folder_passes("api", 4, None).await;
 }
 
 /// Most of the time of these cases is waiting for quiet, so many run at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers() {
-    folder_passes("controllers", 16).await;
+    folder_passes("controllers", 16, None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn controllers_on_kube_apiserver() {
+    let assets = service_tests::require::variable(ASSETS);
+    folder_passes("controllers", 6, Some(Path::new(&assets))).await;
 }

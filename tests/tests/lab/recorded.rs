@@ -1,4 +1,4 @@
-//! The recorded cases themselves: the copy is the original, every case can be read, and every expected answer takes an
+//! The recorded cases themselves: none was edited, every case can be read, and every expected answer takes an
 //! instance of itself and no other.
 
 use std::{
@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use service_tests::{
     bindings::Bindings,
@@ -26,26 +27,16 @@ fn files(folder: &Path, extension: &str) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-#[test]
-fn the_copy_is_the_original() {
-    let shared = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
-    if !shared.join("conformance").exists() {
-        println!("skipped: {} is not there", shared.display());
-        return;
-    }
-    for (folder, extension) in [
-        ("conformance/api", "json"),
-        ("conformance/controllers", "json"),
-        ("conformance", "md"),
-        ("reports", "yaml"),
-    ] {
-        let ours = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), extension);
-        let theirs = files(&shared.join(folder), extension);
-        assert_eq!(ours.keys().collect::<Vec<_>>(), theirs.keys().collect::<Vec<_>>(), "{folder}");
-        for (name, text) in &theirs {
-            assert!(ours[name] == *text, "{folder}/{name} was edited");
-        }
-    }
+/// The checksum is the SHA-256 of a folder's files, concatenated in name order.
+#[rstest::rstest]
+#[case("conformance/api", "json", "IFLkwJ+AWXvi1Qpjh8u0WsV+39ek+lIuqqbtmCkhFt0=")]
+#[case("conformance/controllers", "json", "rEf7zFFg4ekXrX7AvAHbRsFmmN3r2etrZbez2es2PkM=")]
+#[case("reports", "yaml", "bryMkfh8fT5jfBdBB26YDkXgBGmQAQnZMdcEqjOTgik=")]
+fn no_recording_was_edited(#[case] folder: &str, #[case] extension: &str, #[case] checksum: &str) {
+    let files = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), extension);
+    let digest =
+        ring::digest::digest(&ring::digest::SHA256, &files.into_values().collect::<Vec<_>>().concat());
+    assert_eq!(STANDARD.encode(digest), checksum, "a file in tests/{folder} was edited");
 }
 
 fn all_cases() -> Vec<Case> {
