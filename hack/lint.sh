@@ -1,0 +1,35 @@
+#!/usr/bin/env bash
+# The checks that need no build: rustfmt, unused dependencies, shellcheck, ruff and mypy.
+# With micromamba, pinned linters are installed into target/linters; without it they must be on PATH.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+pins=(cargo-machete=0.9.1 shellcheck=0.11.0 ruff=0.16.9 mypy=2.3.0)
+dir=$PWD/target/linters
+if command -v micromamba >/dev/null; then
+    if [[ ! -f $dir/installed || $(<"$dir/installed") != "${pins[*]}" ]]; then
+        micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "${pins[@]}"
+        echo "${pins[*]}" >"$dir/installed"
+    fi
+    PATH=$dir/bin:$PATH
+fi
+
+# Scripts by extension, or by the interpreter in their first line.
+scripts() {
+    git ls-files "*.$1"
+    git grep -nIE "^#!.*$2" | awk -F: '$2 == 1 { print $1 }'
+}
+mapfile -t shell < <(scripts sh 'sh$' | sort -u)
+# These have no type annotations yet.
+untyped='^(hack/(protobuf-messages|bench/(bounded|explain|proxy-api)\.py)|tests/tests/lab/clients/.*)$'
+mapfile -t python < <(scripts py python | sort -u | grep -vE "$untyped")
+
+status=0
+cargo fmt --all --check || status=1
+cargo-machete || status=1
+shellcheck --external-sources --source-path=SCRIPTDIR "${shell[@]}" || status=1
+for script in "${python[@]}"; do
+    ruff check --quiet --no-cache "$script" || status=1
+    mypy --strict --no-error-summary --cache-dir target/mypy "$script" || status=1
+done
+exit "$status"

@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# Runs the tests that need more than Rust, reusing the build of `cargo test --workspace`. Needs root on Linux.
+#
+# Usage: hack/test-real.sh [STAGE...]     (default: all three)
+#   ignored      the #[ignore] tests, except those of the cluster
+#   any-server   the tests that use the lab by default, on kube-apiserver instead
+#   cluster      the tests on a cluster with real kubelets
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+(($#)) || set -- ignored any-server cluster
+for stage; do
+    if [[ ! $stage =~ ^(ignored|any-server|cluster)$ ]]; then
+        echo "error: unknown stage '$stage'; expected ignored, any-server or cluster" >&2
+        exit 2
+    fi
+done
+if ((EUID != 0)); then
+    echo "error: these tests need root, to create network and mount namespaces" >&2
+    exit 2
+fi
+
+# Assigned first: eval would hide a failed installation.
+exports=$(hack/install-tools.sh)
+eval "$exports"
+CLIENTS_DIR=$(hack/install-clients.sh)
+export CLIENTS_DIR PATH="$KUBE_BIN:$PATH"
+
+status=0
+# Always --workspace: selecting a package would change the dependencies' features and rebuild them.
+cargo_test() {
+    cargo test --workspace --locked --no-fail-fast "$@" || status=1
+}
+
+# The name of every integration test binary.
+test_binaries() {
+    git ls-files --cached --others --exclude-standard '*.rs' |
+        sed -nE '/\/src\//d; s,.*/tests/([^/]+)(/main)?\.rs$,\1,p' | sort -u
+}
+
+# The modules of a test binary that start whichever server the environment selects, as test filters.
+any_server_modules() {
+    grep -rlE '(ApiServer|Beside)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
+}
+
+for stage; do
+    SECONDS=0
+    case $stage in
+    ignored)
+        mapfile -t targets < <(test_binaries | sed '/^cluster$/d; s/^/--test=/')
+        cargo_test --lib "${targets[@]}" -- --ignored
+        ;;
+    any-server)
+        for main in tests/tests/*/main.rs; do
+            binary=$(basename "$(dirname "$main")")
+            mapfile -t modules < <(any_server_modules "$binary")
+            if ((${#modules[@]})); then cargo_test --test "$binary" -- "${modules[@]}"; fi
+        done
+        ;;
+    cluster) cargo_test --test cluster -- --ignored --test-threads 1 ;;
+    esac
+    echo "==> $stage took $SECONDS s"
+done
+exit "$status"
