@@ -46,7 +46,7 @@ fn wrong_flags_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part:
 
 #[rstest]
 #[case(&["lab", "--token", "abc"], "the token must be 4 or more")]
-#[case(&["lab", "--zones", "a,b"], "--zones needs simulated nodes: give --nodes or --demo")]
+#[case(&["lab", "--zones", "a,b"], "--zones requires --nodes or --demo")]
 #[case(&["run", "--leader-elect-lease-duration", "1s"], "--leader-elect-lease-duration must be longer")]
 fn flags_that_do_not_go_together_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
     let (code, out, err) = call(arguments);

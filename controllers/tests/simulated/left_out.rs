@@ -71,7 +71,7 @@ fn a_pod_without_a_node_is_told_of() {
     let news = told(&mut sim);
     assert_eq!(news.len(), 1);
     assert!(
-        news[0].ends_with("skipping Pod unbound for Service default/web: it is bound to no Node"),
+        news[0].ends_with("skipping Pod unbound for Service default/web: it is not bound to a Node"),
         "{news:?}"
     );
 }

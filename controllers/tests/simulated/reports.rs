@@ -179,7 +179,7 @@ fn p08_hints_that_are_withheld_say_why_with_numbers() {
         "3 zones",
         "wanted share 33%",
         "reached 27% (3)",
-        "12 endpoints would do",
+        "12 endpoints would be enough",
     ] {
         assert!(told[0].contains(word), "{word} is not in {}", told[0]);
     }
@@ -297,7 +297,7 @@ fn p12_named_target_ports_across_containers_and_pods() {
         explain(&sim.cluster.index.lock(), "default", "mc").iter().map(|line| json!(line)).collect();
     let told = json!(told).to_string();
     assert!(told.contains("m3 has no port grpc/TCP"), "{told}");
-    assert!(told.contains("m1 has grpc/TCP more than once; 5001 is taken, 5002 is not"), "{told}");
+    assert!(told.contains("m1 has grpc/TCP more than once; using 5001, ignoring 5002"), "{told}");
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub fn run(words: &[String]) -> Result<String, String> {
         Some(("entrypoint-tester", rest)) => Ok(format!("{}\n", rest.join(" "))),
         other => {
             let known = KNOWN.join(", ");
-            Err(format!("{:?} is not among the commands here: {known}\n", other.map(|(first, _)| first)))
+            Err(format!("unsupported command {:?}; available: {known}\n", other.map(|(first, _)| first)))
         }
     }
 }
@@ -82,7 +82,7 @@ impl Wanted {
                 ("protocol", other) => {
                     return Err(format!("--protocol: {other:?} is neither tcp nor sctp"));
                 }
-                (other, _) => return Err(format!("--{other} is no flag of connect")),
+                (other, _) => return Err(format!("unknown flag for connect: --{other}")),
             }
         }
         if wanted.to.is_empty() { Err("give HOST:PORT".to_owned()) } else { Ok(wanted) }

@@ -9,11 +9,11 @@ use ipnet::IpNet;
 pub enum NetworkError {
     /// Not root.
     #[error(
-        "--network makes network namespaces, which only root may (CAP_SYS_ADMIN and CAP_NET_ADMIN): run it with sudo"
+        "--network requires root (CAP_SYS_ADMIN and CAP_NET_ADMIN) to create network namespaces; run it with sudo"
     )]
     NotRoot,
     /// Too many nodes.
-    #[error("--network has room for {most} nodes, not for {asked}")]
+    #[error("--network supports at most {most} nodes, but {asked} were requested")]
     TooManyNodes {
         /// How many are asked for.
         asked: usize,
@@ -21,10 +21,10 @@ pub enum NetworkError {
         most: usize,
     },
     /// No nodes.
-    #[error("--network needs nodes: give --nodes or --demo")]
+    #[error("--network requires --nodes or --demo")]
     NoNodes,
     /// Addresses that the machine uses already.
-    #[error("--network needs {wanted}, and the machine reaches {there} already: {hint}")]
+    #[error("--network needs {wanted}, but the host already has a route to {there}: {hint}")]
     Taken {
         /// What the lab needs.
         wanted: IpNet,
@@ -66,6 +66,6 @@ pub enum NetworkError {
         source: io::Error,
     },
     /// An address of a family that does not fit.
-    #[error("{0} has no way in this network")]
+    #[error("{0} is not routable in the lab's network")]
     Family(IpAddr),
 }

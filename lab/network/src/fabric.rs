@@ -62,7 +62,7 @@ impl Fabric {
             return Err(NetworkError::NotRoot);
         }
         let machine = Links::of_machine()
-            .map_err(|source| NetworkError::Namespace { name: "of the machine".to_owned(), source })?;
+            .map_err(|source| NetworkError::Namespace { name: "of the host".to_owned(), source })?;
         leftovers::remove(&machine).await;
         let needed = layout::needed(&settings.nodes, &settings.service_ranges);
         layout::free(&needed, &machine.reached().await?)?;
@@ -189,7 +189,7 @@ impl Fabric {
         // The other end goes with this one, at once: the namespace alone goes when the kernel finds time.
         let _ = self.nodes[pod.node].links.delete(&pod.link).await;
         if let Err(error) = pod.namespace.remove() {
-            tracing::warn!(%error, "a pod's network is not removed");
+            tracing::warn!(%error, "failed to remove pod network");
         }
     }
 
@@ -197,7 +197,7 @@ impl Fabric {
     pub async fn remove(self) {
         namespace::remove_all(&layout::prefix(&self.id));
         if let Err(error) = self.machine.delete(&layout::bridge(&self.id)).await {
-            tracing::warn!(%error, "the lab's bridge is not removed");
+            tracing::warn!(%error, "failed to remove the lab's bridge");
         }
         for number in 0..self.nodes.len() {
             let _ = self.machine.delete(&layout::uplink(&self.id, number)).await;

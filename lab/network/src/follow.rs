@@ -213,7 +213,7 @@ async fn names(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()
     let serving = match dns::serve(local, &addresses).await {
         Ok(serving) => serving,
         Err(error) => {
-            tracing::warn!(%error, ?addresses, "names of Services do not resolve: the port for DNS cannot be had");
+            tracing::warn!(%error, ?addresses, "failed to bind the DNS port; Service names will not resolve");
             return None;
         }
     };
@@ -223,7 +223,9 @@ async fn names(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()
                 let _ = pods.0.resolver.set(resolver);
             }
         }
-        Err(error) => tracing::warn!(%error, "names of Services do not resolve: there is no Service for DNS"),
+        Err(error) => {
+            tracing::warn!(%error, "failed to create the DNS Service; Service names will not resolve")
+        }
     }
     Some(serving)
 }
@@ -274,7 +276,7 @@ impl Follower<'_> {
             }
             Ok(None) => {}
             Err(error) => {
-                tracing::warn!(namespace = key.0, pod = key.1, %error, "a pod is not joined to the network");
+                tracing::warn!(namespace = key.0, pod = key.1, %error, "failed to set up pod network");
             }
         }
     }

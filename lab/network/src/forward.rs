@@ -59,7 +59,7 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
     let Ok(upgrade) = WebSocketUpgrade::from_request_parts(&mut parts, &()).await else {
         return refuse(
             StatusCode::BAD_REQUEST,
-            "ports are forwarded over SPDY/3.1 or a WebSocket: an upgrade is missing",
+            "port forwarding requires an upgrade to WebSocket or SPDY/3.1",
         );
     };
     let upgrade = upgrade.protocols(std::iter::once(TUNNEL).chain(CHANNELS));
@@ -76,10 +76,7 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
         Some(false) => refuse(StatusCode::BAD_REQUEST, "query parameter \"ports\" is required"),
         None => refuse(
             StatusCode::BAD_REQUEST,
-            &format!(
-                "none of the protocols of the WebSocket is known here: {TUNNEL}, {}",
-                CHANNELS.join(", ")
-            ),
+            &format!("unsupported WebSocket subprotocol; supported: {TUNNEL}, {}", CHANNELS.join(", ")),
         ),
     }
 }
@@ -88,7 +85,10 @@ pub(crate) async fn upgrade(request: Request, namespace: Namespace, query: &Para
 fn ports(query: &Parameters) -> Result<Vec<u16>, String> {
     let all = query.all("ports").flat_map(|text| text.split(','));
     let one = |text: &str| {
-        text.parse().ok().filter(|port| *port > 0).ok_or_else(|| format!("ports: {text:?} is no port"))
+        text.parse()
+            .ok()
+            .filter(|port| *port > 0)
+            .ok_or_else(|| format!("ports: {text:?} is not a valid port"))
     };
     let ports: Vec<u16> = all.map(one).collect::<Result<_, _>>()?;
     if ports.len() > PORTS { Err(format!("ports: more than {PORTS}")) } else { Ok(ports) }
@@ -163,7 +163,7 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(io: T, namespace: Nam
         Ok::<_, io::Error>(())
     };
     if let Err(error) = run.await {
-        tracing::debug!(%error, "a client that forwards ports was cut off");
+        tracing::debug!(%error, "port-forward connection closed unexpectedly");
     }
 }
 
@@ -173,7 +173,7 @@ async fn connect(namespace: Namespace, error: Outgoing, data: Stream) {
     let Stream { incoming, outgoing, .. } = data;
     let done = match port.parse() {
         Ok(port) => carry(&namespace, port, incoming, &outgoing).await,
-        Err(_) => Err(io::Error::other("that is no port")),
+        Err(_) => Err(io::Error::other("invalid port")),
     };
     if let Err(why) = done {
         error.send(format!("error forwarding port {port} to pod: {why}").into_bytes()).await;

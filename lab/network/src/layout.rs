@@ -107,9 +107,9 @@ pub(crate) fn free(needed: &[IpNet], there: &[IpNet]) -> Result<(), NetworkError
         };
         if let Some(there) = there.iter().find(meets) {
             let hint = if there.addr() == machine(there.addr()) || there.contains(&machine(there.addr())) {
-                "another lab runs with --network, or the machine's network has these addresses"
+                "another lab is running with --network, or the host's network uses these addresses"
             } else {
-                "take another --service-cluster-ip-range, or leave --network out"
+                "choose another --service-cluster-ip-range, or omit --network"
             };
             return Err(NetworkError::Taken { wanted: *wanted, there: *there, hint });
         }

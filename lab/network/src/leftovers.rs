@@ -56,7 +56,7 @@ pub(crate) async fn remove(links: &Links) {
         let bridge = links.delete(&layout::bridge(&id)).await.is_ok();
         let _ = fs::remove_file(entry.path());
         if namespaces > 0 || bridge {
-            tracing::warn!(lab = id, namespaces, "removed the network of a lab that did not end by itself");
+            tracing::warn!(lab = id, namespaces, "removed the network of a lab that did not exit cleanly");
         }
     }
 }

@@ -138,7 +138,7 @@ impl Links {
                 IpAddr::V6(_) => RouteMessageBuilder::<std::net::Ipv6Addr>::new().build(),
             };
             let mut routes = std::pin::pin!(self.handle.route().get(message).execute());
-            while let Some(route) = routes.try_next().await.map_err(failed("the machine's routes"))? {
+            while let Some(route) = routes.try_next().await.map_err(failed("host routes"))? {
                 all.extend(destination(&route));
             }
         }

@@ -86,7 +86,7 @@ impl Namespace {
 }
 
 fn join<T>(thread: thread::ScopedJoinHandle<'_, io::Result<T>>) -> io::Result<T> {
-    thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread for it ended")))
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("the namespace thread exited")))
 }
 
 fn path_of(name: &str) -> PathBuf {

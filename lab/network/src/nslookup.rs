@@ -23,12 +23,14 @@ const DATAGRAM: usize = 4096;
 /// What it printed, when the name has no address.
 pub fn run(words: &[String]) -> Result<String, String> {
     let mut names = words.iter().filter(|word| !word.starts_with('-'));
-    let Some(name) = names.next() else { return Err("nslookup: give a name\n".to_owned()) };
+    let Some(name) = names.next() else { return Err("nslookup: a name is required\n".to_owned()) };
     let file = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let resolver = Resolver::of(&file);
     let server = match names.next() {
-        Some(server) => server.parse().map_err(|_| format!("nslookup: {server} is no address\n"))?,
-        None => resolver.server.ok_or("nslookup: /etc/resolv.conf names no server\n")?,
+        Some(server) => {
+            server.parse().map_err(|_| format!("nslookup: {server} is not a valid IP address\n"))?
+        }
+        None => resolver.server.ok_or("nslookup: /etc/resolv.conf has no nameserver\n")?,
     };
     let head = format!("Server:\t\t{server}\nAddress:\t{}\n\n", SocketAddr::new(server, PORT));
     let mut last = String::new();

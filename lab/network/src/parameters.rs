@@ -35,7 +35,7 @@ impl Parameters {
     pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, String> {
         self.all(name)
             .last()
-            .map(|text| text.parse().map_err(|_| format!("{name}: {text:?} is no number")))
+            .map(|text| text.parse().map_err(|_| format!("{name}: {text:?} is not a number")))
             .transpose()
     }
 }

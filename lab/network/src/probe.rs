@@ -47,10 +47,10 @@ impl Pods {
         let patience = Duration::from_secs(seconds);
         let of = container.get("name").and_then(Value::as_str).unwrap_or_default();
         let reached = timeout(patience, self.reached((namespace, name), of)).await;
-        let (node, ip) = reached.ok().flatten().ok_or("the container does not run")?;
+        let (node, ip) = reached.ok().flatten().ok_or("the container is not running")?;
         if let Some(command) = probe.pointer("/exec/command").and_then(Value::as_array) {
             let command: Vec<&str> = command.iter().filter_map(Value::as_str).collect();
-            let place = self.place(namespace, name, of).ok_or("the container does not run")?;
+            let place = self.place(namespace, name, of).ok_or("the container is not running")?;
             return execute(place, &command, patience).await;
         }
         let from = From { node, ip };
@@ -76,7 +76,7 @@ fn address(from: &From, handler: &Value, container: &Value) -> Result<SocketAddr
     let host = handler.get("host").and_then(Value::as_str).filter(|host| !host.is_empty());
     let ip = host
         .map_or(Ok(from.ip), str::parse)
-        .map_err(|_| "the host of a probe is an address here".to_owned())?;
+        .map_err(|_| "the probe's host must be an IP address".to_owned())?;
     Ok(SocketAddr::new(ip, port))
 }
 

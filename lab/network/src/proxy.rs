@@ -75,7 +75,7 @@ fn of_pod(pod: &Value, port: &str) -> Result<Target, Nowhere> {
         "" => first().unwrap_or(80),
         port => port
             .parse()
-            .map_err(|_| Nowhere::Wrong(format!("invalid pod port {port:?}: a number is needed")))?,
+            .map_err(|_| Nowhere::Wrong(format!("invalid pod port {port:?}: must be a number")))?,
     };
     Ok((ip, port))
 }
@@ -221,7 +221,7 @@ mod tests {
     #[rstest]
     #[case("", Ok(at("10.244.1.2", 8080)))]
     #[case("81", Ok(at("10.244.1.2", 81)))]
-    #[case("http", Err(Nowhere::Wrong("invalid pod port \"http\": a number is needed".to_owned())))]
+    #[case("http", Err(Nowhere::Wrong("invalid pod port \"http\": must be a number".to_owned())))]
     fn a_pod_is_asked_at_its_first_port_or_another(
         #[case] port: &str,
         #[case] expected: Result<Target, Nowhere>,

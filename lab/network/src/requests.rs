@@ -42,7 +42,7 @@ impl PodServer for Pods {
                 };
             }
             let (Some(place), Some(log)) = (place, log) else {
-                return refuse(StatusCode::BAD_REQUEST, &format!("pod {name:?} does not run"));
+                return refuse(StatusCode::BAD_REQUEST, &format!("pod {name:?} is not running"));
             };
             match verb {
                 PodVerb::Exec => match Wanted::of(&query) {
@@ -75,8 +75,9 @@ impl Choice {
             now.checked_sub(SignedDuration::from_secs(i64::try_from(seconds).ok()?)).ok()
         });
         let at = query.all("sinceTime").last();
-        let at =
-            at.map(|text| text.parse().map_err(|_| format!("sinceTime: {text:?} is no time"))).transpose()?;
+        let at = at
+            .map(|text| text.parse().map_err(|_| format!("sinceTime: {text:?} is not a valid timestamp")))
+            .transpose()?;
         Ok(Self {
             since: ago.or(at),
             last: query.number("tailLines")?.map(size),

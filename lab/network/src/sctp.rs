@@ -33,7 +33,7 @@ fn socket(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     {
         rustix::io::Errno::PROTONOSUPPORT => io::Error::new(
             io::ErrorKind::Unsupported,
-            "this kernel has no SCTP (CONFIG_IP_SCTP, module sctp)",
+            "this kernel does not support SCTP (CONFIG_IP_SCTP, module sctp)",
         ),
         errno => errno.into(),
     })

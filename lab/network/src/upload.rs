@@ -21,7 +21,7 @@ impl Uploads {
         let mut files = self.0.lock();
         let there: usize = files.values().map(Bytes::len).sum();
         if there + file.len() > MOST {
-            return Err(format!("no room: {there} bytes are there, of at most {MOST}"));
+            return Err(format!("upload limit exceeded: {there} of {MOST} bytes used"));
         }
         let name = format!("upload{}", files.len() + 1);
         files.insert(name.clone(), file);

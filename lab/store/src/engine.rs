@@ -58,7 +58,7 @@ impl<I: Index> Store<I> {
     pub fn open(options: &StoreOptions, index: I) -> Result<Self, StoreError> {
         let resources = options.resource_names.len();
         if resources > usize::from(u16::MAX) {
-            return Err(StoreError::Options(format!("{resources} resources are too many")));
+            return Err(StoreError::Options(format!("too many resources: {resources}")));
         }
         let mut workspace = Workspace::default();
         let mut state = State::new(resources, FIRST_REVISION, options.history, index);
@@ -91,7 +91,7 @@ impl<I: Index> Store<I> {
             thread::Builder::new()
                 .name("store-mend".to_owned())
                 .spawn(move || mend(&weak, &trouble))
-                .map_err(|error| StoreError::Options(format!("no thread can be started: {error}")))?;
+                .map_err(|error| StoreError::Options(format!("cannot start a thread: {error}")))?;
         }
         Ok(Self { inner })
     }
@@ -99,7 +99,7 @@ impl<I: Index> Store<I> {
     /// What keeps the store from being written, if anything does. Reads and watches go on, and the store tries by itself
     /// to go on with writes.
     pub fn trouble(&self) -> Option<String> {
-        let slow = || "the disk has not taken a write for seconds".to_owned();
+        let slow = || "timed out waiting for a disk write".to_owned();
         self.inner.trouble.cause().or_else(|| self.inner.slow.load(Ordering::Relaxed).then(slow))
     }
 
@@ -269,7 +269,7 @@ fn mend<I: Index>(inner: &Weak<StoreInner<I>>, trouble: &Trouble) {
         }
         drop(inner);
         if let Err(error) = mended {
-            tracing::debug!(%error, "the store cannot be written yet");
+            tracing::debug!(%error, "the store is still not writable");
             if !trouble.pause(RETRY) {
                 return;
             }

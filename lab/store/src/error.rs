@@ -28,7 +28,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The directory has something else in it.
-    #[error("{path} is not a data directory: there is {found:?} in it; choose an empty one")]
+    #[error("{path} is not a data directory: it contains {found:?}; choose an empty directory")]
     NotAStore {
         /// What was given.
         path: PathBuf,
@@ -36,7 +36,7 @@ pub enum StoreError {
         found: String,
     },
     /// The directory, or something in it, can not be written by this process.
-    #[error("data directory: {path} can not be written ({source}); it must be writable for this user")]
+    #[error("data directory: {path} cannot be written ({source}); it must be writable for this user")]
     ReadOnly {
         /// What can not be written.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum StoreError {
         source: io::Error,
     },
     /// There is no space left.
-    #[error("data directory: no space left for {path} ({source}); make room")]
+    #[error("data directory: no space left for {path} ({source}); free some disk space")]
     Full {
         /// What can not be written.
         path: PathBuf,
@@ -52,7 +52,7 @@ pub enum StoreError {
         source: io::Error,
     },
     /// A newer program wrote the directory.
-    #[error("{path} has format {found}, this program knows up to {known}: use the newer program")]
+    #[error("{path} has format {found}, but this version supports up to {known}; use a newer version")]
     NewerFormat {
         /// The file that says so.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum StoreError {
     },
     /// Writes that were answered are not there. Nothing was changed.
     #[error(
-        "{path} is corrupted: it ends at revision {found}, but writes up to {answered} were answered; restore it \
+        "{path} is corrupted: it ends at revision {found}, but writes up to {answered} were acknowledged; restore it \
          from a copy, or start with an empty directory"
     )]
     LostWrites {
@@ -91,7 +91,7 @@ pub enum StoreError {
         resource: String,
     },
     /// The system refused something else.
-    #[error("data directory: can not {action} {path}: {source}")]
+    #[error("data directory: cannot {action} {path}: {source}")]
     Io {
         /// The file or directory.
         path: PathBuf,
@@ -101,13 +101,13 @@ pub enum StoreError {
         source: io::Error,
     },
     /// The disk failed; what was answered is safe, and writes are taken again as soon as the disk takes them.
-    #[error("no writes are taken until the disk does: {cause}")]
+    #[error("writes are rejected until the disk recovers: {cause}")]
     Failed {
         /// The failure.
         cause: String,
     },
     /// The disk does not answer.
-    #[error("the disk has not taken a write for seconds")]
+    #[error("timed out waiting for a disk write")]
     Slow,
     /// The store has been closed.
     #[error("the store is closed")]
@@ -166,7 +166,7 @@ pub enum ObjectError {
     #[error("metadata.name is missing")]
     NoName,
     /// A namespace or name with a NUL byte, or longer than a key may be.
-    #[error("metadata.{field} can not be a key: {reason}")]
+    #[error("metadata.{field} cannot be a key: {reason}")]
     BadKey {
         /// `name` or `namespace`.
         field: &'static str,
@@ -185,7 +185,7 @@ pub enum ObjectError {
         name: String,
     },
     /// The value can not be written as JSON.
-    #[error("can not be written as JSON: {0}")]
+    #[error("cannot be encoded as JSON: {0}")]
     Json(String),
 }
 

@@ -32,7 +32,7 @@ impl Trouble {
     pub(super) fn begin(&self, cause: &str) {
         let mut state = self.state.lock();
         if state.cause.is_none() {
-            tracing::error!(cause, "the store cannot be written; reads go on, and it is tried again");
+            tracing::error!(cause, "the store is not writable; serving reads and retrying");
             state.cause = Some(cause.to_owned());
             self.told.send_replace(Some(cause.to_owned()));
             self.changed.notify_all();
@@ -42,7 +42,7 @@ impl Trouble {
     /// All is well again.
     pub(super) fn end(&self) {
         if self.state.lock().cause.take().is_some() {
-            tracing::info!("the store can be written again");
+            tracing::info!("the store is writable again");
             self.told.send_replace(None);
         }
     }

@@ -241,8 +241,8 @@ fn announce(bound: &Bound, kubeconfig: &Path, page: &Page) {
         println!("{}", elsewhere(&bound.addresses_of_machine(), bound.address().port()));
     }
     println!("Point kubectl at it: export KUBECONFIG={}", kubeconfig.display());
-    println!("Look at it: {}", page.link(&bound.url(), bound.token().reveal()));
-    println!("Ctrl-C ends it.");
+    println!("Web UI: {}", page.link(&bound.url(), bound.token().reveal()));
+    println!("Press Ctrl-C to stop.");
 }
 
 /// How other machines reach a server that listens on all addresses, of which some are known.
@@ -250,11 +250,11 @@ fn elsewhere(known: &[SocketAddr], port: u16) -> String {
     let named: Vec<String> = known.iter().map(|address| format!("https://{address}")).collect();
     if named.is_empty() {
         return format!(
-            "It listens on all addresses: other machines reach it at port {port} of any of them, with the token and --tls-server-name localhost."
+            "Listening on all addresses. Other hosts can connect to port {port} with the token and --tls-server-name localhost."
         );
     }
     format!(
-        "It listens on all addresses: other machines reach it at {} with the token, and at port {port} of any other address of this machine with --tls-server-name localhost as well.",
+        "Listening on all addresses. Other hosts can connect to {} with the token; port {port} on any other address also requires --tls-server-name localhost.",
         named.join(" or ")
     )
 }

@@ -47,7 +47,7 @@ pub enum LabNetworkError {
     #[error(transparent)]
     Network(#[from] NetworkError),
     /// The kernel takes no rules.
-    #[error("--network needs nftables, and a node's rules cannot be written: {0}")]
+    #[error("--network requires nftables; failed to program a node's rules: {0}")]
     Rules(io::Error),
 }
 
@@ -83,12 +83,12 @@ impl Network {
     pub(super) fn announce(&self) {
         let machine: Vec<_> = self.fabric.machine_addresses().iter().map(ToString::to_string).collect();
         println!(
-            "This machine is {} on the nodes' network and reaches node ports and cluster IPs.",
+            "This host is {} on the node network and can reach node ports and cluster IPs.",
             machine.join(", ")
         );
         let nodes = self.fabric.nodes();
         if let Some(first) = nodes.keys().min().and_then(|name| nodes.get(name)) {
-            println!("A shell on a node: ip netns exec {} bash", first.name());
+            println!("To open a shell on a node: ip netns exec {} bash", first.name());
         }
     }
 
@@ -112,7 +112,7 @@ impl Network {
     ) {
         let _reached = self.fabric.pass_on_to(api_server);
         if let Err(error) = self.publish_configuration() {
-            tracing::warn!(%error, "the configuration of the proxies is not shown");
+            tracing::warn!(%error, "failed to publish the kube-proxy ConfigMap");
         }
         let mut proxies = Vec::new();
         for (node, namespace) in self.fabric.nodes() {
@@ -124,12 +124,12 @@ impl Network {
             };
             match started {
                 Ok(proxy) => proxies.push(proxy),
-                Err(error) => tracing::error!(node, %error, "the node has no proxy"),
+                Err(error) => tracing::error!(node, %error, "the node's proxy failed"),
             }
         }
         let followed = service_lab_network::follow(&self.fabric, &self.pods, shutdown.clone()).await;
         if let Err(error) = followed {
-            tracing::error!(%error, "pods are not joined to the network");
+            tracing::error!(%error, "failed to set up pod networking");
         }
         shutdown.cancelled().await;
         for proxy in proxies {

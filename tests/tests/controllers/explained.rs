@@ -39,7 +39,7 @@ async fn p12_ports_that_are_missing_or_there_twice_are_named() {
     let mc = service("mc", &json!({"selector": {"app": "mc"}, "ports": ports}));
     beside.send("POST", SERVICES, &mc).await.unwrap();
     for words in [
-        ["twice has grpc/TCP more than once", "5001 is taken, 5002 is not"],
+        ["twice has grpc/TCP more than once", "using 5001, ignoring 5002"],
         ["without has no port grpc/TCP", "service=\"mc\""],
         ["lost is left out", "its node gone does not exist"],
     ] {

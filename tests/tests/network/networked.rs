@@ -136,7 +136,7 @@ async fn refused(before: &[&str]) -> String {
 async fn a_lab_that_cannot_have_its_network_says_so_and_ends() {
     prepare().await;
     let nobody = ["setpriv", "--reuid", "65534", "--regid", "65534", "--clear-groups"];
-    has(&refused(&nobody).await, &["error: --network makes network namespaces, which only root may"]);
+    has(&refused(&nobody).await, &["error: --network requires root"]);
     // A machine whose network has the lab's addresses.
     let name = format!("scm-taken-{}", std::process::id());
     let ip = async |line: &str| run("ip", &line.split(' ').collect::<Vec<_>>()).await.1 == Some(0);
@@ -147,7 +147,10 @@ async fn a_lab_that_cannot_have_its_network_says_so_and_ends() {
         && ip(&format!("-n {name} link set home up")).await;
     let said = if linked { refused(&["ip", "netns", "exec", &name]).await } else { String::new() };
     ip(&format!("netns del {name}")).await;
-    has(&said, &["error: --network needs 192.168.10.0/24, and the machine reaches 192.168.10.0/24 already"]);
+    has(
+        &said,
+        &["error: --network needs 192.168.10.0/24, but the host already has a route to 192.168.10.0/24"],
+    );
 }
 
 const PROGRAMS: &str = r#"

@@ -12,7 +12,7 @@ use service_tests::{
 };
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const LINK: &str = "Look at it: ";
+const LINK: &str = "Web UI: ";
 const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
 
 /// A lab with a page, and a browser.

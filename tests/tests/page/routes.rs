@@ -22,7 +22,7 @@ const RANGES: &[&str] = &["10.96.0.0/16", "fd00:10:96::/112"];
 /// How long what follows from a change may take.
 const PATIENCE: Duration = Duration::from_mins(1);
 /// What stands before the link in what the lab prints.
-const LINK: &str = "Look at it: ";
+const LINK: &str = "Web UI: ";
 
 async fn send(client: &Client, method: &str, path: &str, shown: &[(&str, &str)]) -> Answer {
     let mut request = Request::builder().method(method).uri(path);

@@ -117,8 +117,8 @@ impl ServiceEvents {
         let (count, (pod, node)) = (without.len(), without.first()?);
         let asked = service.traffic.map_or("", Traffic::name);
         let message = format!(
-            "trafficDistribution {asked} has no effect: {count} of {ready} ready endpoints are in no zone, for instance \
-             Pod {pod} on Node {node}, and readers then ignore the hints of all; give the Node the label {}",
+            "trafficDistribution {asked} has no effect: {count} of {ready} ready endpoints have no zone, for example \
+             Pod {pod} on Node {node}, so proxies ignore all hints; label the Node with {}",
             crate::keys::ZONE
         );
         Some(Note::on(service, Controller::Slices, "TrafficDistributionIncomplete", message))
@@ -144,7 +144,8 @@ impl ServiceEvents {
         let fresh: Vec<&Text> = left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
         let first = fresh.first()?;
         let node = pods.pod_of(&service.name, first).and_then(|pod| pod.node.as_ref());
-        let why = node.map_or("it is bound to no Node".to_owned(), |node| format!("Node {node} Not Found"));
+        let why =
+            node.map_or("it is not bound to a Node".to_owned(), |node| format!("Node {node} Not Found"));
         let (namespace, name) = (&service.namespace, &service.name);
         let more = match fresh.len() - 1 {
             0 => String::new(),

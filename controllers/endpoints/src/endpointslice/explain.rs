@@ -29,8 +29,8 @@ fn left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
     Some(match (why, &pod.node) {
         (LeftOut::TerminalPhase, _) => "it has finished".to_owned(),
         (LeftOut::NodeUnknown, Some(node)) => format!("its node {node} does not exist"),
-        (LeftOut::NodeUnknown | LeftOut::NoNode, _) => "it is bound to no node".to_owned(),
-        _ => "it has no address of the Service's families".to_owned(),
+        (LeftOut::NodeUnknown | LeftOut::NoNode, _) => "it is not bound to a node".to_owned(),
+        _ => "it has no address in the Service's IP families".to_owned(),
     })
 }
 
@@ -44,7 +44,7 @@ fn odd_port(port: &ServicePort, pod: &Pod) -> Option<String> {
     match target_ports::number(port, &pod.named_ports) {
         None => Some(format!("{pod_name} has no port {name}/{protocol}")),
         Some(taken) if !others.is_empty() => Some(format!(
-            "{pod_name} has {name}/{protocol} more than once; {taken} is taken, {} is not",
+            "{pod_name} has {name}/{protocol} more than once; using {taken}, ignoring {}",
             others.join(", ")
         )),
         Some(_) => None,

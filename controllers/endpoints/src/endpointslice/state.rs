@@ -301,11 +301,12 @@ impl ServiceState {
         let lost = service.selector.is_none() && !service.external_name;
         if lost && !plan.writes.is_empty() {
             let rest = if index.endpoints(&service.namespace, &service.name).is_some() {
-                "the Endpoints object of that name is now yours to edit and is mirrored"
+                "the Endpoints object is no longer managed and is mirrored as it is"
             } else {
-                "endpoints are now yours to provide"
+                "create EndpointSlices to provide endpoints"
             };
-            let message = format!("The selector is gone: slices made from pods are deleted; {rest}");
+            let message =
+                format!("The selector was removed, so the EndpointSlices for its pods were deleted; {rest}");
             out.notes.push(Note { warning: false, ..Note::on(service, WHO, "SelectorRemoved", message) });
         }
         (trigger, plan)

@@ -53,7 +53,7 @@ pub enum LookError {
         error: RequestError,
     },
     /// Writes were refused.
-    #[error("{} writes were refused", .refused.len())]
+    #[error("{} writes failed", .refused.len())]
     Apply {
         /// What called for them, in words.
         trigger: String,

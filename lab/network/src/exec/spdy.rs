@@ -38,10 +38,8 @@ pub(super) fn upgrade(mut request: Request, job: Job) -> Response {
     let offered: Vec<&str> =
         offered.filter_map(|value| value.to_str().ok()).flat_map(|text| text.split(',')).collect();
     if !offered.iter().any(|protocol| protocol.trim() == PROTOCOL) {
-        let why = format!(
-            "of the protocols for commands over SPDY only {PROTOCOL} is spoken here, which kubectl does since 1.4; offered: {}",
-            offered.join(", ")
-        );
+        let why =
+            format!("exec over SPDY supports only {PROTOCOL}; the client offered: {}", offered.join(", "));
         return refuse(StatusCode::FORBIDDEN, &why);
     }
     let query = Parameters::of(request.uri().query().unwrap_or_default());
@@ -51,7 +49,7 @@ pub(super) fn upgrade(mut request: Request, job: Job) -> Response {
     tokio::spawn(async move {
         let Ok(io) = upgraded.await else { return };
         if let Err(error) = serve(TokioIo::new(io), &wanted, job).await {
-            tracing::debug!(%error, "a client of a pod's command was cut off");
+            tracing::debug!(%error, "exec connection closed unexpectedly");
         }
     });
     switching(PROTOCOL)
@@ -64,7 +62,10 @@ async fn serve<T: AsyncRead + AsyncWrite + Send + 'static>(
 ) -> io::Result<()> {
     let mut session = Session::new(io)?;
     let late = |_| {
-        io::Error::new(io::ErrorKind::TimedOut, format!("not all of these streams were opened: {wanted:?}"))
+        io::Error::new(
+            io::ErrorKind::TimedOut,
+            format!("timed out waiting for streams: {}", wanted.join(", ")),
+        )
     };
     let mut streams = timeout(OPENING, open(&mut session, wanted)).await.map_err(late)??;
     let mut take = |name: &str| streams.remove(name);

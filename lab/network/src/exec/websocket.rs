@@ -31,10 +31,9 @@ pub(super) async fn upgrade(request: Request, job: Job) -> Response {
         Ok(upgrade) => {
             upgrade.protocols(PROTOCOLS).on_upgrade(move |socket| serve(socket, job)).into_response()
         }
-        Err(_) => refuse(
-            StatusCode::BAD_REQUEST,
-            "pods are reached over a WebSocket (kubectl since 1.31) or SPDY/3.1 (older ones): an upgrade is missing",
-        ),
+        Err(_) => {
+            refuse(StatusCode::BAD_REQUEST, "exec and attach require an upgrade to WebSocket or SPDY/3.1")
+        }
     }
 }
 

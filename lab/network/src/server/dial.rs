@@ -41,12 +41,12 @@ impl Wanted {
         let of = |name: &str| query.get(name).map(|text| text.trim()).unwrap_or_default();
         let (host, request) = (of("host").trim_matches(['[', ']']), of("request"));
         if host.is_empty() {
-            return Err("host: none is given".to_owned());
+            return Err("host is required".to_owned());
         }
         if request.is_empty() {
-            return Err("request: none is given".to_owned());
+            return Err("request is required".to_owned());
         }
-        let port = of("port").parse().map_err(|_| format!("port: {:?} is none", of("port")))?;
+        let port = of("port").parse().map_err(|_| format!("port: {:?} is not a valid port", of("port")))?;
         let over = match of("protocol") {
             "" | "http" => Over::Http,
             "udp" => Over::Udp,
@@ -55,7 +55,7 @@ impl Wanted {
         };
         let tries = match of("tries") {
             "" => 1,
-            text => text.parse().map_err(|_| format!("tries: {text:?} is no number"))?,
+            text => text.parse().map_err(|_| format!("tries: {text:?} is not a number"))?,
         };
         if !(1..=TRIES).contains(&tries) {
             return Err(format!("tries: {tries} is not between 1 and {TRIES}"));
@@ -101,11 +101,11 @@ pub(super) fn seen_with_own_address(
     port: u16,
 ) -> Result<(), String> {
     for ip in ips.split(',').map(str::trim) {
-        let to: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is no address\n"))?;
+        let to: IpAddr = ip.parse().map_err(|_| format!("{ip:?} is not a valid IP address\n"))?;
         let asked = namespace.within(|| ask_http(SocketAddr::new(to, port), "whoami"));
         let seen = asked.map_err(|error| format!("{ip}: {error}\n"))?;
         if !seen.trim().parse().is_ok_and(|seen: IpAddr| own.contains(&seen)) {
-            return Err(format!("{ip} sees {seen:?}, and the pod has {own:?}\n"));
+            return Err(format!("{ip} sees {seen:?}, but the pod has {own:?}\n"));
         }
     }
     Ok(())
@@ -130,7 +130,7 @@ fn ask_http(to: SocketAddr, request: &str) -> io::Result<String> {
     if head.split(' ').nth(1) == Some("200") {
         Ok(body.to_owned())
     } else {
-        Err(io::Error::other(head.lines().next().unwrap_or("no answer").to_owned()))
+        Err(io::Error::other(head.lines().next().unwrap_or("no response").to_owned()))
     }
 }
 

@@ -152,8 +152,8 @@ pub(crate) fn serve(of: &Served, listens: Vec<Listen>) -> JoinSet<()> {
         };
         if let Err(error) = started {
             server.whole.store(false, Ordering::Relaxed);
-            of.log.write(format!("{} port {port} is not listened at: {error}", when()));
-            tracing::warn!(pod = %of.name, port, %error, "a pod's port is not listened at");
+            of.log.write(format!("failed to listen on {} port {port}: {error}", when()));
+            tracing::warn!(pod = %of.name, port, %error, "failed to listen on pod port");
         }
     }
     tasks

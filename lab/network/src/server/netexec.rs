@@ -108,7 +108,7 @@ impl Exit {
 /// Ends the container with a code, after a while.
 fn exit(server: &ContainerServer, query: &HashMap<String, String>) -> Response {
     let Some(Exit { code, wait, timeout }) = Exit::of(query) else {
-        let why = "code is a number from 0 to 127, wait and timeout are durations such as 500ms or 2s\n";
+        let why = "code must be from 0 to 127; wait and timeout must be durations such as 500ms or 2s\n";
         return (StatusCode::BAD_REQUEST, why).into_response();
     };
     let server = server.clone();

@@ -50,9 +50,9 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
     };
     let [first, second, third, fourth, flags, length @ ..] = head;
     let length = usize::try_from(u32::from_be_bytes([0, length[0], length[1], length[2]]))
-        .map_err(|_| malformed("a frame without end"))?;
+        .map_err(|_| malformed("frame is too large"))?;
     if length > LARGEST {
-        return Err(malformed(&format!("a frame of {length} bytes, of at most {LARGEST}")));
+        return Err(malformed(&format!("frame of {length} bytes exceeds the limit of {LARGEST}")));
     }
     let mut body = vec![0; length];
     from.read_exact(&mut body).await?;
@@ -70,13 +70,13 @@ pub(super) async fn read(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
 
 fn control(kind: u16, fin: bool, body: &[u8]) -> io::Result<Frame> {
     let number = || {
-        let bytes = body.first_chunk::<4>().ok_or_else(|| malformed("a frame that is too short"))?;
+        let bytes = body.first_chunk::<4>().ok_or_else(|| malformed("truncated frame"))?;
         Ok::<_, io::Error>(u32::from_be_bytes(*bytes))
     };
     Ok(match kind {
         // The number of another stream, a priority and a slot stand before the headers.
         SYN_STREAM => {
-            let headers = body.get(10..).ok_or_else(|| malformed("a stream that is too short"))?.to_vec();
+            let headers = body.get(10..).ok_or_else(|| malformed("truncated stream frame"))?.to_vec();
             Frame::SynStream { stream: number()? & STREAM, fin, headers }
         }
         SYN_REPLY => {

@@ -58,14 +58,14 @@ fn parse(mut plain: &[u8]) -> io::Result<Headers> {
 }
 
 fn number(from: &mut &[u8]) -> io::Result<usize> {
-    let (bytes, rest) = from.split_first_chunk::<4>().ok_or_else(|| malformed("cut off"))?;
+    let (bytes, rest) = from.split_first_chunk::<4>().ok_or_else(|| malformed("truncated"))?;
     *from = rest;
     usize::try_from(u32::from_be_bytes(*bytes)).map_err(malformed)
 }
 
 fn text(from: &mut &[u8]) -> io::Result<String> {
     let length = number(from)?;
-    let (bytes, rest) = from.split_at_checked(length).ok_or_else(|| malformed("cut off"))?;
+    let (bytes, rest) = from.split_at_checked(length).ok_or_else(|| malformed("truncated"))?;
     *from = rest;
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }

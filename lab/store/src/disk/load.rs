@@ -42,7 +42,7 @@ pub(super) fn load(
     };
     if (summary.count, summary.digest) != (counted.count, counted.digest) {
         let what = format!(
-            "{} objects are there whose checksums do not add up; at revision {} there were {}",
+            "checksum mismatch over {} objects; revision {} had {}",
             counted.count, summary.revision, summary.count
         );
         return Err(corrupted(path, what));
@@ -95,7 +95,7 @@ fn read_records(
             .map_err(|what| corrupted(path, format!("record {}: {what}", key.escape_ascii())))?;
         counted.add(record.checksum);
         let (resource, namespace, name) = record::split_key(&key)
-            .ok_or_else(|| corrupted(path, format!("record {}: not an object's key", key.escape_ascii())))?;
+            .ok_or_else(|| corrupted(path, format!("record {}: invalid object key", key.escape_ascii())))?;
         let unknown = || StoreError::UnknownResource { path: path.to_owned(), resource: resource.to_owned() };
         let at = names.iter().position(|known| known == resource).ok_or_else(unknown)?;
         chunk.push(Loaded {
@@ -126,7 +126,7 @@ fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreErro
         if summary.digest == head.digest {
             return Ok(());
         }
-        let what = format!("the objects at revision {} are not those that were written", head.committed);
+        let what = format!("the objects at revision {} do not match the recorded checksum", head.committed);
         return Err(corrupted(path, what));
     }
     let same_boot = head.boot.is_some() && head.boot == head::boot_id();
@@ -140,7 +140,7 @@ fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreErro
     tracing::warn!(
         found = summary.revision,
         answered = head.committed,
-        "the machine went down before the last writes were synced; they are lost"
+        "unsynced writes were lost in a system crash or power failure"
     );
     Ok(())
 }
@@ -152,5 +152,5 @@ fn corrupted(path: &Path, what: String) -> StoreError {
 fn panic_text(cause: &(dyn std::any::Any + Send)) -> String {
     let text = cause.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| cause.downcast_ref::<String>().cloned());
-    format!("the database gave up: {}", text.unwrap_or_default())
+    format!("the database panicked: {}", text.unwrap_or_default())
 }

@@ -61,11 +61,11 @@ impl Disk {
             move |error| StoreError::io(&path, action, error)
         };
         if path.exists() {
-            remove(&failed).map_err(io("remove what failed beside"))?;
-            rename(&path, &failed).map_err(io("set aside"))?;
+            remove(&failed).map_err(io("remove the failed copy of"))?;
+            rename(&path, &failed).map_err(io("rename"))?;
         }
-        rename(fresh, &path).map_err(io("exchange"))?;
-        remove(&failed).map_err(io("remove what failed beside"))
+        rename(fresh, &path).map_err(io("replace"))?;
+        remove(&failed).map_err(io("remove the failed copy of"))
     }
 }
 

@@ -113,7 +113,7 @@ impl Disk {
         found.discard().map_err(|error| StoreError::io(&directory.found(), "remove", error))?;
         let (head, summary) = go_on(&directory, &contents, head, first)?;
         let head = Arc::new(Mutex::new(head));
-        close_to_others(path).map_err(|error| StoreError::io(path, "close to others", error))?;
+        close_to_others(path).map_err(|error| StoreError::io(path, "restrict permissions of", error))?;
         let syncer = Syncer::start(directory.objects(), Arc::clone(&head), Arc::clone(trouble))?;
         let Contents { database, objects, .. } = contents;
         let database = Some((database, objects));
@@ -225,7 +225,7 @@ impl Disk {
             head.head.synced = self.summary.revision;
         }
         if let Err(error) = head.write() {
-            tracing::error!(%error, "the head file is behind: a loss of later writes would not be noticed");
+            tracing::error!(%error, "failed to update the head file; loss of later writes would go undetected");
         }
     }
 }
@@ -233,7 +233,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         if let Err(error) = self.close() {
-            tracing::error!(%error, "the data directory was not closed in order");
+            tracing::error!(%error, "failed to close the data directory");
         }
     }
 }
@@ -261,7 +261,7 @@ fn create(directory: &Directory, unfinished: bool) -> Result<HeadFile, StoreErro
 fn check_names(names: &[String]) -> Result<(), StoreError> {
     for (at, name) in names.iter().enumerate() {
         if name.is_empty() || name.contains('\0') || name.len() > 255 || names[..at].contains(name) {
-            return Err(StoreError::Options(format!("bad or repeated resource name {name:?}")));
+            return Err(StoreError::Options(format!("invalid or duplicate resource name {name:?}")));
         }
     }
     Ok(())

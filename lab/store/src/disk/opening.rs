@@ -70,7 +70,7 @@ fn stop_in_place_of_unwinding() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         let Some(told) = TOLD.with_borrow_mut(Option::take) else { return before(info) };
-        let text = info.payload_as_str().unwrap_or("the database gave up");
+        let text = info.payload_as_str().unwrap_or("the database panicked");
         let _ = told.send(Err(text.to_owned()));
         loop {
             thread::park();
@@ -86,6 +86,6 @@ pub(super) fn let_go(database: (Database, Keyspace)) {
         let _ = ended.send(());
     });
     if dropping.is_ok() && end.recv_timeout(LETTING_GO).is_err() {
-        tracing::warn!("the database that failed does not end; its files stay open");
+        tracing::warn!("timed out closing the failed database; its files remain open");
     }
 }

@@ -76,7 +76,7 @@ impl Syncer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the store's sync thread had panicked");
+            tracing::error!("the store's sync thread panicked");
         }
     }
 }

@@ -139,7 +139,7 @@ fn what_is_not_a_data_directory_is_left_alone() {
 #[case(std::io::ErrorKind::PermissionDenied, "must be writable")]
 #[case(std::io::ErrorKind::ReadOnlyFilesystem, "must be writable")]
 #[case(std::io::ErrorKind::StorageFull, "no space left")]
-#[case(std::io::ErrorKind::Other, "can not open")]
+#[case(std::io::ErrorKind::Other, "cannot open")]
 fn what_the_system_refuses_is_said_in_words(#[case] kind: std::io::ErrorKind, #[case] words: &str) {
     let direct = StoreError::io(Path::new("/d"), "open", kind.into());
     let nested = fjall::Error::Storage(fjall::LsmError::Io(kind.into()));

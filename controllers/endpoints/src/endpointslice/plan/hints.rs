@@ -142,7 +142,7 @@ fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withhel
     Ok(shares.iter().map(|(zone, share)| (Arc::clone(zone), allocation(*share))).collect())
 }
 
-/// Says for each zone what it should get and what it has, and which number of endpoints would do.
+/// Says for each zone what it should get and what it has, and which number of endpoints would be enough.
 #[allow(clippy::cast_precision_loss)]
 fn zone_report(works: &[Work], topology: &Topology, ready: usize) -> String {
     let Topology::Shares(shares) = topology else { return String::new() };
@@ -162,7 +162,7 @@ fn zone_report(works: &[Work], topology: &Topology, ready: usize) -> String {
     }
     let fits = |n: &usize| shares.values().map(|share| minimum(*share, *n)).sum::<usize>() <= *n;
     if let Some(enough) = (ready + 1..ready + 1000).find(fits) {
-        let _ = write!(text, "; {enough} endpoints would do");
+        let _ = write!(text, "; {enough} endpoints would be enough");
     }
     text
 }
@@ -190,7 +190,7 @@ fn distribute(works: &mut [Work], allocations: &Allocations) -> Result<(), Withh
         for endpoint in Arc::make_mut(&mut works[*index].endpoints).iter_mut().filter(|e| e.is_ready()) {
             let Some(zone) = endpoint.zone.clone() else {
                 let who = endpoint.pod().map_or("an endpoint", |pod| &**pod);
-                let detail = format!("{who} is ready and in no zone");
+                let detail = format!("{who} is ready but has no zone");
                 return Err(Withheld { cause: WithheldCause::EndpointWithoutZone, detail });
             };
             endpoint.hints = Some(for_zone(&zone));
