@@ -5,6 +5,7 @@
 mod clients;
 mod conformance;
 mod crash;
+mod data_dir;
 mod disks;
 mod faults;
 mod kubectl;

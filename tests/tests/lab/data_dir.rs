@@ -1,0 +1,50 @@
+//! A data directory of format 1 stays usable. Never regenerate the fixture; add another one for a new format.
+//!
+//! `lab --data-dir` of the released commit 1cebba0 wrote it and was stopped with SIGTERM. The CA's files, the process ID
+//! in `lock` and the zeros at the end of the journal were then removed.
+
+use std::{fs, path::Path};
+
+use serde_json::json;
+use service_tests::{beside::OWN, cluster::Lab};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        if from.is_dir() {
+            copy(&from, &to);
+        } else {
+            fs::copy(from, to).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn format_1_keeps_its_services_allocations_and_pools() {
+    let data = tempfile::tempdir().unwrap();
+    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-dir-format-1"), data.path());
+    // Git stores no empty directories.
+    fs::create_dir_all(data.path().join("objects/keyspaces/1/tables")).unwrap();
+    let flags = ["--controllers=none", "--data-dir", data.path().to_str().unwrap()];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
+
+    let (_, web) = lab.service("web").await.unwrap();
+    assert_eq!(web["spec"]["clusterIP"], "10.96.16.7");
+    assert_eq!(lab.service("deleted").await.unwrap().0, 404);
+    let (_, port) = lab.client.get(&format!("{OWN}/nodeports/33001")).await.unwrap();
+    assert_eq!(port["spec"]["parentRef"]["name"], "web");
+
+    let on_port = |port: u16| json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
+    assert_eq!(lab.create("taken", &on_port(33001)).await.unwrap().0, 422);
+    let (_, reserved) = lab.create("reserved", &on_port(33002)).await.unwrap();
+    assert_eq!(reserved["spec"]["clusterIP"], "10.96.16.5", "the stored pool and range apply: {reserved}");
+
+    let lab = lab.restart().await.unwrap();
+    assert_eq!(lab.service("web").await.unwrap().1, web);
+    assert_eq!(lab.service("reserved").await.unwrap().1, reserved);
+    assert_eq!(lab.complaints().await.unwrap(), [] as [&str; 0]);
+    lab.stop().await.unwrap();
+}
