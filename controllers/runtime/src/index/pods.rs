@@ -123,9 +123,8 @@ impl PodIndex {
                     set.services.retain(|s| s != service);
                 }
             }
-            if let Some(pair) = selection.selector.iter().next()
-                && let Some(names) = self.by_pair.get_mut(pair)
-            {
+            for pair in selection.selector.iter() {
+                let Some(names) = self.by_pair.get_mut(pair) else { continue };
                 names.retain(|n| n != service);
                 if names.is_empty() {
                     self.by_pair.remove(pair);
@@ -139,7 +138,8 @@ impl PodIndex {
             sets.push(labels.clone());
         }
         self.services.insert(Arc::clone(service), Selection { selector: selector.clone(), sets });
-        if let Some(pair) = selector.iter().next() {
+        // Any one pair finds the Service. The least used keeps lists short when selectors share a label, as Helm's do.
+        if let Some(pair) = selector.iter().min_by_key(|pair| self.by_pair.get(*pair).map_or(0, Vec::len)) {
             self.by_pair.entry(pair.clone()).or_default().push(Arc::clone(service));
         }
     }
