@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::keys;
 
-/// The rows that can be told from what is there, by the beginning of their first column.
+/// The rows that can be recognised from a cluster's state, each as its stable ID and title.
 pub const ROWS: [&str; 11] = [
     NO_NODE,
     UNKNOWN_NODE,
@@ -30,17 +30,17 @@ pub const ROWS: [&str; 11] = [
     HELD_RANGE,
 ];
 
-const NO_NODE: &str = "A pod of a Service has an address and is bound to no node";
-const UNKNOWN_NODE: &str = "A pod of a Service is bound to a node that does not exist";
-const PHASE: &str = "A pod's phase becomes Failed or Succeeded";
-const NODE_LATER: &str = "A pod with an address is bound to its node later";
-const ZONE_LATER: &str = "A node gets its zone label late";
-const NO_SELECTOR: &str = "A Service loses its selector";
-const EXTERNAL_NAME: &str = "A Service with a selector becomes an ExternalName";
-const HELD_SLICE: &str = "A finalizer holds a slice that was deleted";
-const OTHER_MANAGER: &str = "Somebody gives a slice another manager by its label";
-const EDITED: &str = "Somebody edits the `Endpoints` of a Service with a selector";
-const HELD_RANGE: &str = "A ServiceCIDR is deleted that Services hold";
+const NO_NODE: &str = "C1: Pod has an IP but no Node";
+const UNKNOWN_NODE: &str = "C2: Pod's Node does not exist";
+const PHASE: &str = "C9: Pod becomes Failed or Succeeded with unchanged readiness";
+const NODE_LATER: &str = "C10: Pod with an IP is bound to its Node later";
+const ZONE_LATER: &str = "C11: Node gets its zone or CPU late";
+const NO_SELECTOR: &str = "C3: Service loses its selector";
+const EXTERNAL_NAME: &str = "C4: Service becomes an ExternalName";
+const HELD_SLICE: &str = "C7: Finalizer holds a deleted slice";
+const OTHER_MANAGER: &str = "C14: Slice's managed-by label is changed";
+const EDITED: &str = "C12: Managed Endpoints are edited or replaced";
+const HELD_RANGE: &str = "C24: Deleted ServiceCIDR is still in use";
 
 /// Managers of the fields of an `Endpoints` object that keep it, upstream's and ours.
 const KEEPERS: [&str; 2] = ["kube-controller-manager", "service-controller-manager"];

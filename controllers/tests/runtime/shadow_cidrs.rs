@@ -154,7 +154,7 @@ async fn beside_upstream_only_known_differences_of_ranges_are_found() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert!(looked >= 20, "{looked} states");
-    let held = &rows["A ServiceCIDR is deleted that Services hold"];
+    let held = &rows["C24: Deleted ServiceCIDR is still in use"];
     assert_eq!(rows.len(), 1);
     assert_eq!(*held, ["cidr-blocked-then-covered", "cidr-delete-in-use", "cidr-restart"]);
 }

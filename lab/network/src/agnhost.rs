@@ -74,8 +74,8 @@ impl Wanted {
             };
             match (name, value) {
                 ("timeout", value) => {
-                    wanted.patience =
-                        duration::parse(value).ok_or(format!("--timeout: {value:?} is no duration"))?;
+                    wanted.patience = duration::parse(value)
+                        .ok_or(format!("--timeout: {value:?} is not a valid duration"))?;
                 }
                 ("protocol", "tcp") => wanted.sctp = false,
                 ("protocol", "sctp") => wanted.sctp = true,

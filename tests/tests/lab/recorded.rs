@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use service_tests::{
     bindings::Bindings,
     case::{self, Case, Step},
+    known::{self, Reason},
     matcher::Matcher,
     placeholder::{Kind, Placeholder, PortRange},
 };
@@ -37,6 +38,17 @@ fn no_recording_was_edited(#[case] folder: &str, #[case] extension: &str, #[case
     let digest =
         ring::digest::digest(&ring::digest::SHA256, &files.into_values().collect::<Vec<_>>().concat());
     assert_eq!(STANDARD.encode(digest), checksum, "a file in tests/{folder} was edited");
+}
+
+#[test]
+fn every_known_failure_names_one_row_of_the_differences() {
+    let read = |path| std::fs::read_to_string(conformance().join(path)).unwrap();
+    let page = read("../../docs/differences.md");
+    for (case, reason) in known::parse(&read("known-failures.txt")).unwrap() {
+        let Reason::Better(place) = reason else { continue };
+        let id = place.trim_start_matches("docs/differences.md, ");
+        assert_eq!(page.matches(&format!("| {id}: ")).count(), 1, "{case}: {place}");
+    }
 }
 
 fn all_cases() -> Vec<Case> {
