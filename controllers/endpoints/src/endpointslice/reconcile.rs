@@ -9,14 +9,17 @@ use tracing::Instrument;
 use super::apply::apply;
 use super::explain::explain;
 use super::state::State;
-use crate::controller::Key;
+use crate::controller::{Controller, Key};
 use crate::reconcile::context::Context;
 use crate::reconcile::report::{self, LookError, Looked};
 use crate::reconcile::slices;
 use crate::reconcile::step::Step;
 use crate::report::look::Look;
 
-/// Puts the slices of a Service right.
+/// The log target that `--vmodule` selects for this controller.
+const TARGET: &str = Controller::Slices.names().target;
+
+/// Reconciles the slices of a Service.
 ///
 /// # Errors
 /// If what is there cannot be read, or the server refuses a write that is still needed.
@@ -48,10 +51,10 @@ fn rest(context: &Context<State>, key: &Key) -> Option<Duration> {
 
 /// Why the endpoints are what they are, from all pods of the Service; only when lines for debugging are asked for.
 fn explain_if_asked(context: &Context<State>, key: &Key) {
-    if tracing::enabled!(tracing::Level::DEBUG) {
+    if tracing::enabled!(target: TARGET, tracing::Level::DEBUG) {
         let lines = explain(&context.index.lock(), &key.namespace, &key.name);
         for line in lines {
-            tracing::debug!(namespace = &*key.namespace, service = &*key.name, "{line}");
+            tracing::debug!(target: TARGET, namespace = &*key.namespace, service = &*key.name, "{line}");
         }
     }
 }
