@@ -9,7 +9,7 @@
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
-#   linters         ShellCheck from Debian; ruff and mypy from PyPI
+#   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete from conda-forge
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser and
@@ -23,6 +23,7 @@ etcd=3.4.16
 helm=4.2.0
 ruff=0.14.0
 mypy=1.18.2
+machete=0.9.1
 
 cache=$(realpath -m "${SCM_TOOLS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/service-controller-manager}")
 path_prefix=
@@ -138,6 +139,10 @@ install_group() {
             apt_install shellcheck:shellcheck
             pip_install ruff "$ruff"
             pip_install mypy "$mypy"
+            if ! command -v cargo-machete >/dev/null; then
+                once "$cache/machete-$machete" conda_create "$cache/machete-$machete" "cargo-machete=$machete"
+                path_prefix+=$cache/machete-$machete/bin:
+            fi
             ;;
         -h | --help) sed -n '2,/^set /s/^# \?//p' "$0"; exit ;;
         *) die "unknown group '$1'; see $0 --help" ;;

@@ -1,18 +1,10 @@
 #!/usr/bin/env bash
 # The checks that need no build: rustfmt, unused dependencies, shellcheck, ruff and mypy.
-# With micromamba, pinned linters are installed into target/linters; without it they must be on PATH.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-pins=(cargo-machete=0.9.1 shellcheck=0.11.0 ruff=0.16.9 mypy=2.3.0)
-dir=$PWD/target/linters
-if command -v micromamba >/dev/null; then
-    if [[ ! -f $dir/installed || $(<"$dir/installed") != "${pins[*]}" ]]; then
-        micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "${pins[@]}"
-        echo "${pins[*]}" >"$dir/installed"
-    fi
-    PATH=$dir/bin:$PATH
-fi
+exports=$(hack/install-tools.sh linters)
+eval "$exports"
 
 # Scripts by extension, or by the interpreter in their first line.
 scripts() {

@@ -24,7 +24,7 @@ fi
 exports=$(hack/install-tools.sh)
 eval "$exports"
 CLIENTS_DIR=$(hack/install-clients.sh)
-export CLIENTS_DIR PATH="$KUBE_BIN:$PATH"
+export CLIENTS_DIR
 
 status=0
 # Always --workspace: selecting a package would change the dependencies' features and rebuild them.
