@@ -4,10 +4,14 @@
 
 pub mod diff;
 pub mod fake;
+pub mod inspect;
 pub mod json;
 pub mod model;
+mod monitor;
 pub mod netlink;
 pub mod render;
 pub mod run;
+pub(crate) mod shared;
+pub(crate) mod step;
 pub mod trace;
 pub mod wire;

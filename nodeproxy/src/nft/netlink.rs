@@ -1,178 +1,165 @@
-//! The kernel of the calling thread's network namespace.
+//! The kernel's nftables, in the network namespace of the thread that opens the connection.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, io};
 
-use netlink_bindings::nftables::{
-    Nfgenmsg, OpGetgenDo, PushChainAttrs, PushRuleAttrs, PushSetAttrs, PushSetelemListAttrs, PushTableAttrs,
-};
+use netlink_bindings::nftables::{PushSetelemListAttrs, PushTableAttrs};
 use rustix::net::netlink;
 use service_api::address::Family;
 
+pub use super::monitor::Notifications;
 use super::{
     model::Op,
-    run::{Kernel, RunError},
-    wire::{Kind, OwnNames, Snapshot, Socket, SocketError, encode, family_number, message, of_family},
+    monitor::Monitor,
+    run::{Interference, Kernel, RunError, Transaction},
+    step::Step,
+    wire::{
+        Kind, OwnNames, Snapshot, Socket, SocketError, encode, family_number, generation_of, is_our_table,
+        message, of_family,
+    },
 };
 use crate::names::TABLE;
 
-/// The flags of a request for everything.
+/// `NLM_F_DUMP`.
 const DUMP: u16 = 0x300;
-/// How often a reading that was disturbed is begun again.
-const TRIES: usize = 5;
+/// `NLM_F_ACK`. The acknowledgement marks the end of a response that is not a dump.
+const ACK: u16 = 4;
 
-/// A way to the kernel's nf_tables.
+/// A connection to the kernel's nf_tables.
 #[derive(Debug)]
 pub struct Netlink {
     socket: Socket,
-    /// How new sets of each family's table are named.
+    /// Absent without `CAP_NET_ADMIN`, in which case every request fails as well.
+    monitor: Option<Monitor>,
+    /// Names for the anonymous sets of each family's table.
     names: HashMap<Family, OwnNames>,
 }
 
-impl Netlink {
-    /// Opens it.
-    pub fn open() -> Result<Self, RunError> {
-        let socket = Socket::open(Some(netlink::NETFILTER));
-        let socket = socket.map_err(|error| RunError::from_socket(error, &[]))?;
-        Ok(Self { socket, names: HashMap::new() })
-    }
-
-    fn ask(
-        &mut self,
-        kind: Kind,
-        flags: u16,
-        family: Family,
-        body: impl FnOnce(&mut Vec<u8>),
-        each: impl FnMut(u16, &[u8]),
-    ) -> Result<(), SocketError> {
-        let mut buffer = Vec::new();
-        message(&mut buffer, kind.number(), flags, 0, &of_family(family_number(family)), body);
-        self.socket.ask(&buffer, each)
-    }
-
-    fn read_once(&mut self, family: Family) -> Result<Snapshot, SocketError> {
-        let mut snapshot = Snapshot::default();
-        let table = TABLE.as_bytes();
-        // The acknowledgement ends the answer, also where there is no table.
-        let ack = 4;
-        let found = self.ask(
-            Kind::GetTable,
-            ack,
-            family,
-            |buffer| drop(PushTableAttrs::new(buffer).push_name_bytes(table)),
-            |_, body| snapshot.on_table(body),
-        );
-        match found {
-            Err(SocketError::Refused { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
-                return Ok(snapshot);
-            }
-            found => found?,
-        }
-        self.ask(
-            Kind::GetChain,
-            DUMP,
-            family,
-            |buffer| drop(PushChainAttrs::new(buffer).push_table_bytes(table)),
-            |_, body| {
-                if of_table(body, 1) {
-                    snapshot.on_chain(body);
-                }
-            },
-        )?;
-        self.ask(
-            Kind::GetSet,
-            DUMP,
-            family,
-            |buffer| drop(PushSetAttrs::new(buffer).push_table_bytes(table)),
-            |_, body| {
-                if of_table(body, 1) {
-                    snapshot.on_set(body);
-                }
-            },
-        )?;
-        self.ask(
-            Kind::GetRule,
-            DUMP,
-            family,
-            |buffer| drop(PushRuleAttrs::new(buffer).push_table_bytes(table)),
-            |_, body| {
-                if of_table(body, 1) {
-                    snapshot.on_rule(body);
-                }
-            },
-        )?;
-        self.read_elements(family, &mut snapshot)?;
-        self.names.insert(family, OwnNames::beside(&snapshot.sets.keys().map(|name| &**name)));
-        Ok(snapshot)
-    }
-
-    fn read_elements(&mut self, family: Family, snapshot: &mut Snapshot) -> Result<(), SocketError> {
-        for name in snapshot.to_read() {
-            self.ask(
-                Kind::GetElement,
-                DUMP,
-                family,
-                |buffer| {
-                    let list = PushSetelemListAttrs::new(buffer).push_table_bytes(TABLE.as_bytes());
-                    drop(list.push_set_bytes(name.as_bytes()));
-                },
-                |_, body| snapshot.on_elements(body),
-            )?;
-        }
-        Ok(())
-    }
+fn request_error(error: SocketError) -> RunError {
+    RunError::from_step(error, None)
 }
 
-/// Whether a message is about our table; older kernels tell of all of them.
-fn of_table(body: &[u8], attr: u16) -> bool {
-    body.get(Nfgenmsg::len()..)
-        .and_then(|attrs| netlink_bindings::utils::find_attr(attrs, attr))
-        .is_some_and(|name| name.strip_suffix(&[0]) == Some(TABLE.as_bytes()))
+impl Netlink {
+    /// Opens a connection.
+    pub fn open() -> Result<Self, RunError> {
+        let socket = Socket::open(Some(netlink::NETFILTER)).map_err(request_error)?;
+        let monitor = match socket.port().and_then(Monitor::open) {
+            Err(SocketError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => None,
+            opened => Some(opened.map_err(request_error)?),
+        };
+        Ok(Self { socket, monitor, names: HashMap::new() })
+    }
+
+    /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
+    pub fn with_buffer_size(self, bytes: usize) -> Self {
+        self.socket.resize(bytes, bytes);
+        self
+    }
+
+    /// A handle that wakes a task when any nftables table changes. Must be called inside a Tokio runtime.
+    pub fn notifications(&self) -> Result<Notifications, RunError> {
+        let denied = || RunError::NotAllowed(io::ErrorKind::PermissionDenied.into());
+        self.monitor.as_ref().ok_or_else(denied)?.notifications().map_err(|error| request_error(error.into()))
+    }
+
+    fn drain_notifications(&mut self, after_own_commit: bool) {
+        if self.monitor.as_mut().is_none_or(Monitor::drain) {
+            return;
+        }
+        let generation = self.generation().ok();
+        if let Some(monitor) = &mut self.monitor {
+            monitor.resume(generation, after_own_commit);
+        }
+    }
+
+    /// Requests objects of the proxy's table, or the elements of one of its sets.
+    fn get(
+        &mut self,
+        kind: Kind,
+        family: Family,
+        set: Option<&str>,
+        mut each: impl FnMut(&[u8]),
+    ) -> Result<(), RunError> {
+        let flags = if kind == Kind::GetTable { ACK } else { DUMP };
+        let mut buffer = Vec::new();
+        message(&mut buffer, kind.number(), flags, 0, &of_family(family_number(family)), |buffer| {
+            // The table is attribute 1 of every kind of request.
+            PushTableAttrs::new(&mut *buffer).push_name_bytes(TABLE.as_bytes());
+            if let Some(set) = set {
+                PushSetelemListAttrs::new(buffer).push_set_bytes(set.as_bytes());
+            }
+        });
+        let result = self.socket.ask(&buffer, |_, body| {
+            if is_our_table(body) {
+                each(body);
+            }
+        });
+        self.drain_notifications(false);
+        match result {
+            // A commit to any table marks a dump as interrupted, so on a busy node retrying would never end. If the commit changed
+            // our table, the monitor has seen it and another full sync follows.
+            Err(SocketError::Disturbed) => Ok(()),
+            Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result.map_err(request_error),
+        }
+    }
+
+    /// Reads the elements of one set into `snapshot`.
+    pub(super) fn read_set(
+        &mut self,
+        family: Family,
+        set: &str,
+        snapshot: &mut Snapshot,
+    ) -> Result<(), RunError> {
+        self.get(Kind::GetElement, family, Some(set), |body| snapshot.on_elements(body, family))
+    }
 }
 
 impl Kernel for Netlink {
     fn apply(&mut self, ops: &[Op], family: Family) -> Result<usize, RunError> {
-        let (buffer, steps) = encode(
-            ops,
-            family,
-            self.names.entry(family).or_insert_with(|| OwnNames::beside(&std::iter::empty())),
-        );
-        let done = self.socket.transact(&buffer);
-        done.map(|()| buffer.len()).map_err(|error| {
-            let op = match &error {
-                SocketError::Refused { sequence, .. } => {
-                    let step = usize::try_from(*sequence).ok().and_then(|at| steps.get(at));
-                    step.and_then(|step| ops.get(usize::try_from(*step).ok()?))
-                }
+        let steps: Vec<Step> = ops.iter().cloned().map(Step::Op).collect();
+        self.commit(Transaction(&steps), family)
+    }
+
+    fn commit(&mut self, Transaction(steps): Transaction<'_>, family: Family) -> Result<usize, RunError> {
+        let names = self.names.entry(family).or_insert_with(|| OwnNames::beside(&std::iter::empty()));
+        let (buffer, step_of_message) = encode(steps, family, names);
+        let result = self.socket.transact(&buffer);
+        self.drain_notifications(result.is_ok());
+        result.map(|()| buffer.len()).map_err(|error| {
+            let index = match &error {
+                SocketError::Refused { sequence, .. } => step_of_message.get(*sequence as usize),
                 _ => None,
             };
-            RunError::from_socket(error, op.map_or(&[], std::slice::from_ref))
+            RunError::from_step(error, index.and_then(|index| steps.get(*index as usize)))
         })
     }
 
     fn read(&mut self, family: Family) -> Result<Snapshot, RunError> {
-        for _ in 1..TRIES {
-            match self.read_once(family) {
-                Err(SocketError::Disturbed) => {}
-                read => return read.map_err(|error| RunError::from_socket(error, &[])),
-            }
+        let mut snapshot = Snapshot::default();
+        self.get(Kind::GetTable, family, None, |body| snapshot.on_table(body))?;
+        if snapshot.table.is_none() {
+            return Ok(snapshot);
         }
-        self.read_once(family).map_err(|error| RunError::from_socket(error, &[]))
+        self.get(Kind::GetChain, family, None, |body| snapshot.on_chain(body))?;
+        self.get(Kind::GetSet, family, None, |body| snapshot.on_set(body))?;
+        self.get(Kind::GetRule, family, None, |body| snapshot.on_rule(body))?;
+        for set in snapshot.to_read() {
+            self.read_set(family, &set, &mut snapshot)?;
+        }
+        snapshot.finish();
+        self.names.insert(family, OwnNames::beside(&snapshot.sets.keys().map(|name| &**name)));
+        Ok(snapshot)
     }
 
     fn generation(&mut self) -> Result<u32, RunError> {
-        let mut generation = 0;
-        let ack = 4;
-        self.ask(
-            Kind::GetGeneration,
-            ack,
-            Family::V4,
-            |_| {},
-            |_, body| {
-                let (_, attrs) = OpGetgenDo::decode_request(body);
-                generation = attrs.get_id().unwrap_or(0);
-            },
-        )
-        .map_err(|error| RunError::from_socket(error, &[]))?;
-        Ok(generation)
+        let (mut buffer, mut generation) = (Vec::new(), None);
+        message(&mut buffer, Kind::GetGeneration.number(), ACK, 0, &of_family(0), |_| {});
+        self.socket.ask(&buffer, |_, body| generation = generation_of(body)).map_err(request_error)?;
+        Ok(generation.unwrap_or(0))
+    }
+
+    fn interference(&mut self, family: Family) -> Option<Interference> {
+        self.drain_notifications(false);
+        self.monitor.as_mut().map(|monitor| monitor.take(family))
     }
 }

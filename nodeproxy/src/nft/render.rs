@@ -13,6 +13,7 @@ use super::{
         Base, BaseKind, Chain, Container, Element, Hook, Key, KeyShape, PRIORITY_DSTNAT, PRIORITY_SRCNAT,
         Rule, Side, Statement, Verdict, family_word,
     },
+    shared::{AFFINITY_CLIENTS, Entry, Field, SharedSet, Term},
 };
 use crate::names::{TABLE, TABLE_COMMENT};
 
@@ -34,6 +35,9 @@ fn write_table(out: &mut String, table: &Table, family: Family) -> fmt::Result {
     for container in Container::ALL {
         write_container(out, container, family, elements.get(&container))?;
     }
+    if table.capacity.is_some() {
+        write_shared_sets(out, table, family)?;
+    }
     let sets: BTreeMap<_, _> = table.affinity().map(|set| (&set.name, set.timeout)).collect();
     for (name, timeout) in sets {
         writeln!(out, "\n\tset {name} {{\n\t\ttype {}\n\t\tsize 65535", address_type(family))?;
@@ -47,7 +51,82 @@ fn write_table(out: &mut String, table: &Table, family: Family) -> fmt::Result {
     for chain in chains.values() {
         write_chain(out, chain, family)?;
     }
+    let shared: BTreeMap<_, _> = table.shared_chains().map(|chain| (chain.name, chain.rules)).collect();
+    for (name, rules) in shared {
+        writeln!(out, "\n\tchain {name} {{")?;
+        for terms in rules {
+            let texts: Vec<String> = terms.iter().map(|term| term_text(term, family)).collect();
+            writeln!(out, "\t\t{}", texts.join(" "))?;
+        }
+        writeln!(out, "\t}}")?;
+    }
     writeln!(out, "}}")
+}
+
+fn write_shared_sets(out: &mut String, table: &Table, family: Family) -> fmt::Result {
+    let routes: BTreeMap<_, _> = table.routes().map(|route| (route.frontend, route)).collect();
+    let mut elements: BTreeMap<SharedSet, Vec<String>> = BTreeMap::new();
+    for (frontend, route) in routes {
+        let key = key_text(frontend);
+        for entry in route.entries() {
+            elements.entry(entry.set(frontend)).or_default().push(match entry {
+                Entry::Slot { slot, endpoint, .. } => {
+                    format!("{key} . {slot} : {} . {}", endpoint.ip, endpoint.port)
+                }
+                Entry::Size { slots, .. } => format!("{key} . {slots}"),
+                Entry::Frontend { service, .. } => format!("{key} comment \"{service}\""),
+            });
+        }
+    }
+    for set in SharedSet::all() {
+        let (name, key) = (set.name(), fields_text(set.key(), family, "1"));
+        match set.value().map(|value| fields_text(value, family, "1")) {
+            Some(value) => writeln!(out, "\n\tmap {name} {{\n\t\ttypeof {key} : {value}")?,
+            None => writeln!(out, "\n\tset {name} {{\n\t\ttypeof {key}")?,
+        }
+        if set == SharedSet::Affinity {
+            writeln!(out, "\t\tsize {AFFINITY_CLIENTS}\n\t\tflags dynamic,timeout")?;
+        }
+        if let Some(texts) = elements.get(&set) {
+            writeln!(out, "\t\telements = {{ {} }}", texts.join(",\n\t\t\t     "))?;
+        }
+        writeln!(out, "\t}}")?;
+    }
+    Ok(())
+}
+
+/// A concatenation. `modulus` completes its `numgen random mod`.
+fn fields_text(fields: &[Field], family: Family, modulus: &str) -> String {
+    let ip = family_word(family);
+    let texts = fields.iter().map(|field| match field {
+        Field::Source => format!("{ip} saddr"),
+        Field::Destination => format!("{ip} daddr"),
+        Field::Protocol => "meta l4proto".to_owned(),
+        Field::Port => "th dport".to_owned(),
+        Field::Number => format!("numgen random mod {modulus}"),
+    });
+    texts.collect::<Vec<_>>().join(" . ")
+}
+
+fn term_text(term: &Term, family: Family) -> String {
+    let key = |set: SharedSet, number: u32| fields_text(set.key(), family, &format!("1 offset {number}"));
+    let lookup = |set: SharedSet, number| format!("{} @{}", key(set, number), set.name());
+    match *term {
+        Term::Plain(ref statement) => statement_text(statement, family),
+        Term::FrontendIn(set) => lookup(set, 0),
+        Term::SizeIs(list, slots) => lookup(SharedSet::Sizes(list), slots),
+        Term::IsClient(id) => lookup(SharedSet::Affinity, id),
+        Term::Draw(list, slots) => {
+            let map = SharedSet::Endpoints(list);
+            let key = fields_text(map.key(), family, &slots.to_string());
+            format!("dnat {} addr . port to {key} map @{}", family_word(family), map.name())
+        }
+        Term::RecordClient { id, timeout } => {
+            let set = SharedSet::Affinity;
+            format!("update @{} {{ {} timeout {timeout}s }}", set.name(), key(set, id))
+        }
+        Term::OneIn(count) => format!("numgen random mod {count} 0"),
+    }
 }
 
 const fn address_type(family: Family) -> &'static str {
@@ -84,14 +163,18 @@ fn write_container(
     writeln!(out, "\t}}")
 }
 
-/// `key comment "why" : verdict`.
-pub fn element_text(element: &Element) -> String {
-    let mut text = match element.key {
+fn key_text(key: Key) -> String {
+    match key {
         Key::Address(ip) => ip.to_string(),
         Key::AddressAndPort(ip, protocol, port) => format!("{ip} . {protocol} . {port}"),
         Key::Port(protocol, port) => format!("{protocol} . {port}"),
         Key::Connection(ip, protocol, port) => format!("{ip} . {ip} . {protocol} . {port}"),
-    };
+    }
+}
+
+/// `key comment "why" : verdict`.
+pub fn element_text(element: &Element) -> String {
+    let mut text = key_text(element.key);
     if let Some(comment) = &element.comment {
         let _ = write!(text, " comment \"{comment}\"");
     }

@@ -1,4 +1,4 @@
-//! What the proxy asks of a kernel, and why it may not get it.
+//! The interface to a kernel, and its errors.
 
 use std::io;
 
@@ -6,6 +6,8 @@ use service_api::address::Family;
 
 use super::{
     model::{Op, Statement},
+    shared::Term,
+    step::Step,
     wire::{Snapshot, SocketError},
 };
 
@@ -19,13 +21,43 @@ pub trait Kernel: Send {
 
     /// A number that grows with each change of any table by anybody.
     fn generation(&mut self) -> Result<u32, RunError>;
+
+    /// [`Self::apply`] for either layout. The default supports only kube-proxy's.
+    fn commit(&mut self, transaction: Transaction<'_>, family: Family) -> Result<usize, RunError> {
+        let ops: Option<Vec<Op>> = transaction.0.iter().map(|step| step.op().cloned()).collect();
+        let lacks = || RunError::Lacks {
+            feature: "support for the shared layout",
+            source: io::ErrorKind::Unsupported.into(),
+        };
+        self.apply(&ops.ok_or_else(lacks)?, family)
+    }
+
+    /// Whether another process changed the table since the last call. `None` if only [`Self::generation`] can show that.
+    fn interference(&mut self, _family: Family) -> Option<Interference> {
+        None
+    }
+}
+
+/// Steps that a kernel applies atomically.
+#[derive(Debug, Clone, Copy)]
+pub struct Transaction<'a>(pub(crate) &'a [Step]);
+
+/// Whether another process changed the proxy's table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interference {
+    /// It did not.
+    None,
+    /// Notifications were lost.
+    Possible,
+    /// It did.
+    Certain,
 }
 
 /// Why a kernel did not do what it was asked.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
     /// The process may not.
-    #[error("nftables may only be changed by root (CAP_NET_ADMIN): {0}")]
+    #[error("access to nftables requires root or CAP_NET_ADMIN: {0}")]
     NotAllowed(io::Error),
     /// The kernel lacks something.
     #[error("the kernel has no {feature}: {source}")]
@@ -36,7 +68,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// The table is not what it was taken for: somebody else changed it.
-    #[error("the table differs from what was written to it: {step}: {source}{}", hint(*.needs))]
+    #[error("failed to {step}: {source}; {}", hint(*.needs))]
     Differs {
         /// The step that does not fit.
         step: String,
@@ -46,7 +78,7 @@ pub enum RunError {
         source: io::Error,
     },
     /// A step is refused.
-    #[error("{step} is refused: {source}")]
+    #[error("failed to {step}: {source}")]
     Refused {
         /// The step.
         step: String,
@@ -55,7 +87,7 @@ pub enum RunError {
     },
     /// The table belongs to somebody else.
     #[error(
-        "the table {family} kube-proxy is not one of a kube-proxy: {why}; remove it with `nft delete table {family} kube-proxy`"
+        "table {family} kube-proxy belongs to another program: {why}; remove it with `nft delete table {family} kube-proxy`"
     )]
     Foreign {
         /// `ip` or `ip6`.
@@ -64,7 +96,7 @@ pub enum RunError {
         why: String,
     },
     /// There is no way to the kernel.
-    #[error("no way to nftables: {0}")]
+    #[error("nftables request failed: {0}")]
     Socket(SocketError),
 }
 
@@ -76,6 +108,7 @@ mod errno {
     pub(super) const EBUSY: i32 = 16;
     pub(super) const EEXIST: i32 = 17;
     pub(super) const EINVAL: i32 = 22;
+    pub(super) const EMSGSIZE: i32 = 90;
     pub(super) const EPROTONOSUPPORT: i32 = 93;
     pub(super) const EOPNOTSUPP: i32 = 95;
 }
@@ -83,6 +116,10 @@ mod errno {
 impl RunError {
     /// The error of a socket, with the step that it is about if it is about one.
     pub fn from_socket(error: SocketError, step: &[Op]) -> Self {
+        Self::from_step(error, step.first().cloned().map(Step::Op).as_ref())
+    }
+
+    pub(crate) fn from_step(error: SocketError, step: Option<&Step>) -> Self {
         let SocketError::Refused { source, .. } = error else {
             return match error {
                 SocketError::Io(source) if source.raw_os_error() == Some(errno::EPROTONOSUPPORT) => {
@@ -91,8 +128,7 @@ impl RunError {
                 error => Self::Socket(error),
             };
         };
-        let step = step.first();
-        let text = step.map_or_else(|| "a request".to_owned(), |step| format!("{step:?}"));
+        let text = step.map_or_else(|| "read the nftables ruleset".to_owned(), Step::to_string);
         match source.raw_os_error() {
             Some(errno::EPERM | errno::EACCES) => Self::NotAllowed(source),
             // A module that is not there is "no such file" where it would be needed, and so is a chain.
@@ -116,6 +152,11 @@ impl RunError {
         matches!(self, Self::Differs { .. })
     }
 
+    /// Whether the transaction did not fit into the socket's send buffer.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self, Self::Socket(SocketError::Io(source)) if source.raw_os_error() == Some(errno::EMSGSIZE))
+    }
+
     /// A word for metrics.
     pub const fn category(&self) -> &'static str {
         match self {
@@ -130,8 +171,8 @@ impl RunError {
 }
 
 /// The part of the kernel that a step needs of its own.
-fn needs(step: &Op) -> Option<&'static str> {
-    match step {
+fn needs(step: &Step) -> Option<&'static str> {
+    match step.op()? {
         Op::AddTable => Some("nftables for this family (CONFIG_NF_TABLES_IPV4, CONFIG_NF_TABLES_IPV6)"),
         Op::AddChain(chain) => chain.base.map(|_| "base chains of this kind (CONFIG_NFT_NAT)"),
         _ => None,
@@ -139,9 +180,20 @@ fn needs(step: &Op) -> Option<&'static str> {
 }
 
 /// The part of the kernel that a step uses besides tables and chains. Where that is missing the kernel says the same as where a chain is.
-fn uses(step: &Op) -> Option<&'static str> {
-    let Op::AddRule { rule, .. } = step else { return None };
-    rule.statements.iter().find_map(|statement| match statement {
+fn uses(step: &Step) -> Option<&'static str> {
+    match step {
+        Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option),
+        Step::AddRule { terms, .. } => terms.iter().find_map(|term| match term {
+            Term::Plain(statement) => kernel_option(statement),
+            Term::FrontendIn(_) => None,
+            _ => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
+        }),
+        _ => None,
+    }
+}
+
+const fn kernel_option(statement: &Statement) -> Option<&'static str> {
+    match statement {
         Statement::SendTo(_) => Some("CONFIG_NFT_NAT"),
         Statement::SendToOneOf(_) => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
         Statement::GotoOneOf(_) => Some("CONFIG_NFT_NUMGEN"),
@@ -150,11 +202,14 @@ fn uses(step: &Op) -> Option<&'static str> {
         Statement::AddressIsLocal(_) => Some("CONFIG_NFT_FIB_IPV4 or CONFIG_NFT_FIB_IPV6"),
         Statement::ConnectionIsNew | Statement::ConnectionIsRewritten => Some("CONFIG_NFT_CT"),
         _ => None,
-    })
+    }
 }
 
 fn hint(needs: Option<&str>) -> String {
-    needs.map(|needs| format!("; if that goes on, the kernel lacks {needs}")).unwrap_or_default()
+    match needs {
+        Some(option) => format!("if this persists, the kernel lacks {option}"),
+        None => "another process may have changed the table".to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use std::{
 
 use super::{
     diff::{Slot, Table},
-    model::{BaseKind, Chain, Container, Element, Hook, Key, Rule, Side, Statement, Verdict},
+    model::{BaseKind, Chain, Container, Element, Hook, Key, Side, Statement, Verdict},
+    shared::{FrontendKind, Route, SharedSet, Term},
 };
 use crate::{
     endpoint::{Place, Protocol},
@@ -52,6 +53,10 @@ pub enum Landing {
 /// A machine with a table.
 #[derive(Debug)]
 pub struct Tracer<'a> {
+    table: &'a Table,
+    shared: HashMap<Name, Vec<Vec<Term>>>,
+    /// The clients of the shared layout, with the IDs of their endpoints.
+    clients: BTreeSet<(IpAddr, u32)>,
     chains: HashMap<&'a str, &'a Chain>,
     elements: HashMap<Slot, &'a Element>,
     /// The machine's own addresses.
@@ -68,6 +73,13 @@ enum Outcome {
     Ends(Landing),
 }
 
+/// Whether a rule continues after one of its parts. If it does not, the outcome that it reached, if any.
+type Flow = std::ops::ControlFlow<Option<Outcome>>;
+
+const fn only_if(matches: bool) -> Flow {
+    if matches { Flow::Continue(()) } else { Flow::Break(None) }
+}
+
 struct Walk {
     packet: Packet,
     mark: u32,
@@ -81,6 +93,9 @@ impl<'a> Tracer<'a> {
     /// A machine with these addresses and this table.
     pub fn new(table: &'a Table, local: impl IntoIterator<Item = IpAddr>) -> Self {
         Self {
+            table,
+            shared: table.shared_chains().map(|chain| (chain.name, chain.rules)).collect(),
+            clients: BTreeSet::new(),
             chains: table.chains().map(|chain| (&*chain.name, chain)).collect(),
             elements: table.elements().map(|element| ((element.container, element.key), element)).collect(),
             local: local.into_iter().collect(),
@@ -131,33 +146,74 @@ impl<'a> Tracer<'a> {
 
     /// None if the chain does not decide.
     fn chain(&mut self, name: &str, walk: &mut Walk) -> Option<Outcome> {
-        let chain = *self.chains.get(name)?;
-        let outcome = chain.rules.iter().find_map(|rule| self.rule(rule, walk));
+        let outcome = if let Some(rules) = self.shared.get(name).cloned() {
+            rules
+                .iter()
+                .find_map(|terms| terms.iter().try_for_each(|term| self.term(term, walk)).break_value()?)
+        } else {
+            let chain = *self.chains.get(name)?;
+            chain.rules.iter().find_map(|rule| {
+                rule.statements
+                    .iter()
+                    .try_for_each(|statement| self.statement(statement, walk))
+                    .break_value()?
+            })
+        };
         outcome.filter(|outcome| !matches!(outcome, Outcome::Returns))
     }
 
-    fn rule(&mut self, rule: &'a Rule, walk: &mut Walk) -> Option<Outcome> {
-        for statement in &rule.statements {
-            if let Some(matches) = self.matches(statement, walk) {
-                if !matches {
-                    return None;
-                }
-                continue;
+    fn statement(&mut self, statement: &Statement, walk: &mut Walk) -> Flow {
+        if let Some(matches) = self.matches(statement, walk) {
+            return only_if(matches);
+        }
+        match statement {
+            Statement::Mark(bits) => walk.mark |= bits,
+            Statement::FlipMark(bits) => walk.mark ^= bits,
+            Statement::Remember(set) => {
+                self.remembered.entry(set.clone()).or_default().insert(walk.packet.source);
             }
-            match statement {
-                Statement::Mark(bits) => walk.mark |= bits,
-                Statement::FlipMark(bits) => walk.mark ^= bits,
-                Statement::Remember(set) => {
-                    self.remembered.entry(set.clone()).or_default().insert(walk.packet.source);
-                }
-                decision => {
-                    if let Some(outcome) = self.decide(decision, walk) {
-                        return Some(outcome);
-                    }
+            decision => {
+                if let Some(outcome) = self.decide(decision, walk) {
+                    return Flow::Break(Some(outcome));
                 }
             }
         }
-        None
+        Flow::Continue(())
+    }
+
+    fn term(&mut self, term: &Term, walk: &mut Walk) -> Flow {
+        match *term {
+            Term::Plain(ref statement) => self.statement(statement, walk),
+            Term::FrontendIn(set) => only_if(matches!(set, SharedSet::Frontends(kind, policy)
+                if self.route(kind, &walk.packet).is_some_and(|route| route.policy == policy))),
+            Term::SizeIs(list, slots) => only_if(
+                self.route(list.kind, &walk.packet)
+                    .is_some_and(|route| route.sizes().any(|size| size == (list, slots))),
+            ),
+            Term::Draw(list, slots) => {
+                let route = self.route(list.kind, &walk.packet);
+                let endpoint = route.and_then(|route| route.list(list.local).get(walk.pick % slots as usize));
+                Flow::Break(endpoint.map(|endpoint| rewrite(walk, *endpoint)))
+            }
+            Term::IsClient(id) => only_if(self.clients.contains(&(walk.packet.source, id))),
+            Term::RecordClient { id, .. } => {
+                self.clients.insert((walk.packet.source, id));
+                Flow::Continue(())
+            }
+            Term::OneIn(count) => {
+                // Each miss uses up one of the alternatives.
+                let index = walk.pick % count as usize;
+                walk.pick = index.saturating_sub(1);
+                only_if(index == 0)
+            }
+        }
+    }
+
+    fn route(&self, kind: FrontendKind, packet: &Packet) -> Option<&'a Route> {
+        self.table.route(match kind {
+            FrontendKind::Address => Key::AddressAndPort(packet.destination, packet.protocol, packet.port),
+            FrontendKind::NodePort => Key::Port(packet.protocol, packet.port),
+        })
     }
 
     /// None if the statement is no condition.
@@ -202,7 +258,7 @@ impl<'a> Tracer<'a> {
         self.elements.get(&(Container::by_name(set)?, key)).copied()
     }
 
-    fn decide(&mut self, statement: &'a Statement, walk: &mut Walk) -> Option<Outcome> {
+    fn decide(&mut self, statement: &Statement, walk: &mut Walk) -> Option<Outcome> {
         let packet = &walk.packet;
         let key = match statement {
             Statement::ByAddress(_) => Key::AddressAndPort(packet.destination, packet.protocol, packet.port),

@@ -1,20 +1,35 @@
 //! What is the same for all Services: base chains, the way through them, checks, masquerading.
 
-use ipnet::IpNet;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
-use super::View;
+use ipnet::IpNet;
+use service_api::address::Family;
+
+use super::{View, layout::RuleLayout};
+use crate::config::NodePortAddresses;
 use crate::nft::model::{
     Base, BaseKind, Chain, Container, Element, Fragment, Hook, Key, PRIORITY_DSTNAT, PRIORITY_FILTER,
     PRIORITY_SRCNAT, Rule, Side, Statement,
 };
+use crate::nft::shared::{ENTRY_CHAIN, FrontendKind, List, Policy, SharedSet};
 
 /// The chain that refuses with an answer.
 pub(super) const REJECT: &str = "reject-chain";
+/// An empty chain. Going to it ends the check of source ranges in the shared layout.
+pub(super) const ALLOW: &str = "shared/allow";
+/// The base chains whose rules depend on the layout.
+pub(crate) const NAT_ENTRY_CHAINS: [&str; 2] = ["nat-prerouting", "nat-output"];
+const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
 /// Source ranges are checked this much before destinations are rewritten.
 const BEFORE: i32 = 10;
 
 /// The chains that every table has, with the ranges that cluster IPs come from.
 pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
+    plan_base_in(RuleLayout::KubeProxy, view, cidrs)
+}
+
+/// [`plan_base`] for either layout.
+pub(crate) fn plan_base_in(layout: RuleLayout, view: View<'_>, cidrs: &[IpNet]) -> Fragment {
     let node_port_ips = view.node.node_port_ips(view.settings, view.family);
     let mut chains = base_chains();
     chains.extend([
@@ -23,7 +38,7 @@ pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
         cluster_ips_check(cidrs),
         Chain::new(
             "nodeport-endpoints-check",
-            [Rule::new(node_ports(node_port_ips.is_none(), false, view, Container::NoEndpointNodePorts))],
+            [node_ports(node_port_ips.is_none(), false, view, by_port(Container::NoEndpointNodePorts))],
         ),
         Chain::new("service-endpoints-check", [by_address(Container::NoEndpointServices)]),
         Chain::new("firewall-check", [by_address(Container::FirewallIps)]),
@@ -32,6 +47,17 @@ pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
             ..Chain::new(REJECT, [Rule::new([Statement::Reject])])
         },
     ]);
+    for chain in &mut chains {
+        if &*chain.name == PRE_DNAT && serves_loopback(view) {
+            chain.rules.insert(0, loopback_guard());
+        }
+        if layout == RuleLayout::Shared && NAT_ENTRY_CHAINS.contains(&&*chain.name) {
+            chain.rules.push(Rule::new([Statement::Jump(ENTRY_CHAIN.into())]));
+        }
+    }
+    if layout == RuleLayout::Shared {
+        chains.extend(shared_chains(view, node_port_ips.is_none()));
+    }
     // Rules can only lead to chains that are there.
     chains.sort_by_key(|chain| chain.base.is_some());
     let elements = node_port_ips.unwrap_or_default().into_iter().map(|ip| Element {
@@ -41,6 +67,52 @@ pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
         comment: None,
     });
     Fragment { chains, affinity: Vec::new(), elements: elements.collect() }
+}
+
+/// The chains of the shared layout that depend on the node and the settings.
+fn shared_chains(view: View<'_>, all_addresses: bool) -> Vec<Chain> {
+    let entry = [
+        Rule::new([Statement::Jump(FrontendKind::Address.chain())]),
+        node_ports(all_addresses, true, view, Statement::Goto(FrontendKind::NodePort.chain())),
+    ];
+    let mut chains = vec![Chain::new(ENTRY_CHAIN, entry), Chain::new(ALLOW, [])];
+    for kind in FrontendKind::ALL {
+        let [cluster, local] = [false, true].map(|local| List { kind, local }.chain());
+        for &policy in kind.policies() {
+            let rules = match policy {
+                Policy::Internal => vec![Rule::new([Statement::Goto(cluster.clone())])],
+                _ => view.external_rules(policy == Policy::ExternalLocal, Some(&cluster), Some(&local)),
+            };
+            chains.push(Chain::new(SharedSet::Frontends(kind, policy).chain(), rules));
+        }
+    }
+    chains
+}
+
+/// Whether node ports were requested on 127.0.0.0/8. That needs `route_localnet`, which IPv6 does not have.
+fn serves_loopback(view: View<'_>) -> bool {
+    view.family == Family::V4
+        && matches!(&view.settings.node_port_addresses, NodePortAddresses::In(nets)
+            if nets.iter().any(|net| net.addr().is_ipv4() && net.addr().is_loopback()))
+}
+
+fn to_loopback(family: Family, negated: bool) -> Statement {
+    let net = match family {
+        Family::V4 => IpNet::new(Ipv4Addr::new(127, 0, 0, 0).into(), 8),
+        Family::V6 => IpNet::new(Ipv6Addr::LOCALHOST.into(), 128),
+    };
+    Statement::AddressIn { side: Side::Destination, negated, nets: net.into_iter().collect() }
+}
+
+/// Without this rule, `route_localnet` lets neighbours reach ports that are bound to 127.0.0.1 (CVE-2020-8558).
+fn loopback_guard() -> Rule {
+    let from_outside = Statement::Interface { negated: true, name: "lo".to_owned(), prefix: false };
+    Rule::new([from_outside, to_loopback(Family::V4, false), Statement::Drop])
+        .because("block incoming localnet connections")
+}
+
+fn by_port(container: Container) -> Statement {
+    Statement::ByPort(container.name().into())
 }
 
 fn by_address(container: Container) -> Rule {
@@ -64,7 +136,7 @@ fn base_chains() -> Vec<Chain> {
     };
     let early = PRIORITY_DSTNAT - BEFORE;
     vec![
-        chain("filter-prerouting-pre-dnat", Filter, Hook::Prerouting, early, &[(true, "firewall-check")]),
+        chain(PRE_DNAT, Filter, Hook::Prerouting, early, &[(true, "firewall-check")]),
         chain("filter-output-pre-dnat", Filter, Hook::Output, early, &[(true, "firewall-check")]),
         chain(
             "filter-input",
@@ -110,32 +182,28 @@ fn services(view: View<'_>, all_addresses: bool) -> Chain {
         );
     }
     rules.push(by_address(Container::ServiceIps));
-    rules.push(Rule::new(node_ports(all_addresses, true, view, Container::ServiceNodePorts)));
+    rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
     Chain::new("services", rules)
 }
 
-/// What goes to a node port of this node. Loopback takes none: a packet from there cannot leave for another machine.
-fn node_ports(all_addresses: bool, ask_route: bool, view: View<'_>, map: Container) -> Vec<Statement> {
+/// A rule that applies `action` to packets for the addresses that serve node ports.
+fn node_ports(all_addresses: bool, ask_route: bool, view: View<'_>, action: Statement) -> Rule {
     let mut statements = Vec::new();
     if all_addresses {
         if ask_route {
             statements.push(Statement::AddressIsLocal(Side::Destination));
         }
-        let loopback = match view.family {
-            service_api::address::Family::V4 => IpNet::from(std::net::IpAddr::from([127, 0, 0, 0])).addr(),
-            service_api::address::Family::V6 => std::net::Ipv6Addr::LOCALHOST.into(),
-        };
-        let length = if loopback.is_ipv4() { 8 } else { 128 };
-        let nets = IpNet::new(loopback, length).into_iter().collect();
-        statements.push(Statement::AddressIn { side: Side::Destination, negated: true, nets });
+        if !serves_loopback(view) {
+            statements.push(to_loopback(view.family, true));
+        }
     } else {
         statements.push(Statement::AddressInSet {
             side: Side::Destination,
             set: Container::NodePortIps.name().into(),
         });
     }
-    statements.push(Statement::ByPort(map.name().into()));
-    statements
+    statements.push(action);
+    Rule::new(statements)
 }
 
 /// Rewrites the source of what was marked, and of what comes back to where it came from.

@@ -11,21 +11,24 @@ use crate::{
 
 /// The endpoints of a port, one for each place, in the order of their places.
 ///
-/// A place may stand in two slices while an endpoint moves, or belong to two pods while one of them ends: what is on its way out
-/// never hides what is not.
+/// An address can appear twice, while an endpoint moves between slices or a new pod reuses it. A ready endpoint wins, then one that
+/// is not terminating.
 pub fn of_port<'a>(
     slices: Option<&'a Slices>,
     port: &PortInfo,
     family: Family,
 ) -> BTreeMap<Place, &'a EndpointInfo> {
+    let rank =
+        |endpoint: &EndpointInfo| (endpoint.ready, !endpoint.terminating, endpoint.serving, endpoint.local);
     let mut endpoints = BTreeMap::new();
     for slice in slices.into_iter().flat_map(Slices::values).filter(|slice| slice.family == family) {
         let ports = slice.ports.iter().filter(|of| of.name == port.name && of.protocol == port.protocol);
         for number in ports.map(|of| of.port) {
             for endpoint in &slice.endpoints {
                 let place = Place { ip: endpoint.ip, port: number };
-                if !endpoint.terminating || !endpoints.contains_key(&place) {
-                    endpoints.insert(place, endpoint);
+                let best = endpoints.entry(place).or_insert(endpoint);
+                if rank(endpoint) >= rank(best) {
+                    *best = endpoint;
                 }
             }
         }

@@ -5,16 +5,23 @@
 
 mod base;
 mod endpoints;
+mod layout;
+mod owners;
 mod service;
 
 use service_api::address::Family;
 
 pub use base::plan_base;
+pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in};
 pub use endpoints::{Choice, choose, from_outside, of_port};
+pub use layout::{RuleLayout, UnknownLayout};
+pub use owners::Owners;
 pub use service::plan_service;
+pub(crate) use service::plan_service_in;
 
 use crate::config::{LocalTraffic, NodeView, RuleSettings};
-use crate::nft::model::{Side, Statement};
+use crate::names::Name;
+use crate::nft::model::{Rule, Side, Statement};
 
 /// What all Services of a node and a family see the same.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +35,28 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
+    /// The rules for traffic to an external address or node port, given the chains for all endpoints and for local ones.
+    ///
+    /// Pods and the node itself bypass `externalTrafficPolicy: Local`: a load balancer could have sent them to any node.
+    fn external_rules(&self, policy_local: bool, cluster: Option<&Name>, local: Option<&Name>) -> Vec<Rule> {
+        let mark = Statement::Mark(self.settings.mark);
+        let mut rules = Vec::new();
+        if !policy_local {
+            rules.push(Rule::new([mark]).because("masquerade"));
+        } else if let Some(cluster) = cluster {
+            let to_all = Statement::Goto(cluster.clone());
+            if let Some(from_pods) = self.pod_traffic(false) {
+                rules.push(Rule::new([from_pods, to_all.clone()]).because("short-circuit pod traffic"));
+            }
+            let from_node = Statement::AddressIsLocal(Side::Source);
+            rules.push(Rule::new([from_node.clone(), mark]).because("masquerade local traffic"));
+            rules.push(Rule::new([from_node, to_all]).because("short-circuit local traffic"));
+        }
+        let target = if policy_local { local } else { cluster };
+        rules.extend(target.map(|chain| Rule::new([Statement::Goto(chain.clone())])));
+        rules
+    }
+
     /// A part of a rule that lets only the traffic of this node's pods on, or only other traffic; none if it is not known.
     fn pod_traffic(&self, negated: bool) -> Option<Statement> {
         match &self.settings.local_traffic {

@@ -1,18 +1,23 @@
 //! One Service to its chains, sets and elements.
 
-use std::net::IpAddr;
+use std::{cell::OnceCell, collections::BTreeSet, net::IpAddr};
 
 use super::{
     View,
-    base::REJECT,
+    base::{ALLOW, REJECT},
     endpoints::{Choice, choose, from_outside, of_port},
+    layout::RuleLayout,
 };
 use crate::{
     endpoint::{Place, ServiceKey},
     names::{self, Name},
     nft::model::{AffinitySet, Chain, Container, Element, Fragment, Key, Rule, Side, Statement, Verdict},
+    nft::shared::{AffinityChain, Policy, Route, SharedPart},
     track::{PortInfo, ServiceInfo, Slices},
 };
+
+/// The longest comment that `nft` accepts, in bytes.
+const COMMENT_LIMIT: usize = 128;
 
 /// The rules of a Service in one family; none if it has no cluster IP there.
 pub fn plan_service(
@@ -21,15 +26,42 @@ pub fn plan_service(
     slices: Option<&Slices>,
     view: View<'_>,
 ) -> Fragment {
-    let mut fragment = Fragment::default();
-    let Some(cluster_ip) = service.cluster_ip(view.family) else { return fragment };
+    plan_service_in(RuleLayout::KubeProxy, key, service, slices, &BTreeSet::new(), view).0
+}
+
+/// [`plan_service`] for either layout. `unplaced` are the endpoints without a `nodeName`, which may be on this node.
+pub(crate) fn plan_service_in(
+    layout: RuleLayout,
+    key: &ServiceKey,
+    service: &ServiceInfo,
+    slices: Option<&Slices>,
+    unplaced: &BTreeSet<IpAddr>,
+    view: View<'_>,
+) -> (Fragment, SharedPart) {
+    let (mut fragment, mut shared) = (Fragment::default(), SharedPart::default());
+    let Some(cluster_ip) = service.cluster_ip(view.family) else { return (fragment, shared) };
+    let mut members = BTreeSet::new();
     for port in &service.ports {
         let endpoints = of_port(slices, port, view.family);
         let choice = choose(&endpoints, service, port, &view.node.info);
-        PortPlan { key, service, port, cluster_ip, view, choice, names: PortNames::new(key, port) }
-            .write(&mut fragment);
+        members.insert((Container::ClusterIps, Key::Address(cluster_ip)));
+        // An endpoint that is sent to itself must be masqueraded, or its replies would bypass the node.
+        for place in choice.cluster.iter().filter(|place| unplaced.contains(&place.ip)).chain(&choice.here) {
+            members.insert((
+                Container::HairpinConnections,
+                Key::Connection(place.ip, port.protocol, place.port),
+            ));
+        }
+        PortPlan { layout, key, service, port, cluster_ip, view, choice, names: OnceCell::new() }
+            .write(&mut fragment, &mut shared);
     }
-    fragment
+    fragment.elements.extend(members.into_iter().map(|(container, key)| Element {
+        container,
+        key,
+        verdict: None,
+        comment: None,
+    }));
+    (fragment, shared)
 }
 
 /// The names that one port uses.
@@ -44,7 +76,8 @@ struct PortNames {
 impl PortNames {
     fn new(key: &ServiceKey, port: &PortInfo) -> Self {
         let base = names::port_base(key, port.protocol, &port.name);
-        let comment = if port.name.is_empty() { key.to_string() } else { format!("{key}:{}", port.name) };
+        let mut comment = if port.name.is_empty() { key.to_string() } else { format!("{key}:{}", port.name) };
+        comment.truncate(comment.floor_char_boundary(COMMENT_LIMIT));
         Self {
             cluster: format!("service-{base}").into(),
             local: format!("local-{base}").into(),
@@ -55,50 +88,90 @@ impl PortNames {
     }
 }
 
+/// One port of a Service. The choice of endpoints and frontends is the same in both layouts.
 struct PortPlan<'a> {
+    layout: RuleLayout,
     key: &'a ServiceKey,
     service: &'a ServiceInfo,
     port: &'a PortInfo,
     cluster_ip: IpAddr,
     view: View<'a>,
     choice: Choice,
-    names: PortNames,
+    /// Computed on demand: most ports have no chain in the shared layout.
+    names: OnceCell<PortNames>,
 }
 
 impl PortPlan<'_> {
-    fn write(self, fragment: &mut Fragment) {
-        self.endpoint_chains(fragment);
-        self.policy_chains(fragment);
-        self.external_chain(fragment);
+    fn write(self, fragment: &mut Fragment, shared: &mut SharedPart) {
+        // Affinity needs rules of its own in either layout.
+        let own_chains = self.layout == RuleLayout::KubeProxy || self.service.affinity.is_some();
+        if own_chains {
+            self.endpoint_chains(fragment);
+            self.policy_chains(fragment, shared);
+            self.external_chain(fragment);
+        }
         self.firewall(fragment);
-        self.inside(fragment);
-        self.outside(fragment);
-        self.hairpins(fragment);
-    }
-
-    fn outside_ips(&self) -> (Vec<IpAddr>, Vec<IpAddr>) {
-        let of = |ips: &[IpAddr]| -> Vec<IpAddr> {
-            let family = self.view.family;
-            ips.iter().copied().filter(|ip| service_api::address::Family::of(*ip) == family).collect()
-        };
-        (of(&self.service.external_ips), of(&self.service.vips))
-    }
-
-    /// Where traffic from inside goes; none if nothing takes it.
-    fn inside_chain(&self) -> Option<&Name> {
-        match (self.service.internal_local, self.choice.local.is_empty()) {
-            (true, true) => None,
-            (true, false) => Some(&self.names.local),
-            (false, _) => self.choice.any.then_some(&self.names.cluster),
+        for (frontend, policy) in self.frontends() {
+            let (served, unserved) = match frontend {
+                Key::Port(..) => (Container::ServiceNodePorts, Container::NoEndpointNodePorts),
+                _ => (Container::ServiceIps, Container::NoEndpointServices),
+            };
+            let Choice { cluster, local, .. } = &self.choice;
+            let endpoints =
+                if policy == Policy::Internal && self.service.internal_local { local } else { cluster };
+            let external = (policy == Policy::ExternalLocal).then_some(local);
+            if external.unwrap_or(endpoints).is_empty() {
+                let comment = Some(self.names().comment.clone());
+                fragment.elements.push(Element {
+                    container: unserved,
+                    key: frontend,
+                    verdict: Some(self.refusal()),
+                    comment,
+                });
+            }
+            if endpoints.is_empty() {
+                continue;
+            }
+            if own_chains {
+                fragment.elements.push(goto(served, frontend, self.first_chain(policy)));
+            }
+            if self.layout == RuleLayout::Shared {
+                let (endpoints, local) = (endpoints.clone(), external.cloned().unwrap_or_default());
+                shared.routes.push(Route { frontend, service: self.key.clone(), policy, endpoints, local });
+            }
         }
     }
 
-    /// Where traffic from outside ends up; none if nothing takes it.
-    fn outside_chain(&self) -> Option<&Name> {
-        match (self.service.external_local, self.choice.local.is_empty()) {
-            (true, true) => None,
-            (true, false) => Some(&self.names.local),
-            (false, _) => self.choice.any.then_some(&self.names.cluster),
+    fn names(&self) -> &PortNames {
+        self.names.get_or_init(|| PortNames::new(self.key, self.port))
+    }
+
+    fn at(&self, ip: IpAddr) -> Key {
+        Key::AddressAndPort(ip, self.port.protocol, self.port.port)
+    }
+
+    /// Those of `ips` that this table treats as external addresses.
+    fn external<'a>(&self, ips: impl IntoIterator<Item = &'a IpAddr>) -> BTreeSet<IpAddr> {
+        ips.into_iter()
+            .copied()
+            .filter(|ip| ip.is_ipv4() == self.cluster_ip.is_ipv4() && *ip != self.cluster_ip)
+            .collect()
+    }
+
+    fn frontends(&self) -> Vec<(Key, Policy)> {
+        let policy = if self.service.external_local { Policy::ExternalLocal } else { Policy::External };
+        let ips = self.external(self.service.external_ips.iter().chain(&self.service.vips));
+        let mut frontends = vec![(self.at(self.cluster_ip), Policy::Internal)];
+        frontends.extend(ips.into_iter().map(|ip| (self.at(ip), policy)));
+        frontends.extend(self.port.node_port.map(|port| (Key::Port(self.port.protocol, port), policy)));
+        frontends
+    }
+
+    fn first_chain(&self, policy: Policy) -> &Name {
+        match policy {
+            Policy::Internal if self.service.internal_local => &self.names().local,
+            Policy::Internal => &self.names().cluster,
+            Policy::External | Policy::ExternalLocal => &self.names().external,
         }
     }
 
@@ -110,7 +183,7 @@ impl PortPlan<'_> {
 
     /// With affinity each endpoint has a set of its clients and a chain that adds to it.
     fn endpoint_chains(&self, fragment: &mut Fragment) {
-        let Some(timeout) = self.service.affinity else { return };
+        let (RuleLayout::KubeProxy, Some(timeout)) = (self.layout, self.service.affinity) else { return };
         let mut places: Vec<Place> = self.choice.cluster.iter().chain(&self.choice.local).copied().collect();
         places.sort_unstable();
         places.dedup();
@@ -132,11 +205,20 @@ impl PortPlan<'_> {
         (format!("endpoint-{base}").into(), format!("affinity-{base}").into())
     }
 
-    fn policy_chains(&self, fragment: &mut Fragment) {
+    fn policy_chains(&self, fragment: &mut Fragment, shared: &mut SharedPart) {
         for (name, places) in
-            [(&self.names.cluster, &self.choice.cluster), (&self.names.local, &self.choice.local)]
+            [(&self.names().cluster, &self.choice.cluster), (&self.names().local, &self.choice.local)]
         {
-            if !places.is_empty() {
+            if places.is_empty() {
+                continue;
+            }
+            if let (RuleLayout::Shared, Some(timeout)) = (self.layout, self.service.affinity) {
+                fragment.chains.push(Chain::new(name.clone(), []));
+                // The table assigns the IDs.
+                let endpoints = places.iter().map(|place| (*place, 0)).collect();
+                let port = (self.port.protocol, self.port.port);
+                shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
+            } else {
                 fragment.chains.push(Chain::new(name.clone(), self.spread(places)));
             }
         }
@@ -159,36 +241,19 @@ impl PortPlan<'_> {
         rules
     }
 
-    /// The way in from outside. Under the policy `Local` traffic of this node's pods and of the node itself is led past the policy:
-    /// it would come back from a load balancer as traffic to any node.
     fn external_chain(&self, fragment: &mut Fragment) {
         if !self.choice.any || !from_outside(self.service, self.port) {
             return;
         }
-        let mark = Statement::Mark(self.view.settings.mark);
-        let mut rules = Vec::new();
-        if self.service.external_local {
-            if !self.choice.cluster.is_empty() {
-                let to_all = Statement::Goto(self.names.cluster.clone());
-                if let Some(from_pods) = self.view.pod_traffic(false) {
-                    rules.push(Rule::new([from_pods, to_all.clone()]).because("short-circuit pod traffic"));
-                }
-                let from_node = Statement::AddressIsLocal(Side::Source);
-                rules.push(Rule::new([from_node.clone(), mark]).because("masquerade local traffic"));
-                rules.push(Rule::new([from_node, to_all]).because("short-circuit local traffic"));
-            }
-        } else {
-            rules.push(Rule::new([mark]).because("masquerade"));
-        }
-        if let Some(chain) = self.outside_chain() {
-            rules.push(Rule::new([Statement::Goto(chain.clone())]));
-        }
-        fragment.chains.push(Chain::new(self.names.external.clone(), rules));
+        let cluster = (!self.choice.cluster.is_empty()).then(|| &self.names().cluster);
+        let local = (!self.choice.local.is_empty()).then(|| &self.names().local);
+        let rules = self.view.external_rules(self.service.external_local, cluster, local);
+        fragment.chains.push(Chain::new(self.names().external.clone(), rules));
     }
 
     /// Who may reach the load balancer's addresses. One that this node's traffic may reach loops back with that address as source.
     fn firewall(&self, fragment: &mut Fragment) {
-        let (_, vips) = self.outside_ips();
+        let vips = self.external(&self.service.vips);
         let family = self.view.family;
         let of_family = |net: &&ipnet::IpNet| service_api::address::Family::of(net.addr()) == family;
         let mut nets: Vec<_> = self.service.source_ranges.iter().filter(of_family).copied().collect();
@@ -201,74 +266,21 @@ impl PortPlan<'_> {
         }
         nets.sort_unstable();
         nets.dedup();
-        let others = Statement::AddressIn { side: Side::Source, negated: true, nets };
-        let name = &self.names.firewall;
-        fragment.chains.push(Chain::new(name.clone(), [Rule::new([others, Statement::Drop])]));
-        for ip in vips {
-            self.element(fragment, Container::FirewallIps, Some(ip), Verdict::Goto(name.clone()));
-        }
-    }
-
-    /// An element for an address and the Service's port, or for its node port.
-    fn element(&self, fragment: &mut Fragment, container: Container, ip: Option<IpAddr>, verdict: Verdict) {
-        let protocol = self.port.protocol;
-        let key = match (ip, self.port.node_port) {
-            (Some(ip), _) => Key::AddressAndPort(ip, protocol, self.port.port),
-            (None, Some(port)) => Key::Port(protocol, port),
-            (None, None) => return,
+        let source_in = |negated, nets| Statement::AddressIn { side: Side::Source, negated, nets };
+        let rules = match self.layout {
+            RuleLayout::KubeProxy => vec![Rule::new([source_in(true, nets), Statement::Drop])],
+            // One rule per range, because a list of ranges would be another set.
+            RuleLayout::Shared => (nets.into_iter())
+                .map(|net| Rule::new([source_in(false, vec![net]), Statement::Goto(ALLOW.into())]))
+                .chain([Rule::new([Statement::Drop])])
+                .collect(),
         };
-        let refuses = matches!(container, Container::NoEndpointServices | Container::NoEndpointNodePorts);
-        let comment = refuses.then(|| self.names.comment.clone());
-        fragment.elements.push(Element { container, key, verdict: Some(verdict), comment });
+        let name = &self.names().firewall;
+        fragment.chains.push(Chain::new(name.clone(), rules));
+        fragment.elements.extend(vips.into_iter().map(|ip| goto(Container::FirewallIps, self.at(ip), name)));
     }
+}
 
-    fn inside(&self, fragment: &mut Fragment) {
-        let key = Key::Address(self.cluster_ip);
-        let active = Element { container: Container::ClusterIps, key, verdict: None, comment: None };
-        // All ports of a Service share its address.
-        if !fragment.elements.contains(&active) {
-            fragment.elements.push(active);
-        }
-        let ip = Some(self.cluster_ip);
-        match self.inside_chain() {
-            Some(chain) => {
-                self.element(fragment, Container::ServiceIps, ip, Verdict::Goto(chain.clone()));
-            }
-            None => self.element(fragment, Container::NoEndpointServices, ip, self.refusal()),
-        }
-    }
-
-    fn outside(&self, fragment: &mut Fragment) {
-        let (mut ips, vips) = self.outside_ips();
-        ips.extend(vips);
-        ips.sort_unstable();
-        ips.dedup();
-        let node_port = self.port.node_port.map(|_| None);
-        for ip in ips.into_iter().map(Some).chain(node_port) {
-            let (found, missing) = if ip.is_some() {
-                (Container::ServiceIps, Container::NoEndpointServices)
-            } else {
-                (Container::ServiceNodePorts, Container::NoEndpointNodePorts)
-            };
-            if self.choice.any {
-                let chain = Verdict::Goto(self.names.external.clone());
-                self.element(fragment, found, ip, chain);
-            }
-            if self.outside_chain().is_none() {
-                self.element(fragment, missing, ip, self.refusal());
-            }
-        }
-    }
-
-    /// An endpoint of this node that is sent to itself must be answered by way of the node.
-    fn hairpins(&self, fragment: &mut Fragment) {
-        for place in &self.choice.here {
-            let key = Key::Connection(place.ip, self.port.protocol, place.port);
-            let element =
-                Element { container: Container::HairpinConnections, key, verdict: None, comment: None };
-            if !fragment.elements.contains(&element) {
-                fragment.elements.push(element);
-            }
-        }
-    }
+fn goto(container: Container, key: Key, chain: &Name) -> Element {
+    Element { container, key, verdict: Some(Verdict::Goto(chain.clone())), comment: None }
 }

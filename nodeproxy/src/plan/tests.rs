@@ -4,11 +4,13 @@ use rstest::rstest;
 use serde_json::{Value, json};
 use service_api::address::Family;
 
+use super::{Owners, RuleLayout};
 use crate::{
     config::{LocalTraffic, NodePortAddresses, NodeView, RuleSettings},
-    endpoint::Protocol,
+    endpoint::{Protocol, ServiceKey},
     nft::{
-        diff::{Change, Table},
+        diff::Table,
+        model::Key,
         trace::{Landing, Packet, Tracer},
     },
     sync::Known,
@@ -45,20 +47,32 @@ fn scene(spec: &Value, endpoints: &Value) -> Scene {
 }
 
 impl Scene {
-    fn table(&self) -> Table {
-        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings };
-        let (mut table, mut change) = (Table::default(), Change::default());
-        known.plan_into(&mut table, &mut change, Family::V4);
-        table
+    fn table(&self, layout: RuleLayout) -> Table {
+        Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }.table(layout, Family::V4)
     }
 
-    /// All landings of a packet, whichever endpoint is chosen.
+    /// All landings of a packet, whichever endpoint is chosen. They must be the same in both layouts.
     fn landings(&self, from: &str, to: &str) -> Vec<String> {
-        let table = self.table();
-        let mut all: Vec<String> = (0..6).map(|pick| land(&mut tracer(&table), from, to, pick)).collect();
-        all.sort();
-        all.dedup();
-        all
+        let [own_chains, shared] = [RuleLayout::KubeProxy, RuleLayout::Shared].map(|layout| {
+            let table = self.table(layout);
+            let mut all: Vec<String> = (0..6).map(|pick| land(&mut tracer(&table), from, to, pick)).collect();
+            all.sort();
+            all.dedup();
+            all
+        });
+        assert_eq!(own_chains, shared);
+        shared
+    }
+
+    /// Adds a younger Service `demo/a` at 10.96.0.2:80 and 192.0.2.5:80, with the endpoint 10.7.5.5.
+    fn add_younger(&mut self, source_range: &str) {
+        let metadata = json!({"namespace": "demo", "name": "a", "creationTimestamp": "2026-01-01T00:00:00Z",
+            "labels": {"kubernetes.io/service-name": "a"}});
+        let service = json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}},
+            "spec": {"type": "LoadBalancer", "clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}], "loadBalancerSourceRanges": [source_range]}});
+        let slice = json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.7.5.5"]}]});
+        self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
     }
 }
 
@@ -252,11 +266,11 @@ fn an_endpoint_that_is_not_ready_needs_no_hint() {
     assert_eq!(scene(&json!({}), &endpoints).landings(POD, "10.96.0.1:80"), ["10.7.9.1"]);
 }
 
-#[test]
-fn a_client_stays_with_its_endpoint() {
+#[rstest]
+fn a_client_stays_with_its_endpoint(#[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout) {
     let service = json!({"type": "NodePort", "sessionAffinity": "ClientIP"});
     let scene = scene(&service, &two());
-    let table = scene.table();
+    let table = scene.table(layout);
     let mut tracing = tracer(&table);
     assert_eq!(land(&mut tracing, POD, "10.96.0.1:80", 1), "10.7.1.2");
     assert_eq!(land(&mut tracing, POD, "10.96.0.1:80", 0), "10.7.1.2");
@@ -304,4 +318,40 @@ fn pods_are_known_by_what_was_chosen(#[case] by: LocalTraffic, #[case] from: &st
     assert_eq!(scene.landings(from, "10.96.0.1:80"), [lands]);
     scene.settings.masquerade_all = true;
     assert_eq!(scene.landings(from, "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
+}
+
+#[rstest]
+#[case::the_older_has_no_endpoints(json!([]), "0.0.0.0/0", "192.0.2.5", "web", "rejected")]
+#[case::the_younger_has_source_ranges(
+    elsewhere(),
+    "198.51.100.0/24",
+    "192.0.2.5",
+    "web",
+    "10.7.1.2 masqueraded"
+)]
+#[case::a_cluster_ip_wins(elsewhere(), "0.0.0.0/0", "10.96.0.2", "a", "10.7.5.5")]
+fn one_service_owns_an_address_and_port(
+    #[case] endpoints: Value,
+    #[case] source_range: &str,
+    #[case] ip: &str,
+    #[case] owner: &str,
+    #[case] lands: &str,
+) {
+    let mut scene = scene(&json!({"externalIPs": [ip]}), &endpoints);
+    scene.add_younger(source_range);
+    assert_eq!(scene.landings(POD, &format!("{ip}:80")), [lands]);
+    let frontend = Key::AddressAndPort(ip.parse().unwrap(), Protocol::Tcp, 80);
+    assert!(Owners::of(&scene.cluster, Family::V4).owns(&ServiceKey::new("demo", owner), frontend));
+}
+
+#[rstest]
+fn a_ready_duplicate_wins(#[values(["rs", ""], ["", "rs"], ["st", "t"], ["t", "st"])] conditions: [&str; 2]) {
+    let endpoints = conditions.map(|conditions| endpoint(1, "two", conditions, &json!(null)));
+    assert_eq!(scene(&json!({}), &json!(endpoints)).landings(POD, "10.96.0.1:80"), ["10.7.9.1"]);
+}
+
+#[test]
+fn an_endpoint_without_a_node_reaches_itself() {
+    let scene = scene(&json!({}), &json!([{"addresses": ["10.7.0.2"]}]));
+    assert_eq!(scene.landings("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
 }

@@ -1,15 +1,17 @@
 use std::time::{Duration, Instant};
 
+use rstest::rstest;
 use serde_json::json;
 use service_api::address::Family;
 
-use super::*;
+use super::{writer::STEPS, *};
 use crate::{
+    config::{NodeView, RuleSettings},
     nft::{
         fake::{FakeError, FakeKernel},
-        wire::Snapshot,
+        wire::{Snapshot, SocketError},
     },
-    track::Seen,
+    track::{Cluster, Seen},
 };
 
 /// A fake kernel that can be told to refuse.
@@ -19,6 +21,8 @@ struct Fake {
     generation: u32,
     /// Steps whose text has this are refused.
     refuses: Option<String>,
+    /// The error for those steps, if not `EINVAL`.
+    errno: Option<i32>,
     /// The next transaction finds the table changed.
     differs: bool,
     transactions: Vec<usize>,
@@ -26,13 +30,16 @@ struct Fake {
 
 impl Kernel for Fake {
     fn apply(&mut self, ops: &[Op], _: Family) -> Result<usize, RunError> {
-        let source = || std::io::Error::from_raw_os_error(22);
+        let source = || std::io::Error::from_raw_os_error(self.errno.unwrap_or(22));
         if std::mem::take(&mut self.differs) {
             return Err(RunError::Differs { step: String::new(), needs: None, source: source() });
         }
         let bad = |op: &&Op| self.refuses.as_ref().is_some_and(|text| format!("{op:?}").contains(text));
         if let Some(op) = ops.iter().find(bad) {
-            return Err(RunError::Refused { step: format!("{op:?}"), source: source() });
+            return Err(RunError::from_socket(
+                SocketError::Refused { sequence: 0, source: source() },
+                std::slice::from_ref(op),
+            ));
         }
         self.kernel.apply(ops).map_err(|error: FakeError| panic!("{error} in {ops:#?}")).unwrap();
         self.generation += 1;
@@ -75,7 +82,7 @@ impl Fixture {
         let service = json!({"metadata": {"namespace": "demo", "name": name}, "spec": {"type": "NodePort",
             "clusterIPs": [format!("10.96.{}.{}", n / 250, n % 250)], "ports": [{"port": 80, "nodePort": 30000 + n % 2000}]}});
         let endpoints: Vec<_> = (0..endpoints)
-            .map(|e| json!({"addresses": [format!("10.{}.{}.{e}", n / 250, n % 250)]}))
+            .map(|e| json!({"addresses": [format!("10.{}.{}.{e}", n / 250, n % 250)], "nodeName": "two"}))
             .collect();
         let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {"kubernetes.io/service-name": name}},
             "addressType": "IPv4", "ports": [{"name": "", "port": 8080}], "endpoints": endpoints});
@@ -198,15 +205,40 @@ fn one_that_is_refused_does_not_stop_the_others() {
     assert_eq!(fixture.chains(), 8);
 }
 
-#[test]
-fn at_the_start_too() {
+#[rstest]
+fn a_rejected_service_does_not_stop_a_full_sync(
+    #[values(1, 4, 300)] services: usize,
+    #[values(2, 34)] errno: i32,
+) {
     let mut fixture = Fixture::new();
-    fixture.syncer.kernel.refuses = Some("demo/s00002".to_owned());
-    for n in 0..4 {
-        fixture.put(n, 1);
+    // Only its rule is rejected, as by a kernel that lacks a feature (ENOENT) or has a limit (ERANGE).
+    fixture.syncer.kernel.refuses = Some("ip: 10.0.0.0,".to_owned());
+    fixture.syncer.kernel.errno = Some(errno);
+    for n in 0..services {
+        fixture.put(n, 200 / services + 1);
     }
+    for report in [fixture.settle(), fixture.later(1)] {
+        assert!(report.refused.len() == 1 && report.stopped.is_none(), "{report:?}");
+        assert!(report.refused[0].1.to_string().len() < 250, "{report:?}");
+    }
+    assert_eq!(fixture.chains(), 2 * (services - 1));
+    fixture.drop_service(0);
+    fixture.settle();
+    assert_eq!((fixture.syncer.refused().count(), fixture.syncer.due()), (0, None));
+}
+
+#[test]
+fn a_rejected_service_keeps_its_last_rules_through_a_full_sync() {
+    let mut fixture = Fixture::new();
+    fixture.put(1, 1);
+    fixture.settle();
+    fixture.syncer.kernel.refuses = Some("ip: 10.0.1.1,".to_owned());
+    fixture.put(1, 2);
     assert_eq!(fixture.settle().refused.len(), 1);
-    assert_eq!(fixture.chains(), 6);
+    fixture.syncer.kernel.generation += 1;
+    assert!(fixture.syncer.suspect().unwrap());
+    assert!(fixture.settle().put_right > 0);
+    assert_eq!((fixture.chains(), fixture.syncer.refused().count()), (2, 1));
 }
 
 #[test]

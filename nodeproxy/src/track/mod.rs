@@ -9,6 +9,7 @@ mod slice;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    net::IpAddr,
     sync::Arc,
 };
 
@@ -82,6 +83,8 @@ pub struct Cluster {
     slices: HashMap<ServiceKey, Slices>,
     /// Which Service a slice belongs to, by `namespace/name`: a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
+    /// The endpoints without a `nodeName`, for the slices that have any.
+    unplaced: HashMap<Arc<str>, Vec<IpAddr>>,
     node: Option<NodeInfo>,
     cidrs: BTreeMap<String, Vec<IpNet>>,
     services_listed: Option<HashSet<ServiceKey>>,
@@ -98,6 +101,7 @@ impl Cluster {
             services: HashMap::new(),
             slices: HashMap::new(),
             owners: HashMap::new(),
+            unplaced: HashMap::new(),
             node: None,
             cidrs: BTreeMap::new(),
             services_listed: None,
@@ -136,6 +140,12 @@ impl Cluster {
     /// The slices of a Service.
     pub fn slices(&self, key: &ServiceKey) -> Option<&Slices> {
         self.slices.get(key)
+    }
+
+    /// The addresses of a Service's endpoints whose node is unknown.
+    pub(crate) fn unplaced(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
+        let slices = self.slices(key).into_iter().flat_map(Slices::keys);
+        slices.filter_map(|path| self.unplaced.get(path)).flatten().copied().collect()
     }
 
     /// The ranges that cluster IPs come from, of one family, in order.
@@ -199,6 +209,13 @@ impl Cluster {
                 if let Some(owner) = owner
                     && let Some(info) = SliceInfo::read(&wire, &self.node_name)
                 {
+                    let unplaced = slice::unplaced(&wire);
+                    if self.unplaced.remove(&path).unwrap_or_default() != unplaced {
+                        touched.services.insert(owner.clone());
+                    }
+                    if !unplaced.is_empty() {
+                        self.unplaced.insert(Arc::clone(&path), unplaced);
+                    }
                     self.put_slice(path, owner, info, &mut touched);
                 }
             }
@@ -297,6 +314,7 @@ impl Cluster {
 
     fn drop_slice(&mut self, path: &str, touched: &mut Touched) {
         let Some(owner) = self.owners.remove(path) else { return };
+        self.unplaced.remove(path);
         if let Some(slices) = self.slices.get_mut(&owner) {
             slices.remove(path);
             if slices.is_empty() {

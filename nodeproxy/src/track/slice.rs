@@ -71,6 +71,13 @@ impl SliceInfo {
     }
 }
 
+/// The addresses of the endpoints that have no `nodeName`.
+pub(super) fn unplaced(wire: &SliceWire) -> Vec<IpAddr> {
+    let endpoints =
+        wire.endpoints.iter().filter(|endpoint| endpoint.node_name.as_deref().is_none_or(str::is_empty));
+    endpoints.filter_map(|endpoint| parse_lenient(endpoint.addresses.first()?)).collect()
+}
+
 impl EndpointInfo {
     fn read(wire: &EndpointWire, family: Family, node: &str) -> Option<Self> {
         let ip = parse_lenient(wire.addresses.first()?).filter(|ip| Family::of(*ip) == family)?;

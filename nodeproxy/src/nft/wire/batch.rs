@@ -34,6 +34,7 @@ pub(crate) enum Kind {
     NewElement = 12,
     GetElement = 13,
     DeleteElement = 14,
+    NewGeneration = 15,
     GetGeneration = 16,
 }
 

@@ -1,9 +1,6 @@
-//! What the kernel tells of the table, in the words of [`super::expr`], to be compared with what should be there.
+//! Decodes the kernel's messages into a [`Snapshot`]. Malformed messages are ignored.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    ffi::CStr,
-};
+use std::ffi::CStr;
 
 use netlink_bindings::{
     nftables::{
@@ -12,95 +9,24 @@ use netlink_bindings::{
     },
     utils::{ErrorContext, find_attr},
 };
+use service_api::address::Family;
 
-use super::digest::digest;
-use super::elements::{Bytes, Raw, RawVerdict};
-use super::encode::{LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO, datatype, note as note_kind};
-use super::expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT};
-use crate::names::Name;
+use super::{
+    elements::{Bytes, Raw, RawVerdict, key_of},
+    encode::{datatype, note as note_kind},
+    expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT},
+    instructions::{DYNSET_TIMEOUT, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO},
+    shared::entry_of,
+    snapshot::{KernelRule, KernelSet, Snapshot},
+};
+use crate::{
+    names::{Name, TABLE},
+    nft::{model::Container, shared::SharedSet},
+};
 
-/// The flag of a set that belongs to a rule.
-const ANONYMOUS: u32 = 1;
-const MAP: u32 = 8;
+/// The flag of a table whose chains are not attached to their hooks.
+const DORMANT: u32 = 1;
 const NLM_HEADER: usize = 4;
-
-/// A chain as the kernel has it.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct KernelChain {
-    /// Type, hook and priority of a base chain.
-    pub base: Option<(String, u32, i32)>,
-    /// Its rules.
-    pub rules: Vec<KernelRule>,
-}
-
-/// A rule as the kernel has it.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct KernelRule {
-    /// The instructions; what its own sets hold is not said here.
-    rule: LoweredRule,
-    /// The names of its own sets.
-    own: Vec<Name>,
-    /// What we noted about them.
-    digest: Option<Vec<u8>>,
-}
-
-impl KernelRule {
-    /// Whether it is the rule that should be there.
-    pub(crate) fn is(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
-        let keys = |rule: &LoweredRule| rule.sets.iter().map(|set| set.key).collect::<Vec<_>>();
-        if self.rule.exprs != wanted.exprs
-            || self.rule.comment != wanted.comment
-            || keys(&self.rule) != keys(wanted)
-        {
-            return false;
-        }
-        if self.digest.is_some() {
-            return self.digest.as_deref() == digest(wanted).as_ref().map(|digest| &digest[..]);
-        }
-        self.own.iter().zip(&wanted.sets).all(|(own, wanted)| {
-            // The kernel tells elements in its own order.
-            let mut wanted: Vec<&Raw> = wanted.elements.iter().collect();
-            let mut there: Vec<&Raw> =
-                snapshot.sets.get(own).map(|set| set.elements.iter().collect()).unwrap_or_default();
-            wanted.sort();
-            there.sort();
-            wanted == there
-        })
-    }
-}
-
-/// A set as the kernel has it.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct KernelSet {
-    /// Flags (`enum nft_set_flags`).
-    pub flags: u32,
-    /// The type of its keys, as the `nft` tool numbers them.
-    pub key_type: u32,
-    /// The type of its values.
-    pub data_type: u32,
-    /// How many seconds it remembers.
-    pub timeout: u32,
-    /// Its elements.
-    pub elements: Vec<Raw>,
-}
-
-impl KernelSet {
-    /// Whether it belongs to a rule.
-    pub(crate) const fn is_own(&self) -> bool {
-        self.flags & ANONYMOUS != 0
-    }
-}
-
-/// A table as the kernel has it.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Snapshot {
-    /// The table's comment, and whether a process owns it; none if there is no such table.
-    pub(crate) table: Option<(Option<String>, bool)>,
-    /// Its chains.
-    pub(crate) chains: HashMap<Name, KernelChain>,
-    /// Its sets and maps.
-    pub(crate) sets: BTreeMap<Name, KernelSet>,
-}
 
 type Decoded<T> = Result<T, ErrorContext>;
 
@@ -137,6 +63,20 @@ fn framed<T>(body: &[u8], read: impl FnOnce(&[u8]) -> Option<T>) -> Option<T> {
         .flatten()
 }
 
+fn first_attribute(body: &[u8]) -> Option<&[u8]> {
+    find_attr(body.get(NLM_HEADER..)?, 1)
+}
+
+/// Whether a message is about the proxy's table or an object in it.
+pub(crate) fn is_our_table(body: &[u8]) -> bool {
+    first_attribute(body).is_some_and(|name| name.strip_suffix(&[0]) == Some(TABLE.as_bytes()))
+}
+
+/// The number in a generation message.
+pub(crate) fn generation_of(body: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(first_attribute(body)?.try_into().ok()?))
+}
+
 impl Snapshot {
     /// Takes in a table.
     pub(crate) fn on_table(&mut self, body: &[u8]) {
@@ -144,6 +84,7 @@ impl Snapshot {
             let (_, attrs) = OpNewtableDo::decode_request(body);
             let comment = attrs.get_userdata().ok().and_then(|notes| note(notes, 0));
             let owned = attrs.get_owner().is_ok();
+            self.dormant = attrs.get_flags().is_ok_and(|flags| flags & DORMANT != 0);
             Some((comment, owned))
         });
         self.table = found;
@@ -157,7 +98,9 @@ impl Snapshot {
                 let kind = attrs.get_type().map(text).ok()?;
                 Some((kind, hook.get_num().ok()?, hook.get_priority().ok()?))
             });
-            self.chains.entry(name(attrs.get_name().ok()?)).or_default().base = base;
+            let chain = self.chains.entry(name(attrs.get_name().ok()?)).or_default();
+            chain.base = base;
+            chain.drops = attrs.get_policy().is_ok_and(|policy| policy == 0);
             Some(())
         });
     }
@@ -180,31 +123,51 @@ impl Snapshot {
     }
 
     /// Takes in elements of a set.
-    pub(crate) fn on_elements(&mut self, body: &[u8]) {
+    pub(crate) fn on_elements(&mut self, body: &[u8], family: Family) {
         framed(body, |body| {
             let (_, attrs) = OpNewsetelemDo::decode_request(body);
-            let set = self.sets.get_mut(&*name(attrs.get_set().ok()?))?;
+            let set = name(attrs.get_set().ok()?);
+            let (container, shared) = (Container::by_name(&set), SharedSet::by_name(&set));
             for elem in attrs.get_elements().ok()?.get_elem() {
+                // A catch-all element has no key.
+                let Ok(key) = elem.get_key().and_then(|key| value(&key)) else { continue };
                 let flags = elem.get_flags().ok().and_then(|bytes| bytes.try_into().ok());
                 let data = elem.get_data().ok();
-                set.elements.push(Raw {
-                    key: value(&elem.get_key().ok()?).ok()?,
+                let raw = Raw {
+                    key,
                     ends: flags.is_some_and(|flags: [u8; 4]| u32::from_be_bytes(flags) & 1 != 0),
                     jump: data.as_ref().and_then(|data| jump(&data.get_verdict().ok()?).ok()),
                     data: data.and_then(|data| value(&data).ok()),
                     comment: elem.get_userdata().ok().and_then(|notes| note(notes, 0)).map(Into::into),
-                });
+                };
+                if let Some(container) = container {
+                    self.elements
+                        .extend(key_of(container, &raw.key, family).map(|key| ((container, key), raw)));
+                } else if let Some((frontend, entry)) = shared.and_then(|set| entry_of(set, &raw, family)) {
+                    self.entries.entry(frontend).or_default().push(entry);
+                } else {
+                    self.sets.get_mut(&set)?.elements.push(raw);
+                }
             }
             Some(())
         });
     }
 
-    /// The sets whose elements have to be read: those that belong to no rule, and those whose rule says nothing about them. What
-    /// clients are remembered nobody compares.
+    /// The sets whose elements must be read: the fixed ones, and those of rules without a digest. Affinity clients are not compared.
     pub(crate) fn to_read(&self) -> Vec<Name> {
-        let unsaid = self.chains.values().flat_map(|chain| &chain.rules).filter(|rule| rule.digest.is_none());
-        let named = self.sets.iter().filter(|(_, set)| !set.is_own() && set.timeout == 0);
-        named.map(|(name, _)| name).chain(unsaid.flat_map(|rule| &rule.own)).cloned().collect()
+        let shared = SharedSet::all().filter(|set| *set != SharedSet::Affinity).map(SharedSet::name);
+        let fixed =
+            shared.chain(Container::ALL.map(Container::name)).filter(|name| self.sets.contains_key(*name));
+        let rules = self.chains.values().flat_map(|chain| &chain.rules).filter(|rule| rule.digest.is_none());
+        fixed.map(Name::from).chain(rules.flat_map(|rule| rule.own.clone())).collect()
+    }
+
+    /// Sorts what was read. A dump can repeat elements while the kernel resizes a set.
+    pub(crate) fn finish(&mut self) {
+        for entries in self.entries.values_mut() {
+            entries.sort_unstable();
+            entries.dedup();
+        }
     }
 
     /// Takes in a rule. All sets must be there.
@@ -264,9 +227,11 @@ impl Snapshot {
             ExprOps::Fib(attrs) if attrs.get_result()? == 3 => {
                 Expr::Fib { flags: attrs.get_flags()?, to: attrs.get_dreg()? }
             }
-            ExprOps::Numgen(attrs) if attrs.get_type()? == 1 && attrs.get_offset().unwrap_or(0) == 0 => {
-                Expr::Numgen { below: attrs.get_modulus()?, to: u32::from_be(attrs.get_dreg()?) }
-            }
+            ExprOps::Numgen(attrs) if attrs.get_type()? == 1 => Expr::Numgen {
+                below: attrs.get_modulus()?,
+                offset: attrs.get_offset().unwrap_or(0),
+                to: u32::from_be(attrs.get_dreg()?),
+            },
             ExprOps::Immediate(attrs) if attrs.get_dreg()? == VERDICT => {
                 Expr::Verdict(jump(&attrs.get_data()?.get_verdict()?)?)
             }
@@ -295,7 +260,12 @@ impl Snapshot {
         match kind {
             b"masq" if number(1) == Some(0x10) => Some(Expr::Masquerade),
             b"dynset" if number(3) == Some(1) => {
-                Some(Expr::Update { set: name(string(1)?), from: number(4)? })
+                let timeout = find_attr(attrs, DYNSET_TIMEOUT).and_then(|bytes| bytes.try_into().ok());
+                Some(Expr::Update {
+                    set: name(string(1)?),
+                    from: number(4)?,
+                    timeout_ms: timeout.map_or(0, u64::from_be_bytes),
+                })
             }
             b"lookup" => Some(Expr::Lookup {
                 from: number(LOOKUP_FROM)?,
@@ -313,8 +283,8 @@ impl Snapshot {
         let Some(set) = self.sets.get(&named).filter(|set| set.is_own()) else {
             return SetRef::Named(named);
         };
-        let key = match (set.flags & MAP, set.data_type) {
-            (0, _) => OwnKey::Addresses,
+        let key = match (set.is_map(), set.data_type) {
+            (false, _) => OwnKey::Addresses,
             (_, datatype::VERDICT) => OwnKey::Chains,
             _ => OwnKey::Places,
         };

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
     use crate::nft::{
         model::{Rule, Side, Statement},
-        wire::lower,
+        wire::expr::lower,
     };
 
     fn of(nets: &[&str]) -> Option<[u8; LENGTH]> {

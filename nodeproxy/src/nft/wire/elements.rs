@@ -63,6 +63,15 @@ pub(crate) fn place_bytes(place: Place) -> Bytes {
     bytes
 }
 
+/// The inverse of [`place_bytes`].
+pub(crate) fn place_of(bytes: &[u8]) -> Option<Place> {
+    let (address, &[high, low, _, _]) = bytes.split_last_chunk::<WORD>()?;
+    let ip = <[u8; 4]>::try_from(address)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(address).map(IpAddr::from));
+    Some(Place { ip: ip.ok()?, port: u16::from_be_bytes([high, low]) })
+}
+
 /// A number as the key of a map, in the machine's order.
 pub(crate) fn index_key(index: u32) -> Bytes {
     index.to_ne_bytes()[..].into()
@@ -89,7 +98,7 @@ pub(crate) fn raw_key(key: Key) -> Bytes {
     bytes
 }
 
-/// The key that these bytes are in a container; none if they are none.
+/// The inverse of [`raw_key`]. `None` for a key that the proxy never writes.
 pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Option<Key> {
     let length = if family == Family::V4 { 4 } else { 16 };
     let address = |bytes: &[u8]| -> Option<IpAddr> {
@@ -102,7 +111,7 @@ pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Opti
         let [protocol, _, _, _, high, low, ..] = bytes else { return None };
         Some((Protocol::by_number(*protocol)?, u16::from_be_bytes([*high, *low])))
     };
-    Some(match container.shape() {
+    let key = match container.shape() {
         KeyShape::Address => Key::Address(address(bytes)?),
         KeyShape::AddressAndPort => {
             let (protocol, number) = port(bytes.get(length..)?)?;
@@ -116,7 +125,8 @@ pub(crate) fn key_of(container: Container, bytes: &[u8], family: Family) -> Opti
             let (protocol, number) = port(bytes.get(2 * length..)?)?;
             Key::Connection(address(bytes.get(..length)?)?, protocol, number)
         }
-    })
+    };
+    (*raw_key(key) == *bytes).then_some(key)
 }
 
 /// An element of a container as the kernel has it.

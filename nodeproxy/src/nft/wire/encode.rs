@@ -2,23 +2,27 @@
 
 use netlink_bindings::{
     nftables::{
-        PushChainAttrs, PushDataAttrs, PushExprAttrs, PushExprListAttrs, PushRuleAttrs, PushSetAttrs,
-        PushSetelemAttrs, PushSetelemListAttrs, PushTableAttrs,
+        PushChainAttrs, PushRuleAttrs, PushSetAttrs, PushSetelemAttrs, PushSetelemListAttrs, PushTableAttrs,
     },
     traits::Pusher,
-    utils::{finalize_nested_header, push_header, push_nested_header},
 };
 use service_api::address::Family;
 
-use super::super::model::{AffinitySet, Base, BaseKind, Chain, Container, Element, KeyShape, Op, Rule};
+use super::super::{
+    model::{AffinitySet, Base, BaseKind, Chain, Container, KeyShape, Op},
+    shared::{AFFINITY_CLIENTS, Field, SharedSet},
+    step::Step,
+};
 use super::batch::{APPEND, Batch, CREATE, EXCLUSIVE, Kind, OwnNames, OwnRef};
 use super::digest::digest;
-use super::elements::{Raw, RawVerdict, raw_element};
-use super::expr::{Expr, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT, family_number, lower};
+use super::elements::{Raw, raw_element};
+use super::expr::{LoweredRule, OwnKey, OwnSet, family_number, lower, lower_terms};
+use super::instructions::{push_expr, push_jump};
+use super::shared::{raw_entry, typeof_note};
 use crate::names::{TABLE, TABLE_COMMENT};
 
-/// Elements that go into one message at most: an attribute holds 64 KiB.
-const ELEMENTS: usize = 256;
+/// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
+const LIST_BYTES: usize = 60 << 10;
 
 /// Types of values as the `nft` tool numbers them (`enum datatypes` there), and how many bits one takes in a compound.
 pub(super) mod datatype {
@@ -48,66 +52,60 @@ pub(super) mod note {
     pub(crate) const DIGEST: u8 = 0x6b;
     pub(super) const KEY_BYTE_ORDER: u8 = 0;
     pub(super) const DATA_BYTE_ORDER: u8 = 1;
+    pub(super) const KEY_TYPEOF: u8 = 3;
+    pub(super) const DATA_TYPEOF: u8 = 4;
     pub(super) const SET_COMMENT: u8 = 7;
     pub(super) const HOST: u32 = 1;
     pub(super) const NETWORK: u32 = 2;
 }
 
-/// Attributes of `lookup` (`enum nft_lookup_attributes`), `masq` and `dynset`.
-pub(super) const LOOKUP_SET: u16 = 1;
-pub(super) const LOOKUP_FROM: u16 = 2;
-pub(super) const LOOKUP_TO: u16 = 3;
-const LOOKUP_SET_ID: u16 = 4;
-pub(super) const LOOKUP_FLAGS: u16 = 5;
-const MASQ_FLAGS: u16 = 1;
-const FULLY_RANDOM: u32 = 0x10;
-const DYNSET_SET: u16 = 1;
-const DYNSET_OPERATION: u16 = 3;
-const DYNSET_KEY: u16 = 4;
-const UPDATE: u32 = 1;
-const DESTINATION: u32 = 1;
-const RANDOM: u32 = 1;
 const ACCEPT: u32 = 1;
-const DIFFERS: u32 = 1;
-const DROP: i32 = 0;
-const JUMP: i32 = -3;
-const GOTO: i32 = -4;
-const ABSENT: u32 = 1;
 const RANGE_ENDS: u32 = 1;
 
 /// The messages of the steps, and for each message the number of its step.
-pub(crate) fn encode(ops: &[Op], family: Family, names: &mut OwnNames) -> (Vec<u8>, Vec<u32>) {
+pub(crate) fn encode(steps: &[Step], family: Family, names: &mut OwnNames) -> (Vec<u8>, Vec<u32>) {
     let mut batch = Batch::begin(family_number(family), names);
-    let mut rest = ops;
     let mut done = 0;
-    while let Some(op) = rest.first() {
+    for run in
+        steps.chunk_by(|a, b| element_target(a).is_some_and(|target| Some(target) == element_target(b)))
+    {
         batch.step(done);
-        let taken = match op {
-            Op::AddElement(element) | Op::DeleteElement(element) => {
-                let add = matches!(op, Op::AddElement(_));
-                let run = run_of(rest, element.container, add);
-                add_elements(&mut batch, element.container, add, &rest[..run]);
-                run
+        done += run.len();
+        match (&run[0], element_target(&run[0])) {
+            (_, Some((kind, set))) => {
+                element_lists(&mut batch, kind, In::Named(set), run.iter().filter_map(element_of))
             }
-            op => {
-                add_op(&mut batch, op, family);
-                1
+            (Step::Op(op), _) => add_op(&mut batch, op, family),
+            (Step::AddSet(set), _) => add_shared_set(&mut batch, *set, family),
+            (Step::AddRule { chain, terms }, _) => {
+                add_rule(&mut batch, chain, &lower_terms(terms, family), family)
             }
-        };
-        rest = &rest[taken..];
-        done += taken;
+            (Step::AddEntry(..) | Step::DeleteEntry(..), _) => {}
+        }
     }
     batch.end()
 }
 
-/// How many of the next steps are elements of the same container.
-fn run_of(ops: &[Op], container: Container, add: bool) -> usize {
-    let same = |op: &&Op| match op {
-        Op::AddElement(element) => add && element.container == container,
-        Op::DeleteElement(element) => !add && element.container == container,
-        _ => false,
-    };
-    ops.iter().take(ELEMENTS).take_while(same).count()
+/// The message kind and the set of a step that adds or deletes an element.
+fn element_target(step: &Step) -> Option<(Kind, &'static str)> {
+    Some(match step {
+        Step::Op(Op::AddElement(element)) => (Kind::NewElement, element.container.name()),
+        Step::Op(Op::DeleteElement(element)) => (Kind::DeleteElement, element.container.name()),
+        Step::AddEntry(frontend, entry) => (Kind::NewElement, entry.set(*frontend).name()),
+        Step::DeleteEntry(frontend, entry) => (Kind::DeleteElement, entry.set(*frontend).name()),
+        _ => return None,
+    })
+}
+
+fn element_of(step: &Step) -> Option<Raw> {
+    let key_only = |raw: Raw| Raw { key: raw.key, ..Raw::default() };
+    Some(match step {
+        Step::Op(Op::AddElement(element)) => raw_element(element),
+        Step::Op(Op::DeleteElement(element)) => key_only(raw_element(element)),
+        Step::AddEntry(frontend, entry) => raw_entry(*frontend, entry),
+        Step::DeleteEntry(frontend, entry) => key_only(raw_entry(*frontend, entry)),
+        _ => return None,
+    })
 }
 
 fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
@@ -135,7 +133,7 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
         Op::DeleteChain(name) => batch.add(Kind::DeleteChain, 0, |buffer| {
             PushChainAttrs::new(buffer).push_table_bytes(table).push_name_bytes(name.as_bytes());
         }),
-        Op::AddRule { chain, rule } => add_rule(batch, chain, rule, family),
+        Op::AddRule { chain, rule } => add_rule(batch, chain, &lower(rule, family), family),
         Op::AddElement(_) | Op::DeleteElement(_) => {}
     }
 }
@@ -162,17 +160,51 @@ pub(crate) fn container_key_type(container: Container, family: Family) -> u32 {
 }
 
 fn key_type(shape: KeyShape, family: Family) -> (u32, u32) {
-    let (address, length) = match family {
-        Family::V4 => (datatype::IPV4, 4),
-        Family::V6 => (datatype::IPV6, 16),
+    use Field::{Destination, Port, Protocol, Source};
+    let fields: &[Field] = match shape {
+        KeyShape::Address => &[Destination],
+        KeyShape::AddressAndPort => &[Destination, Protocol, Port],
+        KeyShape::Port => &[Protocol, Port],
+        KeyShape::Connection => &[Source, Destination, Protocol, Port],
     };
-    let (types, length): (&[u32], u32) = match shape {
-        KeyShape::Address => (&[address], length),
-        KeyShape::AddressAndPort => (&[address, datatype::PROTOCOL, datatype::SERVICE], length + 8),
-        KeyShape::Port => (&[datatype::PROTOCOL, datatype::SERVICE], 8),
-        KeyShape::Connection => (&[address, address, datatype::PROTOCOL, datatype::SERVICE], 2 * length + 8),
-    };
-    (types.iter().fold(0, |all, of| all << datatype::BITS | of), length)
+    fields_type(fields, family)
+}
+
+/// The type of a concatenation, as the `nft` tool numbers it, and its length in bytes.
+pub(crate) fn fields_type(fields: &[Field], family: Family) -> (u32, u32) {
+    fields.iter().fold((0, 0), |(kinds, total), field| {
+        let (kind, length) = match (field, family) {
+            (Field::Source | Field::Destination, Family::V4) => (datatype::IPV4, 4),
+            (Field::Source | Field::Destination, Family::V6) => (datatype::IPV6, 16),
+            (Field::Protocol, _) => (datatype::PROTOCOL, 4),
+            (Field::Port, _) => (datatype::SERVICE, 4),
+            (Field::Number, _) => (datatype::INTEGER, 4),
+        };
+        (kinds << datatype::BITS | kind, total + length)
+    })
+}
+
+fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
+    let (kind, length) = fields_type(set.key(), family);
+    let id = batch.set_id();
+    batch.add(Kind::NewSet, CREATE, |buffer| {
+        let mut attrs = PushSetAttrs::new(buffer)
+            .push_table_bytes(TABLE.as_bytes())
+            .push_name_bytes(set.name().as_bytes())
+            .push_key_type(kind)
+            .push_key_len(length)
+            .push_id(id.to_be());
+        let mut notes = typeof_note(note::KEY_TYPEOF, set.key(), family);
+        if let Some(value) = set.value() {
+            let (kind, length) = fields_type(value, family);
+            attrs = attrs.push_flags(set_flag::MAP).push_data_type(kind).push_data_len(length);
+            notes.extend(typeof_note(note::DATA_TYPEOF, value, family));
+        } else if set == SharedSet::Affinity {
+            attrs = attrs.push_flags(set_flag::TIMEOUT | set_flag::EVAL);
+            attrs = attrs.nested_desc().push_size(AFFINITY_CLIENTS).end_nested();
+        }
+        attrs.push_userdata(&notes);
+    });
 }
 
 fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
@@ -229,10 +261,9 @@ fn add_chain(batch: &mut Batch<'_>, chain: &Chain) {
     });
 }
 
-fn add_rule(batch: &mut Batch<'_>, chain: &str, rule: &Rule, family: Family) {
-    let lowered = lower(rule, family);
+fn add_rule(batch: &mut Batch<'_>, chain: &str, lowered: &LoweredRule, family: Family) {
     let own: Vec<OwnRef> = lowered.sets.iter().map(|set| add_own_set(batch, set, family)).collect();
-    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, chain, &lowered, &own));
+    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, chain, lowered, &own));
 }
 
 fn rule_body(buffer: &mut Vec<u8>, chain: &str, rule: &LoweredRule, own: &[OwnRef]) {
@@ -283,25 +314,8 @@ fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
         let size = u32::try_from(set.elements.len()).unwrap_or(u32::MAX);
         attrs.push_id(made.id.to_be()).nested_desc().push_size(size).end_nested().push_userdata(&notes);
     });
-    for elements in set.elements.chunks(ELEMENTS) {
-        batch.add(Kind::NewElement, CREATE, |buffer| {
-            element_list(buffer, In::Made(made.id), elements.iter().cloned());
-        });
-    }
+    element_lists(batch, Kind::NewElement, In::Made(made.id), set.elements.iter().cloned());
     made
-}
-
-fn add_elements(batch: &mut Batch<'_>, container: Container, add: bool, ops: &[Op]) {
-    let elements = ops.iter().filter_map(|op| match op {
-        Op::AddElement(element) => Some(raw_element(element)),
-        // The key says which.
-        Op::DeleteElement(element) => {
-            Some(raw_element(&Element { verdict: None, comment: None, ..element.clone() }))
-        }
-        _ => None,
-    });
-    let (kind, flags) = if add { (Kind::NewElement, CREATE) } else { (Kind::DeleteElement, 0) };
-    batch.add(kind, flags, |buffer| element_list(buffer, In::Named(container.name()), elements));
 }
 
 /// Which set elements go into.
@@ -312,14 +326,27 @@ enum In<'a> {
     Made(u32),
 }
 
-fn element_list(buffer: &mut Vec<u8>, set: In<'_>, elements: impl Iterator<Item = Raw>) {
+/// Adds as many messages as the elements need.
+fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: In<'_>, elements: impl Iterator<Item = Raw>) {
+    let flags = if kind == Kind::NewElement { CREATE } else { 0 };
+    let mut elements = elements.peekable();
+    while elements.peek().is_some() {
+        batch.add(kind, flags, |buffer| element_list(buffer, set, &mut elements));
+    }
+}
+
+/// Takes elements until the list is full.
+fn element_list(buffer: &mut Vec<u8>, set: In<'_>, elements: &mut impl Iterator<Item = Raw>) {
+    let full = buffer.len() + LIST_BYTES;
     let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(TABLE.as_bytes());
     let attrs = match set {
         In::Named(name) => attrs.push_set_bytes(name.as_bytes()),
         In::Made(id) => attrs.push_set_id(id.to_be()),
     };
     let mut list = attrs.nested_elements();
-    for raw in elements {
+    while list.as_vec_mut().len() < full
+        && let Some(raw) = elements.next()
+    {
         list = push_element(list.nested_elem(), &raw).end_nested();
     }
 }
@@ -339,116 +366,4 @@ fn push_element<P: Pusher>(mut attrs: PushSetelemAttrs<P>, raw: &Raw) -> PushSet
         attrs = attrs.push_userdata(&text_note(note::COMMENT, comment));
     }
     attrs
-}
-
-fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) -> PushDataAttrs<P> {
-    let (code, chain) = match jump {
-        RawVerdict::Drop => (DROP, None),
-        RawVerdict::Jump(chain) => (JUMP, Some(chain)),
-        RawVerdict::Goto(chain) => (GOTO, Some(chain)),
-    };
-    let mut verdict = data.nested_verdict().push_code(code.cast_unsigned());
-    if let Some(chain) = chain {
-        verdict = verdict.push_chain_bytes(chain.as_bytes());
-    }
-    verdict.end_nested()
-}
-
-fn push_expr<P: Pusher>(list: PushExprListAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprListAttrs<P> {
-    let elem = list.nested_elem();
-    match expr {
-        Expr::Payload { header, offset, len, to } => {
-            let attrs = elem.nested_data_payload().push_dreg(*to).push_base(*header as u32);
-            attrs.push_offset(*offset).push_len(*len).end_nested()
-        }
-        Expr::Meta { key, to } => elem.nested_data_meta().push_key(*key).push_dreg(*to).end_nested(),
-        Expr::MetaSet { key, from } => elem.nested_data_meta().push_key(*key).push_sreg(*from).end_nested(),
-        Expr::Cmp { from, differs, with } => {
-            let attrs = elem.nested_data_cmp().push_sreg(*from);
-            let attrs = attrs.push_op(if *differs { DIFFERS } else { 0 });
-            attrs.nested_data().push_value(with).end_nested().end_nested()
-        }
-        Expr::Bitwise { reg, mask, xor } => {
-            let len = u32::try_from(mask.len()).unwrap_or(0);
-            let attrs = elem.nested_data_bitwise().push_sreg(*reg).push_dreg(*reg).push_len(len);
-            let attrs = attrs.nested_mask().push_value(mask).end_nested();
-            attrs.nested_xor().push_value(xor).end_nested().end_nested()
-        }
-        Expr::Ct { key, to } => elem.nested_data_ct().push_key(*key).push_dreg(*to).end_nested(),
-        Expr::Fib { flags, to } => {
-            let kind_of_address = 3;
-            let attrs = elem.nested_data_fib().push_flags(*flags).push_result(kind_of_address);
-            attrs.push_dreg(*to).end_nested()
-        }
-        Expr::Numgen { below, to } => {
-            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
-            attrs.push_type(RANDOM).push_offset(0).end_nested()
-        }
-        Expr::Immediate { to, value } => {
-            let attrs = elem.nested_data_immediate().push_dreg(*to);
-            attrs.nested_data().push_value(value).end_nested().end_nested()
-        }
-        Expr::Verdict(jump) => {
-            let attrs = elem.nested_data_immediate().push_dreg(VERDICT);
-            push_jump(attrs.nested_data(), jump).end_nested().end_nested()
-        }
-        Expr::Nat { family, address, port } => {
-            let attrs = elem.nested_data_nat().push_type(DESTINATION).push_family(*family);
-            attrs.push_reg_addr_min(*address).push_reg_proto_min(*port).end_nested()
-        }
-        Expr::Reject { code } => elem.nested_data_reject().push_type(0).push_icmp_code(*code).end_nested(),
-        Expr::Lookup { .. } | Expr::Masquerade | Expr::Update { .. } | Expr::Unknown(_) => {
-            return by_hand(elem, expr, own).end_nested();
-        }
-    }
-    .end_nested()
-}
-
-/// The instructions that the specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
-fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
-    match expr {
-        Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {
-            match set {
-                SetRef::Named(name) => string(buffer, LOOKUP_SET, name.as_bytes()),
-                SetRef::Own(at) => {
-                    if let Some(made) = own.get(*at) {
-                        string(buffer, LOOKUP_SET, made.name.as_bytes());
-                        number(buffer, LOOKUP_SET_ID, made.id);
-                    }
-                }
-            }
-            number(buffer, LOOKUP_FROM, *from);
-            if let Some(to) = to {
-                number(buffer, LOOKUP_TO, *to);
-            }
-            number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
-        }),
-        Expr::Masquerade => raw(elem, b"masq", |buffer| number(buffer, MASQ_FLAGS, FULLY_RANDOM)),
-        Expr::Update { set, from } => raw(elem, b"dynset", |buffer| {
-            string(buffer, DYNSET_SET, set.as_bytes());
-            number(buffer, DYNSET_OPERATION, UPDATE);
-            number(buffer, DYNSET_KEY, *from);
-        }),
-        _ => elem,
-    }
-}
-
-fn raw<P: Pusher>(elem: PushExprAttrs<P>, name: &[u8], body: impl FnOnce(&mut Vec<u8>)) -> PushExprAttrs<P> {
-    let data = 2;
-    let mut elem = elem.push_name_bytes(name);
-    let start = push_nested_header(elem.as_vec_mut(), data);
-    body(elem.as_vec_mut());
-    finalize_nested_header(elem.as_vec_mut(), start);
-    elem
-}
-
-fn string(buffer: &mut Vec<u8>, kind: u16, text: &[u8]) {
-    push_header(buffer, kind, u16::try_from(text.len() + 1).unwrap_or(0));
-    buffer.extend_from_slice(text);
-    buffer.push(0);
-}
-
-fn number(buffer: &mut Vec<u8>, kind: u16, value: u32) {
-    push_header(buffer, kind, 4);
-    buffer.extend_from_slice(&value.to_be_bytes());
 }

@@ -5,7 +5,11 @@ use ipnet::IpNet;
 use service_api::address::Family;
 use smallvec::smallvec;
 
-use super::super::model::{Rule, Side, Statement};
+use super::super::{
+    model::{Op, Rule, Side, Statement},
+    shared::{Field, SharedSet, Term},
+    step::Step,
+};
 use super::elements::{Bytes, Raw, RawVerdict, address_bytes, index_key, intervals, place_bytes};
 use crate::{endpoint::Place, names::Name};
 
@@ -73,8 +77,8 @@ pub(crate) enum Expr {
     Ct { key: u32, to: u32 },
     /// Loads the kind of an address, as the routes have it: 1 for the source, 2 for the destination (`NFTA_FIB_F_*`).
     Fib { flags: u32, to: u32 },
-    /// Loads a random number below another.
-    Numgen { below: u32, to: u32 },
+    /// Loads `offset` plus a random number below `below`.
+    Numgen { below: u32, offset: u32, to: u32 },
     /// Looks into a set; into a map if there is a register for what it says.
     Lookup { from: u32, set: SetRef, to: Option<u32>, absent: bool },
     /// Loads a value.
@@ -87,8 +91,8 @@ pub(crate) enum Expr {
     Masquerade,
     /// Refuses with "port unreachable".
     Reject { code: u8 },
-    /// Puts a value into a set or renews it.
-    Update { set: Name, from: u32 },
+    /// Puts a value into a set or renews it. With a timeout of zero, the set's own applies.
+    Update { set: Name, from: u32, timeout_ms: u64 },
     /// Something that no rule of ours has.
     Unknown(String),
 }
@@ -114,7 +118,7 @@ pub(crate) enum OwnKey {
 }
 
 /// A rule in instructions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct LoweredRule {
     /// The instructions.
     pub exprs: Vec<Expr>,
@@ -131,6 +135,24 @@ pub(crate) fn lower(rule: &Rule, family: Family) -> LoweredRule {
         Lowering { family, rule: LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment } };
     for statement in &rule.statements {
         lowering.statement(statement);
+    }
+    lowering.rule
+}
+
+/// The rule that a step adds, in instructions.
+pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
+    match step {
+        Step::Op(Op::AddRule { rule, .. }) => Some(lower(rule, family)),
+        Step::AddRule { terms, .. } => Some(lower_terms(terms, family)),
+        _ => None,
+    }
+}
+
+/// A rule of the shared layout in instructions.
+pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
+    let mut lowering = Lowering { family, rule: LoweredRule::default() };
+    for term in terms {
+        lowering.term(term);
     }
     lowering.rule
 }
@@ -174,6 +196,50 @@ impl Lowering {
         SetRef::Own(self.rule.sets.len() - 1)
     }
 
+    fn term(&mut self, term: &Term) {
+        match *term {
+            Term::Plain(ref statement) => self.statement(statement),
+            Term::FrontendIn(set) => self.in_shared_set(set, 0),
+            Term::SizeIs(list, slots) => self.in_shared_set(SharedSet::Sizes(list), slots),
+            Term::IsClient(id) => self.in_shared_set(SharedSet::Affinity, id),
+            Term::Draw(list, slots) => {
+                let map = self.shared_key(SharedSet::Endpoints(list), slots, 0);
+                self.nat_by_map(SetRef::Named(map));
+            }
+            Term::RecordClient { id, timeout } => {
+                let set = self.shared_key(SharedSet::Affinity, 1, id);
+                self.push(Expr::Update { set, from: REG1, timeout_ms: u64::from(timeout) * 1000 });
+            }
+            Term::OneIn(below) => {
+                self.push(Expr::Numgen { below, offset: 0, to: REG1 });
+                self.push(Expr::Cmp { from: REG1, differs: false, with: index_key(0) });
+            }
+        }
+    }
+
+    /// `nft` has no syntax for a constant in a concatenation, so `number` is written as `numgen random mod 1 offset N`.
+    fn in_shared_set(&mut self, set: SharedSet, number: u32) {
+        let set = self.shared_key(set, 1, number);
+        self.lookup(SetRef::Named(set), None);
+    }
+
+    /// Loads a key of `set`, and returns the set's name.
+    fn shared_key(&mut self, set: SharedSet, below: u32, offset: u32) -> Name {
+        let mut word = 0;
+        for field in set.key() {
+            let to = register(word);
+            match field {
+                Field::Source => word += self.address(Side::Source, word) - 1,
+                Field::Destination => word += self.address(Side::Destination, word) - 1,
+                Field::Protocol => self.push(Expr::Meta { key: meta::L4PROTO, to }),
+                Field::Port => self.push(Expr::Payload { header: Header::Transport, offset: 2, len: 2, to }),
+                Field::Number => self.push(Expr::Numgen { below, offset, to }),
+            }
+            word += 1;
+        }
+        set.name().into()
+    }
+
     fn statement(&mut self, statement: &Statement) {
         match statement {
             Statement::ConnectionIsNew => self.connection(ct::STATE, ct::NEW),
@@ -215,7 +281,7 @@ impl Lowering {
             Statement::FlipMark(bits) => self.mark(u32::MAX, *bits),
             Statement::Remember(set) => {
                 self.address(Side::Source, 0);
-                self.push(Expr::Update { set: set.clone(), from: REG1 });
+                self.push(Expr::Update { set: set.clone(), from: REG1, timeout_ms: 0 });
             }
             decision => self.decision(decision),
         }
@@ -235,7 +301,7 @@ impl Lowering {
             Statement::SendToOneOf(places) => self.send_to_one_of(places),
             Statement::GotoOneOf(chains) => {
                 let below = u32::try_from(chains.len()).unwrap_or(u32::MAX);
-                self.push(Expr::Numgen { below, to: REG1 });
+                self.push(Expr::Numgen { below, offset: 0, to: REG1 });
                 let elements = (0..).zip(chains).map(|(i, chain)| Raw {
                     key: index_key(i),
                     jump: Some(RawVerdict::Goto(chain.clone())),
@@ -268,14 +334,18 @@ impl Lowering {
 
     fn send_to_one_of(&mut self, places: &[Place]) {
         let below = u32::try_from(places.len()).unwrap_or(u32::MAX);
-        self.push(Expr::Numgen { below, to: REG1 });
+        self.push(Expr::Numgen { below, offset: 0, to: REG1 });
         let elements = (0..).zip(places).map(|(i, place)| Raw {
             key: index_key(i),
             data: Some(place_bytes(*place)),
             ..Raw::default()
         });
         let set = self.own(OwnKey::Places, elements.collect());
-        self.lookup(set, Some(REG1));
+        self.nat_by_map(set);
+    }
+
+    fn nat_by_map(&mut self, map: SetRef) {
+        self.lookup(map, Some(REG1));
         let (_, len) = address_at(self.family, Side::Source);
         self.nat(register(len as usize / WORDS));
     }

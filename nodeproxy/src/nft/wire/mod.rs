@@ -9,15 +9,21 @@ mod digest;
 mod elements;
 mod encode;
 mod expr;
+#[cfg(test)]
+mod fuzz;
+mod instructions;
+mod shared;
+mod snapshot;
 mod socket;
 
-pub use decode::Snapshot;
+pub use snapshot::Snapshot;
 pub use socket::SocketError;
 
 pub(crate) use batch::{Kind, OwnNames, message, of_family};
-pub(crate) use decode::{KernelChain, KernelRule};
-pub(crate) use elements::{Raw, key_of, raw_element};
-pub(crate) use encode::{container_key_type, encode};
+pub(crate) use decode::{generation_of, is_our_table};
+pub(crate) use elements::{RawVerdict, raw_element};
+pub(crate) use encode::{container_key_type, encode, fields_type};
 pub(crate) use expr::family_number;
-pub(crate) use expr::lower;
+pub(crate) use expr::lower_step;
+pub(crate) use snapshot::KernelChain;
 pub(crate) use socket::Socket;

@@ -6,8 +6,9 @@ use netlink_bindings::builtin::Nlmsghdr;
 use rustix::{
     io::Errno,
     net::{
-        AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind,
-        netlink::SocketAddrNetlink, recv, send, socket_with, sockopt,
+        AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, getsockname,
+        netlink::{NETFILTER, SocketAddrNetlink},
+        recv, send, socket_with, sockopt,
     },
 };
 
@@ -16,6 +17,8 @@ const NLMSG_DONE: u16 = 3;
 /// A dump that was disturbed by a change, and may lack or repeat something.
 const NLM_F_DUMP_INTR: u16 = 0x10;
 const HEADER: usize = 16;
+/// The position of the sequence number in a header.
+const SEQUENCE: std::ops::Range<usize> = 8..12;
 /// Room for the largest transaction: the kernel takes one in a single piece.
 const SEND_BUFFER: usize = 16 << 20;
 const RECEIVE_BUFFER: usize = 4 << 20;
@@ -28,7 +31,7 @@ pub enum SocketError {
     #[error("netlink: {0}")]
     Io(#[from] io::Error),
     /// The kernel refuses a message.
-    #[error("the kernel refuses message {sequence}: {source}")]
+    #[error("the kernel rejected message {sequence}: {source}")]
     Refused {
         /// Its number in what was sent.
         sequence: u32,
@@ -36,7 +39,7 @@ pub enum SocketError {
         source: io::Error,
     },
     /// Something changed while it was told.
-    #[error("the rules changed while they were read")]
+    #[error("the ruleset changed while it was being read")]
     Disturbed,
 }
 
@@ -51,81 +54,127 @@ impl From<Errno> for SocketError {
 pub(crate) struct Socket {
     fd: OwnedFd,
     received: Vec<u8>,
+    /// The sequence number of the last request.
+    sequence: u32,
+    /// Whether an error may have left replies in the socket.
+    unread: bool,
 }
 
 impl Socket {
     /// Opens one in the network namespace of the calling thread; no protocol is that of routes and addresses.
     pub(crate) fn open(protocol: Option<Protocol>) -> Result<Self, SocketError> {
-        let fd = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
-        bind(&fd, &SocketAddrNetlink::new(0, 0))?;
-        // Without root the limits stay as they are, and so do the refusals that follow.
-        let _ = sockopt::set_socket_send_buffer_size_force(&fd, SEND_BUFFER);
-        let _ = sockopt::set_socket_recv_buffer_size_force(&fd, RECEIVE_BUFFER);
-        Ok(Self { fd, received: vec![0; RECEIVE] })
+        Self::bind(protocol, 0)
     }
 
-    /// Sends a transaction. The kernel has done or refused it when this returns; all it says then is what it refuses.
+    /// Opens a socket that receives the notifications of a mask of netfilter groups.
+    pub(crate) fn subscribe(groups: u32) -> Result<Self, SocketError> {
+        Self::bind(Some(NETFILTER), groups)
+    }
+
+    fn bind(protocol: Option<Protocol>, groups: u32) -> Result<Self, SocketError> {
+        let fd = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
+        bind(&fd, &SocketAddrNetlink::new(0, groups))?;
+        let socket = Self { fd, received: vec![0; RECEIVE], sequence: 0, unread: false };
+        socket.resize(SEND_BUFFER, RECEIVE_BUFFER);
+        Ok(socket)
+    }
+
+    /// Requests buffer sizes. A user namespace cannot force them, and gets at most `net.core.wmem_max` and `rmem_max`.
+    pub(crate) fn resize(&self, send: usize, receive: usize) {
+        let _ = sockopt::set_socket_send_buffer_size_force(&self.fd, send)
+            .or_else(|_| sockopt::set_socket_send_buffer_size(&self.fd, send));
+        let _ = sockopt::set_socket_recv_buffer_size_force(&self.fd, receive)
+            .or_else(|_| sockopt::set_socket_recv_buffer_size(&self.fd, receive));
+    }
+
+    /// The port ID that marks the notifications that this socket causes.
+    pub(crate) fn port(&self) -> Result<u32, SocketError> {
+        Ok(SocketAddrNetlink::try_from(getsockname(&self.fd)?)?.pid())
+    }
+
+    pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
+        self.fd.try_clone()
+    }
+
+    /// Sends a transaction. The kernel processes it within the system call and replies only with errors.
     pub(crate) fn transact(&mut self, buffer: &[u8]) -> Result<(), SocketError> {
         self.send(buffer)?;
         let mut refused = None;
-        while let Some(length) = self.receive(RecvFlags::DONTWAIT)? {
-            for (head, body) in Messages(&self.received[..length]) {
-                if head.r#type == NLMSG_ERROR
-                    && let Some(source) = error_of(body)
-                {
-                    refused.get_or_insert(SocketError::Refused { sequence: head.seq, source });
-                }
+        let complete = self.drain(|head, body| {
+            if head.r#type == NLMSG_ERROR && refused.is_none() {
+                refused = error_of(body).map(|source| SocketError::Refused { sequence: head.seq, source });
             }
+        })?;
+        match refused {
+            Some(error) => Err(error),
+            None if complete => Ok(()),
+            None => Err(Errno::NOBUFS.into()),
         }
-        refused.map_or(Ok(()), Err)
     }
 
-    /// Sends a request and takes each message of the answer.
+    /// Passes every queued message to `each` without blocking. Returns false if the receive buffer overflowed.
+    pub(crate) fn drain(&mut self, mut each: impl FnMut(&Nlmsghdr, &[u8])) -> Result<bool, SocketError> {
+        let mut complete = true;
+        loop {
+            match self.receive(RecvFlags::DONTWAIT) {
+                Ok(length) => Messages(&self.received[..length]).for_each(|(head, body)| each(&head, body)),
+                // The messages that did fit are still queued.
+                Err(Errno::NOBUFS) => complete = false,
+                Err(Errno::AGAIN) => break,
+                Err(errno) => return Err(errno.into()),
+            }
+        }
+        self.unread = false;
+        Ok(complete)
+    }
+
+    /// Sends one request and passes each message of its response to `each`.
     pub(crate) fn ask(&mut self, buffer: &[u8], mut each: impl FnMut(u16, &[u8])) -> Result<(), SocketError> {
-        self.send(buffer)?;
+        self.sequence = self.sequence.wrapping_add(1);
+        let sequence = self.sequence;
+        let mut request = buffer.to_vec();
+        request.get_mut(SEQUENCE).ok_or(Errno::INVAL)?.copy_from_slice(&sequence.to_ne_bytes());
+        self.send(&request)?;
         let mut disturbed = false;
         loop {
-            let Some(length) = self.receive(RecvFlags::empty())? else { continue };
-            for (head, body) in Messages(&self.received[..length]) {
+            let length = self.receive(RecvFlags::empty())?;
+            for (head, body) in Messages(&self.received[..length]).filter(|(head, _)| head.seq == sequence) {
                 disturbed |= head.flags & NLM_F_DUMP_INTR != 0;
-                match head.r#type {
-                    NLMSG_DONE if disturbed => return Err(SocketError::Disturbed),
-                    NLMSG_DONE => return Ok(()),
-                    NLMSG_ERROR => {
-                        let sequence = head.seq;
-                        return error_of(body)
-                            .map_or(Ok(()), |source| Err(SocketError::Refused { sequence, source }));
-                    }
-                    kind => each(kind, body),
+                if matches!(head.r#type, NLMSG_DONE | NLMSG_ERROR) {
+                    self.unread = false;
+                    return match error_of(body) {
+                        Some(source) => Err(SocketError::Refused { sequence, source }),
+                        None if disturbed => Err(SocketError::Disturbed),
+                        None => Ok(()),
+                    };
                 }
+                each(head.r#type, body);
             }
         }
     }
 
-    fn send(&self, buffer: &[u8]) -> Result<(), SocketError> {
+    fn send(&mut self, buffer: &[u8]) -> Result<(), SocketError> {
+        if self.unread {
+            self.drain(|_, _| {})?;
+        }
+        self.unread = true;
         send(&self.fd, buffer, SendFlags::empty())?;
         Ok(())
     }
 
-    /// None if there is nothing.
-    fn receive(&mut self, flags: RecvFlags) -> Result<Option<usize>, SocketError> {
-        match recv(&self.fd, &mut self.received[..], flags) {
-            Ok((length, _)) => Ok(Some(length)),
-            Err(Errno::AGAIN) => Ok(None),
-            Err(Errno::INTR) => Ok(Some(0)),
-            Err(errno) => Err(errno.into()),
-        }
+    fn receive(&mut self, flags: RecvFlags) -> Result<usize, Errno> {
+        rustix::io::retry_on_intr(|| recv(&self.fd, &mut self.received[..], flags).map(|(length, _)| length))
     }
 }
 
 /// What a message of an error says; none if it is only a yes.
-fn error_of(body: &[u8]) -> Option<io::Error> {
+pub(super) fn error_of(body: &[u8]) -> Option<io::Error> {
     let code = i32::from_ne_bytes(body.get(..4)?.try_into().ok()?);
-    (code != 0).then(|| io::Error::from_raw_os_error(-code))
+    (code < 0).then(|| io::Error::from_raw_os_error(code.saturating_neg()))
 }
 
 /// The messages of what was received.
-struct Messages<'a>(&'a [u8]);
+pub(super) struct Messages<'a>(pub &'a [u8]);
 
 impl<'a> Iterator for Messages<'a> {
     type Item = (Nlmsghdr, &'a [u8]);

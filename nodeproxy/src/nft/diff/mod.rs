@@ -1,0 +1,368 @@
+//! The desired table, by Service, and the steps from one state to the next. Pure.
+//!
+//! Two Services may claim the same address and port. One of them owns it in every set and map: the one whose cluster IP it is, or
+//! else the older. A [`Change`] takes effect in the [`Table`] immediately and can be reverted if the kernel rejects it.
+
+mod part;
+
+use std::collections::{BTreeMap, HashMap};
+
+use smallvec::SmallVec;
+
+pub(crate) use part::Part;
+pub use part::ServiceRules;
+
+use super::{
+    model::{Chain, Container, Element, Fragment, Key, Op},
+    shared::{Capacity, Entry, Route, SharedChain, SharedPart},
+    step::Step,
+};
+use crate::{endpoint::ServiceKey, names::Name};
+
+/// An element's place in a table.
+pub type Slot = (Container, Key);
+
+/// A table by its parts.
+#[derive(Debug, Default)]
+pub struct Table {
+    base: Fragment,
+    services: HashMap<ServiceKey, Box<Part>>,
+    claims: HashMap<Key, SmallVec<[ServiceKey; 1]>>,
+    /// Present in the shared layout.
+    pub(crate) capacity: Option<Capacity>,
+    /// The affinity ID that was assigned last.
+    pub(crate) last_id: u32,
+}
+
+/// What all sets and maps hold for one key.
+#[derive(Debug)]
+struct Held {
+    elements: Vec<Element>,
+    entries: Vec<Entry>,
+}
+
+/// Steps that the kernel has not confirmed yet.
+#[derive(Debug, Default)]
+#[must_use = "a change that the kernel rejected must be reverted"]
+pub struct Change {
+    base_before: Option<Fragment>,
+    capacity_before: Option<Capacity>,
+    before: Vec<(ServiceKey, Option<Part>)>,
+    /// The previous contents of the keys that may have changed.
+    elements: BTreeMap<Key, Held>,
+    /// The number of endpoints in changed routes.
+    slots: usize,
+    flushes: Vec<Op>,
+    set_deletes: Vec<Op>,
+    set_adds: Vec<Op>,
+    chain_adds: Vec<Op>,
+    rules: Vec<Step>,
+    stale: Vec<Name>,
+}
+
+impl Change {
+    /// The Services that it is about.
+    pub fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.before.iter().map(|(key, _)| key)
+    }
+
+    /// About how many steps it has; exact but for the elements.
+    pub fn len(&self) -> usize {
+        self.flushes.len()
+            + self.set_deletes.len()
+            + self.set_adds.len()
+            + self.chain_adds.len()
+            + self.rules.len()
+            + self.elements.len()
+            + self.slots
+    }
+
+    /// Whether there is nothing to do.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The chains that nothing leads to any more. They are empty then, and can be removed a little later: kernels before 6.2 hold on
+    /// to a chain for a moment after the last element that led there.
+    pub fn stale(&self) -> &[Name] {
+        &self.stale
+    }
+
+    /// Works out the steps from one part to its next state.
+    fn add_part(&mut self, old: &Fragment, new: &Fragment) {
+        let chains: HashMap<&str, &Chain> = old.chains.iter().map(|chain| (&*chain.name, chain)).collect();
+        let timeouts: HashMap<&str, u32> = old.affinity.iter().map(|set| (&*set.name, set.timeout)).collect();
+        let (mut kept_chains, mut kept_sets) = (0, 0);
+        // A set whose time changes is made anew, so the rules that use it are too.
+        let mut remade = Vec::new();
+        for set in &new.affinity {
+            match timeouts.get(&*set.name) {
+                Some(timeout) if *timeout == set.timeout => kept_sets += 1,
+                Some(_) => {
+                    kept_sets += 1;
+                    remade.push(&set.name);
+                    self.set_deletes.push(Op::DeleteSet(set.name.clone()));
+                    self.set_adds.push(Op::AddAffinitySet(set.clone()));
+                }
+                None => self.set_adds.push(Op::AddAffinitySet(set.clone())),
+            }
+        }
+        for chain in &new.chains {
+            match chains.get(&*chain.name) {
+                None => {
+                    self.chain_adds.push(add_chain(chain));
+                    self.add_rules(chain);
+                }
+                Some(before) => {
+                    kept_chains += 1;
+                    if before.rules != chain.rules || !remade.is_empty() {
+                        self.flushes.push(Op::FlushChain(chain.name.clone()));
+                        self.add_rules(chain);
+                    }
+                }
+            }
+        }
+        if kept_chains < old.chains.len() {
+            let new: std::collections::HashSet<&str> = new.chains.iter().map(|chain| &*chain.name).collect();
+            for chain in old.chains.iter().filter(|chain| !new.contains(&*chain.name)) {
+                self.flushes.push(Op::FlushChain(chain.name.clone()));
+                self.stale.push(chain.name.clone());
+            }
+        }
+        if kept_sets < old.affinity.len() {
+            let new: std::collections::HashSet<&str> = new.affinity.iter().map(|set| &*set.name).collect();
+            let gone = old.affinity.iter().filter(|set| !new.contains(&*set.name));
+            self.set_deletes.extend(gone.map(|set| Op::DeleteSet(set.name.clone())));
+        }
+    }
+
+    fn add_rules(&mut self, chain: &Chain) {
+        self.rules.extend(Step::rules(chain));
+    }
+
+    /// Rewrites the affinity chains that changed. The fragment creates and removes them.
+    fn add_affinity(&mut self, old: &SharedPart, new: &SharedPart) {
+        for chain in &new.affinity {
+            let before = old.affinity_chain(&chain.name);
+            if before != Some(chain) {
+                self.flushes.extend(before.map(|_| Op::FlushChain(chain.name.clone())));
+                self.rules.extend(Step::shared_rules(&chain.name, chain.rules()));
+            }
+        }
+    }
+}
+
+/// The step that makes a chain without its rules.
+pub fn add_chain(chain: &Chain) -> Op {
+    Op::AddChain(Chain { rules: Vec::new(), ..chain.clone() })
+}
+
+impl Table {
+    /// The part that all Services share.
+    pub const fn base(&self) -> &Fragment {
+        &self.base
+    }
+
+    /// The parts of the Services, in no order.
+    pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceRules)> {
+        self.services.iter().map(|(key, part)| (key, &part.rules))
+    }
+
+    /// Whether a Service has a part.
+    pub fn has(&self, key: &ServiceKey) -> bool {
+        self.services.contains_key(key)
+    }
+
+    /// All chains.
+    pub fn chains(&self) -> impl Iterator<Item = &Chain> {
+        self.base.chains.iter().chain(self.services.values().flat_map(|part| &part.rules.fragment.chains))
+    }
+
+    /// All sets of clients.
+    pub fn affinity(&self) -> impl Iterator<Item = &super::model::AffinitySet> {
+        self.services.values().flat_map(|part| &part.rules.fragment.affinity)
+    }
+
+    /// All elements, each once.
+    pub fn elements(&self) -> impl Iterator<Item = &Element> {
+        self.base.elements.iter().chain(self.claims.keys().flat_map(|key| self.owned(*key)))
+    }
+
+    /// The element in a slot, if the Service that owns the key has one there.
+    pub fn element(&self, (container, key): Slot) -> Option<&Element> {
+        self.elements_of(key).find(|element| element.container == container)
+    }
+
+    pub(crate) fn part(&self, key: &ServiceKey) -> Option<&Part> {
+        self.services.get(key).map(|part| &**part)
+    }
+
+    /// The route of the Service that owns a frontend.
+    pub(crate) fn route(&self, frontend: Key) -> Option<&Route> {
+        self.owner(frontend)?.shared.route(frontend)
+    }
+
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.claims.keys().filter_map(|key| self.route(*key))
+    }
+
+    /// The chains whose rules use the shared sets, including those of Services with affinity.
+    pub(crate) fn shared_chains(&self) -> impl Iterator<Item = SharedChain> {
+        let affinity = self.services.values().flat_map(|part| &part.shared.affinity);
+        (self.capacity.into_iter().flat_map(Capacity::chains))
+            .chain(affinity.map(|chain| SharedChain { name: chain.name.clone(), rules: chain.rules() }))
+    }
+
+    fn owner(&self, key: Key) -> Option<&Part> {
+        match (key, &self.claims.get(&key)?[..]) {
+            // All claims to an element of a plain set are equal.
+            (_, [only]) | (Key::Address(_) | Key::Connection(..), [only, ..]) => self.part(only),
+            (_, claims) => {
+                let parts = claims.iter().filter_map(|service| Some((self.part(service)?, service)));
+                parts.min_by_key(|(part, service)| (part.rank(key), *service)).map(|(part, _)| part)
+            }
+        }
+    }
+
+    fn owned(&self, key: Key) -> &[Element] {
+        self.owner(key).map_or(&[], |part| part.elements(key))
+    }
+
+    fn elements_of(&self, key: Key) -> impl Iterator<Item = &Element> {
+        self.owned(key).iter().chain(self.base.elements.iter().filter(move |element| element.key == key))
+    }
+
+    fn held(&self, key: Key) -> Held {
+        let entries = self.route(key).map(Route::entries).unwrap_or_default();
+        Held { elements: self.elements_of(key).cloned().collect(), entries }
+    }
+
+    /// Sets the part that belongs to no Service.
+    pub fn set_base(&mut self, base: Fragment, change: &mut Change) {
+        if self.base == base {
+            return;
+        }
+        change.add_part(&self.base, &base);
+        for element in self.base.elements.iter().chain(&base.elements) {
+            change.elements.entry(element.key).or_insert_with(|| self.held(element.key));
+        }
+        let before = std::mem::replace(&mut self.base, base);
+        change.base_before.get_or_insert(before);
+    }
+
+    /// Sets the part of a Service, or removes it.
+    pub fn set(&mut self, key: &ServiceKey, rules: Option<ServiceRules>, change: &mut Change) {
+        self.update(key, rules.map(|rules| Part::new(rules, SharedPart::default())), change);
+    }
+
+    /// [`Self::set`] for either layout.
+    pub(crate) fn update(&mut self, service: &ServiceKey, mut part: Option<Part>, change: &mut Change) {
+        let empty = Part::default();
+        let old = self.services.get(service).map_or(&empty, |part| &**part);
+        if let Some(part) = &mut part {
+            part.shared.inherit(&old.shared, &mut self.last_id);
+        }
+        if self.part(service) == part.as_ref() {
+            return;
+        }
+        let new = part.as_ref().unwrap_or(&empty);
+        change.add_part(&old.rules.fragment, &new.rules.fragment);
+        change.add_affinity(&old.shared, &new.shared);
+        for key in old.keys().chain(new.keys()) {
+            let [before, after] =
+                [old, new].map(|part| (part.elements(key), part.shared.route(key), part.rank(key)));
+            if before != after {
+                change.elements.entry(key).or_insert_with(|| {
+                    change.slots += after.1.or(before.1).map_or(0, |route| route.endpoints.len());
+                    self.held(key)
+                });
+            }
+        }
+        change.capacity_before = change.capacity_before.or(self.capacity);
+        let before = self.put(service, part);
+        change.before.push((service.clone(), before));
+    }
+
+    /// Replaces the part of a Service without computing steps, and returns the previous one.
+    pub(crate) fn put(&mut self, service: &ServiceKey, part: Option<Part>) -> Option<Part> {
+        let before = self.services.remove(service).map(|part| *part);
+        for key in before.iter().flat_map(Part::keys) {
+            if !part.as_ref().is_some_and(|part| part.claims(key))
+                && let Some(claims) = self.claims.get_mut(&key)
+            {
+                claims.retain(|claimant| claimant != service);
+                if claims.is_empty() {
+                    self.claims.remove(&key);
+                }
+            }
+        }
+        let Some(part) = part else { return before };
+        for key in part.keys().filter(|key| !before.as_ref().is_some_and(|before| before.claims(*key))) {
+            let claims = self.claims.entry(key).or_default();
+            if claims.last() != Some(service) {
+                claims.push(service.clone());
+            }
+        }
+        if let Some(capacity) = &mut self.capacity {
+            for (list, slots) in part.shared.routes.iter().flat_map(Route::sizes) {
+                capacity.grow(list, slots);
+            }
+        }
+        self.services.insert(service.clone(), Box::new(part));
+        before
+    }
+
+    /// The steps of a change in kube-proxy's layout. Nothing is used before it exists or removed while it is in use.
+    pub fn ops(&self, change: &Change) -> Vec<Op> {
+        self.steps(change).iter().filter_map(Step::op).cloned().collect()
+    }
+
+    /// [`Self::ops`] for either layout.
+    pub(crate) fn steps(&self, change: &Change) -> Vec<Step> {
+        let (mut steps, mut last) = (Vec::new(), Vec::new());
+        for (key, before) in &change.elements {
+            let after = self.held(*key);
+            let removed = before.elements.iter().filter(|element| !after.elements.contains(element));
+            steps.extend(removed.map(|element| Step::Op(Op::DeleteElement(element.clone()))));
+            last.extend(Step::entries(*key, &before.entries, &after.entries));
+            let added = after.elements.into_iter().filter(|element| !before.elements.contains(element));
+            last.extend(added.map(|element| Step::Op(Op::AddElement(element))));
+        }
+        for ops in [&change.flushes, &change.set_deletes, &change.set_adds, &change.chain_adds] {
+            steps.extend(ops.iter().cloned().map(Step::Op));
+        }
+        steps.extend_from_slice(&change.rules);
+        if let Some((before, after)) =
+            change.capacity_before.zip(self.capacity).filter(|(before, after)| before != after)
+        {
+            let before = before.chains();
+            for SharedChain { name, rules } in
+                after.chains().into_iter().filter(|chain| !before.contains(chain))
+            {
+                let exists = before.iter().any(|chain| chain.name == name);
+                steps.push(Step::Op(if exists {
+                    Op::FlushChain(name.clone())
+                } else {
+                    Op::AddChain(Chain::new(name.clone(), []))
+                }));
+                steps.extend(Step::shared_rules(&name, rules));
+            }
+        }
+        steps.extend(last);
+        steps
+    }
+
+    /// Undoes a change that the kernel rejected.
+    pub fn revert(&mut self, change: Change) {
+        for (key, before) in change.before.into_iter().rev() {
+            self.put(&key, before);
+        }
+        self.capacity = change.capacity_before.or(self.capacity);
+        if let Some(base) = change.base_before {
+            self.base = base;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,60 @@
+//! One Service's part of a table.
+
+use crate::nft::{
+    model::{Container, Element, Fragment, Key},
+    shared::SharedPart,
+};
+
+/// The rules of a Service, and its age.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ServiceRules {
+    /// When the Service was created. Of two Services with the same external address and port, the older gets the traffic.
+    pub created: i64,
+    /// Its chains, sets and elements.
+    pub fragment: Fragment,
+}
+
+/// Everything that a Service contributes to a table, searchable by key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub rules: ServiceRules,
+    pub shared: SharedPart,
+}
+
+impl Part {
+    pub(crate) fn new(mut rules: ServiceRules, mut shared: SharedPart) -> Self {
+        let elements = &mut rules.fragment.elements;
+        elements.sort_by_key(|element| (element.key, element.container));
+        elements.dedup_by_key(|element| (element.key, element.container));
+        elements.shrink_to_fit();
+        rules.fragment.chains.shrink_to_fit();
+        shared.routes.sort_by_key(|route| route.frontend);
+        shared.routes.dedup_by_key(|route| route.frontend);
+        shared.routes.shrink_to_fit();
+        Self { rules, shared }
+    }
+
+    /// The keys that it claims, possibly repeated.
+    pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
+        let routes = self.shared.routes.iter().map(|route| route.frontend);
+        self.rules.fragment.elements.iter().map(|element| element.key).chain(routes)
+    }
+
+    pub(super) fn claims(&self, key: Key) -> bool {
+        !self.elements(key).is_empty() || self.shared.route(key).is_some()
+    }
+
+    /// Its elements with this key, in all containers.
+    pub(super) fn elements(&self, key: Key) -> &[Element] {
+        let all = &self.rules.fragment.elements;
+        &all[all.partition_point(|element| element.key < key)
+            ..all.partition_point(|element| element.key <= key)]
+    }
+
+    /// Orders claims to `key`, strongest first: a cluster IP, then the older Service.
+    pub(super) fn rank(&self, key: Key) -> (bool, i64) {
+        let cluster_ip = matches!(key, Key::AddressAndPort(ip, ..)
+            if self.elements(Key::Address(ip)).iter().any(|element| element.container == Container::ClusterIps));
+        (!cluster_ip, self.rules.created)
+    }
+}

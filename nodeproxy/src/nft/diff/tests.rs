@@ -1,0 +1,69 @@
+use super::*;
+use crate::{
+    endpoint::Protocol,
+    nft::model::{AffinitySet, Rule, Statement, Verdict},
+};
+
+fn rules(created: i64, chain: &str, statement: Statement) -> ServiceRules {
+    let key = Key::Port(Protocol::Tcp, 30_000);
+    let verdict = Some(Verdict::Goto(chain.into()));
+    let element = Element { container: Container::ServiceNodePorts, key, verdict, comment: None };
+    let chains = vec![Chain::new(chain, [Rule::new([statement])])];
+    ServiceRules { created, fragment: Fragment { chains, affinity: Vec::new(), elements: vec![element] } }
+}
+
+fn apply(table: &mut Table, key: &ServiceKey, rules: Option<ServiceRules>) -> Vec<Op> {
+    let mut change = Change::default();
+    table.set(key, rules, &mut change);
+    table.ops(&change)
+}
+
+#[test]
+fn a_changed_rule_is_two_steps() {
+    let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
+    assert_eq!(apply(&mut table, &key, Some(rules(1, "x", Statement::Drop))).len(), 3);
+    let ops = apply(&mut table, &key, Some(rules(1, "x", Statement::Reject)));
+    assert!(matches!(&ops[..], [Op::FlushChain(_), Op::AddRule { .. }]), "{ops:?}");
+    assert!(apply(&mut table, &key, Some(rules(1, "x", Statement::Reject))).is_empty());
+}
+
+#[test]
+fn the_older_service_owns_a_contested_frontend() {
+    let mut table = Table::default();
+    let (old, young) = (ServiceKey::new("z", "old"), ServiceKey::new("a", "young"));
+    apply(&mut table, &old, Some(rules(1, "old", Statement::Drop)));
+    let ops = apply(&mut table, &young, Some(rules(2, "young", Statement::Drop)));
+    assert!(!ops.iter().any(|op| matches!(op, Op::AddElement(_) | Op::DeleteElement(_))), "{ops:?}");
+    let ops = apply(&mut table, &old, None);
+    assert!(matches!(&ops[..], [Op::DeleteElement(_), Op::FlushChain(_), Op::AddElement(_)]), "{ops:?}");
+    assert!(apply(&mut table, &young, None).iter().any(|op| matches!(op, Op::DeleteElement(_))));
+    assert_eq!(table.elements().count(), 0);
+}
+
+#[test]
+fn a_change_that_failed_leaves_no_trace() {
+    let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
+    apply(&mut table, &key, Some(rules(1, "x", Statement::Drop)));
+    let mut change = Change::default();
+    table.set(&key, Some(rules(1, "y", Statement::Drop)), &mut change);
+    table.set(&ServiceKey::new("a", "c"), Some(rules(0, "c", Statement::Drop)), &mut change);
+    table.revert(change);
+    assert_eq!(table.chains().map(|chain| &*chain.name).collect::<Vec<_>>(), ["x"]);
+    assert!(matches!(&table.elements().next().unwrap().verdict, Some(Verdict::Goto(to)) if &**to == "x"));
+}
+
+#[test]
+fn a_set_with_another_time_is_made_anew_after_its_rules_are_gone() {
+    let (mut table, key) = (Table::default(), ServiceKey::new("a", "b"));
+    let with = |timeout| {
+        let mut rules = rules(1, "x", Statement::Remember("affinity-x".into()));
+        rules.fragment.affinity.push(AffinitySet { name: "affinity-x".into(), timeout });
+        Some(rules)
+    };
+    apply(&mut table, &key, with(1));
+    let ops = apply(&mut table, &key, with(2));
+    assert!(
+        matches!(&ops[..], [Op::FlushChain(_), Op::DeleteSet(_), Op::AddAffinitySet(_), Op::AddRule { .. }]),
+        "{ops:?}"
+    );
+}

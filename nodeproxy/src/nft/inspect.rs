@@ -1,0 +1,137 @@
+//! Reads the endpoints of one Service back from the kernel. Works on both layouts and on the table that kube-proxy writes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
+
+use service_api::address::Family;
+
+use super::{
+    model::{Container, Key},
+    netlink::Netlink,
+    run::{Kernel as _, RunError},
+    shared::Route,
+    wire::{RawVerdict, Snapshot},
+};
+use crate::{
+    endpoint::{Place, ServiceKey},
+    names::Name,
+};
+
+/// An address and port of a Service, or one of its node ports, as the kernel has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Frontend {
+    /// The family of the table.
+    pub family: Family,
+    /// [`Key::AddressAndPort`], or [`Key::Port`] for a node port.
+    pub key: Key,
+    /// Where connections go. If empty, they are rejected or dropped.
+    pub endpoints: BTreeSet<Place>,
+    /// Where external clients go instead, under `externalTrafficPolicy: Local`.
+    pub external: Option<BTreeSet<Place>>,
+}
+
+/// The frontends of `service` in the calling thread's network namespace. Empty if the kernel has no rules for it.
+pub fn service_endpoints(service: &ServiceKey, families: &[Family]) -> Result<Vec<Frontend>, RunError> {
+    let mut kernel = Netlink::open()?;
+    let mut frontends = Vec::new();
+    let infix = format!("-{service}/");
+    // Chains are named `KIND-HASH-namespace/name/...`.
+    let is_its_chain =
+        |name: &str| name.match_indices('-').nth(1).is_some_and(|(at, _)| name[at..].starts_with(&infix));
+    for &family in families {
+        let mut snapshot = kernel.read(family)?;
+        let chains = snapshot.chains.iter().filter(|(name, _)| is_its_chain(name));
+        let sets: Vec<Name> =
+            chains.flat_map(|(_, chain)| &chain.rules).flat_map(|rule| rule.own.clone()).collect();
+        for set in sets {
+            kernel.read_set(family, &set, &mut snapshot)?;
+        }
+        frontends.extend(find(&snapshot, family, service, is_its_chain).into_values());
+    }
+    Ok(frontends)
+}
+
+fn find(
+    snapshot: &Snapshot,
+    family: Family,
+    service: &ServiceKey,
+    is_its_chain: impl Fn(&str) -> bool,
+) -> BTreeMap<Key, Frontend> {
+    let empty = |key| Frontend { family, key, endpoints: BTreeSet::new(), external: None };
+    let mut found = BTreeMap::new();
+    let routes = snapshot.entries.iter().filter_map(|(key, entries)| Route::from_entries(*key, entries));
+    for route in routes.filter(|route| route.service == *service) {
+        let external = (!route.local.is_empty()).then(|| route.local.into_iter().collect());
+        let endpoints = route.endpoints.into_iter().collect();
+        found.insert(route.frontend, Frontend { endpoints, external, ..empty(route.frontend) });
+    }
+    // A Service's own chains come before the shared maps.
+    for ((container, key), element) in &snapshot.elements {
+        if matches!(container, Container::ServiceIps | Container::ServiceNodePorts)
+            && let Some(RawVerdict::Goto(chain)) = &element.jump
+            && is_its_chain(chain)
+        {
+            let mut frontend = empty(*key);
+            follow(snapshot, chain, false, &mut frontend, &mut BTreeSet::new());
+            found.insert(*key, frontend);
+        }
+    }
+    for ((container, key), element) in &snapshot.elements {
+        if matches!(container, Container::NoEndpointServices | Container::NoEndpointNodePorts)
+            && element.comment.as_deref().and_then(|text| text.split(':').next()) == Some(service.as_str())
+        {
+            found
+                .entry(*key)
+                .and_modify(|frontend| frontend.external = Some(BTreeSet::new()))
+                .or_insert_with(|| empty(*key));
+        }
+    }
+    found
+}
+
+/// Adds the endpoints that `chain` leads to.
+fn follow(
+    snapshot: &Snapshot,
+    chain: &Name,
+    external: bool,
+    frontend: &mut Frontend,
+    seen: &mut BTreeSet<(Name, bool)>,
+) {
+    if !seen.insert((chain.clone(), external)) {
+        return;
+    }
+    for rule in snapshot.chains.get(chain).into_iter().flat_map(|chain| &chain.rules) {
+        let list = if external { frontend.external.get_or_insert_default() } else { &mut frontend.endpoints };
+        list.extend(rule.endpoints(snapshot));
+        for next in rule.targets(snapshot) {
+            follow(snapshot, next, external || next.starts_with("local-"), frontend, seen);
+        }
+    }
+}
+
+/// Formats frontends as a table with a header.
+pub fn table(frontends: &[Frontend]) -> String {
+    let mut rows = vec![("FRONTEND".to_owned(), "CLIENTS", "ENDPOINTS".to_owned())];
+    let list = |places: &BTreeSet<Place>| {
+        let places: Vec<String> = places.iter().map(Place::to_string).collect();
+        if places.is_empty() { "<none>".to_owned() } else { places.join(",") }
+    };
+    for frontend in frontends {
+        let name = match frontend.key {
+            Key::AddressAndPort(ip, protocol, port) => format!("{}/{protocol}", Place { ip, port }),
+            Key::Port(protocol, port) => format!("<{}-node>:{port}/{protocol}", frontend.family),
+            Key::Address(_) | Key::Connection(..) => continue,
+        };
+        let clients = if frontend.external.is_some() { "internal" } else { "all" };
+        rows.push((name.clone(), clients, list(&frontend.endpoints)));
+        rows.extend(frontend.external.as_ref().map(|external| (name, "external", list(external))));
+    }
+    let width = rows.iter().map(|(name, ..)| name.len()).max().unwrap_or(0);
+    rows.into_iter().fold(String::new(), |mut text, (name, clients, endpoints)| {
+        let _ = writeln!(text, "{name:width$}   {clients:8}   {endpoints}");
+        text
+    })
+}

@@ -1,0 +1,88 @@
+//! Follows the kernel's nftables notifications to find out when another process changes the proxy's tables.
+
+use std::{io, os::fd::OwnedFd};
+
+use service_api::address::Family;
+use tokio::io::{Interest, unix::AsyncFd};
+
+use super::{
+    run::Interference,
+    wire::{Kind, Socket, SocketError, family_number, generation_of, is_our_table},
+};
+
+/// The mask of the multicast group `NFNLGRP_NFTABLES`.
+const NFTABLES_GROUP: u32 = 1 << 6;
+
+/// Wakes a task when nftables notifications arrive.
+#[derive(Debug)]
+pub struct Notifications(AsyncFd<OwnedFd>);
+
+impl Notifications {
+    /// Waits for new notifications, which `Syncer::notified` then reads. Cancel safe.
+    pub async fn readable(&self) {
+        match self.0.ready(Interest::READABLE | Interest::ERROR).await {
+            Ok(mut guard) => guard.clear_ready(),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Monitor {
+    socket: Socket,
+    /// The netlink port that sends the proxy's own transactions.
+    own_port: u32,
+    /// The last generation whose notifications are accounted for.
+    generation: Option<u32>,
+    pending: [(Family, Interference); 2],
+}
+
+impl Monitor {
+    pub(super) fn open(own_port: u32) -> Result<Self, SocketError> {
+        let pending = [Family::V4, Family::V6].map(|family| (family, Interference::None));
+        Ok(Self { socket: Socket::subscribe(NFTABLES_GROUP)?, own_port, generation: None, pending })
+    }
+
+    #[allow(
+        deprecated,
+        reason = "the replacement is unsafe, and an OwnedFd that is never exposed stays open"
+    )]
+    pub(super) fn notifications(&self) -> io::Result<Notifications> {
+        AsyncFd::with_interest(self.socket.duplicate()?, Interest::READABLE | Interest::ERROR)
+            .map(Notifications)
+    }
+
+    /// Reads the queued notifications. Returns false if some were lost; call [`Self::resume`] then.
+    pub(super) fn drain(&mut self) -> bool {
+        let complete = self.socket.drain(|head, body| {
+            if head.r#type == Kind::NewGeneration.number() {
+                self.generation = generation_of(body);
+            } else if head.pid != self.own_port && is_our_table(body) {
+                for (family, pending) in &mut self.pending {
+                    if body.first() == Some(&family_number(*family)) {
+                        *pending = Interference::Certain;
+                    }
+                }
+            }
+        });
+        complete.unwrap_or(false)
+    }
+
+    /// Continues at `generation` after a loss. The loss is harmless if the proxy's own last transaction is the only one missing.
+    pub(super) fn resume(&mut self, generation: Option<u32>, after_own_commit: bool) {
+        let next = self.generation.map(|generation| generation.wrapping_add(1));
+        if !(after_own_commit && next.is_some() && next == generation) {
+            for (_, pending) in &mut self.pending {
+                *pending = Interference::Possible.max(*pending);
+            }
+        }
+        self.generation = generation;
+    }
+
+    /// Returns and resets what is known about one family's table.
+    pub(super) fn take(&mut self, family: Family) -> Interference {
+        let pending = self.pending.iter_mut().find(|(of, _)| *of == family);
+        pending.map_or(Interference::None, |(_, pending)| std::mem::replace(pending, Interference::None))
+    }
+}

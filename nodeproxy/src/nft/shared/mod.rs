@@ -1,0 +1,210 @@
+//! The model of the shared layout, in which all Services use the same maps and chains. Pure.
+//!
+//! A *frontend* is an address and port, or a node port. Its endpoints fill slots `0..n` of a map. A second set holds `n` rounded up
+//! to a power of two, which selects the chain that draws a slot. None of these elements holds a verdict, so the kernel does not
+//! revalidate the table when they change.
+
+mod rules;
+mod sets;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) use rules::{Capacity, ENTRY_CHAIN, SharedChain, Term};
+pub(crate) use sets::{AFFINITY_CLIENTS, Field, FrontendKind, List, Policy, SharedSet};
+
+use super::model::{Key, Statement};
+use crate::{
+    endpoint::{Place, Protocol, ServiceKey},
+    names::Name,
+};
+
+/// Where the traffic of one frontend goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Route {
+    pub frontend: Key,
+    pub service: ServiceKey,
+    pub policy: Policy,
+    /// The endpoints, in slot order.
+    pub endpoints: Vec<Place>,
+    /// The endpoints for external clients under [`Policy::ExternalLocal`], in slot order.
+    pub local: Vec<Place>,
+}
+
+/// An element of a shared set, without the frontend that starts its key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Entry {
+    Slot {
+        local: bool,
+        slot: u32,
+        endpoint: Place,
+    },
+    Size {
+        local: bool,
+        slots: u32,
+    },
+    /// The Service is stored as the element's comment.
+    Frontend {
+        policy: Policy,
+        service: ServiceKey,
+    },
+}
+
+impl Entry {
+    /// The set that holds this entry of `frontend`.
+    pub(crate) const fn set(&self, frontend: Key) -> SharedSet {
+        let kind = FrontendKind::of(frontend);
+        match *self {
+            Self::Slot { local, .. } => SharedSet::Endpoints(List { kind, local }),
+            Self::Size { local, .. } => SharedSet::Sizes(List { kind, local }),
+            Self::Frontend { policy, .. } => SharedSet::Frontends(kind, policy),
+        }
+    }
+}
+
+impl Route {
+    /// The route that sorted entries describe, if they include the frontend's own entry.
+    pub(crate) fn from_entries(frontend: Key, entries: &[Entry]) -> Option<Self> {
+        let Entry::Frontend { policy, service } = entries.last()?.clone() else { return None };
+        let mut route = Self { frontend, service, policy, endpoints: Vec::new(), local: Vec::new() };
+        for entry in entries {
+            match entry {
+                Entry::Slot { local: true, endpoint, .. } => route.local.push(*endpoint),
+                Entry::Slot { local: false, endpoint, .. } => route.endpoints.push(*endpoint),
+                _ => {}
+            }
+        }
+        Some(route)
+    }
+
+    pub(crate) fn list(&self, local: bool) -> &[Place] {
+        if local { &self.local } else { &self.endpoints }
+    }
+
+    /// The size class of each list that has endpoints.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (List, u32)> {
+        [false, true].into_iter().filter(|local| !self.list(*local).is_empty()).map(|local| {
+            let slots = u32::try_from(self.list(local).len().next_power_of_two()).unwrap_or(1 << 31);
+            (List { kind: FrontendKind::of(self.frontend), local }, slots)
+        })
+    }
+
+    /// The elements that implement the route, sorted.
+    pub(crate) fn entries(&self) -> Vec<Entry> {
+        let mut entries = Vec::with_capacity(self.endpoints.len() + self.local.len() + 3);
+        for local in [false, true] {
+            entries.extend((0..).zip(self.list(local)).map(|(slot, &endpoint)| Entry::Slot {
+                local,
+                slot,
+                endpoint,
+            }));
+        }
+        entries.extend(self.sizes().map(|(list, slots)| Entry::Size { local: list.local, slots }));
+        entries.push(Entry::Frontend { policy: self.policy, service: self.service.clone() });
+        entries
+    }
+}
+
+/// The rules of a Service port's chain under session affinity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AffinityChain {
+    pub name: Name,
+    /// Identifies the Service port. Its `service-` and `local-` chains share their clients.
+    pub port: (Protocol, u16),
+    /// In seconds.
+    pub timeout: u32,
+    /// Each endpoint, with the ID under which [`SharedSet::Affinity`] records its clients.
+    pub endpoints: Vec<(Place, u32)>,
+}
+
+impl AffinityChain {
+    /// Known clients first, then a uniform choice. If the set is full, no rule matches a new client and the shared maps serve it.
+    pub(crate) fn rules(&self) -> Vec<Vec<Term>> {
+        let rule = |condition, &(endpoint, id): &(Place, u32)| {
+            vec![
+                Term::Plain(Statement::ProtocolIs(self.port.0)),
+                condition,
+                Term::RecordClient { id, timeout: self.timeout },
+                Term::Plain(Statement::SendTo(endpoint)),
+            ]
+        };
+        let count = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
+        let known = self.endpoints.iter().map(|endpoint| rule(Term::IsClient(endpoint.1), endpoint));
+        let new =
+            (1..=count).rev().zip(&self.endpoints).map(|(left, endpoint)| rule(Term::OneIn(left), endpoint));
+        known.chain(new).collect()
+    }
+}
+
+/// What one Service contributes to the shared layout. Empty in kube-proxy's layout.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct SharedPart {
+    /// Sorted by frontend.
+    pub routes: Vec<Route>,
+    pub affinity: Vec<AffinityChain>,
+}
+
+impl SharedPart {
+    pub(crate) fn route(&self, frontend: Key) -> Option<&Route> {
+        self.routes.get(self.routes.binary_search_by_key(&frontend, |route| route.frontend).ok()?)
+    }
+
+    pub(crate) fn affinity_chain(&self, name: &Name) -> Option<&AffinityChain> {
+        self.affinity.iter().find(|chain| chain.name == *name)
+    }
+
+    /// Gives endpoints the slots and affinity IDs that they have in `previous`.
+    ///
+    /// Other endpoints get new IDs after `last_id`, so that one that returns does not reclaim clients that have moved.
+    pub(crate) fn inherit(&mut self, previous: &Self, last_id: &mut u32) {
+        for route in &mut self.routes {
+            if let Some(previous) = previous.route(route.frontend) {
+                keep_slots(&mut route.endpoints, &previous.endpoints);
+                keep_slots(&mut route.local, &previous.local);
+            }
+        }
+        let mut ids = BTreeMap::new();
+        for chain in &previous.affinity {
+            ids.extend(
+                chain.endpoints.iter().map(|&(endpoint, id)| ((chain.port, chain.timeout, endpoint), id)),
+            );
+        }
+        for chain in &mut self.affinity {
+            for (endpoint, id) in &mut chain.endpoints {
+                *id = *ids.entry((chain.port, chain.timeout, *endpoint)).or_insert_with(|| {
+                    *last_id = last_id.wrapping_add(1);
+                    *last_id
+                });
+            }
+        }
+    }
+}
+
+/// Reorders distinct `endpoints` so that as many as possible keep their index in `previous`.
+fn keep_slots(endpoints: &mut Vec<Place>, previous: &[Place]) {
+    let mut unplaced: BTreeSet<Place> = endpoints.iter().copied().collect();
+    let kept: Vec<_> = (0..endpoints.len()).map(|slot| unplaced.take(previous.get(slot)?)).collect();
+    endpoints.clear();
+    endpoints.extend(kept.into_iter().filter_map(|kept| kept.or_else(|| unplaced.pop_first())));
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+
+    use super::*;
+
+    fn places(ports: &[u16]) -> Vec<Place> {
+        ports.iter().map(|&port| Place { ip: [10, 0, 0, 1].into(), port }).collect()
+    }
+
+    #[rstest]
+    #[case::last_fills_the_gap(&[1, 2, 3, 4], &[2, 3, 4], &[4, 2, 3])]
+    #[case::new_is_appended(&[4, 2, 3], &[1, 2, 3, 4], &[4, 2, 3, 1])]
+    #[case::replaced_in_place(&[1, 2, 3], &[1, 3, 9], &[1, 9, 3])]
+    #[case::duplicate_in_the_kernel(&[2, 2], &[1, 2], &[2, 1])]
+    fn endpoints_keep_their_slots(#[case] previous: &[u16], #[case] now: &[u16], #[case] slots: &[u16]) {
+        let mut endpoints = places(now);
+        keep_slots(&mut endpoints, &places(previous));
+        assert_eq!(endpoints, places(slots));
+    }
+}

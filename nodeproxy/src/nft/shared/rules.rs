@@ -1,0 +1,99 @@
+//! The chains of the shared layout that depend on neither Services nor settings.
+
+use super::sets::{FrontendKind, List, SharedSet};
+use crate::{names::Name, nft::model::Statement};
+
+/// The chain through which packets enter the shared layout.
+pub(crate) const ENTRY_CHAIN: &str = "shared/services";
+/// Draws per connection. More than half of the slots are filled, so fewer than one connection in 65,536 misses every time.
+const DRAWS: usize = 16;
+
+/// A part of a rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Term {
+    Plain(Statement),
+    /// The packet's frontend is in this set.
+    FrontendIn(SharedSet),
+    /// The frontend's list has this size class.
+    SizeIs(List, u32),
+    /// Draws a slot below this number, and rewrites the destination if the slot is filled.
+    Draw(List, u32),
+    /// The source is a client of the endpoint with this ID.
+    IsClient(u32),
+    /// Records the source as a client for `timeout` seconds.
+    RecordClient {
+        id: u32,
+        timeout: u32,
+    },
+    /// Matches one packet in so many, at random.
+    OneIn(u32),
+}
+
+/// A chain whose rules use the shared sets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SharedChain {
+    pub name: Name,
+    pub rules: Vec<Vec<Term>>,
+}
+
+/// The largest size class that has a chain, for each list. It only grows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Capacity([u32; 4]);
+
+impl Default for Capacity {
+    fn default() -> Self {
+        Self([32; 4])
+    }
+}
+
+impl Capacity {
+    pub(crate) fn grow(&mut self, list: List, slots: u32) {
+        self.0[list.index()] = self.0[list.index()].max(slots);
+    }
+
+    /// Grows to include the chains that already exist.
+    pub(crate) fn adopt(&mut self, exists: impl Fn(&str) -> bool) {
+        for list in List::all() {
+            for slots in classes(u32::MAX).take_while(|slots| exists(&draw_chain_name(list, *slots))) {
+                self.grow(list, slots);
+            }
+        }
+    }
+
+    /// All chains, each after those of them that it refers to.
+    pub(crate) fn chains(self) -> Vec<SharedChain> {
+        let mut chains = Vec::new();
+        for list in List::all() {
+            let mut rules = Vec::new();
+            for slots in classes(self.0[list.index()]) {
+                let name = draw_chain_name(list, slots);
+                rules.push(vec![Term::SizeIs(list, slots), Term::Plain(Statement::Jump(name.clone()))]);
+                let mut draws = vec![vec![Term::Draw(list, slots)]];
+                // The classes 1 and 2 are always full, and so is the lower half of any other.
+                if slots > 2 {
+                    draws.resize(DRAWS, vec![Term::Draw(list, slots)]);
+                    draws.push(vec![Term::Draw(list, slots / 2)]);
+                }
+                chains.push(SharedChain { name, rules: draws });
+            }
+            // For a packet that is in these chains while a transaction changes the size class.
+            rules.push(vec![Term::Draw(list, 1)]);
+            chains.push(SharedChain { name: list.chain(), rules });
+        }
+        for kind in FrontendKind::ALL {
+            let sets = kind.policies().iter().map(|policy| SharedSet::Frontends(kind, *policy));
+            let rules =
+                sets.map(|set| vec![Term::FrontendIn(set), Term::Plain(Statement::Goto(set.chain()))]);
+            chains.push(SharedChain { name: kind.chain(), rules: rules.collect() });
+        }
+        chains
+    }
+}
+
+fn classes(largest: u32) -> impl Iterator<Item = u32> {
+    (0..=largest.ilog2()).map(|power| 1 << power)
+}
+
+fn draw_chain_name(list: List, slots: u32) -> Name {
+    format!("{}/pick-{slots}", list.chain()).into()
+}

@@ -1,0 +1,150 @@
+//! The sets and maps of the shared layout: their names and types.
+
+use crate::{names::Name, nft::model::Key};
+
+/// How many pairs of client and endpoint [`SharedSet::Affinity`] holds.
+pub(crate) const AFFINITY_CLIENTS: u32 = 1 << 20;
+
+/// How a frontend is recognised.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FrontendKind {
+    Address,
+    NodePort,
+}
+
+impl FrontendKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Address, Self::NodePort];
+
+    pub(crate) const fn of(frontend: Key) -> Self {
+        if matches!(frontend, Key::Port(..)) { Self::NodePort } else { Self::Address }
+    }
+
+    /// The chain that looks up the policy of a frontend.
+    pub(crate) fn chain(self) -> Name {
+        match self {
+            Self::Address => "shared/ips".into(),
+            Self::NodePort => "shared/nodeports".into(),
+        }
+    }
+
+    pub(crate) const fn policies(self) -> &'static [Policy] {
+        match self {
+            Self::Address => &[Policy::Internal, Policy::External, Policy::ExternalLocal],
+            Self::NodePort => &[Policy::External, Policy::ExternalLocal],
+        }
+    }
+}
+
+/// What happens to a connection before its endpoint is chosen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Policy {
+    /// A cluster IP: nothing.
+    Internal,
+    /// `externalTrafficPolicy: Cluster`: it is masqueraded.
+    External,
+    /// `externalTrafficPolicy: Local`: an external client gets the local list.
+    ExternalLocal,
+}
+
+/// One of the four endpoint maps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct List {
+    pub kind: FrontendKind,
+    pub local: bool,
+}
+
+impl List {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        FrontendKind::ALL.into_iter().flat_map(|kind| [false, true].map(|local| Self { kind, local }))
+    }
+
+    /// The position in [`Self::all`].
+    pub(super) const fn index(self) -> usize {
+        self.kind as usize * 2 + self.local as usize
+    }
+
+    /// The chain that sends a connection to an endpoint of this list.
+    pub(crate) fn chain(self) -> Name {
+        SharedSet::Endpoints(self).chain()
+    }
+}
+
+/// A part of a key or value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Field {
+    Source,
+    Destination,
+    Protocol,
+    Port,
+    Number,
+}
+
+/// A set or map of the shared layout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SharedSet {
+    /// The frontends that have a policy.
+    Frontends(FrontendKind, Policy),
+    /// Frontend and size class.
+    Sizes(List),
+    /// From frontend and slot to endpoint.
+    Endpoints(List),
+    /// Client address and endpoint ID. Packets add the elements.
+    Affinity,
+}
+
+impl SharedSet {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        (FrontendKind::ALL.into_iter())
+            .flat_map(|kind| kind.policies().iter().map(move |policy| Self::Frontends(kind, *policy)))
+            .chain(List::all().flat_map(|list| [Self::Sizes(list), Self::Endpoints(list)]))
+            .chain([Self::Affinity])
+    }
+
+    pub(crate) fn by_name(name: &str) -> Option<Self> {
+        Self::all().find(|set| set.name() == name)
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Frontends(_, Policy::Internal) => "internal-ips",
+            Self::Frontends(FrontendKind::Address, Policy::External) => "external-ips",
+            Self::Frontends(FrontendKind::Address, Policy::ExternalLocal) => "external-local-ips",
+            Self::Frontends(FrontendKind::NodePort, Policy::External) => "external-nodeports",
+            Self::Frontends(FrontendKind::NodePort, Policy::ExternalLocal) => "external-local-nodeports",
+            Self::Sizes(list) => {
+                ["sizes", "local-sizes", "nodeport-sizes", "nodeport-local-sizes"][list.index()]
+            }
+            Self::Endpoints(list) => {
+                ["endpoints", "local-endpoints", "nodeport-endpoints", "nodeport-local-endpoints"]
+                    [list.index()]
+            }
+            Self::Affinity => "affinity-clients",
+        }
+    }
+
+    /// The chain that serves this set. The slash makes kube-proxy remove the chain when it takes the table over.
+    pub(crate) fn chain(self) -> Name {
+        format!("shared/{}", self.name()).into()
+    }
+
+    pub(crate) const fn key(self) -> &'static [Field] {
+        use Field::{Destination, Number, Port, Protocol, Source};
+        match self {
+            Self::Frontends(FrontendKind::Address, _) => &[Destination, Protocol, Port],
+            Self::Frontends(FrontendKind::NodePort, _) => &[Protocol, Port],
+            Self::Sizes(list) | Self::Endpoints(list) => match list.kind {
+                FrontendKind::Address => &[Destination, Protocol, Port, Number],
+                FrontendKind::NodePort => &[Protocol, Port, Number],
+            },
+            Self::Affinity => &[Source, Number],
+        }
+    }
+
+    /// The type of the values, if this is a map.
+    pub(crate) const fn value(self) -> Option<&'static [Field]> {
+        match self {
+            Self::Endpoints(_) => Some(&[Field::Destination, Field::Port]),
+            _ => None,
+        }
+    }
+}

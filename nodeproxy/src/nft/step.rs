@@ -1,0 +1,77 @@
+//! The steps of a transaction, in either layout.
+
+use std::fmt;
+
+use super::{
+    model::{Chain, Key, Op},
+    shared::{Entry, SharedSet, Term},
+};
+use crate::names::Name;
+
+/// An [`Op`], or an operation that only the shared layout uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Step {
+    Op(Op),
+    AddSet(SharedSet),
+    AddRule { chain: Name, terms: Vec<Term> },
+    AddEntry(Key, Entry),
+    DeleteEntry(Key, Entry),
+}
+
+impl From<Op> for Step {
+    fn from(op: Op) -> Self {
+        Self::Op(op)
+    }
+}
+
+impl Step {
+    pub(crate) const fn op(&self) -> Option<&Op> {
+        match self {
+            Self::Op(op) => Some(op),
+            _ => None,
+        }
+    }
+
+    /// The steps that add the rules of `chain`.
+    pub(crate) fn rules(chain: &Chain) -> impl Iterator<Item = Self> {
+        chain.rules.iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule: rule.clone() }.into())
+    }
+
+    /// The steps that add `rules` to `chain`.
+    pub(crate) fn shared_rules(chain: &Name, rules: Vec<Vec<Term>>) -> impl Iterator<Item = Self> {
+        rules.into_iter().map(|terms| Self::AddRule { chain: chain.clone(), terms })
+    }
+
+    /// The steps from one sorted list of a frontend's entries to another.
+    pub(crate) fn entries(frontend: Key, old: &[Entry], new: &[Entry]) -> impl Iterator<Item = Self> {
+        let removed = old.iter().filter(move |entry| new.binary_search(entry).is_err());
+        let added = new.iter().filter(move |entry| old.binary_search(entry).is_err());
+        (removed.map(move |entry| Self::DeleteEntry(frontend, entry.clone())))
+            .chain(added.map(move |entry| Self::AddEntry(frontend, entry.clone())))
+    }
+}
+
+/// Names the operation and its object. The contents are left out: a rule can list thousands of endpoints.
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (action, object): (&str, &str) = match self {
+            Self::Op(Op::AddTable) => ("add table", crate::names::TABLE),
+            Self::Op(Op::DeleteTable) => ("delete table", crate::names::TABLE),
+            Self::Op(Op::AddContainer(container)) => ("add set", container.name()),
+            Self::Op(Op::AddAffinitySet(set)) => ("add set", &set.name),
+            Self::AddSet(set) => ("add set", set.name()),
+            Self::Op(Op::DeleteSet(name)) => ("delete set", name),
+            Self::Op(Op::AddChain(chain)) => ("add chain", &chain.name),
+            Self::Op(Op::FlushChain(name)) => ("flush chain", name),
+            Self::Op(Op::DeleteChain(name)) => ("delete chain", name),
+            Self::Op(Op::AddRule { chain, .. }) | Self::AddRule { chain, .. } => {
+                ("add a rule to chain", chain)
+            }
+            Self::Op(Op::AddElement(element)) => ("add an element to", element.container.name()),
+            Self::AddEntry(frontend, entry) => ("add an element to", entry.set(*frontend).name()),
+            Self::Op(Op::DeleteElement(element)) => ("delete an element of", element.container.name()),
+            Self::DeleteEntry(frontend, entry) => ("delete an element of", entry.set(*frontend).name()),
+        };
+        write!(f, "{action} {object}")
+    }
+}

@@ -1,0 +1,114 @@
+//! Fuzzes the decoder with mutations of valid messages. Set `FUZZ_ROUNDS` for a longer run.
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use service_api::address::Family;
+
+use super::{
+    OwnNames, Snapshot, encode, generation_of, is_our_table, lower_step,
+    socket::{Messages, error_of},
+};
+use crate::{
+    endpoint::{Place, Protocol, ServiceKey},
+    nft::{
+        model::{Base, BaseKind, Chain, Container, Element, Hook, Key, Op, Rule, Side, Statement, Verdict},
+        shared::{AffinityChain, Policy, Route, SharedSet},
+        step::Step,
+    },
+};
+
+/// Steps that use every kind of message and instruction. The kernel's dumps have the same format as these requests.
+fn corpus(family: Family) -> Vec<Step> {
+    let ip = if family == Family::V4 { "10.0.0.1" } else { "fd00::1" }.parse().unwrap();
+    let (place, key) = (Place { ip, port: 80 }, Key::AddressAndPort(ip, Protocol::Udp, 53));
+    let rules = [
+        Rule::new([Statement::ConnectionIsNew, Statement::Mark(1), Statement::Masquerade]).because("comment"),
+        Rule::new([Statement::AddressIsLocal(Side::Source), Statement::Reject]),
+        Rule::new([Statement::SendToOneOf(vec![place; 2])]),
+        Rule::new([Statement::GotoOneOf(vec!["c".into()]), Statement::Goto("c".into())]),
+    ];
+    let base = Some(Base { kind: BaseKind::Nat, hook: Hook::Output, priority: -100 });
+    let chain = Chain { base, ..Chain::new("c", rules) };
+    let affinity = AffinityChain {
+        name: "c".into(),
+        port: (Protocol::Udp, 53),
+        timeout: 9,
+        endpoints: vec![(place, 7)],
+    };
+    let service = ServiceKey::new("a", "b");
+    let route = Route {
+        frontend: key,
+        service,
+        policy: Policy::ExternalLocal,
+        endpoints: vec![place],
+        local: vec![place],
+    };
+    let verdict = Some(Verdict::Goto("c".into()));
+    let element = Element { container: Container::ServiceIps, key, verdict, comment: Some("a/b".into()) };
+    let mut steps =
+        Vec::from([Op::AddTable, Op::AddChain(chain.clone()), Op::AddElement(element)].map(Step::Op));
+    steps.push(Step::AddSet(SharedSet::Affinity));
+    steps.extend(Step::rules(&chain));
+    steps.extend(Step::shared_rules(&chain.name, affinity.rules()));
+    steps.extend(Step::entries(key, &[], &route.entries()));
+    steps
+}
+
+fn encoded(family: Family) -> Vec<u8> {
+    encode(&corpus(family), family, &mut OwnNames::beside(&std::iter::empty())).0
+}
+
+fn decode(bytes: &[u8], family: Family) -> Snapshot {
+    let mut snapshot = Snapshot::default();
+    for (head, body) in Messages(bytes) {
+        let _ = (is_our_table(body), generation_of(body), error_of(body));
+        match head.r#type & 0xff {
+            0 => snapshot.on_table(body),
+            3 => snapshot.on_chain(body),
+            6 => snapshot.on_rule(body),
+            9 => snapshot.on_set(body),
+            _ => snapshot.on_elements(body, family),
+        }
+    }
+    snapshot.finish();
+    snapshot
+}
+
+#[test]
+fn decoding_inverts_encoding() {
+    for family in [Family::V4, Family::V6] {
+        let snapshot = decode(&encoded(family), family);
+        let wanted: Vec<_> = corpus(family).iter().filter_map(|step| lower_step(step, family)).collect();
+        let rules = &snapshot.chains["c"].rules;
+        assert_eq!(rules.len(), wanted.len());
+        for (rule, wanted) in rules.iter().zip(&wanted) {
+            assert!(rule.is(wanted, &snapshot), "{rule:?} is not {wanted:?}");
+        }
+        assert_eq!((snapshot.elements.len(), snapshot.entries.values().flatten().count()), (1, 5));
+    }
+}
+
+#[test]
+fn corrupt_messages_neither_panic_nor_hang() {
+    let rounds = std::env::var("FUZZ_ROUNDS").map_or(2000, |text| text.parse().unwrap());
+    let mut rng = StdRng::seed_from_u64(1);
+    for family in [Family::V4, Family::V6] {
+        let valid = encoded(family);
+        for _ in 0..rounds {
+            let mut bytes = valid.clone();
+            for _ in 0..rng.random_range(1..40) {
+                let at = rng.random_range(0..bytes.len());
+                match rng.random_range(0..100) {
+                    0 => bytes.truncate(at + 1),
+                    // Lengths and types are small numbers at even offsets.
+                    1..50 => bytes[at & !1] = rng.random_range(0..24),
+                    _ => bytes[at] = rng.random(),
+                }
+            }
+            let snapshot = decode(&bytes, family);
+            let rules = snapshot.chains.values().flat_map(|chain| &chain.rules);
+            let found: usize =
+                rules.map(|rule| rule.endpoints(&snapshot).count() + rule.targets(&snapshot).count()).sum();
+            assert!(found + snapshot.to_read().len() <= bytes.len());
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Encodes the instructions of a rule as netlink attributes.
+
+use netlink_bindings::{
+    nftables::{PushDataAttrs, PushExprAttrs, PushExprListAttrs},
+    traits::Pusher,
+    utils::{finalize_nested_header, push_header, push_nested_header},
+};
+
+use super::{
+    batch::OwnRef,
+    elements::RawVerdict,
+    expr::{Expr, SetRef, VERDICT},
+};
+
+/// Attributes of `lookup` (`enum nft_lookup_attributes`), `masq` and `dynset`.
+pub(super) const LOOKUP_SET: u16 = 1;
+pub(super) const LOOKUP_FROM: u16 = 2;
+pub(super) const LOOKUP_TO: u16 = 3;
+const LOOKUP_SET_ID: u16 = 4;
+pub(super) const LOOKUP_FLAGS: u16 = 5;
+const MASQ_FLAGS: u16 = 1;
+const FULLY_RANDOM: u32 = 0x10;
+const DYNSET_SET: u16 = 1;
+const DYNSET_OPERATION: u16 = 3;
+const DYNSET_KEY: u16 = 4;
+pub(super) const DYNSET_TIMEOUT: u16 = 6;
+const UPDATE: u32 = 1;
+const DESTINATION: u32 = 1;
+const RANDOM: u32 = 1;
+const DIFFERS: u32 = 1;
+const DROP: i32 = 0;
+const JUMP: i32 = -3;
+const GOTO: i32 = -4;
+const ABSENT: u32 = 1;
+
+pub(super) fn push_jump<P: Pusher>(data: PushDataAttrs<P>, jump: &RawVerdict) -> PushDataAttrs<P> {
+    let (code, chain) = match jump {
+        RawVerdict::Drop => (DROP, None),
+        RawVerdict::Jump(chain) => (JUMP, Some(chain)),
+        RawVerdict::Goto(chain) => (GOTO, Some(chain)),
+    };
+    let mut verdict = data.nested_verdict().push_code(code.cast_unsigned());
+    if let Some(chain) = chain {
+        verdict = verdict.push_chain_bytes(chain.as_bytes());
+    }
+    verdict.end_nested()
+}
+
+pub(super) fn push_expr<P: Pusher>(
+    list: PushExprListAttrs<P>,
+    expr: &Expr,
+    own: &[OwnRef],
+) -> PushExprListAttrs<P> {
+    let elem = list.nested_elem();
+    match expr {
+        Expr::Payload { header, offset, len, to } => {
+            let attrs = elem.nested_data_payload().push_dreg(*to).push_base(*header as u32);
+            attrs.push_offset(*offset).push_len(*len).end_nested()
+        }
+        Expr::Meta { key, to } => elem.nested_data_meta().push_key(*key).push_dreg(*to).end_nested(),
+        Expr::MetaSet { key, from } => elem.nested_data_meta().push_key(*key).push_sreg(*from).end_nested(),
+        Expr::Cmp { from, differs, with } => {
+            let attrs = elem.nested_data_cmp().push_sreg(*from);
+            let attrs = attrs.push_op(if *differs { DIFFERS } else { 0 });
+            attrs.nested_data().push_value(with).end_nested().end_nested()
+        }
+        Expr::Bitwise { reg, mask, xor } => {
+            let len = u32::try_from(mask.len()).unwrap_or(0);
+            let attrs = elem.nested_data_bitwise().push_sreg(*reg).push_dreg(*reg).push_len(len);
+            let attrs = attrs.nested_mask().push_value(mask).end_nested();
+            attrs.nested_xor().push_value(xor).end_nested().end_nested()
+        }
+        Expr::Ct { key, to } => elem.nested_data_ct().push_key(*key).push_dreg(*to).end_nested(),
+        Expr::Fib { flags, to } => {
+            let kind_of_address = 3;
+            let attrs = elem.nested_data_fib().push_flags(*flags).push_result(kind_of_address);
+            attrs.push_dreg(*to).end_nested()
+        }
+        Expr::Numgen { below, offset, to } => {
+            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
+            attrs.push_type(RANDOM).push_offset(*offset).end_nested()
+        }
+        Expr::Immediate { to, value } => {
+            let attrs = elem.nested_data_immediate().push_dreg(*to);
+            attrs.nested_data().push_value(value).end_nested().end_nested()
+        }
+        Expr::Verdict(jump) => {
+            let attrs = elem.nested_data_immediate().push_dreg(VERDICT);
+            push_jump(attrs.nested_data(), jump).end_nested().end_nested()
+        }
+        Expr::Nat { family, address, port } => {
+            let attrs = elem.nested_data_nat().push_type(DESTINATION).push_family(*family);
+            attrs.push_reg_addr_min(*address).push_reg_proto_min(*port).end_nested()
+        }
+        Expr::Reject { code } => elem.nested_data_reject().push_type(0).push_icmp_code(*code).end_nested(),
+        Expr::Lookup { .. } | Expr::Masquerade | Expr::Update { .. } | Expr::Unknown(_) => {
+            return by_hand(elem, expr, own).end_nested();
+        }
+    }
+    .end_nested()
+}
+
+/// The instructions that the specifications do not describe yet, and `lookup`, whose attributes they number wrongly.
+fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> PushExprAttrs<P> {
+    match expr {
+        Expr::Lookup { from, set, to, absent } => raw(elem, b"lookup", |buffer| {
+            match set {
+                SetRef::Named(name) => string(buffer, LOOKUP_SET, name.as_bytes()),
+                SetRef::Own(at) => {
+                    if let Some(made) = own.get(*at) {
+                        string(buffer, LOOKUP_SET, made.name.as_bytes());
+                        number(buffer, LOOKUP_SET_ID, made.id);
+                    }
+                }
+            }
+            number(buffer, LOOKUP_FROM, *from);
+            if let Some(to) = to {
+                number(buffer, LOOKUP_TO, *to);
+            }
+            number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
+        }),
+        Expr::Masquerade => raw(elem, b"masq", |buffer| number(buffer, MASQ_FLAGS, FULLY_RANDOM)),
+        Expr::Update { set, from, timeout_ms } => raw(elem, b"dynset", |buffer| {
+            string(buffer, DYNSET_SET, set.as_bytes());
+            number(buffer, DYNSET_OPERATION, UPDATE);
+            number(buffer, DYNSET_KEY, *from);
+            if *timeout_ms != 0 {
+                push_header(buffer, DYNSET_TIMEOUT, 8);
+                buffer.extend_from_slice(&timeout_ms.to_be_bytes());
+            }
+        }),
+        _ => elem,
+    }
+}
+
+fn raw<P: Pusher>(elem: PushExprAttrs<P>, name: &[u8], body: impl FnOnce(&mut Vec<u8>)) -> PushExprAttrs<P> {
+    let data = 2;
+    let mut elem = elem.push_name_bytes(name);
+    let start = push_nested_header(elem.as_vec_mut(), data);
+    body(elem.as_vec_mut());
+    finalize_nested_header(elem.as_vec_mut(), start);
+    elem
+}
+
+fn string(buffer: &mut Vec<u8>, kind: u16, text: &[u8]) {
+    push_header(buffer, kind, u16::try_from(text.len() + 1).unwrap_or(0));
+    buffer.extend_from_slice(text);
+    buffer.push(0);
+}
+
+fn number(buffer: &mut Vec<u8>, kind: u16, value: u32) {
+    push_header(buffer, kind, 4);
+    buffer.extend_from_slice(&value.to_be_bytes());
+}

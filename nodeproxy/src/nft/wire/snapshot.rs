@@ -1,0 +1,178 @@
+//! The contents of the kernel's table, for comparison with the plan.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::{
+    digest::digest,
+    elements::{Raw, RawVerdict, place_of},
+    expr::{Expr, LoweredRule},
+};
+use crate::{
+    endpoint::Place,
+    names::Name,
+    nft::{
+        model::{Container, Key},
+        shared::{AffinityChain, Entry, Route, SharedPart},
+    },
+};
+
+/// The flag of a set that belongs to a rule.
+const ANONYMOUS: u32 = 1;
+const MAP: u32 = 8;
+
+/// A chain as the kernel has it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct KernelChain {
+    /// Type, hook and priority of a base chain.
+    pub base: Option<(String, u32, i32)>,
+    /// Whether its policy is `drop`.
+    pub drops: bool,
+    /// Its rules.
+    pub rules: Vec<KernelRule>,
+}
+
+/// A rule as the kernel has it.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct KernelRule {
+    /// The instructions; what its own sets hold is not said here.
+    pub(super) rule: LoweredRule,
+    /// The names of its own sets.
+    pub own: Vec<Name>,
+    /// What we noted about them.
+    pub(super) digest: Option<Vec<u8>>,
+}
+
+impl KernelRule {
+    fn own_elements<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Raw> {
+        self.own.iter().filter_map(|name| snapshot.sets.get(name)).flat_map(|set| &set.elements)
+    }
+
+    /// The endpoint of a `dnat to ADDRESS:PORT` rule.
+    fn endpoint(&self) -> Option<Place> {
+        match &self.rule.exprs[..] {
+            [
+                ..,
+                Expr::Immediate { value: ip, .. },
+                Expr::Immediate { value: port, .. },
+                Expr::Nat { .. },
+            ] => place_of(&[&ip[..], &port[..], &[0, 0]].concat()),
+            _ => None,
+        }
+    }
+
+    /// The endpoints that the rule itself sends to. Its anonymous sets must have been read.
+    pub(crate) fn endpoints<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = Place> {
+        self.own_elements(snapshot).filter_map(|raw| place_of(raw.data.as_ref()?)).chain(self.endpoint())
+    }
+
+    /// The chains that the rule goes to. Its anonymous sets must have been read.
+    pub(crate) fn targets<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Name> {
+        let direct = match self.rule.exprs.last() {
+            Some(Expr::Verdict(verdict)) => Some(verdict),
+            _ => None,
+        };
+        let verdicts = self.own_elements(snapshot).filter_map(|raw| raw.jump.as_ref()).chain(direct);
+        verdicts.filter_map(|verdict| match verdict {
+            RawVerdict::Goto(chain) => Some(chain),
+            _ => None,
+        })
+    }
+
+    /// The endpoint and its ID, if this rule records clients for `timeout` seconds.
+    fn affinity_id(&self, timeout: u32) -> Option<(Place, u32)> {
+        self.endpoint().zip(self.rule.exprs.windows(2).find_map(|pair| match pair {
+            [Expr::Numgen { offset, .. }, Expr::Update { timeout_ms, .. }]
+                if *timeout_ms == u64::from(timeout) * 1000 =>
+            {
+                Some(*offset)
+            }
+            _ => None,
+        }))
+    }
+
+    /// Whether it is the rule that should be there.
+    pub(crate) fn is(&self, wanted: &LoweredRule, snapshot: &Snapshot) -> bool {
+        let keys = |rule: &LoweredRule| rule.sets.iter().map(|set| set.key).collect::<Vec<_>>();
+        if self.rule.exprs != wanted.exprs
+            || self.rule.comment != wanted.comment
+            || keys(&self.rule) != keys(wanted)
+        {
+            return false;
+        }
+        if self.digest.is_some() {
+            return self.digest.as_deref() == digest(wanted).as_ref().map(|digest| &digest[..]);
+        }
+        self.own.iter().zip(&wanted.sets).all(|(own, wanted)| {
+            // The kernel tells elements in its own order.
+            let mut wanted: Vec<&Raw> = wanted.elements.iter().collect();
+            let mut there: Vec<&Raw> =
+                snapshot.sets.get(own).map(|set| set.elements.iter().collect()).unwrap_or_default();
+            wanted.sort();
+            there.sort();
+            wanted == there
+        })
+    }
+}
+
+/// A set as the kernel has it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct KernelSet {
+    /// Flags (`enum nft_set_flags`).
+    pub flags: u32,
+    /// The type of its keys, as the `nft` tool numbers them.
+    pub key_type: u32,
+    /// The type of its values.
+    pub data_type: u32,
+    /// How many seconds it remembers.
+    pub timeout: u32,
+    /// Its elements, if it belongs to a rule.
+    pub elements: Vec<Raw>,
+}
+
+impl KernelSet {
+    pub(crate) const fn is_map(&self) -> bool {
+        self.flags & MAP != 0
+    }
+
+    /// Whether it belongs to a rule.
+    pub(crate) const fn is_own(&self) -> bool {
+        self.flags & ANONYMOUS != 0
+    }
+}
+
+/// A table as the kernel has it.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Snapshot {
+    /// The table's comment, and whether a process owns it; none if there is no such table.
+    pub(crate) table: Option<(Option<String>, bool)>,
+    /// Its chains.
+    pub(crate) chains: HashMap<Name, KernelChain>,
+    /// Its sets and maps.
+    pub(crate) sets: BTreeMap<Name, KernelSet>,
+    /// Whether the table is disabled.
+    pub(crate) dormant: bool,
+    /// The elements of the containers.
+    pub(crate) elements: HashMap<(Container, Key), Raw>,
+    /// The sorted elements of the shared sets, by frontend.
+    pub(crate) entries: HashMap<Key, Vec<Entry>>,
+}
+
+impl Snapshot {
+    pub(crate) fn entries_of(&self, frontend: Key) -> &[Entry] {
+        self.entries.get(&frontend).map_or(&[], Vec::as_slice)
+    }
+
+    /// The slots and affinity IDs that the kernel has for the frontends and chains of `planned`.
+    pub(crate) fn shared_part(&self, planned: &SharedPart) -> SharedPart {
+        let routes = planned
+            .routes
+            .iter()
+            .filter_map(|route| Route::from_entries(route.frontend, self.entries_of(route.frontend)));
+        let affinity = planned.affinity.iter().filter_map(|chain| {
+            let rules = &self.chains.get(&chain.name)?.rules;
+            let endpoints = rules.iter().filter_map(|rule| rule.affinity_id(chain.timeout)).collect();
+            Some(AffinityChain { name: chain.name.clone(), endpoints, ..*chain })
+        });
+        SharedPart { routes: routes.collect(), affinity: affinity.collect() }
+    }
+}

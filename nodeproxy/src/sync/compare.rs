@@ -1,0 +1,247 @@
+//! Compares the kernel's table with the planned one and lists the steps between them. Pure.
+
+use std::collections::HashSet;
+
+use service_api::address::Family;
+
+use crate::{
+    endpoint::ServiceKey,
+    names::{self, Name, TABLE_COMMENT},
+    nft::{
+        diff::{Table, add_chain},
+        model::{BaseKind, Chain, Container, Element, Op, family_word},
+        run::RunError,
+        shared::{Capacity, ENTRY_CHAIN, SharedSet},
+        step::Step,
+        wire::{self, KernelChain, Snapshot, lower_step, raw_element},
+    },
+    plan::NAT_ENTRY_CHAINS,
+};
+
+/// Chains of older kube-proxy versions that nothing needs after a takeover.
+const OBSOLETE_CHAINS: [&str; 3] = ["filter-prerouting", "filter-output-post-dnat", "mark-for-masquerade"];
+
+/// Fails if neither this proxy nor kube-proxy created the table, or if a process has locked it.
+pub(super) fn check_ours(snapshot: &Snapshot, family: Family) -> Result<(), RunError> {
+    let foreign = |why: String| Err(RunError::Foreign { family: family_word(family), why });
+    match &snapshot.table {
+        Some((_, true)) => foreign("a running process owns it".to_owned()),
+        Some((comment, false))
+            if comment.as_deref() != Some(TABLE_COMMENT)
+                && !snapshot.chains.is_empty()
+                && !snapshot.chains.contains_key("services") =>
+        {
+            foreign(match comment {
+                Some(comment) => format!("its comment is {comment:?}"),
+                None => "it has chains, but none named services".to_owned(),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether the fixed sets that exist have the expected types.
+pub(super) fn set_types_match(snapshot: &Snapshot, family: Family) -> bool {
+    let containers =
+        Container::ALL.map(|set| (set.name(), wire::container_key_type(set, family), set.is_map()));
+    let shared = SharedSet::all()
+        .map(|set| (set.name(), wire::fields_type(set.key(), family).0, set.value().is_some()));
+    shared.chain(containers).all(|(name, key_type, is_map)| {
+        snapshot.sets.get(name).is_none_or(|set| set.key_type == key_type && set.is_map() == is_map)
+    })
+}
+
+/// Steps in the order in which the kernel accepts them.
+#[derive(Default)]
+struct Phases {
+    removals: Vec<Op>,
+    declarations: Vec<Step>,
+    contents: Vec<Step>,
+}
+
+impl Phases {
+    fn into_steps(self) -> Vec<Step> {
+        self.removals.into_iter().map(Step::Op).chain(self.declarations).chain(self.contents).collect()
+    }
+}
+
+/// The two tables. Applying `base`, each `service`, `leave_shared_layout` and `leftovers` in this order interrupts no Service.
+#[derive(Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    pub planned: &'a Table,
+    pub actual: &'a Snapshot,
+    pub family: Family,
+}
+
+impl Comparison<'_> {
+    /// The table, its fixed sets, and the chains that belong to no Service.
+    pub(super) fn base(self) -> Vec<Step> {
+        let mut phases = Phases::default();
+        if self.actual.table.is_none() {
+            phases.declarations.push(Op::AddTable.into());
+        }
+        let missing = |name: &str| !self.actual.sets.contains_key(name);
+        let containers = Container::ALL.into_iter().filter(|container| missing(container.name()));
+        phases.declarations.extend(containers.map(|container| Step::Op(Op::AddContainer(container))));
+        if let Some(capacity) = self.planned.capacity {
+            phases.declarations.extend(SharedSet::all().filter(|set| missing(set.name())).map(Step::AddSet));
+            for chain in capacity.chains() {
+                let rules = Step::shared_rules(&chain.name, chain.rules).collect();
+                self.chain(&Chain::new(chain.name, []), rules, false, &mut phases);
+            }
+        }
+        self.base_chains(false, &mut phases);
+        self.elements(&self.planned.base().elements, &mut phases);
+        phases.into_steps()
+    }
+
+    /// Disconnects the shared maps, which serve each Service until it has its own chains.
+    pub(super) fn leave_shared_layout(self) -> Vec<Step> {
+        let mut phases = Phases::default();
+        self.base_chains(true, &mut phases);
+        phases.into_steps()
+    }
+
+    fn base_chains(self, deferred: bool, phases: &mut Phases) {
+        let leaving = self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
+        for chain in &self.planned.base().chains {
+            if deferred == (leaving && NAT_ENTRY_CHAINS.contains(&&*chain.name)) {
+                self.chain(chain, Step::rules(chain).collect(), false, phases);
+            }
+        }
+    }
+
+    /// Everything that one Service needs. No other Service depends on these steps.
+    pub(super) fn service(self, key: &ServiceKey) -> Vec<Step> {
+        let Some(part) = self.planned.part(key) else { return Vec::new() };
+        let mut phases = Phases::default();
+        let mut recreated = false;
+        for set in &part.rules.fragment.affinity {
+            let actual = self.actual.sets.get(&set.name);
+            if actual.is_none_or(|actual| actual.timeout != set.timeout) {
+                recreated |= actual.is_some();
+                phases.declarations.extend(actual.map(|_| Step::Op(Op::DeleteSet(set.name.clone()))));
+                phases.declarations.push(Op::AddAffinitySet(set.clone()).into());
+            }
+        }
+        if recreated {
+            phases
+                .removals
+                .extend(self.unplanned_policy_chains(&part.rules.fragment.chains).map(Op::FlushChain));
+        }
+        for chain in &part.rules.fragment.chains {
+            let rules = match part.shared.affinity_chain(&chain.name) {
+                Some(affinity) => Step::shared_rules(&chain.name, affinity.rules()).collect(),
+                None => Step::rules(chain).collect(),
+            };
+            self.chain(chain, rules, recreated, &mut phases);
+        }
+        self.elements(&part.rules.fragment.elements, &mut phases);
+        for route in &part.shared.routes {
+            if self.planned.route(route.frontend).is_some_and(|owner| owner.service == *key) {
+                phases.contents.extend(Step::entries(
+                    route.frontend,
+                    self.actual.entries_of(route.frontend),
+                    &route.entries(),
+                ));
+            }
+        }
+        phases.into_steps()
+    }
+
+    /// The chains of a traffic policy that a Service no longer has. Their rules would keep its affinity sets from being deleted.
+    fn unplanned_policy_chains(self, planned: &[Chain]) -> impl Iterator<Item = Name> {
+        let siblings = planned.iter().filter_map(|chain| match chain.name.split_once('-')? {
+            ("service", port) => Some(Name::from(format!("local-{port}"))),
+            ("local", port) => Some(Name::from(format!("service-{port}"))),
+            _ => None,
+        });
+        siblings.filter(move |name| {
+            self.actual.chains.contains_key(name) && planned.iter().all(|chain| chain.name != *name)
+        })
+    }
+
+    /// Adds the steps that give `chain` these rules. With `rewrite`, equal rules are replaced as well.
+    fn chain(self, chain: &Chain, rules: Vec<Step>, rewrite: bool, phases: &mut Phases) {
+        match self.actual.chains.get(&chain.name) {
+            None => phases.declarations.push(add_chain(chain).into()),
+            // The hook and priority of a chain cannot be changed.
+            Some(actual) if !same_hook(chain, actual) || actual.drops => {
+                phases
+                    .removals
+                    .extend([Op::FlushChain(chain.name.clone()), Op::DeleteChain(chain.name.clone())]);
+                phases.declarations.push(add_chain(chain).into());
+            }
+            Some(actual) => {
+                let lowered = rules.iter().filter_map(|rule| lower_step(rule, self.family));
+                if !rewrite
+                    && actual.rules.len() == rules.len()
+                    && actual.rules.iter().zip(lowered).all(|(actual, rule)| actual.is(&rule, self.actual))
+                {
+                    return;
+                }
+                if !actual.rules.is_empty() {
+                    phases.removals.push(Op::FlushChain(chain.name.clone()));
+                }
+            }
+        }
+        phases.contents.extend(rules);
+    }
+
+    fn elements(self, elements: &[Element], phases: &mut Phases) {
+        for element in elements {
+            let slot = (element.container, element.key);
+            let actual = self.actual.elements.get(&slot);
+            if self.planned.element(slot) == Some(element)
+                && actual.is_none_or(|actual| *actual != raw_element(element))
+            {
+                phases.contents.extend(actual.map(|_| Step::Op(Op::DeleteElement(element.clone()))));
+                phases.contents.push(Op::AddElement(element.clone()).into());
+            }
+        }
+    }
+
+    /// The steps that remove what is not planned, and the chains that can be deleted afterwards.
+    pub(super) fn leftovers(self) -> (Vec<Step>, Vec<Name>) {
+        let elements = self.actual.elements.keys().filter(|slot| self.planned.element(**slot).is_none());
+        let mut steps: Vec<Step> = elements
+            .map(|&(container, key)| {
+                Op::DeleteElement(Element { container, key, verdict: None, comment: None }).into()
+            })
+            .collect();
+        let shared = self.planned.capacity.is_some();
+        for (frontend, entries) in &self.actual.entries {
+            if shared && self.planned.route(*frontend).is_none() {
+                steps.extend(Step::entries(*frontend, entries, &[]));
+            }
+        }
+        let fixed = self.planned.capacity.into_iter().flat_map(Capacity::chains).map(|chain| chain.name);
+        let chains: HashSet<Name> =
+            self.planned.chains().map(|chain| chain.name.clone()).chain(fixed).collect();
+        let mut stale = Vec::new();
+        for (name, chain) in &self.actual.chains {
+            if (names::of_service(name) || OBSOLETE_CHAINS.contains(&&**name)) && !chains.contains(name) {
+                stale.push(name.clone());
+                steps.extend(chain.rules.first().map(|_| Step::Op(Op::FlushChain(name.clone()))));
+            }
+        }
+        let sets: HashSet<&Name> = self.planned.affinity().map(|set| &set.name).collect();
+        let unused = self.actual.sets.keys().filter(|name| match SharedSet::by_name(name) {
+            Some(_) => !shared,
+            None => names::is_affinity(name) && !sets.contains(name),
+        });
+        steps.extend(unused.map(|name| Step::Op(Op::DeleteSet(name.clone()))));
+        (steps, stale)
+    }
+}
+
+fn same_hook(chain: &Chain, actual: &KernelChain) -> bool {
+    let wanted = chain.base.map(|base| {
+        let kind = match base.kind {
+            BaseKind::Filter => "filter",
+            BaseKind::Nat => "nat",
+        };
+        (kind.to_owned(), base.hook as u32, base.priority)
+    });
+    wanted == actual.base
+}

@@ -1,0 +1,241 @@
+//! The state of one family's table, and its incremental updates.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    hash::{BuildHasher as _, RandomState},
+    time::{Duration, Instant},
+};
+
+use service_api::address::Family;
+
+use super::{
+    known::{Known, empty_table},
+    writer::{STEPS, Writer},
+};
+use crate::{
+    endpoint::ServiceKey,
+    names::Name,
+    nft::{
+        diff::{Change, Table},
+        model::Op,
+        run::{Interference, Kernel, RunError},
+        step::Step,
+    },
+    plan::RuleLayout,
+};
+
+/// How long an unused chain stays. Kernels before 6.2 keep a reference to it for a moment.
+const STALE: Duration = Duration::from_secs(1);
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const LONGEST_SERVICE_RETRY: Duration = Duration::from_mins(5);
+const LONGEST_TABLE_RETRY: Duration = Duration::from_secs(30);
+/// The least time from one full sync to a repair, so that two proxies do not undo each other's work in a tight loop.
+const REPAIR_INTERVAL: Duration = Duration::from_millis(250);
+/// The same when notifications were lost, which a program that rewrites large tables causes regularly.
+const PRECAUTION_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Exponential backoff.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Retry {
+    pub at: Instant,
+    wait: Duration,
+}
+
+impl Retry {
+    fn after(before: Option<Self>, now: Instant, longest: Duration) -> Self {
+        let wait = before.map_or(FIRST_RETRY, |before| (before.wait * 2).min(longest));
+        Self { at: now + wait, wait }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct FamilySync {
+    pub family: Family,
+    pub table: Table,
+    /// The chains that belong to no Service may be out of date.
+    pub base_changed: bool,
+    pub waiting: BTreeSet<ServiceKey>,
+    pub refused: BTreeMap<ServiceKey, Retry>,
+    /// Empty chains to delete, and since when they have been unused.
+    pub stale: HashMap<Name, Instant>,
+    /// The kernel's table must be read before anything else is written.
+    pub needs_full_sync: bool,
+    /// When the last successful full sync began.
+    pub last_full_sync: Option<Instant>,
+    /// When to start a full sync because of another process. Updates continue until then.
+    pub repair_at: Option<Instant>,
+    pub stopped: Option<Retry>,
+}
+
+impl FamilySync {
+    pub(super) fn new(family: Family, layout: RuleLayout) -> Self {
+        let mut table = empty_table(layout);
+        // The kernel may still record clients under IDs that an earlier process assigned and retired.
+        table.last_id = u32::try_from(RandomState::new().hash_one(family) >> 34).unwrap_or(0);
+        Self {
+            family,
+            table,
+            base_changed: true,
+            waiting: BTreeSet::new(),
+            refused: BTreeMap::new(),
+            stale: HashMap::new(),
+            needs_full_sync: true,
+            last_full_sync: None,
+            repair_at: None,
+            stopped: None,
+        }
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        !self.needs_full_sync && !self.base_changed && self.waiting.is_empty()
+    }
+
+    pub(super) fn ready(&self, now: Instant) -> bool {
+        self.stopped.is_none_or(|retry| retry.at <= now)
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        if self.needs_full_sync {
+            return self.stopped.map(|retry| retry.at).into_iter().chain(self.repair_at).min();
+        }
+        let stale = self.stale.values().map(|since| *since + STALE);
+        let refused = self.refused.iter().filter(|(key, _)| !self.waiting.contains(*key));
+        stale.chain(refused.map(|(_, retry)| retry.at)).chain(self.repair_at).min()
+    }
+
+    /// Schedules a repair if another process may have changed the table. Returns whether it certainly did.
+    pub(super) fn check_interference(&mut self, kernel: &mut dyn Kernel, now: Instant) -> bool {
+        let interference = kernel.interference(self.family);
+        let interval = match interference {
+            None | Some(Interference::None) => return false,
+            Some(Interference::Possible) => PRECAUTION_INTERVAL,
+            Some(Interference::Certain) => REPAIR_INTERVAL,
+        };
+        let at = self.last_full_sync.map_or(now, |last| last + interval);
+        self.repair_at = Some(self.repair_at.map_or(at, |earlier| earlier.min(at)));
+        interference == Some(Interference::Certain)
+    }
+
+    pub(super) fn start_due_repair(&mut self, now: Instant) {
+        if self.repair_at.take_if(|at| *at <= now).is_some() {
+            self.needs_full_sync = true;
+            // The other process may have removed the obstacle.
+            if let Some(retry) = &mut self.stopped {
+                retry.at = retry.at.min(now + REPAIR_INTERVAL);
+            }
+        }
+    }
+
+    /// Writes the base if it changed, and one transaction's worth of the waiting Services.
+    pub(super) fn update(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
+        if std::mem::take(&mut self.base_changed) {
+            let mut change = Change::default();
+            self.table.set_base(known.base(&self.table, self.family), &mut change);
+            writer.commit_or_split(&self.table.steps(&change))?;
+        }
+        let (mut change, mut keys) = (Change::default(), Vec::new());
+        while change.len() < STEPS
+            && let Some(key) = self.waiting.pop_first()
+        {
+            self.table.update(&key, known.part(&key, &self.table, self.family), &mut change);
+            keys.push(key);
+        }
+        self.write_change(writer, known, &keys, change)
+    }
+
+    /// Writes a change of these Services. If the kernel rejects it, bisects them to find those that are at fault.
+    fn write_change(
+        &mut self,
+        writer: &mut Writer<'_>,
+        known: Known<'_>,
+        keys: &[ServiceKey],
+        change: Change,
+    ) -> Result<(), RunError> {
+        let steps = self.table.steps(&change);
+        let transactions = writer.report.transactions;
+        let result = if keys.len() == 1 { writer.commit_or_split(&steps) } else { writer.commit(&steps) };
+        let Err(error) = result else {
+            for key in keys {
+                self.refused.remove(key);
+            }
+            for step in &steps {
+                if let Step::Op(Op::AddChain(chain)) = step {
+                    self.stale.remove(&chain.name);
+                }
+            }
+            self.stale.extend(change.stale().iter().map(|name| (name.clone(), writer.now)));
+            return Ok(());
+        };
+        self.table.revert(change);
+        if !self.is_fault_of_service(&error, writer) {
+            return Err(error);
+        }
+        if let [key] = keys {
+            // A split change may be half applied.
+            self.needs_full_sync |= writer.report.transactions > transactions;
+            self.refuse(key, error, writer);
+            return Ok(());
+        }
+        keys.chunks(keys.len().div_ceil(2)).try_for_each(|half| {
+            let mut change = Change::default();
+            for key in half {
+                self.table.update(key, known.part(key, &self.table, self.family), &mut change);
+            }
+            self.write_change(writer, known, half, change)
+        })
+    }
+
+    /// Whether other Services can be expected to succeed after this error.
+    pub(super) fn is_fault_of_service(&mut self, error: &RunError, writer: &mut Writer<'_>) -> bool {
+        match error {
+            RunError::Refused { .. } => true,
+            // The kernel reports a missing feature and a chain that another process deleted with the same error.
+            RunError::Differs { needs: Some(_), .. } => !self.check_interference(writer.kernel, writer.now),
+            _ => error.is_too_large(),
+        }
+    }
+
+    pub(super) fn refuse(&mut self, key: &ServiceKey, error: RunError, writer: &mut Writer<'_>) {
+        let retry = Retry::after(self.refused.get(key).copied(), writer.now, LONGEST_SERVICE_RETRY);
+        self.refused.insert(key.clone(), retry);
+        writer.report.refused.push((key.clone(), error));
+    }
+
+    /// Records an error after which the contents of the kernel's table are unknown.
+    pub(super) fn stop(&mut self, error: RunError, writer: &mut Writer<'_>) {
+        self.needs_full_sync = true;
+        self.stopped = Some(if error.asks_for_a_look() && self.stopped.is_none() {
+            Retry { at: writer.now, wait: FIRST_RETRY / 2 }
+        } else {
+            Retry::after(self.stopped, writer.now, LONGEST_TABLE_RETRY)
+        });
+        writer.report.stopped.get_or_insert(error);
+    }
+
+    /// Deletes the chains that have been unused for long enough.
+    pub(super) fn sweep(&mut self, writer: &mut Writer<'_>) {
+        let due: Vec<Name> =
+            self.stale.extract_if(|_, since| *since + STALE <= writer.now).map(|(name, _)| name).collect();
+        for names in due.chunks(STEPS) {
+            self.delete_chains(writer, names);
+        }
+    }
+
+    fn delete_chains(&mut self, writer: &mut Writer<'_>, names: &[Name]) {
+        let steps: Vec<Step> = names.iter().map(|name| Op::DeleteChain(name.clone()).into()).collect();
+        match (writer.commit(&steps), names) {
+            (Err(RunError::Differs { source, .. }), [name])
+                if source.kind() != std::io::ErrorKind::NotFound =>
+            {
+                self.stale.insert(name.clone(), writer.now);
+            }
+            (Ok(()), _) | (_, [_]) => {}
+            // After interference, the full sync that follows finds the remaining chains.
+            (Err(_), _) if self.check_interference(writer.kernel, writer.now) || self.repair_at.is_some() => {
+            }
+            (Err(_), _) => {
+                names.chunks(names.len().div_ceil(2)).for_each(|half| self.delete_chains(writer, half))
+            }
+        }
+    }
+}

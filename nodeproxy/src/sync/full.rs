@@ -1,0 +1,139 @@
+//! A full sync: reads the kernel's table and corrects what differs from the plan.
+
+use std::ops::Range;
+
+use super::{
+    compare::{Comparison, check_ours, set_types_match},
+    family::FamilySync,
+    known::Known,
+    writer::{STEPS, Writer},
+};
+use crate::{
+    endpoint::ServiceKey,
+    nft::{diff::Change, model::Op, run::RunError, step::Step, wire::Snapshot},
+};
+
+impl FamilySync {
+    pub(super) fn full_sync(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
+        let (steps, refused) = (writer.report.steps, writer.report.refused.len());
+        let actual = self.read(writer)?;
+        self.plan_all(known, &actual);
+        writer.commit_or_split(&self.compare(&actual).base())?;
+        self.write_services(writer, &actual)?;
+        if writer.report.refused.len() > refused {
+            // Other Services may inherit their frontends, so the next step compares again.
+            for (key, _) in &writer.report.refused[refused..] {
+                self.table.put(key, None);
+            }
+        } else {
+            writer.commit_or_split(&self.compare(&actual).leave_shared_layout())?;
+            let (leftovers, stale) = self.compare(&actual).leftovers();
+            leftovers.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
+            let since = |name| self.stale.get(name).copied().unwrap_or(writer.now);
+            self.stale = stale.iter().map(|name| (name.clone(), since(name))).collect();
+            self.needs_full_sync = false;
+        }
+        if actual.table.is_some() || self.last_full_sync.is_some() {
+            writer.report.put_right += writer.report.steps - steps;
+        }
+        self.last_full_sync = Some(writer.now);
+        self.stopped = None;
+        Ok(())
+    }
+
+    const fn compare<'a>(&'a self, actual: &'a Snapshot) -> Comparison<'a> {
+        Comparison { planned: &self.table, actual, family: self.family }
+    }
+
+    /// Reads the table, and leaves it in a state that can be corrected step by step.
+    fn read(&mut self, writer: &mut Writer<'_>) -> Result<Snapshot, RunError> {
+        let family = self.family;
+        // This read covers all interference so far.
+        writer.kernel.interference(family);
+        self.repair_at = None;
+        *writer.generation = Some(writer.kernel.generation()?);
+        let actual = writer.kernel.read(family)?;
+        check_ours(&actual, family)?;
+        if !set_types_match(&actual, family) {
+            tracing::warn!(%family, "nftables table kube-proxy has sets of unexpected types; recreating it");
+            writer.commit(&[Op::DeleteTable.into()])?;
+            return Ok(Snapshot::default());
+        }
+        if self.last_full_sync.is_some() && actual.chains.values().all(|chain| chain.rules.is_empty()) {
+            tracing::warn!(%family, "nftables table kube-proxy was deleted or flushed by another process; restoring it");
+        }
+        if actual.dormant {
+            // This clears the flag. The kernel does not allow it in a transaction that changes base chains.
+            writer.commit(&[Op::AddTable.into()])?;
+        }
+        Ok(actual)
+    }
+
+    /// Plans all Services, with the slots and affinity IDs that the kernel already has.
+    ///
+    /// A rejected Service keeps its last accepted rules. Incremental updates retry it.
+    fn plan_all(&mut self, known: Known<'_>, actual: &Snapshot) {
+        self.table.set_base(known.base(&self.table, self.family), &mut Change::default());
+        if let Some(capacity) = &mut self.table.capacity {
+            capacity.adopt(|name| actual.chains.contains_key(name));
+        }
+        self.refused.retain(|key, _| known.cluster.service(key).is_some());
+        self.waiting.retain(|key| self.refused.contains_key(key));
+        self.base_changed = false;
+        let planned = self.table.services().map(|(key, _)| key);
+        let deleted: Vec<ServiceKey> =
+            planned.filter(|key| known.cluster.service(key).is_none()).cloned().collect();
+        let keys = known.cluster.services().map(|(key, _)| key).chain(&deleted);
+        for key in keys.filter(|key| !self.refused.contains_key(*key)) {
+            let mut part = known.part(key, &self.table, self.family);
+            if let Some(part) = &mut part {
+                let previous = actual.shared_part(&part.shared);
+                part.shared.inherit(&previous, &mut self.table.last_id);
+            }
+            self.table.put(key, part);
+        }
+    }
+
+    /// Writes the Services in batches, holding the steps of only one batch in memory.
+    fn write_services(&mut self, writer: &mut Writer<'_>, actual: &Snapshot) -> Result<(), RunError> {
+        let mut keys: Vec<ServiceKey> = self.table.services().map(|(key, _)| key.clone()).collect();
+        keys.sort_unstable();
+        let (mut steps, mut services) = (Vec::new(), Vec::new());
+        for key in keys {
+            let start = steps.len();
+            steps.extend(self.compare(actual).service(&key));
+            if steps.len() > start {
+                services.push((key, start..steps.len()));
+            }
+            if steps.len() >= STEPS {
+                self.write_batch(writer, &steps, &services)?;
+                steps.clear();
+                services.clear();
+            }
+        }
+        self.write_batch(writer, &steps, &services)
+    }
+
+    /// Writes the Services' adjacent ranges of `steps`. If the kernel rejects them, bisects them to find those that are at fault.
+    fn write_batch(
+        &mut self,
+        writer: &mut Writer<'_>,
+        steps: &[Step],
+        services: &[(ServiceKey, Range<usize>)],
+    ) -> Result<(), RunError> {
+        let result = match services {
+            [] => Ok(()),
+            [(_, range)] => writer.commit_or_split(&steps[range.clone()]),
+            [(_, first), .., (_, last)] => writer.commit(&steps[first.start..last.end]),
+        };
+        let Err(error) = result else { return Ok(()) };
+        if !self.is_fault_of_service(&error, writer) {
+            return Err(error);
+        }
+        if let [(key, _)] = services {
+            self.refuse(key, error, writer);
+            return Ok(());
+        }
+        services.chunks(services.len().div_ceil(2)).try_for_each(|half| self.write_batch(writer, steps, half))
+    }
+}

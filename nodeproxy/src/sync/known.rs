@@ -1,0 +1,73 @@
+//! The planner's inputs, and the tables that follow from them.
+
+use service_api::address::Family;
+
+use crate::{
+    config::{NodeView, RuleSettings},
+    endpoint::ServiceKey,
+    nft::{
+        diff::{Change, Part, ServiceRules, Table},
+        model::Fragment,
+        shared::Capacity,
+    },
+    plan::{RuleLayout, View, plan_base_in, plan_service_in},
+    track::Cluster,
+};
+
+/// The planner's inputs.
+#[derive(Debug, Clone, Copy)]
+pub struct Known<'a> {
+    /// The cached objects.
+    pub cluster: &'a Cluster,
+    /// The node.
+    pub node: &'a NodeView,
+    /// The settings.
+    pub settings: &'a RuleSettings,
+}
+
+impl<'a> Known<'a> {
+    const fn view(self, family: Family) -> View<'a> {
+        View { family, node: self.node, settings: self.settings }
+    }
+
+    /// Plans a whole table.
+    pub fn table(self, layout: RuleLayout, family: Family) -> Table {
+        let mut table = empty_table(layout);
+        self.plan_into(&mut table, &mut Change::default(), family);
+        table
+    }
+
+    /// Plans everything into a table, in that table's layout.
+    pub fn plan_into(self, table: &mut Table, change: &mut Change, family: Family) {
+        table.set_base(self.base(table, family), change);
+        // The order decides the affinity IDs.
+        let mut keys: Vec<_> = self.cluster.services().map(|(key, _)| key).collect();
+        keys.sort_unstable();
+        for key in keys {
+            table.update(key, self.part(key, table, family), change);
+        }
+    }
+
+    pub(super) fn base(self, table: &Table, family: Family) -> Fragment {
+        plan_base_in(layout_of(table), self.view(family), &self.cluster.cidrs(family))
+    }
+
+    pub(super) fn part(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
+        let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
+        let (slices, unplaced) = (self.cluster.slices(key), self.cluster.unplaced(key));
+        let (fragment, shared) =
+            plan_service_in(layout_of(table), key, service, slices, &unplaced, self.view(family));
+        (!fragment.elements.is_empty())
+            .then(|| Part::new(ServiceRules { created: service.created, fragment }, shared))
+    }
+}
+
+pub(super) fn empty_table(layout: RuleLayout) -> Table {
+    let mut table = Table::default();
+    table.capacity = (layout == RuleLayout::Shared).then(Capacity::default);
+    table
+}
+
+const fn layout_of(table: &Table) -> RuleLayout {
+    if table.capacity.is_some() { RuleLayout::Shared } else { RuleLayout::KubeProxy }
+}

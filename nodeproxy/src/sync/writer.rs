@@ -1,0 +1,121 @@
+//! Sends transactions to the kernel and counts them.
+
+use std::{collections::HashSet, time::Instant};
+
+use service_api::address::Family;
+
+use crate::{
+    endpoint::ServiceKey,
+    nft::{
+        model::Op,
+        run::{Kernel, RunError, Transaction},
+        step::Step,
+    },
+};
+
+/// A transaction takes no further Service once it has this many steps.
+pub(super) const STEPS: usize = 1000;
+
+/// What a call did, for the log, metrics and Events.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// Transactions that the kernel took.
+    pub transactions: usize,
+    /// Their steps.
+    pub steps: usize,
+    /// The bytes of the largest one.
+    pub largest: usize,
+    /// Services whose rules the kernel refuses, and why.
+    pub refused: Vec<(ServiceKey, RunError)>,
+    /// What stopped the rest.
+    pub stopped: Option<RunError>,
+    /// The steps with which a full sync corrected an existing table or restored a deleted one.
+    pub put_right: usize,
+}
+
+impl Report {
+    /// Adds what another call did.
+    pub fn merge(&mut self, other: Self) {
+        self.transactions += other.transactions;
+        self.steps += other.steps;
+        self.largest = self.largest.max(other.largest);
+        self.refused.extend(other.refused);
+        self.stopped = self.stopped.take().or(other.stopped);
+        self.put_right += other.put_right;
+    }
+}
+
+/// The context of one call of the syncer, for one family.
+pub(super) struct Writer<'a> {
+    pub kernel: &'a mut dyn Kernel,
+    /// The kernel's generation if no other process has changed anything.
+    pub generation: &'a mut Option<u32>,
+    pub family: Family,
+    pub now: Instant,
+    pub report: &'a mut Report,
+}
+
+impl Writer<'_> {
+    /// Applies the steps atomically.
+    pub(super) fn commit(&mut self, steps: &[Step]) -> Result<(), RunError> {
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let bytes = self.kernel.commit(Transaction(steps), self.family)?;
+        // The kernel skips zero.
+        *self.generation = self.generation.map(|number| number.checked_add(1).unwrap_or(1));
+        self.report.transactions += 1;
+        self.report.steps += steps.len();
+        self.report.largest = self.report.largest.max(bytes);
+        Ok(())
+    }
+
+    /// Applies the steps atomically if they fit into the send buffer. Otherwise new chains and sets are built first, where no packet
+    /// reaches them, so that the rest is likely to fit. After an error, some of the steps may have been applied.
+    pub(super) fn commit_or_split(&mut self, steps: &[Step]) -> Result<(), RunError> {
+        match self.commit(steps) {
+            Err(error) if error.is_too_large() => {
+                let (unreachable, rest) = unreachable_first(steps);
+                self.commit_in_pieces(&unreachable)?;
+                self.commit_in_pieces(&rest)
+            }
+            result => result,
+        }
+    }
+
+    fn commit_in_pieces(&mut self, steps: &[Step]) -> Result<(), RunError> {
+        match (self.commit(steps), steps) {
+            (Err(error), [step]) if error.is_too_large() => Err(RunError::Refused {
+                step: step.to_string(),
+                source: std::io::Error::other(
+                    "larger than the netlink send buffer; raise net.core.wmem_max or use --rule-layout=shared",
+                ),
+            }),
+            (Err(error), _) if error.is_too_large() => {
+                steps.chunks(steps.len().div_ceil(2)).try_for_each(|half| self.commit_in_pieces(half))
+            }
+            (result, _) => result,
+        }
+    }
+}
+
+/// Separates the steps that build new chains and sets from the others.
+fn unreachable_first(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
+    let (mut new_chains, mut deleted) = (HashSet::new(), HashSet::new());
+    for op in steps.iter().filter_map(Step::op) {
+        match op {
+            Op::DeleteSet(name) | Op::DeleteChain(name) => deleted.extend([name]),
+            // The steps that recreate an object must keep their order.
+            Op::AddAffinitySet(set) if deleted.contains(&set.name) => return (Vec::new(), steps.to_vec()),
+            Op::AddChain(chain) if deleted.contains(&chain.name) => return (Vec::new(), steps.to_vec()),
+            Op::AddChain(chain) => new_chains.extend([&chain.name]),
+            _ => {}
+        }
+    }
+    steps.iter().cloned().partition(|step| match step {
+        Step::Op(Op::AddRule { chain, .. }) | Step::AddRule { chain, .. } => new_chains.contains(chain),
+        Step::Op(Op::AddTable | Op::AddContainer(_) | Op::AddAffinitySet(_) | Op::AddChain(_))
+        | Step::AddSet(_) => true,
+        _ => false,
+    })
+}
