@@ -2,11 +2,11 @@
 //!
 //! `UPDATE_DOCS=1` writes the files anew.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout, clippy::panic)]
+#![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::{
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::Command,
     time::Duration,
 };
 
@@ -64,16 +64,6 @@ fn a_node_that_is_not_there_is_named() {
     assert!(error.contains("\"other\""), "{error}");
 }
 
-/// Whether a program can be run; says that a test is skipped if not.
-fn there(program: &str) -> bool {
-    let works = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    let works = works.is_ok_and(|status| status.success());
-    if !works {
-        println!("skipped: {program} is not here");
-    }
-    works
-}
-
 /// A program's opinion of the rules, in a namespace of its own where the tables are empty.
 fn is_taken(program: &str, arguments: &[&str], text: &str) {
     let input = std::env::temp_dir().join(format!("scm-dry-run-{}-{}", std::process::id(), arguments.len()));
@@ -86,25 +76,18 @@ fn is_taken(program: &str, arguments: &[&str], text: &str) {
         .unwrap();
     std::fs::remove_file(&input).unwrap();
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
-    if error.contains("unshare failed") || error.contains("ermission") {
-        println!("skipped: {program} needs root");
-        return;
-    }
     assert!(output.status.success(), "{program} {arguments:?}: {error}");
 }
 
 #[test]
-fn nft_takes_its_form() {
-    if there("nft") && there("unshare") {
-        is_taken("nft", &["--check", "-f", "-"], &rules(OutputFormat::Nft, "one").unwrap());
-    }
+#[ignore = "needs root, unshare and nft"]
+fn nft_accepts_the_output() {
+    is_taken("nft", &["--check", "-f", "-"], &rules(OutputFormat::Nft, "one").unwrap());
 }
 
 #[test]
-fn iptables_restore_takes_its_form() {
-    if !there("iptables-restore") || !there("unshare") {
-        return;
-    }
+#[ignore = "needs root, unshare and iptables"]
+fn iptables_restore_accepts_the_output() {
     let text = rules(OutputFormat::Iptables, "one").unwrap();
     let (v4, v6) = text.split_once("# for ip6tables-restore --noflush\n").unwrap_or((&text, ""));
     is_taken("iptables-restore", &["--test", "--noflush"], v4);

@@ -6,7 +6,6 @@
 use std::{
     io::{BufRead as _, BufReader, Write as _},
     net::{TcpListener, TcpStream},
-    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
@@ -33,18 +32,14 @@ impl Drop for KubeProxy {
     }
 }
 
-/// The program, if one is given.
-pub(crate) fn program() -> Option<PathBuf> {
-    let program = std::env::var_os(VARIABLE).map(PathBuf::from);
-    if program.is_none() {
-        eprintln!("skipped on kube-proxy's rules: {VARIABLE} names no kube-proxy");
-    }
-    program
-}
-
 impl KubeProxy {
-    /// Starts it for the scene and waits until the rules hold a chain.
-    pub(crate) fn start(program: &Path, network: &Network, scene: &Scene, chain: &str) -> Self {
+    /// Starts it for the scene and waits until it has written both tables.
+    pub(crate) fn start(network: &Network, scene: &Scene) -> Self {
+        let program = std::env::var_os(VARIABLE).expect("KUBE_PROXY_BINARY must name a kube-proxy");
+        // kube-proxy rewrites this chain, which removes the marker.
+        for family in ["ip", "ip6"] {
+            network.node.load(&format!("table {family} kube-proxy {{ chain services {{ counter; }}; }}"));
+        }
         let port = serve(network, scene);
         let dir = tempfile::tempdir().unwrap();
         let kubeconfig = dir.path().join("kubeconfig");
@@ -64,7 +59,7 @@ impl KubeProxy {
         command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
         let running = Self { child: command.spawn().unwrap(), dir };
         let deadline = Instant::now() + PATIENCE;
-        while ["ip", "ip6"].iter().any(|family| !has_chain(network, family, chain)) {
+        while ["ip", "ip6"].iter().any(|family| has_marker(network, family)) {
             let log = || std::fs::read_to_string(running.dir.path().join("log")).unwrap_or_default();
             assert!(Instant::now() < deadline, "kube-proxy writes no rules:\n{}", log());
             thread::sleep(Duration::from_millis(100));
@@ -73,10 +68,8 @@ impl KubeProxy {
     }
 }
 
-fn has_chain(network: &Network, family: &str, chain: &str) -> bool {
-    let mut command = Command::new("ip");
-    command.args(["netns", "exec", network.node.name(), "nft", "list", "table", family, "kube-proxy"]);
-    command.output().is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(chain))
+fn has_marker(network: &Network, family: &str) -> bool {
+    network.node.run("nft", &["list", "chain", family, "kube-proxy", "services"]).contains("counter")
 }
 
 /// Serves the objects in the node's namespace, for as long as the tests run; the port.

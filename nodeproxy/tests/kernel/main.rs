@@ -1,14 +1,17 @@
-//! The rules in a real kernel: in network namespaces that the tests make themselves, with the `nft` tool as a second opinion.
+//! The rules in a real kernel, in network namespaces that the tests create, with the `nft` tool as an independent reader.
 //!
-//! Needs root, `ip` and `nft`; without them each test says that it is skipped. With `KUBE_PROXY_BINARY` the packets also go over the rules of
-//! the kube-proxy that it names.
+//! All tests are ignored by default. They need root, `ip`, `nft` and `iptables`, and some need `KUBE_PROXY_BINARY`.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::print_stderr, clippy::panic)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod kube_proxy;
+mod layouts;
 mod namespace;
 mod network;
 mod packets;
+mod proxy;
+mod recovery;
+mod round_trip;
 mod rules;
 mod scene;
 mod takeover;

@@ -45,6 +45,13 @@ impl Namespace {
         run("ip", &all)
     }
 
+    /// Loads a ruleset with `nft -f`.
+    pub(crate) fn load(&self, text: &str) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        self.run("nft", &["-f", file.path().to_str().unwrap()]);
+    }
+
     /// Does something on a thread that is in it.
     pub(crate) fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let path = format!("/var/run/netns/{}", self.name);
@@ -75,20 +82,15 @@ pub(crate) fn run(program: &str, arguments: &[&str]) -> String {
     text(&output.stdout)
 }
 
-/// Whether namespaces can be made here and the tools are there; says so if not.
-pub(crate) fn possible(test: &str) -> bool {
-    let works = |program: &str, arguments: &[&str]| {
-        Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
-    };
-    let probe = format!("scm-{}-probe-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
-    let lacks = if !works("nft", &["--version"]) {
-        "nft"
-    } else if !works("ip", &["netns", "add", &probe]) {
-        "root, or ip"
-    } else {
-        let _ = works("ip", &["netns", "del", &probe]);
-        return true;
-    };
-    eprintln!("skipped: {test} needs {lacks}");
-    false
+/// Calls `background` before, repeatedly during, and after `work`.
+pub(crate) fn repeating(background: impl Fn(), work: impl FnOnce() + Send) {
+    background();
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        while !worker.is_finished() {
+            background();
+            std::thread::sleep(std::time::Duration::from_millis(2));
+        }
+    });
+    background();
 }

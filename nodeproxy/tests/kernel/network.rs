@@ -26,6 +26,11 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new() -> Self {
         let [node, pod, client, remote, outside] = std::array::from_fn(|_| Namespace::new());
+        // Duplicate address detection would delay the first IPv6 packets, and the rate limit would delay rejections.
+        for namespace in [&node, &pod, &client, &remote, &outside] {
+            namespace
+                .run("sysctl", &["-qw", "net.ipv6.conf.default.accept_dad=0", "net.ipv4.icmp_ratemask=0"]);
+        }
         node.run("sysctl", &["-qw", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1"]);
         for (peer, link, v4, v6) in [
             (&pod, "pod", "10.7.0.2", "fd00:70::2"),
@@ -50,7 +55,9 @@ impl Network {
         node.ip(&["route", "add", "default", "dev", "outside"]);
         node.ip(&["-6", "route", "add", "default", "dev", "outside"]);
         let network = Self { node, pod, client, remote, outside };
-        for (namespace, name) in [(&network.pod, "pod"), (&network.remote, "remote")] {
+        for (namespace, name) in
+            [(&network.pod, "pod"), (&network.client, "client"), (&network.remote, "remote")]
+        {
             serve(namespace, name);
         }
         network

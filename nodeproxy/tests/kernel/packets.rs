@@ -1,36 +1,39 @@
 //! Packets through the rules in a real kernel: who answered, with which source address, refused or dropped.
 
-use std::{collections::BTreeSet, net::UdpSocket, time::Instant};
+use std::{collections::BTreeSet, net::UdpSocket};
 
+use rstest::rstest;
 use serde_json::json;
 use service_api::address::Family;
 use service_nodeproxy::{
+    config::NodePortAddresses,
     conntrack::{Cleaner, UdpServices, fronts},
     endpoint::ServiceKey,
-    nft::netlink::Netlink,
-    sync::Syncer,
+    nft::inspect,
+    plan::RuleLayout,
 };
 
 use crate::{
-    kube_proxy::{self, KubeProxy},
-    namespace::{Namespace, possible},
+    kube_proxy::KubeProxy,
+    namespace::Namespace,
     network::{Network, ask, udp_answers},
+    proxy::{apply, frontends, start},
     scene::{Scene, full, ready},
 };
 
-fn program(network: &Network, scene: &Scene) -> Syncer<Netlink> {
-    network.node.enter(|| {
-        let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4, Family::V6]);
-        settle(&mut syncer, scene);
-        syncer
-    })
+/// What programs the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Backend {
+    Nftables(RuleLayout),
+    /// The real kube-proxy, in nftables mode.
+    Upstream,
 }
 
-fn settle(syncer: &mut Syncer<Netlink>, scene: &Scene) {
-    for _ in 0..100 {
-        if syncer.has_work(Instant::now()) {
-            let report = syncer.step(scene.known(), Instant::now());
-            assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+impl Backend {
+    fn program(self, network: &Network, scene: &Scene) {
+        match self {
+            Self::Nftables(layout) => drop(start(&network.node, layout, scene)),
+            Self::Upstream => drop(KubeProxy::start(network, scene)),
         }
     }
 }
@@ -40,46 +43,55 @@ fn answers(from: &Namespace, to: &str) -> BTreeSet<String> {
     (0..12).map(|_| ask(from, to, false)).collect()
 }
 
-/// The answers are exactly these; one that is chosen at random may stay away from a dozen connections once in two thousand times,
-/// so it gets another dozen.
+/// Asserts the exact set of answers. Endpoints are chosen at random, so a missing one gets more chances.
 fn assert_answers(from: &Namespace, to: &str, wanted: &[&str]) {
     let mut seen = answers(from, to);
-    if seen.len() < wanted.len() {
-        seen.extend(answers(from, to));
+    for _ in 0..3 {
+        if seen.len() < wanted.len() {
+            seen.extend(answers(from, to));
+        }
     }
     assert_eq!(seen.iter().map(String::as_str).collect::<Vec<_>>(), wanted, "to {to}");
 }
 
-fn with_itself() -> Scene {
+const ENDPOINTS_OF_S24: &str = "\
+FRONTEND                CLIENTS    ENDPOINTS
+10.96.0.24:80/tcp       all        10.7.0.2:8080
+<IPv4-node>:30024/tcp   internal   10.7.1.2:8080
+<IPv4-node>:30024/tcp   external   10.7.0.2:8080
+";
+
+fn suite_scene() -> Scene {
     let mut scene = full();
-    scene.service("self", &json!({"clusterIPs": ["10.96.0.20"], "ports": [{"name": "http", "port": 80}]}));
-    scene.slice("self", "TCP", &json!([ready("10.7.0.2", "one")]));
+    let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
+    let ending = json!({"addresses": ["10.7.0.2"], "nodeName": "one", "conditions": {"ready": false, "serving": true, "terminating": true}});
+    let local = json!({"externalTrafficPolicy": "Local", "internalTrafficPolicy": "Local"});
+    let affinity = json!({"sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}});
+    for (n, protocol, mut spec, endpoints) in [
+        (20, "TCP", json!({}), json!([pod])),
+        (21, "TCP", json!({}), json!([{"addresses": ["10.7.0.9"]}])),
+        (22, "UDP", json!({}), json!([remote])),
+        (23, "TCP", local.clone(), json!([remote])),
+        (24, "TCP", local, json!([remote, ending])),
+        (25, "TCP", affinity, json!([pod, remote])),
+    ] {
+        (spec["type"], spec["clusterIPs"]) = (json!("NodePort"), json!([format!("10.96.0.{n}")]));
+        spec["ports"] = json!([{"name": "http", "protocol": protocol, "port": 80, "nodePort": 30_000 + n}]);
+        scene.service(&format!("s{n}"), &spec);
+        scene.slice(&format!("s{n}"), protocol, &endpoints);
+    }
     scene
 }
 
-#[test]
-fn packets_land_where_they_should() {
-    if !possible("packets_land_where_they_should") {
-        return;
-    }
+#[rstest]
+#[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
+#[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
+#[case::upstream(Backend::Upstream)]
+#[ignore = "needs root, ip, nft, iptables and KUBE_PROXY_BINARY"]
+fn the_packet_suite(#[case] backend: Backend) {
     let network = Network::new();
-    let _syncer = program(&network, &with_itself());
-    assert_landings(&network);
-}
-
-#[test]
-fn packets_land_there_by_kube_proxys_rules() {
-    let Some(program) = kube_proxy::program() else { return };
-    if !possible("packets_land_there_by_kube_proxys_rules") {
-        return;
-    }
-    let network = Network::new();
-    let _running = KubeProxy::start(&program, &network, &with_itself(), "demo/plain/tcp/http");
-    assert_landings(&network);
-}
-
-fn assert_landings(network: &Network) {
-    let Network { node, pod, client, outside, .. } = network;
+    backend.program(&network, &suite_scene());
+    let Network { node, pod, client, outside, .. } = &network;
 
     // A cluster IP, from a pod with its own address, from elsewhere with the node's.
     assert_answers(client, "10.96.0.1:80", &["pod from 10.7.0.9", "remote from 10.7.0.9"]);
@@ -109,39 +121,50 @@ fn assert_landings(network: &Network) {
     assert_eq!(ask(outside, "192.0.2.5:80", true), "nothing");
     // A client stays where it is.
     assert_eq!(answers(client, "10.96.0.6:80").len(), 1);
+    assert_eq!(answers(client, "[fd00:96::6]:80").len(), 1);
+    assert_answers(outside, "192.168.7.1:30025", &[&ask(outside, "10.96.0.25:80", false)]);
+    // An endpoint without a nodeName reaches itself.
+    assert_answers(client, "10.96.0.21:80", &["client from 192.168.7.1"]);
+    // UDP.
+    for (from, to, wanted) in [
+        (client, "10.96.0.22:80", "remote from 10.7.0.9"),
+        (outside, "192.168.7.1:30022", "remote from 192.168.7.1"),
+    ] {
+        udp_answers(&from.enter(|| UdpSocket::bind("0.0.0.0:0").unwrap()), to, wanted).unwrap();
+    }
+    // Local policies drop without a local endpoint, and use a terminating one.
+    assert_eq!(ask(outside, "192.168.7.1:30023", true), "nothing");
+    assert_eq!(ask(client, "10.96.0.23:80", true), "nothing");
+    assert_answers(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
+    assert_answers(outside, "192.168.7.1:30024", &["pod from 203.0.113.9"]);
+    assert_eq!(inspect::table(&frontends(node, "s24")), ENDPOINTS_OF_S24);
 }
 
-#[test]
-fn a_policy_without_endpoints_here_drops() {
-    if !possible("a_policy_without_endpoints_here_drops") {
-        return;
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn localhost_node_ports_do_not_expose_loopback(
+    #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
+) {
+    let (network, mut scene) = (Network::new(), full());
+    let Network { node, outside, .. } = &network;
+    scene.settings.node_port_addresses =
+        NodePortAddresses::In(["0.0.0.0/0", "127.0.0.0/8"].map(|net| net.parse().unwrap()).to_vec());
+    // The neighbour's namespace routes one loopback address to the node.
+    for namespace in [node, outside] {
+        namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
     }
-    let network = Network::new();
-    let mut scene = Scene::new();
-    scene.service(
-        "web",
-        &json!({"type": "NodePort", "clusterIPs": ["10.96.0.3"], "externalTrafficPolicy": "Local",
-        "internalTrafficPolicy": "Local", "ports": [{"name": "http", "port": 80, "nodePort": 30081}]}),
-    );
-    scene.slice("web", "TCP", &json!([ready("10.7.1.2", "two")]));
-    let mut syncer = program(&network, &scene);
-    assert_eq!(ask(&network.outside, "192.168.7.1:30081", true), "nothing");
-    assert_eq!(ask(&network.client, "10.96.0.3:80", true), "nothing");
-    assert_eq!(ask(&network.client, "192.168.7.1:30081", false), "remote from 10.7.0.9");
-    // One comes that ends already: better than none.
-    let ending = json!([ready("10.7.1.2", "two"), {"addresses": ["10.7.0.2"], "nodeName": "one",
-        "conditions": {"ready": false, "serving": true, "terminating": true}}]);
-    let touched = scene.slice("web", "TCP", &ending);
-    syncer.touch(&touched, scene.known());
-    settle(&mut syncer, &scene);
-    assert_eq!(ask(&network.outside, "192.168.7.1:30081", false), "pod from 203.0.113.9");
+    outside.ip(&["route", "add", "127.0.0.9", "via", "192.168.7.1", "table", "local"]);
+    assert_eq!(ask(outside, "127.0.0.9:1", false), "refused");
+    start(node, layout, &scene);
+    assert_answers(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
+    assert_eq!(ask(outside, "127.0.0.9:1", true), "nothing");
 }
 
-#[test]
-fn a_udp_client_is_led_to_the_new_endpoint() {
-    if !possible("a_udp_client_is_led_to_the_new_endpoint") {
-        return;
-    }
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn a_udp_client_moves_to_the_new_endpoint(
+    #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
+) {
     let network = Network::new();
     let mut scene = Scene::new();
     scene.service(
@@ -149,7 +172,7 @@ fn a_udp_client_is_led_to_the_new_endpoint() {
         &json!({"clusterIPs": ["10.96.0.10"], "ports": [{"name": "http", "port": 53, "protocol": "UDP"}]}),
     );
     scene.slice("dns", "UDP", &json!([ready("10.7.0.2", "one")]));
-    let mut syncer = program(&network, &scene);
+    let mut syncer = start(&network.node, layout, &scene);
     let (key, mut udp) = (ServiceKey::new("demo", "dns"), UdpServices::default());
     let mut changed = |scene: &Scene| {
         let service = scene.cluster.service(&key).unwrap();
@@ -158,9 +181,7 @@ fn a_udp_client_is_led_to_the_new_endpoint() {
     changed(&scene);
     let socket = network.client.enter(|| UdpSocket::bind("10.7.0.9:0").unwrap());
     udp_answers(&socket, "10.96.0.10:53", "pod from").unwrap();
-    let touched = scene.slice("dns", "UDP", &json!([ready("10.7.1.2", "two")]));
-    syncer.touch(&touched, scene.known());
-    settle(&mut syncer, &scene);
+    apply(&mut syncer, &mut scene, |scene| scene.slice("dns", "UDP", &json!([ready("10.7.1.2", "two")])));
     let cleaner = network.node.enter(|| Cleaner::start(&[Family::V4]).unwrap());
     cleaner.clean(changed(&scene), BTreeSet::new());
     udp_answers(&socket, "10.96.0.10:53", "remote from").unwrap();

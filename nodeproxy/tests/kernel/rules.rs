@@ -2,32 +2,21 @@
 
 use std::time::{Duration, Instant};
 
+use rstest::rstest;
 use serde_json::json;
 use service_api::address::Family;
 use service_nodeproxy::{
     nft::{netlink::Netlink, render},
-    sync::{Report, Syncer},
+    plan::RuleLayout,
+    sync::Syncer,
     track::Touched,
 };
 
 use crate::{
-    namespace::{Namespace, possible},
-    scene::{Scene, full, ready},
+    namespace::Namespace,
+    proxy::{BOTH, settle, start},
+    scene::{full, ready},
 };
-
-const BOTH: [Family; 2] = [Family::V4, Family::V6];
-
-pub(crate) fn settle(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
-    let mut report = Report::default();
-    for _ in 0..100 {
-        if !syncer.has_work(now) {
-            break;
-        }
-        report.merge(syncer.step(scene.known(), now));
-    }
-    assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
-    report
-}
 
 /// The whole table as `nft` lists it, without handles and in a fixed order of chains.
 pub(crate) fn listed(namespace: &Namespace, word: &str) -> String {
@@ -42,37 +31,30 @@ pub(crate) fn normal(text: &str) -> Vec<String> {
     blocks
 }
 
-#[test]
-fn the_kernel_has_what_the_tool_would_have_made() {
-    if !possible("the_kernel_has_what_the_tool_would_have_made") {
-        return;
-    }
-    let (ours, theirs) = (Namespace::new(), Namespace::new());
-    let scene = full();
-    ours.enter(|| {
-        let mut syncer = Syncer::new(Netlink::open().unwrap(), &BOTH);
-        settle(&mut syncer, &scene, Instant::now());
-        for (family, word) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
-            let text = render::table(syncer.table(family).unwrap(), family);
-            let file = std::env::temp_dir().join(format!("{}-{word}.nft", ours.name()));
-            std::fs::write(&file, text).unwrap();
-            theirs.run("nft", &["-f", file.to_str().unwrap()]);
-            std::fs::remove_file(&file).unwrap();
-        }
-    });
-    for word in ["ip", "ip6"] {
-        let (ours, theirs) = (listed(&ours, word), listed(&theirs, word));
-        for (ours, theirs) in normal(&ours).iter().zip(&normal(&theirs)) {
-            assert_eq!(ours, theirs);
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
+    #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
+) {
+    let [ours, rendered, restored] = std::array::from_fn(|_| Namespace::new());
+    let syncer = start(&ours, layout, &full());
+    for (family, word) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
+        let listing = listed(&ours, word);
+        rendered.load(&render::table(syncer.table(family).unwrap(), family));
+        restored.load(&listing);
+        for theirs in [&rendered, &restored] {
+            let theirs = normal(&listed(theirs, word));
+            assert_eq!(normal(&listing).len(), theirs.len());
+            for (ours, theirs) in normal(&listing).iter().zip(&theirs) {
+                assert_eq!(ours, theirs);
+            }
         }
     }
 }
 
 #[test]
-fn a_second_look_finds_nothing_to_do_and_foreign_edits_are_put_right() {
-    if !possible("a_second_look_finds_nothing_to_do_and_foreign_edits_are_put_right") {
-        return;
-    }
+#[ignore = "needs root, ip and nft"]
+fn a_restart_writes_nothing_and_foreign_edits_are_repaired() {
     let namespace = Namespace::new();
     let scene = full();
     namespace.enter(|| {
@@ -105,10 +87,8 @@ fn a_second_look_finds_nothing_to_do_and_foreign_edits_are_put_right() {
 }
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn a_flip_is_one_transaction_of_two_steps() {
-    if !possible("a_flip_is_one_transaction_of_two_steps") {
-        return;
-    }
     let namespace = Namespace::new();
     let mut scene = full();
     namespace.enter(|| {

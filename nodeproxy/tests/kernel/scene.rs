@@ -54,13 +54,32 @@ impl Scene {
 
     /// Its slice, with a port `http` at 8080 of a protocol.
     pub(crate) fn slice(&mut self, name: &str, protocol: &str, endpoints: &Value) -> Touched {
+        self.slice_at(name, protocol, 8080, endpoints)
+    }
+
+    pub(crate) fn slice_at(&mut self, name: &str, protocol: &str, port: u16, endpoints: &Value) -> Touched {
         let family = endpoints[0]["addresses"][0].as_str().is_some_and(|ip| ip.contains(':'));
         let (family, suffix) = if family { ("IPv6", "6") } else { ("IPv4", "4") };
         let slice = json!({"metadata": {"namespace": "demo", "name": format!("{name}-{suffix}"),
             "labels": {"kubernetes.io/service-name": name}}, "addressType": family,
-            "ports": [{"name": "http", "protocol": protocol, "port": 8080}], "endpoints": endpoints});
+            "ports": [{"name": "http", "protocol": protocol, "port": port}], "endpoints": endpoints});
         self.objects.push(("EndpointSlice", slice.clone()));
         self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()))
+    }
+
+    /// Adds the Services `n0`, `n1` and so on, with two endpoints each.
+    pub(crate) fn many(&mut self, count: usize) -> Touched {
+        let mut touched = Touched::default();
+        for n in 0..count {
+            let (name, ip) = (format!("n{n}"), format!("10.97.{}.{}", n / 250, n % 250 + 1));
+            self.service(&name, &json!({"clusterIPs": [ip], "ports": [{"name": "http", "port": 80}]}));
+            touched.merge(self.slice(
+                &name,
+                "TCP",
+                &json!([ready("10.7.0.2", "one"), ready("10.7.1.2", "two")]),
+            ));
+        }
+        touched
     }
 
     pub(crate) fn gone(&mut self, name: &str) -> Touched {
@@ -72,6 +91,11 @@ impl Scene {
 /// A ready endpoint on a node.
 pub(crate) fn ready(ip: &str, node: &str) -> Value {
     json!({"addresses": [ip], "nodeName": node})
+}
+
+/// Ready endpoints of another node, in 10.8.0.0/16.
+pub(crate) fn remote_endpoints(numbers: std::ops::Range<u16>) -> Value {
+    numbers.map(|n| ready(&format!("10.8.{}.{}", n / 250, n % 250 + 1), "two")).collect()
 }
 
 /// One of everything.

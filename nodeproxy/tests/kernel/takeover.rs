@@ -20,9 +20,10 @@ use service_nodeproxy::{
 };
 
 use crate::{
-    namespace::{Namespace, possible},
+    namespace::Namespace,
     network::Network,
-    rules::{listed, normal, settle},
+    proxy::settle,
+    rules::{listed, normal},
     scene::{Scene, full, ready},
 };
 
@@ -56,21 +57,12 @@ fn says(stream: &mut TcpStream, word: [u8; 4]) -> [u8; 4] {
     back
 }
 
-fn load(namespace: &Namespace, text: &str) {
-    let file = std::env::temp_dir().join(format!("{}.nft", namespace.name()));
-    std::fs::write(&file, text).unwrap();
-    namespace.run("nft", &["-f", file.to_str().unwrap()]);
-    std::fs::remove_file(&file).unwrap();
-}
-
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn kube_proxys_table_is_taken_over_and_connections_go_on() {
-    if !possible("kube_proxys_table_is_taken_over_and_connections_go_on") {
-        return;
-    }
     let (network, fresh) = (Network::new(), Namespace::new());
     let scene = web();
-    load(&network.node, LEFT);
+    network.node.load(LEFT);
     // The old table leads to a port that the new one does not know.
     echo(&network.pod, 9090);
     let front: SocketAddr = "10.96.0.30:80".parse().unwrap();
@@ -90,13 +82,10 @@ fn kube_proxys_table_is_taken_over_and_connections_go_on() {
 }
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone() {
-    if !possible("a_table_that_is_neither_ours_nor_kube_proxys_is_left_alone") {
-        return;
-    }
     let namespace = Namespace::new();
-    load(
-        &namespace,
+    namespace.load(
         "table ip kube-proxy { comment \"mine\"; chain input { type filter hook input priority 0; drop; }; }",
     );
     let before = listed(&namespace, "ip");
@@ -135,17 +124,10 @@ impl Kernel for Killed {
 }
 
 #[test]
+#[ignore = "needs root, ip and nft"]
 fn what_a_killed_proxy_left_is_finished_by_the_next() {
-    if !possible("what_a_killed_proxy_left_is_finished_by_the_next") {
-        return;
-    }
     let mut scene = full();
-    for n in 0..600 {
-        let ip = format!("10.97.{}.{}", n / 250, n % 250 + 1);
-        scene
-            .service(&format!("n{n}"), &json!({"clusterIPs": [ip], "ports": [{"name": "http", "port": 80}]}));
-        scene.slice(&format!("n{n}"), "TCP", &json!([ready("10.7.0.2", "one"), ready("10.7.1.2", "two")]));
-    }
+    scene.many(700);
     let whole = Namespace::new();
     let transactions = whole.enter(|| {
         let mut syncer = Syncer::new(Netlink::open().unwrap(), &[Family::V4]);

@@ -1,0 +1,142 @@
+//! What is particular to the shared layout, and switching between layouts.
+
+use std::collections::BTreeMap;
+
+use rstest::rstest;
+use serde_json::json;
+use service_nodeproxy::plan::RuleLayout::{self, KubeProxy, Shared};
+
+use crate::{
+    kube_proxy,
+    namespace::{Namespace, repeating},
+    network::{Network, ask},
+    proxy::{apply, start, sweep},
+    rules::{listed, normal},
+    scene::{Scene, full, ready, remote_endpoints},
+};
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn services_add_no_maps_and_endpoints_change_only_elements() {
+    let (namespace, mut scene) = (Namespace::new(), Scene::new());
+    let without_elements = |what| namespace.run("nft", &["--terse", "--handle", "list", what]);
+    start(&namespace, Shared, &scene);
+    let declared = (without_elements("sets"), without_elements("maps"));
+    scene = full();
+    let mut syncer = start(&namespace, Shared, &scene);
+    assert_eq!((without_elements("sets"), without_elements("maps")), declared);
+    let rules = without_elements("ruleset");
+    apply(&mut syncer, &mut scene, |scene| scene.many(50));
+    let mut scale = |range| {
+        apply(&mut syncer, &mut scene, |scene| scene.slice("plain", "TCP", &remote_endpoints(range))).steps
+    };
+    scale(0..0);
+    scale(0..30);
+    assert_eq!(scale(0..31), 1);
+    assert_eq!(scale(1..31), 3, "the last endpoint moves into the gap");
+    assert_eq!(without_elements("ruleset"), rules);
+}
+
+/// Nine endpoints leave the most slots of their size class empty.
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn connections_are_spread_evenly() {
+    let (network, mut scene) = (Network::new(), full());
+    network.node.ip(&["route", "add", "10.8.0.0/16", "via", "10.7.1.2"]);
+    network.remote.ip(&["route", "add", "local", "10.8.0.0/16", "dev", "lo"]);
+    let listener = network.remote.enter(|| std::net::TcpListener::bind("0.0.0.0:9090").unwrap());
+    let mut syncer = start(&network.node, Shared, &scene);
+    for count in [9, 40] {
+        apply(&mut syncer, &mut scene, |scene| {
+            scene.slice_at("plain", "TCP", 9090, &remote_endpoints(0..count))
+        });
+        let mut hits = BTreeMap::new();
+        network.client.enter(|| {
+            for _ in 0..200 * count {
+                let _client = std::net::TcpStream::connect("10.96.0.1:80").unwrap();
+                *hits.entry(listener.accept().unwrap().0.local_addr().unwrap()).or_insert(0) += 1;
+            }
+        });
+        // Six standard deviations.
+        assert!(
+            hits.len() == usize::from(count) && hits.values().all(|hits| (115..290).contains(hits)),
+            "{hits:?}"
+        );
+    }
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), full());
+    let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
+    let assert_sticks_to = |name| {
+        for _ in 0..20 {
+            assert_eq!(ask(&network.client, "10.96.0.6:80", false), format!("{name} from 10.7.0.9"));
+        }
+    };
+    // The client does not return to an endpoint that was away.
+    for (endpoints, name) in [
+        (json!([pod]), "pod"),
+        (json!([pod, remote]), "pod"),
+        (json!([remote]), "remote"),
+        (json!([pod, remote]), "remote"),
+    ] {
+        let mut syncer = start(&network.node, layout, &scene);
+        apply(&mut syncer, &mut scene, |scene| scene.slice("sticky", "TCP", &endpoints));
+        assert_sticks_to(name);
+    }
+}
+
+/// One connection along each kind of path. Each must arrive with the right source address.
+fn traffic(network: &Network) {
+    for (from, to, source) in [
+        (&network.client, "10.96.0.1:80", "10.7.0.9"),
+        (&network.client, "10.96.0.6:80", "10.7.0.9"),
+        (&network.pod, "10.96.0.4:80", "192.168.7.1"),
+        (&network.outside, "192.168.7.1:30080", "192.168.7.1"),
+        (&network.outside, "192.168.7.1:30081", "203.0.113.9"),
+    ] {
+        let answer = ask(from, to, false);
+        assert!(answer.ends_with(source), "{to}: {answer}");
+    }
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn switching_layouts_drops_no_connection_and_leaves_nothing_behind() {
+    let (network, mut scene) = (Network::new(), full());
+    scene.many(700);
+    start(&network.node, KubeProxy, &scene);
+    let before = normal(&listed(&network.node, "ip6"));
+    repeating(
+        || traffic(&network),
+        || {
+            sweep(&mut start(&network.node, Shared, &scene));
+            assert!(!network.node.run("nft", &["list", "chains"]).contains("demo/plain"));
+            sweep(&mut start(&network.node, KubeProxy, &scene));
+        },
+    );
+    assert_eq!(normal(&listed(&network.node, "ip6")), before);
+}
+
+#[rstest]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn kube_proxy_hands_over_and_takes_back(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), full());
+    scene.many(300);
+    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    repeating(
+        || traffic(&network),
+        || {
+            sweep(&mut start(&network.node, layout, &scene));
+            let chains = network.node.run("nft", &["list", "chains"]);
+            assert!(
+                !chains.contains("demo/plain/tcp/http__") && !chains.contains("mark-for-masquerade"),
+                "{chains}"
+            );
+            drop(kube_proxy::KubeProxy::start(&network, &scene));
+        },
+    );
+    assert!(!network.node.run("nft", &["list chain ip kube-proxy nat-prerouting"]).contains("shared/"));
+}

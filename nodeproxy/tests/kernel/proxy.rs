@@ -1,0 +1,76 @@
+//! Drives a syncer in a namespace.
+
+use std::time::{Duration, Instant};
+
+use service_api::address::Family;
+use service_nodeproxy::{
+    endpoint::ServiceKey,
+    nft::{
+        inspect::{Frontend, service_endpoints},
+        netlink::Netlink,
+    },
+    plan::RuleLayout,
+    sync::{Report, Syncer},
+    track::Touched,
+};
+
+use crate::{namespace::Namespace, scene::Scene};
+
+pub(crate) const BOTH: [Family; 2] = [Family::V4, Family::V6];
+
+/// A syncer that has not written anything yet.
+pub(crate) fn open(namespace: &Namespace, layout: RuleLayout) -> Syncer<Netlink> {
+    Syncer::new(namespace.enter(|| Netlink::open().unwrap()), &BOTH).with_layout(layout)
+}
+
+/// A syncer that has programmed the scene.
+pub(crate) fn start(namespace: &Namespace, layout: RuleLayout, scene: &Scene) -> Syncer<Netlink> {
+    let mut syncer = open(namespace, layout);
+    settle(&mut syncer, scene, Instant::now());
+    syncer
+}
+
+/// Does all work that is due, whether or not it succeeds.
+pub(crate) fn work(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
+    let mut report = Report::default();
+    for _ in 0..1000 {
+        if !syncer.has_work(now) {
+            return report;
+        }
+        report.merge(syncer.step(scene.known(), now));
+    }
+    panic!("the syncer does not settle: {report:?}");
+}
+
+/// Does all work that is due, which must succeed.
+pub(crate) fn settle(syncer: &mut Syncer<Netlink>, scene: &Scene, now: Instant) -> Report {
+    let report = work(syncer, scene, now);
+    assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+    report
+}
+
+/// Changes the scene and programs the change.
+pub(crate) fn apply(
+    syncer: &mut Syncer<Netlink>,
+    scene: &mut Scene,
+    change: impl FnOnce(&mut Scene) -> Touched,
+) -> Report {
+    syncer.touch(&change(scene), scene.known());
+    settle(syncer, scene, Instant::now())
+}
+
+/// Deletes the unused chains without waiting for their grace period.
+pub(crate) fn sweep(syncer: &mut Syncer<Netlink>) {
+    syncer.overdue(Instant::now() + Duration::from_secs(2));
+}
+
+/// Asserts that a restarted proxy finds nothing to correct.
+pub(crate) fn assert_programmed(namespace: &Namespace, layout: RuleLayout, scene: &Scene) {
+    let report = settle(&mut open(namespace, layout), scene, Instant::now());
+    assert_eq!(report.steps, 0, "the kernel's table differs from the plan");
+}
+
+/// What the kernel has for the Service `demo/NAME`.
+pub(crate) fn frontends(namespace: &Namespace, name: &str) -> Vec<Frontend> {
+    namespace.enter(|| service_endpoints(&ServiceKey::new("demo", name), &BOTH).unwrap())
+}
