@@ -1,4 +1,31 @@
-//! Which address and which port a Service gets.
+//! Allocation of cluster IPs and node ports for Kubernetes Services.
+//!
+//! Plan a Service against a [`Ledger`], store it, then commit the plan:
+//!
+//! ```
+//! use service_allocators::{ClusterFamilies, Family, Ledger, PlanOptions, PortLedger, PortSharing, RangeState};
+//!
+//! let ports = PortLedger::new("30000-32767".parse()?, PortSharing::WithinService);
+//! let mut ledger = Ledger::new(ClusterFamilies::single(Family::V4), ports);
+//! ledger.addresses.set_range("kubernetes", &["10.96.0.0/24".parse()?], RangeState::Ready)?;
+//!
+//! let mut service = serde_json::from_value(serde_json::json!({
+//!     "metadata": {"namespace": "shop", "name": "web"},
+//!     "spec": {"type": "NodePort", "ports": [{"port": 80}]},
+//! }))?;
+//! let plan = ledger.plan_create(&mut service, &mut rand::rng(), PlanOptions::default())?;
+//! ledger.commit(&plan);
+//!
+//! // The lower band, 30000-30085, is left for Services that request a specific port.
+//! assert!(plan.take_ports[0].port >= 30086);
+//! assert!(ledger.addresses.contains(plan.take_addresses[0]));
+//!
+//! ledger.commit(&ledger.plan_delete(&service));
+//! assert_eq!(ledger.ports.allocated(), 0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! To apply ServicePools, pass a [`pools::Chooser`] to [`Ledger::plan_create_from`]. [`pools::Policy`] checks stored Services.
 //!
 //! ```text
 //!   Service (defaulted)                      ServiceCIDRs, IPAddresses, stored Services

@@ -15,9 +15,9 @@ use service_api::crds::nodeport::port_of;
 
 use crate::families::ClusterFamilies;
 use crate::plan::Ledger;
-use crate::pools::{PoolFault, Pools, Seconds, Value};
+use crate::pools::{Freed, PoolFault, Pools, Seconds, Value};
+use crate::port::PortLedger;
 use crate::port::holds::PortHolds;
-use crate::port::{NodePortRange, PortLedger};
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
@@ -72,7 +72,9 @@ impl LiveLedger {
         }
     }
 
-    /// The IPAddress of this name is gone; `owner` tells whose it was, where there are pools that care.
+    /// The IPAddress of this name is gone. The address cools down if `owner` names a Service.
+    ///
+    /// Callers of [`Self::move_addresses`] should name none: kube-apiserver also deletes the IPAddresses of rejected creates.
     pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.hold_address(address, |hold| hold.object = false, owner, now);
@@ -87,14 +89,17 @@ impl LiveLedger {
         after: &[IpAddr],
         now: Seconds,
     ) {
-        let owner = || Some(service.clone());
         for address in before.iter().filter(|address| !after.contains(address)) {
             let first = self.without(*address, service);
-            self.hold_address(*address, |hold| hold.service = first, owner, now);
+            if first.is_none() {
+                self.cool(Value::Address(*address), Freed::by(service, now));
+            }
+            self.hold_address(*address, |hold| hold.service = first, || None, now);
         }
         for address in after.iter().filter(|address| !before.contains(address)) {
             let first = self.with(*address, service);
-            self.hold_address(*address, |hold| hold.service = Some(first), owner, now);
+            self.hold_address(*address, |hold| hold.service = Some(first), || None, now);
+            self.pools.take(Value::Address(*address));
         }
     }
 
@@ -132,16 +137,13 @@ impl LiveLedger {
         change(hold);
         if hold.object || hold.service.is_some() {
             self.ledger.addresses.insert(address);
-            if !self.pools.is_empty() {
-                self.pools.take(Value::Address(address));
-            }
         } else {
             self.addresses.remove(&address);
-            let was_taken = self.ledger.addresses.remove(address);
-            if was_taken && !self.pools.is_empty() {
-                self.give_back(Value::Address(address), owner().as_ref(), now);
+            if self.ledger.addresses.remove(address) && !self.pools.is_empty() {
+                self.cool_once(Value::Address(address), owner(), now);
             }
         }
+        self.pools.follow(Value::Address(address), &self.ledger);
     }
 
     /// A Service that was `old` is `new`; either may be missing. This is about its ports; [`Self::move_addresses`] is about
@@ -149,15 +151,16 @@ impl LiveLedger {
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>, now: Seconds) {
         let Some(service) = new.or(old) else { return };
         let plan = Ledger::port_changes(service, old, new);
-        let moved = plan.release_ports.iter().copied().chain(plan.take_ports.iter().map(|c| c.port));
-        let before: Vec<(u16, bool)> = moved.map(|port| (port, self.ledger.ports.contains(port))).collect();
         for port in &plan.release_ports {
             self.holds.set_service(&mut self.ledger.ports, *port, &plan.service, None);
+            if self.ledger.ports.holders(*port).iter().all(|holder| holder.owner == plan.service) {
+                self.cool(Value::Port(*port), Freed::by(&plan.service, now).on_port(old, *port));
+            }
         }
         for claim in &plan.take_ports {
             self.holds.set_service(&mut self.ledger.ports, claim.port, &plan.service, Some(claim.protocols));
+            self.pools.take(Value::Port(claim.port));
         }
-        self.tell_pools(&before, Some(&plan.service), now);
     }
 
     /// A NodePort is stored, new or changed.
@@ -172,12 +175,13 @@ impl LiveLedger {
     }
 
     fn move_port(&mut self, name: &str, now: Seconds, change: impl FnOnce(&mut PortHolds, &mut PortLedger)) {
-        let before: Vec<(u16, bool)> =
-            port_of(name).into_iter().map(|port| (port, self.ledger.ports.contains(port))).collect();
-        let holders = before.first().map(|(port, _)| self.ledger.ports.holders(*port));
-        let owner = holders.and_then(|holders| holders.first()).map(|holder| holder.owner.clone());
+        let Some(port) = port_of(name) else { return };
+        let owner = self.ledger.ports.holders(port).first().map(|holder| holder.owner.clone());
         change(&mut self.holds, &mut self.ledger.ports);
-        self.tell_pools(&before, owner.as_ref(), now);
+        if !self.ledger.ports.contains(port) {
+            self.cool_once(Value::Port(port), owner, now);
+        }
+        self.pools.follow(Value::Port(port), &self.ledger);
     }
 
     /// A ServiceCIDR is stored, new or changed.
@@ -197,19 +201,11 @@ impl LiveLedger {
     /// way out gives no ports any more.
     pub fn set_port_range(&mut self, range: &crds::NodePortRange) -> bool {
         let name = range.metadata.name.as_deref().unwrap_or_default();
-        let port = |number: i32| u16::try_from(number).ok();
-        let ends = port(range.spec.first_port).zip(port(range.spec.last_port));
-        let band = range.spec.lower_band.and_then(|band| u32::try_from(band).ok());
-        let Some(ports) = ends.and_then(|(first, last)| NodePortRange::new(first, last)) else {
+        let valid = self.ledger.ports.set_range_object(range);
+        if !valid || range.metadata.deletion_timestamp.is_some() {
             self.remove_port_range(name);
-            return false;
-        };
-        if range.metadata.deletion_timestamp.is_some() {
-            self.remove_port_range(name);
-        } else {
-            self.ledger.ports.set_range(name, ports, range.spec.role, band);
         }
-        true
+        valid
     }
 
     /// The NodePortRange of this name is gone.
@@ -243,19 +239,18 @@ impl LiveLedger {
         self.pools = pools;
     }
 
-    fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
-        self.pools.advance(now, &self.ledger);
-        self.pools.give_back(value, owner, now);
+    fn cool(&mut self, value: Value, freed: Freed) {
+        self.pools.advance(freed.at, &self.ledger);
+        self.pools.cool(value, freed);
+        self.pools.follow(value, &self.ledger);
     }
 
-    /// Tells the pools of ports that came to be held or free.
-    fn tell_pools(&mut self, before: &[(u16, bool)], owner: Option<&ServiceKey>, now: Seconds) {
-        for (port, held) in before.iter().filter(|_| !self.pools.is_empty()).copied().collect::<Vec<_>>() {
-            match (held, self.ledger.ports.contains(port)) {
-                (false, true) => self.pools.take(Value::Port(port)),
-                (true, false) => self.give_back(Value::Port(port), owner, now),
-                _ => {}
-            }
+    /// Starts the cool-down when a ledger object is deleted, unless the deletion of its Service already did.
+    fn cool_once(&mut self, value: Value, owner: Option<ServiceKey>, now: Seconds) {
+        if let Some(owner) = owner
+            && self.pools.last_owner(value).is_none()
+        {
+            self.cool(value, Freed::by(&owner, now));
         }
     }
 }

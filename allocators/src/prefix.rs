@@ -41,7 +41,7 @@ pub fn number(address: IpAddr) -> u128 {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
     /// Not a CIDR at all.
-    #[error("{0:?} is no CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
+    #[error("{0:?} is not a valid CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
     Malformed(String),
     /// Bits are set beyond the prefix length.
     #[error("{given} has bits set beyond its prefix length, did you mean {network}?")]
@@ -208,8 +208,8 @@ mod tests {
     }
 
     #[rstest]
-    #[case("10.96.0.0/33", "\"10.96.0.0/33\" is no CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
-    #[case("10.96.0.0", "\"10.96.0.0\" is no CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
+    #[case("10.96.0.0/33", "\"10.96.0.0/33\" is not a valid CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
+    #[case("10.96.0.0", "\"10.96.0.0\" is not a valid CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
     #[case("10.96.0.1/24", "10.96.0.1/24 has bits set beyond its prefix length, did you mean 10.96.0.0/24?")]
     #[case("fd00::/63", "shortest allowed prefix length for service CIDR is 64, got 63")]
     #[case("fd00::/48", "shortest allowed prefix length for service CIDR is 64, got 48")]

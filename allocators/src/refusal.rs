@@ -19,7 +19,7 @@ pub enum PoolRefusal {
         pool: String,
     },
     /// Given back a short time ago.
-    #[error("{value} was given back {}and ServicePool {pool} keeps it from others for another {left} s", by(.owner.as_ref()))]
+    #[error("{value} was released {}and is cooling down in ServicePool {pool} for another {left}s", by(.owner.as_ref()))]
     Cooling {
         /// The value.
         value: Value,
@@ -31,7 +31,7 @@ pub enum PoolRefusal {
         left: Seconds,
     },
     /// In a pool that is for others alone.
-    #[error("{value} is in ServicePool {pool}, which is for other Services alone")]
+    #[error("{value} is in ServicePool {pool}, which is exclusive to other Services")]
     Exclusive {
         /// The value.
         value: Value,
@@ -39,7 +39,7 @@ pub enum PoolRefusal {
         pool: String,
     },
     /// Not in the Service's own pool.
-    #[error("{value} is outside of ServicePool {pool}, which this Service takes its values from")]
+    #[error("{value} is outside of ServicePool {pool}, which selects this Service and forbids fallback")]
     Outside {
         /// The value.
         value: Value,
@@ -47,11 +47,22 @@ pub enum PoolRefusal {
         pool: String,
     },
     /// Nothing left, and nothing from elsewhere.
-    #[error("ServicePool {pool} has nothing left and allows no value from elsewhere")]
+    #[error("ServicePool {pool} has no free values and forbids fallback")]
     Full {
         /// The pool.
         pool: String,
     },
+}
+
+impl PoolRefusal {
+    pub(crate) fn pool(&self) -> &str {
+        let (Self::Reserved { pool, .. }
+        | Self::Cooling { pool, .. }
+        | Self::Exclusive { pool, .. }
+        | Self::Outside { pool, .. }
+        | Self::Full { pool }) = self;
+        pool
+    }
 }
 
 fn by(owner: Option<&ServiceKey>) -> String {

@@ -33,6 +33,15 @@ impl Kind {
         }
     }
 
+    /// The plural for messages, such as `IPv4 addresses`.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::V4 => "IPv4 addresses",
+            Self::V6 => "IPv6 addresses",
+            Self::Port => "node ports",
+        }
+    }
+
     /// The kind of the addresses of a family.
     pub fn of(family: Family) -> Self {
         match family {

@@ -56,7 +56,7 @@ spec:
                   rule: self == oldSelf
               lowerBand:
                 description: |-
-                  How many ports from the first on automatic choice leaves alone as long as it can; without it what Kubernetes does
+                  How many ports from the first on automatic choice leaves alone as long as it can; defaults to what Kubernetes uses
                   (KEP-3668): a 32nd of the range, at least 16 and at most 128, and none in a range of 16 ports or less.
                 format: int32
                 maximum: 65535.0
@@ -81,7 +81,7 @@ spec:
             - message: the lower band is larger than the range
               rule: "!has(self.lowerBand) || self.lowerBand <= self.lastPort - self.firstPort + 1"
           status:
-            description: What a controller has seen of a range.
+            description: The observed state of a range.
             nullable: true
             properties:
               conditions:
@@ -140,7 +140,7 @@ spec:
                 nullable: true
                 properties:
                   lower:
-                    description: The band that automatic choice leaves alone as long as it can.
+                    description: The band that automatic allocation uses last.
                     properties:
                       free:
                         description: Values that are not; no more than the largest 64-bit number.

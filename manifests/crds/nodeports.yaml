@@ -35,7 +35,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A port of every node that is taken. The name is the port.
+        description: An allocated node port. The name is the port number.
         properties:
           spec:
             description: Who holds the port and what for.

@@ -31,10 +31,10 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: Which part of the ranges the Services of a selector get.
+        description: Assigns cluster IPs and node ports to the Services that it selects.
         properties:
           spec:
-            description: Which part of the ranges the Services of a selector get.
+            description: Assigns cluster IPs and node ports to the Services that it selects.
             properties:
               addresses:
                 description: |-
@@ -47,23 +47,32 @@ spec:
                 type: array
                 x-kubernetes-validations:
                 - message: must be CIDRs without bits beyond their prefix length
-                  rule: self.all(part, isCIDR(part) && cidr(part) == cidr(part).masked())
+                  rule: >-
+                    self.all(part,
+                    part.matches('^[0-9a-fA-F]*:[0-9a-fA-F:]+/(12[0-8]|1[01][0-9]|[1-9]?[0-9])$') || (part.replace('/',
+                    './').matches('^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])[.]){4}/(3[0-2]|[12]?[0-9])$') && (int(part.replace('/',
+                    '.').split('.')[0]) * 16777216 + int(part.replace('/', '.').split('.')[1]) * 65536 +
+                    int(part.replace('/', '.').split('.')[2]) * 256 + int(part.replace('/',
+                    '.').split('.')[3])) % [4294967296, 2147483648, 1073741824, 536870912, 268435456, 134217728,
+                    67108864, 33554432, 16777216, 8388608, 4194304, 2097152, 1048576, 524288, 262144,
+                    131072, 65536, 32768, 16384, 8192, 4096, 2048, 1024, 512, 256, 128, 64, 32, 16,
+                    8, 4, 2, 1][int(part.split('/')[1])] == 0))
               coolDownSeconds:
                 default: 0
                 description: >-
-                  How long a value that was given back is kept from other Services; the same
-                  namespace and name may have it at once.
+                  How long a released value is withheld from other Services. A Service of the
+                  same namespace and name gets it back.
                 format: int64
                 maximum: 604800.0
                 minimum: 0.0
                 type: integer
               exclusive:
                 default: false
-                description: Whether the Services that the pool is not for get none of its values.
+                description: Whether only selected Services may have the pool's values.
                 type: boolean
               fallback:
                 default: Allowed
-                description: "What happens when the pool has nothing left: Allowed (a value from elsewhere) or Forbidden."
+                description: "Whether selected Services may have values outside the pool: Allowed or Forbidden."
                 enum:
                 - Allowed
                 - Forbidden
@@ -74,15 +83,15 @@ spec:
                 properties:
                   addresses:
                     description: >-
-                      Addresses from the first of each CIDR on; without it what Kubernetes does for a
-                      range of that size (KEP-3070).
+                      Addresses from the first of each CIDR on; defaults to what Kubernetes uses for
+                      a range of that size (KEP-3070).
                     format: int64
                     minimum: 0.0
                     nullable: true
                     type: integer
                   nodePorts:
                     description: >-
-                      Ports from the first of each span on; without it what Kubernetes does for a
+                      Ports from the first of each span on; defaults to what Kubernetes uses for a
                       range of that size (KEP-3668).
                     format: int32
                     maximum: 65535.0
@@ -91,7 +100,7 @@ spec:
                     type: integer
                 type: object
               namespaceSelector:
-                description: The namespaces whose Services the pool is for; without it all.
+                description: Selects Services by the labels of their namespace. Defaults to all namespaces.
                 nullable: true
                 properties:
                   matchExpressions:
@@ -162,15 +171,13 @@ spec:
                 type: array
               priority:
                 default: 0
-                description: >-
-                  Of several pools that are for a Service the one with the highest priority
-                  counts, then the one whose name comes first.
+                description: "Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name."
                 format: int32
                 type: integer
               reservations:
-                description: Values that are kept for a Service.
+                description: Values reserved for specific Services.
                 items:
-                  description: A value that is kept for one Service.
+                  description: A value reserved for one Service.
                   properties:
                     address:
                       description: The address.
@@ -195,7 +202,7 @@ spec:
                       nullable: true
                       type: integer
                     until:
-                      description: When the reservation ends; without it never.
+                      description: When the reservation expires. Defaults to never.
                       format: date-time
                       nullable: true
                       type: string
@@ -209,7 +216,7 @@ spec:
                 maxItems: 512
                 type: array
               serviceSelector:
-                description: The Services that the pool is for; without it all.
+                description: Selects Services by their labels. Defaults to all Services.
                 nullable: true
                 properties:
                   matchExpressions:
@@ -259,11 +266,11 @@ spec:
                 (has(self.addresses) && size(self.addresses) > 0) || (has(self.nodePorts) &&
                 size(self.nodePorts) > 0)
           status:
-            description: What a controller has seen of a pool.
+            description: The observed state of a pool.
             nullable: true
             properties:
               conditions:
-                description: "Ready: the pool is in use. Filling: it is filled to 80, 90 or 100 per cent."
+                description: "Ready: the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it."
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -315,10 +322,10 @@ spec:
                 x-kubernetes-list-type: map
               coolingDown:
                 description: >-
-                  The values that were given back last and are kept from others still, the latest
-                  first. Whoever begins reads them here.
+                  The values that are cooling down, latest first. Components restore them from
+                  here when they start.
                 items:
-                  description: A value that was given back and is kept from other Services for a while.
+                  description: A released value that is cooling down.
                   properties:
                     service:
                       description: The Service that gave it back, as namespace/name; empty where that is not known.
@@ -341,7 +348,7 @@ spec:
                 nullable: true
                 properties:
                   lower:
-                    description: The band that automatic choice leaves alone as long as it can.
+                    description: The band that automatic allocation uses last.
                     properties:
                       free:
                         description: Values that are not; no more than the largest 64-bit number.
@@ -379,7 +386,7 @@ spec:
                 nullable: true
                 properties:
                   lower:
-                    description: The band that automatic choice leaves alone as long as it can.
+                    description: The band that automatic allocation uses last.
                     properties:
                       free:
                         description: Values that are not; no more than the largest 64-bit number.
@@ -434,7 +441,7 @@ spec:
                 nullable: true
                 properties:
                   lower:
-                    description: The band that automatic choice leaves alone as long as it can.
+                    description: The band that automatic allocation uses last.
                     properties:
                       free:
                         description: Values that are not; no more than the largest 64-bit number.

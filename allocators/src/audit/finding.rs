@@ -138,7 +138,7 @@ impl fmt::Display for Finding {
             }
             Self::AddressOfAnother { address, holder: None, .. } => write!(
                 f,
-                "Cluster IP {address} was assigned to what is no Service, see spec.parentRef of the IPAddress; please recreate \
+                "Cluster IP {address} was assigned to an object other than a Service, see spec.parentRef of the IPAddress; please recreate \
                  service"
             ),
             Self::AddressOutOfRange { address, edge_of: None, .. } => write!(

@@ -59,20 +59,31 @@ impl AddressLedger {
         if !others.is_empty() {
             let _ = write!(text, "; other ranges: {}", told(&others));
         }
-        text.push_str("; a further ServiceCIDR adds addresses");
+        text.push_str("; create a ServiceCIDR to add addresses");
         text
     }
 
     /// What stands behind "does not match the current range": the range that has `address` and does not give it away.
-    /// Empty when there is none.
+    /// Otherwise the usable ranges, if there are several.
     pub(crate) fn closed_around(&self, address: IpAddr) -> String {
         let ranges = self.space(Family::of(address)).standings();
-        let around = ranges.into_iter().filter(|range| range.prefix.covers(address));
+        let around = ranges.iter().filter(|range| range.prefix.covers(address));
         let closed = around.filter(|range| range.state != RangeState::Ready);
         let Some(Standing { owner, prefix, state, .. }) =
             closed.max_by_key(|range| range.prefix.net().prefix_len())
         else {
-            return String::new();
+            let ready = ranges.iter().filter(|range| range.state == RangeState::Ready);
+            let mut usable: Vec<String> = ready.map(|range| range.prefix.to_string()).collect();
+            if usable.len() > TOLD {
+                let more = usable.split_off(TOLD).len();
+                usable.push(format!("{more} more"));
+            }
+            // With one range the message stays exactly upstream's.
+            return if usable.len() < 2 {
+                String::new()
+            } else {
+                format!("; usable ranges: {}", usable.join(", "))
+            };
         };
         match state {
             RangeState::Deleting => format!(
@@ -117,7 +128,7 @@ mod tests {
             ledger.fullness(Family::V4),
             ": 10.20.0.0/30 (ServiceCIDR kubernetes) has 2 of 2 addresses taken; other ranges: 10.21.0.0/30 (ServiceCIDR \
              old) has 0 of 2 addresses taken and is being removed, fd00::/112 (ServiceCIDR six) has 1 of 65535 addresses \
-             taken; a further ServiceCIDR adds addresses"
+             taken; create a ServiceCIDR to add addresses"
         );
     }
 
@@ -151,7 +162,12 @@ mod tests {
             words("10.200.0.5"),
             ": 10.200.0.0/24 has it, but ServiceCIDR extra is terminating and gives no more addresses"
         );
-        assert_eq!(words("10.96.0.5"), "");
         assert_eq!(words("10.97.0.5"), "");
+        let mut ledger = ledger.clone();
+        ledger.set_range("more", &["10.98.0.0/24".parse().unwrap()], RangeState::Ready).unwrap();
+        assert_eq!(
+            ledger.closed_around("10.97.0.5".parse().unwrap()),
+            "; usable ranges: 10.96.0.0/24, 10.98.0.0/24"
+        );
     }
 }

@@ -98,9 +98,8 @@ impl Ledger {
                         AddressError::Full => self.addresses.fullness(family),
                         _ => String::new(),
                     };
-                    PlanError::Internal(format!(
-                        "failed to allocate a serviceIP for Service {name:?}: {error}{ranges}"
-                    ))
+                    let why = source.failure().unwrap_or_else(|| format!("{error}{ranges}"));
+                    PlanError::Internal(format!("failed to allocate a serviceIP for Service {name:?}: {why}"))
                 })?;
                 *ip = chosen.to_string();
                 taken.push(chosen);
@@ -112,6 +111,9 @@ impl Ledger {
     }
 
     fn ask(&self, address: IpAddr, source: &impl Source, options: PlanOptions) -> Result<(), AddressError> {
+        if !source.checks_requests() {
+            return Ok(());
+        }
         if options.dry_run {
             self.addresses.check_dry_run(address)?;
         } else {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use service_api::service::{cluster_ips, families, needs_health_check, needs_node_port};
 
 use super::{Ledger, Source};
@@ -82,9 +82,8 @@ impl Ledger {
             let chosen = own.map_or_else(|| source.choose_address(&self.addresses, family), Ok);
             let refused = |error| {
                 let ranges = self.addresses.fullness(family);
-                PlanError::Internal(format!(
-                    "failed to allocate a serviceIP for Service {name:?}: {error}{ranges}"
-                ))
+                let why = source.failure().unwrap_or_else(|| format!("{error}{ranges}"));
+                PlanError::Internal(format!("failed to allocate a serviceIP for Service {name:?}: {why}"))
             };
             ips[i] = chosen.map_err(refused)?.to_string();
         }
@@ -113,14 +112,17 @@ impl Ledger {
                     continue;
                 }
                 let known = of_port.get(&port.port).copied();
-                let number =
-                    known.map_or_else(|| choice.any(&before.ports, "failed to allocate a nodePort"), Ok)?;
+                let number = known.map_or_else(
+                    || choice.any(Some(port), &before.ports, "failed to allocate a nodePort"),
+                    Ok,
+                )?;
                 of_port.insert(port.port, number);
                 port.node_port = Some(number);
             }
         }
         if needs_health_check(spec) && spec.health_check_node_port.is_none_or(|number| number == 0) {
-            let number = choice.any(&before.health_checks, "failed to allocate a HealthCheck NodePort 0")?;
+            let number =
+                choice.any(None, &before.health_checks, "failed to allocate a HealthCheck NodePort 0")?;
             spec.health_check_node_port = Some(number);
         }
         Ok(())
@@ -145,11 +147,14 @@ struct Choice<'a, S> {
 
 impl<S: Source> Choice<'_, S> {
     /// One of those that were taken before, or a free one.
-    fn any(&mut self, before: &[u16], what: &str) -> Result<i32, PlanError> {
+    fn any(&mut self, target: Option<&ServicePort>, before: &[u16], what: &str) -> Result<i32, PlanError> {
         let own = before.iter().find(|port| self.named.binary_search(port).is_err()).copied();
-        let chosen = own.map_or_else(|| self.source.choose_port(&self.ledger.ports, &self.named), Ok);
+        let chosen =
+            own.map_or_else(|| self.source.choose_port_for(target, &self.ledger.ports, &self.named), Ok);
         let port = chosen.map_err(|error| {
-            PlanError::Internal(format!("{what}: {error}{}", self.ledger.ports.fullness()))
+            let why =
+                self.source.failure().unwrap_or_else(|| format!("{error}{}", self.ledger.ports.fullness()));
+            PlanError::Internal(format!("{what}: {why}"))
         })?;
         if let Err(at) = self.named.binary_search(&port) {
             self.named.insert(at, port);

@@ -12,7 +12,7 @@ mod source;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
 use service_api::service::spec_of;
 
@@ -124,14 +124,7 @@ impl Ledger {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<Plan, PlanError> {
-        let mut spec = service.spec.clone().unwrap_or_default();
-        let mut plan = Plan::empty(spec::key(service));
-        families::settle(&mut spec, None, self.families).map_err(PlanError::Invalid)?;
-        plan.take_addresses = self.assign_addresses(&mut spec, plan.service.name(), source, options)?;
-        self.assign_ports(&mut spec, source, options)?;
-        plan.set_ports(&BTreeMap::new(), &spec::held_ports(&spec));
-        service.spec = Some(spec);
-        Ok(finish(plan, options))
+        self.plan(None, service, source, options)
     }
 
     /// Plans an update of `old` to `new`, and fills in `new` as [`Self::plan_create`] does.
@@ -155,16 +148,57 @@ impl Ledger {
         source: &mut impl Source,
         options: PlanOptions,
     ) -> Result<Plan, PlanError> {
-        let old_spec = spec_of(old);
+        self.plan(Some(old), new, source, options)
+    }
+
+    fn plan(
+        &self,
+        old: Option<&Service>,
+        new: &mut Service,
+        source: &mut impl Source,
+        options: PlanOptions,
+    ) -> Result<Plan, PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
-        let mut plan = Plan::empty(spec::key(old));
-        families::settle(&mut spec, Some(old_spec), self.families).map_err(PlanError::Invalid)?;
-        let moved = self.move_addresses(old_spec, &mut spec, plan.service.name(), source, options)?;
-        (plan.take_addresses, plan.release_addresses) = moved;
-        self.move_ports(&plan.service, old_spec, &mut spec, source, options)?;
-        plan.set_ports(&spec::held_ports(old_spec), &spec::held_ports(&spec));
+        let mut plan = Plan::empty(spec::key(old.unwrap_or(new)));
+        self.plan_addresses(&mut plan, old.map(spec_of), &mut spec, source, options)?;
+        self.plan_ports(&mut plan, old.map(spec_of), &mut spec, source, options)?;
         new.spec = Some(spec);
         Ok(finish(plan, options))
+    }
+
+    /// Adds only the cluster IPs of a create or update to `plan`. After an error, `new` may be partly filled in.
+    pub fn plan_addresses(
+        &self,
+        plan: &mut Plan,
+        old: Option<&ServiceSpec>,
+        new: &mut ServiceSpec,
+        source: &mut impl Source,
+        options: PlanOptions,
+    ) -> Result<(), PlanError> {
+        families::settle(new, old, self.families).map_err(PlanError::Invalid)?;
+        let name = plan.service.name();
+        (plan.take_addresses, plan.release_addresses) = match old {
+            Some(old) => self.move_addresses(old, new, name, source, options)?,
+            None => (self.assign_addresses(new, name, source, options)?, Vec::new()),
+        };
+        Ok(())
+    }
+
+    /// Adds only the node ports of a create or update to `plan`. After an error, `new` may be partly filled in.
+    pub fn plan_ports(
+        &self,
+        plan: &mut Plan,
+        old: Option<&ServiceSpec>,
+        new: &mut ServiceSpec,
+        source: &mut impl Source,
+        options: PlanOptions,
+    ) -> Result<(), PlanError> {
+        match old {
+            Some(old) => self.move_ports(&plan.service, old, new, source, options)?,
+            None => self.assign_ports(new, source, options)?,
+        }
+        plan.set_ports(&old.map(spec::held_ports).unwrap_or_default(), &spec::held_ports(new));
+        Ok(())
     }
 
     /// Plans the removal of `old` from the store: it gives back all it holds.

@@ -64,10 +64,11 @@ impl<'a, S: Source> Draft<'a, S> {
         let own = self.claimed.get(&number).copied();
         let shares =
             |own: Protocols| self.ledger.sharing() == PortSharing::PerProtocol && !own.overlap(protocols);
-        if !self.dry_run {
+        let checks = self.source.checks_requests();
+        if checks && !self.dry_run {
             self.ledger.check_range(number)?;
         }
-        if let Ok(port) = u16::try_from(number) {
+        if checks && let Ok(port) = u16::try_from(number) {
             self.ledger.check_holders(port, protocols, self.owner)?;
             self.source.admit_port(port)?;
         }
@@ -79,12 +80,12 @@ impl<'a, S: Source> Draft<'a, S> {
     }
 
     /// A free number.
-    fn any(&mut self, protocols: Protocols) -> Result<i32, PortError> {
+    fn any(&mut self, target: Option<&ServicePort>, protocols: Protocols) -> Result<i32, PortError> {
         let number = if self.dry_run {
             let asked_for = |number: &&i32| Some(**number) != self.kept_health_check;
             self.claimed.keys().rev().find(asked_for).copied().unwrap_or(PLACEHOLDER) + 1
         } else {
-            let port = match self.source.choose_port(self.ledger, &self.named) {
+            let port = match self.source.choose_port_for(target, self.ledger, &self.named) {
                 Err(PortError::Full) => self.given_up().ok_or(PortError::Full)?,
                 chosen => chosen?,
             };
@@ -106,6 +107,9 @@ impl<'a, S: Source> Draft<'a, S> {
 
     /// That no number can be had, and how full the range is.
     fn full(&self, what: &str, error: &PortError) -> PlanError {
+        if let Some(why) = self.source.failure() {
+            return PlanError::Internal(format!("{what}: {why}"));
+        }
         let mut text = format!("{what}: {error}");
         if *error == PortError::Full {
             text.push_str(&self.ledger.fullness());
@@ -116,18 +120,19 @@ impl<'a, S: Source> Draft<'a, S> {
         PlanError::Internal(text)
     }
 
-    fn any_node_port(&mut self, protocols: Protocols) -> Result<i32, PlanError> {
-        self.any(protocols).map_err(|error| self.full("failed to allocate a nodePort", &error))
+    fn any_node_port(&mut self, target: &ServicePort, protocols: Protocols) -> Result<i32, PlanError> {
+        self.any(Some(target), protocols).map_err(|error| self.full("failed to allocate a nodePort", &error))
     }
 
     /// The health check node port that `spec` names, or a free one. One that is taken or out of
     /// range is the user's mistake.
     fn health_check(&mut self, spec: &mut ServiceSpec) -> Result<(), PlanError> {
         if let Some(asked) = spec.health_check_node_port.filter(|p| *p != 0) {
-            let refused = |error: PortError| refusal(HEALTH_CHECK.to_owned(), asked, &error);
+            let ledger = self.ledger;
+            let refused = |error: PortError| refusal(ledger, HEALTH_CHECK.to_owned(), asked, &error);
             return self.ask(asked, Protocols::TCP).map_err(refused);
         }
-        let chosen = self.any(Protocols::TCP);
+        let chosen = self.any(None, Protocols::TCP);
         let chosen =
             chosen.map_err(|error| self.full("failed to allocate a HealthCheck NodePort 0", &error))?;
         spec.health_check_node_port = Some(chosen);
@@ -183,8 +188,14 @@ impl Ledger {
     }
 }
 
-fn refusal(field: String, number: i32, error: &PortError) -> PlanError {
-    PlanError::Invalid(vec![invalid(field, number, error.to_string())].into())
+fn refusal(ledger: &PortLedger, field: String, number: i32, error: &PortError) -> PlanError {
+    let detail = match u16::try_from(number).ok().and_then(|port| ledger.excluded_by(port)) {
+        Some((name, range)) => {
+            format!("provided port is not in the valid range: {range} is excluded by NodePortRange {name}")
+        }
+        None => error.to_string(),
+    };
+    PlanError::Invalid(vec![invalid(field, number, detail)].into())
 }
 
 fn node_port_field(index: usize) -> String {
@@ -245,7 +256,7 @@ fn assign_node_ports<S: Source>(spec: &mut ServiceSpec, draft: &mut Draft<S>) ->
                 let Group { named, protocols } = groups.get(&port).copied().unwrap_or_default();
                 let number = match named {
                     Some(number) => ask_node_port(draft, i, number, protocols).map(|()| number)?,
-                    None => draft.any_node_port(protocols)?,
+                    None => draft.any_node_port(entry, protocols)?,
                 };
                 of_port.insert(port, number);
                 number
@@ -262,7 +273,9 @@ fn ask_node_port<S: Source>(
     number: i32,
     protocols: Protocols,
 ) -> Result<(), PlanError> {
-    draft.ask(number, protocols).map_err(|error| refusal(node_port_field(index), number, &error))
+    draft
+        .ask(number, protocols)
+        .map_err(|error| refusal(draft.ledger, node_port_field(index), number, &error))
 }
 
 /// Ports that name a number the Service already had keep it, whichever port had it before.
@@ -289,7 +302,7 @@ fn update_node_ports<S: Source>(
                 ask_node_port(draft, i, number, protocols)?;
             }
         } else if automatic {
-            port.node_port = Some(draft.any_node_port(protocols)?);
+            port.node_port = Some(draft.any_node_port(port, protocols)?);
         } else {
             continue;
         }

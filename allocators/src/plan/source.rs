@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+use k8s_openapi::api::core::v1::ServicePort;
 use rand::Rng;
 
 use crate::error::AddressError;
@@ -24,6 +25,31 @@ pub trait Source {
     /// # Errors
     /// When none is left for this Service.
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError>;
+
+    /// [`Self::choose_port`] for one port of the Service, or for its health check if `port` is `None`.
+    ///
+    /// # Errors
+    /// When none is left for this Service.
+    fn choose_port_for(
+        &mut self,
+        port: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        let _ = port;
+        self.choose_port(ledger, except)
+    }
+
+    /// Why the last choice failed, if the source knows more than the error that it returned.
+    fn failure(&self) -> Option<String> {
+        None
+    }
+
+    /// Whether the planner checks that requested values are free and in range. Not wanted when the ledger is a cache and an
+    /// API server checks them afterwards.
+    fn checks_requests(&self) -> bool {
+        true
+    }
 
     /// Whether this Service may have the free address that it asks for.
     ///

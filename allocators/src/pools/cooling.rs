@@ -5,6 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use k8s_openapi::api::core::v1::Service;
+use service_api::service::{ports, protocol, spec_of};
+
 use super::{Key, Kind, Seconds};
 use crate::service_key::ServiceKey;
 
@@ -13,9 +16,43 @@ const MOST: usize = 65_536;
 
 /// Who gave a value back, and when.
 #[derive(Debug, Clone)]
-pub(super) struct Freed {
+pub(crate) struct Freed {
     pub(super) owner: Option<ServiceKey>,
-    pub(super) at: Seconds,
+    pub(crate) at: Seconds,
+    pub(super) usage: Usage,
+    /// Orders the node ports of one Service. Unlike `usage` it survives a restart, as the order of `status.coolingDown`.
+    pub(super) position: usize,
+}
+
+/// What a released node port was used for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Usage {
+    Unknown,
+    HealthCheck,
+    Port { name: Option<String>, port: i32, protocol: String },
+}
+
+impl Freed {
+    pub(super) fn new(owner: Option<ServiceKey>, at: Seconds) -> Self {
+        Self { owner, at, usage: Usage::Unknown, position: 0 }
+    }
+
+    pub(crate) fn by(owner: &ServiceKey, at: Seconds) -> Self {
+        Self::new(Some(owner.clone()), at)
+    }
+
+    /// Records which port of `service` had the node port `number`.
+    pub(crate) fn on_port(self, service: Option<&Service>, number: u16) -> Self {
+        let ports = service.map(spec_of).map(ports).unwrap_or_default();
+        let position =
+            ports.iter().position(|port| port.node_port == Some(number.into())).unwrap_or(ports.len());
+        let usage = ports.get(position).map_or(Usage::HealthCheck, |port| Usage::Port {
+            name: port.name.clone(),
+            port: port.port,
+            protocol: protocol(port).to_owned(),
+        });
+        Self { usage, position, ..self }
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -64,9 +101,8 @@ impl Cooling {
         self.entries.contains_key(&(kind, key))
     }
 
-    /// When the value was given back, if it is remembered.
-    pub(super) fn since(&self, kind: Kind, key: Key) -> Option<Seconds> {
-        self.entries.get(&(kind, key)).map(|freed| freed.at)
+    pub(super) fn get(&self, kind: Kind, key: Key) -> Option<&Freed> {
+        self.entries.get(&(kind, key))
     }
 
     /// The values that are kept from others at `now`, the one that was given back last first, at most `most` of them.
@@ -113,7 +149,7 @@ mod tests {
     use super::*;
 
     fn freed(name: &str, at: Seconds) -> Freed {
-        Freed { owner: Some(ServiceKey::new("a", name)), at }
+        Freed::by(&ServiceKey::new("a", name), at)
     }
 
     #[test]

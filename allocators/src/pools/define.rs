@@ -95,7 +95,7 @@ impl Stretch {
     pub(super) fn range_kind(&self) -> &'static str {
         match self.source {
             Source::Net(_) => "ServiceCIDR",
-            Source::Ports(_) => "NodePortRange from which ports can be had",
+            Source::Ports(_) => "usable node port range",
         }
     }
 }
@@ -107,6 +107,7 @@ pub(super) struct Definition {
     pub(super) priority: i32,
     /// `None` selects nothing, because it can not be read.
     namespaces: Option<Selector>,
+    pub(super) selects_namespaces: bool,
     services: Option<Selector>,
     pub(super) stretches: Vec<Stretch>,
     pub(super) cool_down: Seconds,
@@ -128,7 +129,9 @@ impl Definition {
                 Ok(net) if net == net.trunc() && (net.addr().is_ipv4() || net.prefix_len() >= 64) => {
                     stretches.push(Stretch::of_net(net, band.addresses));
                 }
-                _ => fault(format!("{text:?} is no part of a ServiceCIDR")),
+                _ => fault(format!(
+                    "{text:?} is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)"
+                )),
             }
         }
         for span in &spec.node_ports {
@@ -137,7 +140,7 @@ impl Definition {
             {
                 Some(ports) => stretches.push(Stretch::of_ports(ports, band.node_ports)),
                 None => {
-                    fault(format!("{}-{} is no part of a NodePortRange", span.first_port, span.last_port));
+                    fault(format!("{}-{} is not a valid port range", span.first_port, span.last_port));
                 }
             }
         }
@@ -146,11 +149,12 @@ impl Definition {
         {
             Ok(selector) => Some(selector),
             Err(error) => {
-                fault(format!("{field}: {error}; the pool is for no Service"));
+                fault(format!("{field}: {error}; the pool selects no Services"));
                 None
             }
         };
-        let definition = Self {
+        let mut definition = Self {
+            selects_namespaces: spec.namespace_selector.is_some(),
             priority: spec.priority,
             namespaces: selector("namespaceSelector", spec.namespace_selector.as_ref()),
             services: selector("serviceSelector", spec.service_selector.as_ref()),
@@ -160,6 +164,10 @@ impl Definition {
             exclusive: spec.exclusive,
             name: name.clone(),
         };
+        if definition.namespaces.is_none() || definition.services.is_none() {
+            // A pool that can have no members must not take values away from other Services.
+            (definition.exclusive, definition.priority, definition.cool_down) = (false, i32::MIN, 0);
+        }
         (definition, faults)
     }
 

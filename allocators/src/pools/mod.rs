@@ -5,17 +5,19 @@
 //!                        |
 //!   taken, given back ---+--> Pools: a set of unavailable values for each part
 //!                        |
-//!   a Service, its namespace's labels --> find --> Steered: a plan's Source
+//!   a Service, its namespace's labels --> membership --> Chooser: a plan's Source
 //! ```
 //!
 //! Owns which pool a Service belongs to, what each part keeps back (values that are taken, reserved, cooling down or in
 //! flight) and the choice among the rest. It never takes a value and reads no clock: the time is an argument. Without
 //! a pool every choice is that of the whole ranges.
 
+mod chooser;
 mod cooling;
 mod define;
 mod fill;
 mod parts;
+mod policy;
 mod share;
 mod steered;
 mod users;
@@ -32,14 +34,17 @@ use crate::port::PortLedger;
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
 use crate::value::Key;
-use cooling::{Cooling, Freed};
+use cooling::Cooling;
+pub(crate) use cooling::Freed;
 use define::Definition;
 use parts::Parts;
 
 pub use crate::refusal::PoolRefusal;
 pub use crate::value::{Kind, Seconds, Value};
+pub use chooser::{Chooser, Shortage};
 pub use define::PoolFault;
 pub use fill::{Level, PoolUsage};
+pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
 pub use share::{Share, ShareError};
 pub use steered::Steered;
 pub use users::PoolUsers;
@@ -114,7 +119,10 @@ impl Pools {
                 let other = self.all.get(other.0).map_or(definition.name.as_str(), |p| p.name.as_str());
                 self.faults.push(PoolFault {
                     pool: definition.name.clone(),
-                    text: format!("{} overlaps a part of ServicePool {other}; it is left out", stretch.text),
+                    text: format!(
+                        "{} is entirely within ServicePool {other}, which takes precedence",
+                        stretch.text
+                    ),
                 });
             }
         }
@@ -164,10 +172,10 @@ impl Pools {
             }
         }
         for address in ledger.addresses.iter() {
-            self.take(Value::Address(address));
+            self.follow(Value::Address(address), ledger);
         }
         for (port, _) in ledger.ports.held() {
-            self.take(Value::Port(port));
+            self.follow(Value::Port(port), ledger);
         }
     }
 
@@ -177,15 +185,21 @@ impl Pools {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let Some(id) = self.all.iter().position(|pool| pool.name == name) else { return };
         let said = object.status.iter().flat_map(|status| &status.cooling_down);
-        for (value, cooling) in said.filter_map(|cooling| Some((Value::parse(&cooling.value)?, cooling))) {
+        for (position, cooling) in said.enumerate() {
+            let Some(value) = Value::parse(&cooling.value) else { continue };
             let (kind, key) = value.locate();
             let is_ours = self.part_of(kind, key) == Some(PoolId(id)) && self.all[id].cool_down > 0;
-            let later = self.cooling[id].since(kind, key).is_some_and(|since| since >= cooling.since);
+            let known = self.cooling[id].get(kind, key);
+            let later = known.is_some_and(|known| known.at >= cooling.since);
             if !is_ours || later || is_taken(value, ledger) {
                 continue;
             }
             let owner = cooling.service.split_once('/').map(|(ns, name)| ServiceKey::new(ns, name));
-            self.cooling[id].insert(kind, key, Freed { owner, at: cooling.since });
+            let freed = match known {
+                Some(known) if known.owner == owner => Freed { at: cooling.since, ..known.clone() },
+                _ => Freed { position, ..Freed::new(owner, cooling.since) },
+            };
+            self.cooling[id].insert(kind, key, freed);
             self.refresh(kind, key, false);
         }
     }
@@ -193,15 +207,17 @@ impl Pools {
     /// What a pool keeps from others at `now` because it was given back, the latest first and at most `most` of them.
     pub fn cooling_down(&self, pool: &str, now: Seconds, most: usize) -> Vec<CoolingValue> {
         let Some(id) = self.all.iter().position(|known| known.name == pool) else { return Vec::new() };
-        let last = self.cooling[id].last(now, most);
-        last.filter_map(|(kind, key, freed)| {
-            Some(CoolingValue {
-                value: Value::at(kind, key)?.to_string(),
-                service: freed.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
-                since: freed.at,
+        let mut last: Vec<_> = self.cooling[id].last(now, most).collect();
+        last.sort_by_key(|(_, _, freed)| (std::cmp::Reverse(freed.at), freed.position));
+        last.into_iter()
+            .filter_map(|(kind, key, freed)| {
+                Some(CoolingValue {
+                    value: Value::at(kind, key)?.to_string(),
+                    service: freed.owner.as_ref().map(ToString::to_string).unwrap_or_default(),
+                    since: freed.at,
+                })
             })
-        })
-        .collect()
+            .collect()
     }
 
     /// Whether there is no pool.
@@ -217,7 +233,9 @@ impl Pools {
     /// What is wrong with pools beside the ranges that there are: parts that lie outside of all of them.
     pub fn outside(&self, ledger: &Ledger) -> Vec<PoolFault> {
         let all = self.all.iter().flat_map(|pool| pool.stretches.iter().map(move |s| (pool, s)));
-        let outside = all.filter(|(_, stretch)| !stretch.is_inside(ledger));
+        // Without any ServiceCIDR the address ranges are unknown, not empty.
+        let known = |kind| kind == Kind::Port || ledger.addresses.usage().next().is_some();
+        let outside = all.filter(|(_, stretch)| known(stretch.kind) && !stretch.is_inside(ledger));
         outside
             .map(|(pool, stretch)| PoolFault {
                 pool: pool.name.clone(),
@@ -231,7 +249,7 @@ impl Pools {
         self.all.iter().enumerate().map(|(i, pool)| (PoolId(i), pool.name.as_str()))
     }
 
-    /// The pool that is for `service`, whose namespace has these labels.
+    /// The first pool that selects `service`. [`Self::membership`] gives its pool for each kind of value.
     pub fn find(&self, service: &Service, namespace: &BTreeMap<String, String>) -> Option<PoolId> {
         let none = BTreeMap::new();
         let labels = service.metadata.labels.as_ref().unwrap_or(&none);
@@ -240,11 +258,46 @@ impl Pools {
 
     /// Whether the choice of a value of this kind is any other for the Service than that of the whole ranges: its pool
     /// has some, or pools keep some from it or for it.
-    pub fn steers(&self, pool: Option<PoolId>, service: &ServiceKey, kind: Kind) -> bool {
-        let reserved = || self.reserved_for.get(service).into_iter().flatten().any(|(k, _)| *k == kind);
+    pub fn steers(&self, pool: Option<PoolId>, _service: &ServiceKey, kind: Kind) -> bool {
         pool.is_some_and(|id| self.all[id.0].has(kind))
-            || self.all.iter().any(|p| p.exclusive && p.has(kind))
-            || reserved()
+            || self.all.iter().any(|p| (p.exclusive || p.cool_down > 0) && p.has(kind))
+            || self.reserved.range((kind, 0)..=(kind, Key::MAX)).next().is_some()
+    }
+
+    /// Whether membership depends on the labels of namespaces.
+    pub fn selects_namespaces(&self) -> bool {
+        self.all.iter().any(|pool| pool.selects_namespaces)
+    }
+
+    /// The Service that released the value, if its pool has a cool-down and no Service has used it since.
+    pub fn last_owner(&self, value: Value) -> Option<&ServiceKey> {
+        let (kind, key) = value.locate();
+        self.cooling[self.part_of(kind, key)?.0].get(kind, key)?.owner.as_ref()
+    }
+
+    /// The Service that the value is reserved for.
+    pub fn reserved_for(&self, value: Value) -> Option<&ServiceKey> {
+        self.reserved.get(&value.locate()).map(|reserved| &reserved.owner)
+    }
+
+    /// Copies from `ledger` whether the value is taken, without starting or ending a cool-down.
+    pub(crate) fn follow(&mut self, value: Value, ledger: &Ledger) {
+        if !self.is_empty() {
+            let (kind, key) = value.locate();
+            self.refresh(kind, key, is_taken(value, ledger));
+        }
+    }
+
+    /// Replaces all holds (see [`Self::hold`]) with those of `values` that are not taken.
+    pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, ledger: &Ledger) {
+        self.held_until.clear();
+        for value in std::mem::take(&mut self.held).into_keys().filter_map(|(kind, key)| Value::at(kind, key))
+        {
+            self.follow(value, ledger);
+        }
+        for value in values.into_iter().filter(|value| !is_taken(*value, ledger)) {
+            self.hold(value, Seconds::MAX);
+        }
     }
 
     /// The value is taken.
@@ -261,14 +314,16 @@ impl Pools {
 
     /// The value was given back, by `owner` where that is known, at `now`.
     pub fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
+        self.cool(value, Freed::new(owner.cloned(), now));
+    }
+
+    pub(crate) fn cool(&mut self, value: Value, freed: Freed) {
         let (kind, key) = value.locate();
         if let Some(id) = self.part_of(kind, key)
             && self.all[id.0].cool_down > 0
+            && let Some((kind, key)) = self.cooling[id.0].insert(kind, key, freed)
         {
-            let freed = Freed { owner: owner.cloned(), at: now };
-            if let Some((kind, key)) = self.cooling[id.0].insert(kind, key, freed) {
-                self.refresh(kind, key, false);
-            }
+            self.refresh(kind, key, false);
         }
         self.refresh(kind, key, false);
     }
@@ -326,7 +381,10 @@ impl Pools {
     }
 
     fn fill(&self, id: PoolId, name: &str, ledger: &Ledger) -> PoolUsage {
-        let of_kind = |kind| Some((kind, self.parts.get(&kind)?.fill(id, kind, ledger)?));
+        let of_kind = |kind| {
+            let ranges: &dyn Open = if kind == Kind::Port { &ledger.ports } else { &ledger.addresses };
+            Some((kind, self.parts.get(&kind)?.fill(id, kind, ranges)?))
+        };
         PoolUsage { pool: name.to_owned(), kinds: Kind::ALL.into_iter().filter_map(of_kind).collect() }
     }
 

@@ -4,10 +4,9 @@
 //! where a part begins or ends. It does not know why a value is unavailable.
 
 use super::define::Stretch;
-use super::{Key, Kind, Open as _, PoolId, Share};
+use super::{Key, Kind, Open, PoolId, Share};
 use crate::free::FreeSet;
 use crate::pick::Piece;
-use crate::plan::Ledger;
 
 #[derive(Debug, Clone)]
 struct Part {
@@ -38,23 +37,31 @@ impl Part {
 }
 
 impl Parts {
-    /// Adds a stretch of a pool. Returns the pool that has a part of it already; nothing is added then.
+    /// Adds the values of a stretch that no earlier part has. If there are none, returns a pool that has them.
     pub(super) fn add(&mut self, pool: PoolId, stretch: &Stretch) -> Option<PoolId> {
-        let at = self.0.partition_point(|part| part.end <= stretch.first);
-        if let Some(next) = self.0.get(at).filter(|part| part.first < stretch.end) {
-            return Some(next.pool);
+        let mut gaps = Vec::new();
+        let mut at = stretch.first;
+        for part in self.0.iter().filter(|part| part.end > stretch.first && part.first < stretch.end) {
+            gaps.push((at, part.first));
+            at = part.end;
         }
-        let size = u64::try_from(stretch.end - stretch.first).unwrap_or(u64::MAX);
-        self.0.insert(
-            at,
-            Part {
+        gaps.push((at, stretch.end));
+        gaps.retain(|(first, end)| first < end);
+        if gaps.is_empty() {
+            return self.pool_of(stretch.first);
+        }
+        for (first, end) in gaps {
+            let size = u64::try_from(end - first).unwrap_or(u64::MAX);
+            let end = first + Key::from(size);
+            let part = Part {
                 pool,
-                first: stretch.first,
-                end: stretch.first + Key::from(size),
-                upper: stretch.upper,
+                first,
+                end,
+                upper: stretch.upper.clamp(first, end),
                 unavailable: FreeSet::new(size),
-            },
-        );
+            };
+            self.0.insert(self.0.partition_point(|other| other.first < first), part);
+        }
         None
     }
 
@@ -142,12 +149,9 @@ impl Parts {
 
     /// Used and free values of the lower and the upper bands of a pool: what it has of all open stretches. `None` when
     /// the pool has no part here.
-    pub(super) fn fill(&self, pool: PoolId, kind: Kind, ledger: &Ledger) -> Option<[(u64, u64); 2]> {
+    pub(super) fn fill(&self, pool: PoolId, kind: Kind, ranges: &dyn Open) -> Option<[(u64, u64); 2]> {
         self.0.iter().any(|part| part.pool == pool).then_some(())?;
-        let open = |upper: bool| match kind {
-            Kind::V4 | Kind::V6 => ledger.addresses.open(kind, upper),
-            Kind::Port => ledger.ports.open(kind, upper),
-        };
+        let open = |upper: bool| ranges.open(kind, upper);
         let stretches: Vec<_> = open(true).into_iter().chain(open(false)).collect();
         let count = |upper: bool| {
             let mut sum = (0_u64, 0_u64);

@@ -14,7 +14,7 @@ pub struct Share {
 
 /// A share that there is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("share {index} of {of} shares does not exist: they are counted from 0")]
+#[error("replica index {index} must be less than the number of replicas, {of}")]
 pub struct ShareError {
     index: u32,
     of: u32,
@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(Share::new(0, 1), Ok(Share::WHOLE));
         assert_eq!(
             Share::new(2, 2).unwrap_err().to_string(),
-            "share 2 of 2 shares does not exist: they are counted from 0"
+            "replica index 2 must be less than the number of replicas, 2"
         );
         assert!(Share::new(0, 0).is_err());
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use rand::Rng;
-use service_api::crds::Role;
+use service_api::crds::{self, Role};
 use smallvec::SmallVec;
 
 use crate::free::FreeSet;
@@ -106,6 +106,58 @@ impl PortLedger {
         Self { sharing, space: Space::default(), holders: BTreeMap::new() }
     }
 
+    /// The ranges in effect on a cluster whose API server has the range `server`.
+    ///
+    /// kube-apiserver accepts no port outside its range, so NodePortRanges can only subdivide it. A server that supports
+    /// more ranges publishes its own as the NodePortRange [`DEFAULT_RANGE`]; then the objects alone count.
+    pub fn effective<'a>(
+        server: NodePortRange,
+        objects: impl IntoIterator<Item = &'a crds::NodePortRange>,
+        sharing: PortSharing,
+    ) -> Self {
+        let mut ledger = Self::new(server, sharing);
+        ledger.set_limit(Some(server));
+        for object in objects {
+            if ledger.set_range_object(object) && object.metadata.name.as_deref() == Some(DEFAULT_RANGE) {
+                ledger.set_limit(None);
+            }
+        }
+        ledger
+    }
+
+    /// [`Self::set_range`] from an object. Returns false, and changes nothing, if its ports are invalid.
+    pub(crate) fn set_range_object(&mut self, range: &crds::NodePortRange) -> bool {
+        let port = |number: i32| u16::try_from(number).ok();
+        let ends = port(range.spec.first_port).zip(port(range.spec.last_port));
+        let Some(ports) = ends.and_then(|(first, last)| NodePortRange::new(first, last)) else {
+            return false;
+        };
+        let band = range.spec.lower_band.and_then(|band| u32::try_from(band).ok());
+        self.set_range(range.metadata.name.as_deref().unwrap_or_default(), ports, range.spec.role, band);
+        true
+    }
+
+    /// Makes every port outside `limit` unusable, or lifts that restriction.
+    pub fn set_limit(&mut self, limit: Option<NodePortRange>) {
+        if self.space.limit != limit {
+            self.space.limit = limit;
+            self.space.cut();
+            self.refill();
+        }
+    }
+
+    /// The API server's range, if other ranges cannot extend it.
+    pub fn limit(&self) -> Option<NodePortRange> {
+        self.space.limit
+    }
+
+    /// The `Excluded` range that contains `port`; the first by name if there are several.
+    pub fn excluded_by(&self, port: u16) -> Option<(&str, NodePortRange)> {
+        let excluding =
+            self.named_ranges().filter(|(_, range, role)| *role == Role::Excluded && range.contains(port));
+        excluding.map(|(name, range, _)| (name, range)).min_by_key(|(name, _)| *name)
+    }
+
     /// Adds the range `name`, or replaces what it was. `band` is the size of its lower band, without it what upstream
     /// has for a range of that size. Ports that were taken before count in it at once.
     ///
@@ -113,18 +165,18 @@ impl PortLedger {
     /// band of any of them is lower.
     pub fn set_range(&mut self, name: &str, range: NodePortRange, role: Role, band: Option<u32>) {
         if self.space.set_range(name, range, role, band) {
-            self.fill_anew();
+            self.refill();
         }
     }
 
     /// Forgets the range `name`. Its ports stay taken until they are released.
     pub fn remove_range(&mut self, name: &str) {
         if self.space.remove_range(name) {
-            self.fill_anew();
+            self.refill();
         }
     }
 
-    fn fill_anew(&mut self) {
+    fn refill(&mut self) {
         for port in self.holders.keys() {
             self.space.insert(*port);
         }

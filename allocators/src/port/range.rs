@@ -14,7 +14,7 @@ pub struct NodePortRange {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortRangeError {
     /// Neither `first-last` nor `first+count` nor a single port.
-    #[error("{0:?} is no range of ports, such as 30000-32767, 30000+2767 or 30000")]
+    #[error("{0:?} is not a valid port range, such as 30000-32767, 30000+2767 or 30000")]
     Malformed(String),
     /// The end comes before the start.
     #[error("the range of ports {0:?} ends before it starts")]

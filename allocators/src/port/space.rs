@@ -52,6 +52,8 @@ pub(super) struct Space {
     ranges: Vec<Range>,
     /// Ascending, disjoint.
     segments: Vec<Segment>,
+    /// No port outside it is usable, whatever the ranges say.
+    pub(super) limit: Option<NodePortRange>,
 }
 
 impl Space {
@@ -90,8 +92,13 @@ impl Space {
     pub(super) fn usable(&self) -> Vec<NodePortRange> {
         let mut all: Vec<NodePortRange> = Vec::new();
         for range in self.ranges.iter().filter(|r| r.role != Role::Excluded) {
-            if !all.contains(&range.ports) {
-                all.push(range.ports);
+            let limit = self.limit.unwrap_or(range.ports);
+            let inside = NodePortRange::new(
+                range.ports.first().max(limit.first()),
+                range.ports.last().min(limit.last()),
+            );
+            if let Some(ports) = inside.filter(|ports| !all.contains(ports)) {
+                all.push(ports);
             }
         }
         all
@@ -164,11 +171,14 @@ impl Space {
     }
 
     /// Cuts the ports anew; all of them are free then.
-    fn cut(&mut self) {
+    pub(super) fn cut(&mut self) {
         let mut borders = BTreeSet::new();
         for range in &self.ranges {
             borders.extend([u32::from(range.ports.first()), range.upper, u32::from(range.ports.last()) + 1]);
         }
+        borders.extend(
+            self.limit.iter().flat_map(|limit| [u32::from(limit.first()), u32::from(limit.last()) + 1]),
+        );
         let borders: Vec<u32> = borders.into_iter().collect();
         self.segments = borders
             .windows(2)
@@ -181,6 +191,10 @@ impl Space {
 
     /// Excluded counts more than static, static more than dynamic, lower more than upper.
     fn class_of(&self, port: u32) -> Option<Class> {
+        let number = u16::try_from(port).ok()?;
+        if self.limit.is_some_and(|limit| !limit.contains(number)) {
+            return None;
+        }
         let covers = |r: &&Range| (u32::from(r.ports.first())..=u32::from(r.ports.last())).contains(&port);
         let covering: Vec<&Range> = self.ranges.iter().filter(covers).collect();
         match covering.iter().map(|r| r.role).max()? {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use service_api::crds;
 use service_api::service::spec_of;
@@ -19,7 +19,8 @@ use service_api::service::spec_of;
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Ledger;
-use crate::port::{DEFAULT_RANGE, NodePortRange, PortLedger, PortSharing};
+use crate::pools::{Policy, Pools, Seconds, Violation};
+use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::service_key::ServiceKey;
 use crate::spec;
@@ -52,7 +53,7 @@ pub struct Objects {
 /// What else is asked.
 #[derive(Debug, Clone)]
 pub struct Questions {
-    /// The node ports of a cluster without NodePortRanges, as `--service-node-port-range` has them.
+    /// The API server's `--service-node-port-range`; see [`PortLedger::effective`].
     pub node_ports: NodePortRange,
     /// The ports that a node's own connections take.
     pub ephemeral: NodePortRange,
@@ -95,9 +96,36 @@ pub fn survey(objects: &Objects, questions: &Questions) -> Report {
     Survey::of(objects, questions).report()
 }
 
+/// The values of Services that violate a pool, a reservation or an excluded range at `now`, and the fallbacks.
+pub fn violations(
+    objects: &Objects,
+    questions: &Questions,
+    namespaces: &[Namespace],
+    now: Seconds,
+) -> Vec<(ServiceKey, Violation)> {
+    let policy =
+        Policy { pools: &Pools::new(&objects.pools), ledger: &Survey::of(objects, questions).ledger, now };
+    let none = BTreeMap::new();
+    let labels: BTreeMap<_, _> = namespaces
+        .iter()
+        .map(|namespace| (&namespace.metadata.name, namespace.metadata.labels.as_ref().unwrap_or(&none)))
+        .collect();
+    let listed = objects
+        .services
+        .iter()
+        .filter(|service| questions.namespace.is_none() || questions.namespace == service.metadata.namespace);
+    listed
+        .flat_map(|service| {
+            let found = policy.violations(service, labels.get(&service.metadata.namespace).copied());
+            found.into_iter().map(|violation| (spec::key(service), violation))
+        })
+        .collect()
+}
+
 impl<'a> Survey<'a> {
     fn of(objects: &'a Objects, questions: &'a Questions) -> Self {
-        let ports = PortLedger::without_ranges(PortSharing::WithinService);
+        let ports =
+            PortLedger::effective(questions.node_ports, &objects.port_ranges, PortSharing::WithinService);
         let mut ledger = Ledger::new(ClusterFamilies::dual(Family::V4), ports);
         let mut ranges = Vec::new();
         for cidr in &objects.cidrs {
@@ -108,18 +136,6 @@ impl<'a> Survey<'a> {
             for net in nets.iter().filter_map(|text| text.parse().ok()) {
                 ranges.extend(ServicePrefix::new(net).map(|prefix| (name, prefix, RangeState::of(cidr))));
             }
-        }
-        for range in &objects.port_ranges {
-            let name = range.metadata.name.as_deref().unwrap_or_default();
-            let port = |number: i32| u16::try_from(number).ok();
-            let ends = port(range.spec.first_port).zip(port(range.spec.last_port));
-            let band = range.spec.lower_band.and_then(|band| u32::try_from(band).ok());
-            if let Some(ports) = ends.and_then(|(first, last)| NodePortRange::new(first, last)) {
-                ledger.ports.set_range(name, ports, range.spec.role, band);
-            }
-        }
-        if objects.port_ranges.is_empty() {
-            ledger.ports.set_range(DEFAULT_RANGE, questions.node_ports, crds::Role::Dynamic, None);
         }
         let holders = holders(objects);
         for address in holders.keys() {
@@ -208,8 +224,8 @@ impl<'a> Survey<'a> {
     }
 
     fn pools(&self) -> Vec<PoolReport> {
-        let mut pools = crate::pools::Pools::new(&self.objects.pools);
-        pools.adopt(&crate::pools::Pools::default(), &self.ledger);
+        let mut pools = Pools::new(&self.objects.pools);
+        pools.adopt(&Pools::default(), &self.ledger);
         let outside = pools.outside(&self.ledger);
         let faults = |name: &str| {
             let all = pools.faults().iter().chain(&outside);
@@ -234,7 +250,8 @@ impl<'a> Survey<'a> {
     /// Services whose address or port no range has.
     fn outside(&self) -> Many<Stray> {
         let strays = self.objects.services.iter().flat_map(|service| {
-            let held = spec::held_addresses(spec_of(service)).into_iter();
+            let held =
+                spec::held_addresses(spec_of(service)).into_iter().filter(|_| !self.objects.cidrs.is_empty());
             let addresses = held.filter(|a| !self.ledger.addresses.is_in_range(*a)).map(|a| a.to_string());
             let ports = spec::held_ports(spec_of(service)).into_keys();
             let ports = ports
@@ -249,30 +266,29 @@ impl<'a> Survey<'a> {
     fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some(namespace) = &self.questions.namespace {
-            notes.push(format!(
-                "only what is held in namespace {namespace} is listed; how full ranges are counts all"
-            ));
+            notes.push(format!("only namespace {namespace} is listed; usage counts all namespaces"));
         }
         for cidr in &self.objects.cidrs {
             let name = cidr.metadata.name.as_deref().unwrap_or_default();
             let nets = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
             let known = self.ranges.iter().filter(|(n, _, _)| *n == name).count();
             if known < nets.len() {
-                notes.push(format!("ServiceCIDR {name}: {nets:?} has what is no range"));
+                notes.push(format!("ServiceCIDR {name}: invalid CIDR in {}", nets.join(", ")));
             }
         }
         if self.objects.cidrs.is_empty() {
-            notes.push("no ServiceCIDR is known: all addresses are outside of every range".to_owned());
+            notes.push(
+                "no ServiceCIDRs found (they need Kubernetes 1.33): cluster IPs are not checked".to_owned(),
+            );
         }
         if self.objects.addresses.is_none() {
-            notes.push("no IPAddresses are known: the addresses of Services count".to_owned());
+            notes.push("no IPAddresses found: usage is counted from Services".to_owned());
         }
-        if self.objects.port_ranges.is_empty() {
-            let range = self.questions.node_ports;
-            notes.push(format!("no NodePortRange is known: the node ports are taken to be {range}"));
+        if let Some(range) = self.ledger.ports.limit() {
+            notes.push(format!("assuming that the API server's node port range is {range}"));
         }
         if self.objects.nodes.is_empty() {
-            notes.push("no Nodes are known: clashes with their networks can not be seen".to_owned());
+            notes.push("no Nodes found: overlaps with node and pod networks are not checked".to_owned());
         }
         notes
     }

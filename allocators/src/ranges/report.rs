@@ -70,7 +70,7 @@ pub struct CidrReport {
     pub cidr: String,
     /// `Ready`, `NotReady` or `Deleting`.
     pub state: String,
-    /// The band that automatic choice leaves alone as long as it can.
+    /// The band that automatic allocation uses last.
     pub lower: Band,
     /// The rest.
     pub upper: Band,
@@ -90,7 +90,7 @@ pub struct PortRangeReport {
     pub ports: String,
     /// What they are for.
     pub role: Role,
-    /// The band that automatic choice leaves alone as long as it can.
+    /// The band that automatic allocation uses last.
     pub lower: Band,
     /// The rest.
     pub upper: Band,

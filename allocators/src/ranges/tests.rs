@@ -128,7 +128,7 @@ fn roles_and_pools_are_shown() {
     let mut objects = cluster();
     let range = |name: &str, first: i32, last: i32, role: &str| json!({"metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": last, "role": role}});
     objects.port_ranges = read(&[
-        range("main", 30000, 30999, "Dynamic"),
+        range("kubernetes", 30000, 30999, "Dynamic"),
         range("static", 31000, 31099, "StaticOnly"),
         range("mine", 30100, 30199, "Excluded"),
     ]);
@@ -148,4 +148,17 @@ fn what_is_not_known_is_said() {
     let report = survey(&Objects::default(), &Questions::default());
     assert_eq!(report.notes.len(), 4, "{:?}", report.notes);
     assert!(serde_json::to_value(&report).unwrap()["serviceCIDRs"].is_array());
+}
+
+#[test]
+fn an_excluded_range_and_unknown_cidrs_put_no_service_out_of_range() {
+    let mut objects = cluster();
+    objects.cidrs.clear();
+    objects.port_ranges = read(&[
+        json!({"metadata": {"name": "no"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
+    ]);
+    assert_eq!(
+        survey(&objects, &Questions::default()).outside.first,
+        [Stray { service: "shop/c".into(), value: "node port 20000".into() }]
+    );
 }

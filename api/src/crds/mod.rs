@@ -64,7 +64,7 @@ impl Fill {
 /// [`Fill`] of each band.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BandFill {
-    /// The band that automatic choice leaves alone as long as it can.
+    /// The band that automatic allocation uses last.
     pub lower: Fill,
     /// The band that automatic choice takes from first.
     pub upper: Fill,

@@ -76,7 +76,7 @@ impl PortParent {
     kind = "NodePort",
     plural = "nodeports",
     shortname = "np",
-    doc = "A port of every node that is taken. The name is the port.",
+    doc = "An allocated node port. The name is the port number.",
     derive = "PartialEq",
     derive = "Default",
     attr = "x_kube(crates(kube_core = \"::kube_core\"))",

@@ -72,14 +72,14 @@ pub struct NodePortRangeSpec {
     /// What the ports are for: Dynamic, StaticOnly or Excluded.
     #[serde(default)]
     pub role: Role,
-    /// How many ports from the first on automatic choice leaves alone as long as it can; without it what Kubernetes does
+    /// How many ports from the first on automatic choice leaves alone as long as it can; defaults to what Kubernetes uses
     /// (KEP-3668): a 32nd of the range, at least 16 and at most 128, and none in a range of 16 ports or less.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 65535))]
     pub lower_band: Option<i32>,
 }
 
-/// What a controller has seen of a range.
+/// The observed state of a range.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodePortRangeStatus {

@@ -40,17 +40,17 @@ pub enum Fallback {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LowerBand {
-    /// Addresses from the first of each CIDR on; without it what Kubernetes does for a range of that size (KEP-3070).
+    /// Addresses from the first of each CIDR on; defaults to what Kubernetes uses for a range of that size (KEP-3070).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0))]
     pub addresses: Option<i64>,
-    /// Ports from the first of each span on; without it what Kubernetes does for a range of that size (KEP-3668).
+    /// Ports from the first of each span on; defaults to what Kubernetes uses for a range of that size (KEP-3668).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 65535))]
     pub node_ports: Option<i32>,
 }
 
-/// A value that is kept for one Service.
+/// A value reserved for one Service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(crates(kube_core = "::kube_core"), validation = ("has(self.address) != has(self.nodePort)", "must have either an address or a node port"))]
@@ -69,12 +69,12 @@ pub struct Reservation {
     /// The name of the Service.
     #[schemars(length(min = 1, max = 63))]
     pub name: String,
-    /// When the reservation ends; without it never.
+    /// When the reservation expires. Defaults to never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Time>,
 }
 
-/// Which part of the ranges the Services of a selector get.
+/// Assigns cluster IPs and node ports to the Services that it selects.
 #[derive(CustomResource, Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[kube(
@@ -83,7 +83,7 @@ pub struct Reservation {
     kind = "ServicePool",
     plural = "servicepools",
     shortname = "spool",
-    doc = "Which part of the ranges the Services of a selector get.",
+    doc = "Assigns cluster IPs and node ports to the Services that it selects.",
     status = "ServicePoolStatus",
     derive = "PartialEq",
     derive = "Default",
@@ -107,21 +107,28 @@ pub struct Reservation {
     "must have addresses or node ports"
 ))]
 pub struct ServicePoolSpec {
-    /// The namespaces whose Services the pool is for; without it all.
+    /// Selects Services by the labels of their namespace. Defaults to all namespaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace_selector: Option<LabelSelector>,
-    /// The Services that the pool is for; without it all.
+    /// Selects Services by their labels. Defaults to all Services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_selector: Option<LabelSelector>,
-    /// Of several pools that are for a Service the one with the highest priority counts, then the one whose name comes first.
+    /// Precedence among pools that select the same Service or overlap: the highest priority wins, then the first name.
     #[serde(default)]
     pub priority: i32,
     /// Parts of ServiceCIDRs, as CIDRs. Unlike in a range, the first and last address of a part are given away, unless
     /// they are those of the range.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(max = 64)))]
+    // Kubernetes 1.30 has no `cidr()` in CEL. Other errors in an IPv6 CIDR show in the Ready condition.
     #[x_kube(validation = (
-        "self.all(part, isCIDR(part) && cidr(part) == cidr(part).masked())",
+        "self.all(part, part.matches('^[0-9a-fA-F]*:[0-9a-fA-F:]+/(12[0-8]|1[01][0-9]|[1-9]?[0-9])$') || \
+         (part.replace('/', './').matches('^((25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])[.]){4}/(3[0-2]|[12]?[0-9])$') && \
+         (int(part.replace('/', '.').split('.')[0]) * 16777216 + int(part.replace('/', '.').split('.')[1]) * 65536 + \
+         int(part.replace('/', '.').split('.')[2]) * 256 + int(part.replace('/', '.').split('.')[3])) % \
+         [4294967296, 2147483648, 1073741824, 536870912, 268435456, 134217728, 67108864, 33554432, 16777216, 8388608, \
+         4194304, 2097152, 1048576, 524288, 262144, 131072, 65536, 32768, 16384, 8192, 4096, 2048, \
+         1024, 512, 256, 128, 64, 32, 16, 8, 4, 2, 1][int(part.split('/')[1])] == 0))",
         "must be CIDRs without bits beyond their prefix length"
     ))]
     pub addresses: Vec<String>,
@@ -132,18 +139,18 @@ pub struct ServicePoolSpec {
     /// Sizes of the lower bands.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lower_band: Option<LowerBand>,
-    /// Values that are kept for a Service.
+    /// Values reserved for specific Services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 512))]
     pub reservations: Vec<Reservation>,
-    /// How long a value that was given back is kept from other Services; the same namespace and name may have it at once.
+    /// How long a released value is withheld from other Services. A Service of the same namespace and name gets it back.
     #[serde(default)]
     #[schemars(range(min = 0, max = 604_800))]
     pub cool_down_seconds: i64,
-    /// What happens when the pool has nothing left: Allowed (a value from elsewhere) or Forbidden.
+    /// Whether selected Services may have values outside the pool: Allowed or Forbidden.
     #[serde(default)]
     pub fallback: Fallback,
-    /// Whether the Services that the pool is not for get none of its values.
+    /// Whether only selected Services may have the pool's values.
     #[serde(default)]
     pub exclusive: bool,
 }
@@ -157,7 +164,7 @@ pub struct User {
     pub values: i64,
 }
 
-/// A value that was given back and is kept from other Services for a while.
+/// A released value that is cooling down.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CoolingValue {
@@ -170,14 +177,14 @@ pub struct CoolingValue {
     pub since: i64,
 }
 
-/// What a controller has seen of a pool.
+/// The observed state of a pool.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServicePoolStatus {
     /// The generation that this is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// Ready: the pool is in use. Filling: it is filled to 80, 90 or 100 per cent.
+    /// Ready: the pool is usable. Filling: it is 80, 90 or 100 percent full. Compliant: no Service violates it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -193,7 +200,7 @@ pub struct ServicePoolStatus {
     /// The namespaces that hold most of it, the largest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub largest_users: Vec<User>,
-    /// The values that were given back last and are kept from others still, the latest first. Whoever begins reads them here.
+    /// The values that are cooling down, latest first. Components restore them from here when they start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 512))]
     pub cooling_down: Vec<CoolingValue>,

@@ -212,7 +212,7 @@ fn a_full_range_is_not_the_users_mistake() {
         let error = cluster.create("full", json!({"ipFamilyPolicy": policy})).unwrap_err();
         let text = "failed to allocate a serviceIP for Service \"full\": range is full: 10.20.0.0/30 (ServiceCIDR \
                     kubernetes) has 2 of 2 addresses taken; other ranges: fd00::/112 (ServiceCIDR kubernetes) has 0 of \
-                    65535 addresses taken; a further ServiceCIDR adds addresses";
+                    65535 addresses taken; create a ServiceCIDR to add addresses";
         assert_eq!(error, PlanError::Internal(text.to_owned()));
         assert_eq!(cluster.allocated(), (2, 0));
     }

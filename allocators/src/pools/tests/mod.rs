@@ -1,6 +1,7 @@
 //! Pools beside plain models: nothing is given twice, nothing leaks, and without a pool the choice is upstream's.
 
 mod histories;
+mod policy;
 mod rules;
 
 use k8s_openapi::api::core::v1::Service;

@@ -38,10 +38,7 @@ fn a_full_pool_without_fallback_refuses_and_says_why() {
         cluster.create(&format!("s{i}"), json!({})).unwrap();
     }
     let error = cluster.create("late", json!({})).unwrap_err();
-    assert!(
-        error.contains("ServicePool gold has nothing left and allows no value from elsewhere"),
-        "{error}"
-    );
+    assert!(error.contains("ServicePool gold has no free values and forbids fallback"), "{error}");
     let error =
         cluster.create("asks", json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"]})).unwrap_err();
     assert!(error.contains("10.96.0.9 is outside of ServicePool gold"), "{error}");
@@ -55,7 +52,7 @@ fn an_exclusive_pool_keeps_others_out() {
         .create("asks", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))
         .unwrap_err();
     assert!(
-        error.contains("10.96.0.130 is in ServicePool gold, which is for other Services alone"),
+        error.contains("10.96.0.130 is in ServicePool gold, which is exclusive to other Services"),
         "{error}"
     );
     let mut count = 0;
@@ -117,7 +114,7 @@ fn a_value_cools_down_and_the_oldest_comes_back_first() {
     let error = cluster.create("new", asked).unwrap_err();
     assert!(
         error.contains(
-            "was given back by Service shop/s9 and ServicePool gold keeps it from others for another 50 s"
+            "was released by Service shop/s9 and is cooling down in ServicePool gold for another 50s"
         ),
         "{error}"
     );
@@ -207,19 +204,16 @@ fn what_is_wrong_with_a_pool_is_told() {
     insta_like(
         &texts,
         &[
-            "bad: \"x\" is no part of a ServiceCIDR",
-            "bad: \"fd00::/48\" is no part of a ServiceCIDR",
-            "bad: 9-0 is no part of a NodePortRange",
-            "bad: namespaceSelector: \"Like\" is not a valid label selector operator: it must be In, NotIn, Exists or DoesNotExist; the pool is for no Service",
-            "bad: 10.96.0.136/29 overlaps a part of ServicePool gold; it is left out",
+            "bad: \"x\" is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)",
+            "bad: \"fd00::/48\" is not a valid CIDR for a pool (no host bits; IPv6 /64 or longer)",
+            "bad: 9-0 is not a valid port range",
+            "bad: namespaceSelector: \"Like\" is not a valid label selector operator: it must be In, NotIn, Exists or DoesNotExist; the pool selects no Services",
+            "bad: 10.96.0.136/29 is entirely within ServicePool gold, which takes precedence",
             "bad: the reservation of 10.1.1.1 for Service a/b is outside of the pool",
         ],
     );
     let outside: Vec<String> = pools.outside(&ledger()).into_iter().map(|f| f.text).collect();
-    insta_like(
-        &outside,
-        &["10.97.0.0/24 is in no ServiceCIDR", "1-10 is in no NodePortRange from which ports can be had"],
-    );
+    insta_like(&outside, &["10.97.0.0/24 is in no ServiceCIDR", "1-10 is in no usable node port range"]);
 }
 
 fn insta_like(found: &[String], expected: &[&str]) {

@@ -61,7 +61,7 @@ async fn a_full_range_does_not_hide_a_mistake() {
         full["message"],
         json!(
             "Internal error occurred: failed to allocate a serviceIP for Service \"b\": range is full: 10.97.0.0/30 \
-             (ServiceCIDR kubernetes) has 2 of 2 addresses taken; a further ServiceCIDR adds addresses"
+             (ServiceCIDR kubernetes) has 2 of 2 addresses taken; create a ServiceCIDR to add addresses"
         )
     );
     let faulty = client.post(SERVICES, &service("b", json!({"ports": [{"port": 0}]}))).await.expect(422);

@@ -154,9 +154,9 @@ ServiceCIDR kubernetes (10.96.0.0/24) can not go because of shop/web (10.96.0.9)
 NodePortRange kubernetes (30000-32767) can not go because of shop/web (30080).
 With 10.100.0.0/16: 0/256 of the lower band and 0/65278 of the upper band are used.
 With 10.100.0.0/16: 1 would be in no range: shop/web (10.96.0.9).
-Note: no IPAddresses are known: the addresses of Services count.
-Note: no NodePortRange is known: the node ports are taken to be 30000-32767.
-Note: no Nodes are known: clashes with their networks can not be seen.
+Note: no IPAddresses found: usage is counted from Services.
+Note: assuming that the API server's node port range is 30000-32767.
+Note: no Nodes found: overlaps with node and pod networks are not checked.
 ";
         assert_eq!(render(&survey(&objects, &questions)), expected);
     }

@@ -1,0 +1,457 @@
+//! Chooses the values of one Service: its reservations first, then its previous values, its pool, and the shared ranges.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use rand::Rng;
+use service_api::service::{ports, protocol, spec_of};
+
+use super::cooling::Usage;
+use super::{
+    Key, Kind, Membership, Open, PoolId, PoolRefusal, Pools, Seconds, Share, Value, is_system_service,
+    values_of,
+};
+use crate::error::AddressError;
+use crate::ip::AddressLedger;
+use crate::plan::Source;
+use crate::port::{PortError, PortLedger};
+use crate::prefix::Family;
+use crate::service_key::ServiceKey;
+use crate::{pick, spec};
+
+/// Why a Service did not get a value from its reservation, its pool or the ranges.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Shortage {
+    /// The cause, with counts, for the user.
+    pub message: String,
+    /// Whether values are held for requests in flight, and so may become free shortly.
+    pub pending: bool,
+}
+
+/// A [`Source`] that applies ServicePools.
+#[derive(Debug)]
+pub struct Chooser<'a, R> {
+    pools: &'a Pools,
+    service: ServiceKey,
+    membership: Membership,
+    port_names: Vec<Option<String>>,
+    /// The values of the Service before an update.
+    current: Vec<Value>,
+    share: Share,
+    checks_requests: bool,
+    now: Seconds,
+    rng: &'a mut R,
+    shortage: Option<Shortage>,
+    failure: Option<String>,
+}
+
+/// One value to choose.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Address(&'a AddressLedger, Family),
+    /// `target` is `None` for the health check; `except` is ascending.
+    Port {
+        ledger: &'a PortLedger,
+        target: Option<&'a ServicePort>,
+        except: &'a [u16],
+    },
+}
+
+impl<'a> Wanted<'a> {
+    fn kind(self) -> Kind {
+        match self {
+            Self::Address(_, family) => Kind::of(family),
+            Self::Port { .. } => Kind::Port,
+        }
+    }
+
+    fn ranges(self) -> &'a dyn Open {
+        match self {
+            Self::Address(ledger, _) => ledger,
+            Self::Port { ledger, .. } => ledger,
+        }
+    }
+
+    fn except(self) -> &'a [u16] {
+        match self {
+            Self::Address(..) => &[],
+            Self::Port { except, .. } => except,
+        }
+    }
+
+    /// Whether the value is unallocated and open to automatic choice.
+    fn is_free(self, value: Value) -> bool {
+        match (self, value) {
+            (Self::Address(ledger, _), Value::Address(ip)) => ledger.is_usable(ip) && !ledger.contains(ip),
+            (Self::Port { ledger, except, .. }, Value::Port(port)) => {
+                ledger.is_dynamic(port) && !ledger.contains(port) && except.binary_search(&port).is_err()
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether `service` can have a value that is kept for it; `None` if the value is out of range or already in the plan.
+    fn is_available(self, value: Value, service: &ServiceKey) -> Option<bool> {
+        match (self, value) {
+            (Self::Address(ledger, _), Value::Address(ip)) => {
+                ledger.is_usable(ip).then(|| !ledger.contains(ip))
+            }
+            (Self::Port { ledger, except, .. }, Value::Port(port)) => {
+                let applies = ledger.check_range(port.into()).is_ok() && except.binary_search(&port).is_err();
+                applies.then(|| ledger.holders(port).iter().all(|holder| holder.owner == *service))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// How well a previous value suits the port being planned; the best is first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    Name,
+    PortAndProtocol,
+    Port,
+    Position,
+    Unrelated,
+    OtherPort,
+}
+
+impl<'a, R: Rng> Chooser<'a, R> {
+    /// Chooses for `service`, whose namespace has the labels `namespace`.
+    pub fn new(
+        pools: &'a Pools,
+        service: &Service,
+        namespace: &BTreeMap<String, String>,
+        now: Seconds,
+        rng: &'a mut R,
+    ) -> Self {
+        let membership =
+            pools.membership(service.metadata.labels.as_ref().unwrap_or(&BTreeMap::new()), namespace);
+        let port_names = ports(spec_of(service)).iter().map(|port| port.name.clone()).collect();
+        Self { port_names, ..Self::of(pools, spec::key(service), membership, now, rng) }
+    }
+
+    pub(super) fn of(
+        pools: &'a Pools,
+        service: ServiceKey,
+        membership: Membership,
+        now: Seconds,
+        rng: &'a mut R,
+    ) -> Self {
+        Self {
+            pools,
+            service,
+            membership,
+            port_names: Vec::new(),
+            current: Vec::new(),
+            share: Share::WHOLE,
+            checks_requests: true,
+            now,
+            rng,
+            shortage: None,
+            failure: None,
+        }
+    }
+
+    /// Chooses for an update of `old`, if there is one.
+    #[must_use]
+    pub fn replacing(self, old: Option<&Service>) -> Self {
+        Self { current: old.map(values_of).unwrap_or_default(), ..self }
+    }
+
+    /// Chooses only from one share of the free values.
+    #[must_use]
+    pub fn within(self, share: Share) -> Self {
+        Self { share, ..self }
+    }
+
+    /// Leaves the checking of requested values to the caller; see [`Source::checks_requests`].
+    #[must_use]
+    pub fn trusting_requests(self) -> Self {
+        Self { checks_requests: false, ..self }
+    }
+
+    /// The Service's pools.
+    pub fn membership(&self) -> Membership {
+        self.membership
+    }
+
+    /// Why a choice fell back or failed, if one did.
+    pub fn shortage(&self) -> Option<&Shortage> {
+        self.shortage.as_ref()
+    }
+
+    fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+        let (pools, pool) = (self.pools, self.membership.pool(wanted.kind()));
+        if let Some(value) = self.reserved(wanted)? {
+            return Ok(Some(value));
+        }
+        if let Some(id) = pool {
+            let chosen = self
+                .previous(wanted, id, Fit::Position)
+                .or_else(|| self.unused(wanted, id))
+                .or_else(|| self.expired(wanted, id))
+                .or_else(|| self.previous(wanted, id, Fit::Unrelated));
+            if chosen.is_some() {
+                return Ok(chosen);
+            }
+            let shortage = self.exhausted(wanted, id);
+            if !pools.allows_fallback(id) && !is_system_service(&self.service) {
+                self.fail(Shortage {
+                    message: format!("{}; the pool forbids fallback", shortage.message),
+                    ..shortage
+                });
+                return Err(PoolRefusal::Full { pool: pools.all[id.0].name.clone() });
+            }
+            self.note(shortage);
+        }
+        let mut open =
+            pools.names().map(|(id, _)| id).filter(|id| Some(*id) != pool && !pools.all[id.0].exclusive);
+        let chosen = self.shared(wanted).or_else(|| open.find_map(|id| self.expired(wanted, id)));
+        if chosen.is_none() {
+            self.ranges_exhausted(wanted);
+        }
+        Ok(chosen)
+    }
+
+    fn note(&mut self, mut shortage: Shortage) {
+        shortage.pending |= self.shortage.as_ref().is_some_and(|earlier| earlier.pending);
+        self.shortage = Some(shortage);
+    }
+
+    fn fail(&mut self, shortage: Shortage) {
+        self.failure = Some(shortage.message.clone());
+        self.note(shortage);
+    }
+
+    fn permits(&self, value: Value) -> bool {
+        self.pools.check(&self.service, Some(self.membership), value, self.now).is_ok()
+    }
+
+    /// A value reserved for the Service. If it is in use, the Service is rejected rather than given another.
+    fn reserved(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
+        let pools = self.pools;
+        let own = pools.reserved_for.get(&self.service).into_iter().flatten();
+        let candidates = own.filter(|(kind, _)| *kind == wanted.kind()).filter_map(|&(kind, key)| {
+            let reserved = pools.reserved.get(&(kind, key)).filter(|reserved| !reserved.is_over(self.now))?;
+            let value = Value::at(kind, key).filter(|value| !self.current.contains(value))?;
+            let freed = pools.cooling[reserved.pool.0]
+                .get(kind, key)
+                .filter(|freed| freed.owner.as_ref() == Some(&self.service));
+            let fit = freed.map_or(Fit::Position, |freed| self.fit(wanted, &freed.usage));
+            (fit != Fit::OtherPort).then_some((
+                !wanted.is_available(value, &self.service)?,
+                fit,
+                value,
+                reserved.pool,
+            ))
+        });
+        match candidates.min_by_key(|(in_use, fit, ..)| (*in_use, *fit)) {
+            Some((false, _, value, _)) => Ok(Some(value)),
+            Some((true, _, value, id)) if !is_system_service(&self.service) => {
+                let refusal = PoolRefusal::Reserved {
+                    value,
+                    owner: self.service.clone(),
+                    pool: pools.all[id.0].name.clone(),
+                };
+                let resource = if wanted.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
+                let message = format!(
+                    "{refusal}, but is still allocated; release it (see `kubectl get {resource} {value}`) or remove the reservation"
+                );
+                self.fail(Shortage { message, pending: false });
+                Err(refusal)
+            }
+            _ => Ok(None),
+        }
+    }
+
+    fn fit(&self, wanted: Wanted<'_>, usage: &Usage) -> Fit {
+        let Wanted::Port { target, .. } = wanted else { return Fit::Position };
+        match (usage, target) {
+            // `Steered` does not know the Service's ports.
+            _ if self.port_names.is_empty() => Fit::Position,
+            (Usage::Unknown, _) => Fit::Position,
+            (Usage::HealthCheck, None) => Fit::Name,
+            (Usage::Port { name, .. }, Some(target)) if *name == target.name => Fit::Name,
+            (Usage::Port { name, .. }, _) if self.port_names.contains(name) => Fit::OtherPort,
+            (Usage::Port { port, protocol: used, .. }, Some(target)) if *port == target.port => {
+                if used == protocol(target) { Fit::PortAndProtocol } else { Fit::Port }
+            }
+            _ => Fit::Unrelated,
+        }
+    }
+
+    /// The best value that a Service of this name released, if it fits at least as well as `worst`.
+    fn previous(&self, wanted: Wanted<'_>, id: PoolId, worst: Fit) -> Option<Value> {
+        let (kind, cooling) = (wanted.kind(), &self.pools.cooling[id.0]);
+        let candidates = cooling.of(&self.service, kind).filter_map(|key| {
+            let (value, freed) = (Value::at(kind, key)?, cooling.get(kind, key)?);
+            // During the cool-down, a hold can only be this Service's own.
+            let over = freed.at.saturating_add(self.pools.all[id.0].cool_down) <= self.now;
+            let held = over && self.pools.held.contains_key(&(kind, key));
+            let usable = !held && wanted.is_available(value, &self.service)? && self.permits(value);
+            usable.then(|| (self.fit(wanted, &freed.usage), Reverse(freed.at), freed.position, value))
+        });
+        candidates.min().filter(|(fit, ..)| *fit <= worst).map(|(.., value)| value)
+    }
+
+    fn unused(&mut self, wanted: Wanted<'_>, id: PoolId) -> Option<Value> {
+        let kind = wanted.kind();
+        let parts = self.pools.parts.get(&kind)?;
+        let mut open = wanted.ranges().open(kind, true);
+        open.extend(wanted.ranges().open(kind, false));
+        [true, false].into_iter().find_map(|upper| {
+            Value::at(
+                kind,
+                pick::uniform(&parts.own(id, &open, upper, self.share), wanted.except(), self.rng)?,
+            )
+        })
+    }
+
+    /// The value whose cool-down ended first, or else one whose reservation has expired.
+    fn expired(&self, wanted: Wanted<'_>, id: PoolId) -> Option<Value> {
+        let kind = wanted.kind();
+        let parts = self.pools.parts.get(&kind)?;
+        let cooled = self.pools.cooling[id.0].cooled(kind, self.now).map(|(_, key)| key);
+        let ended = self.pools.reserved_until.iter().take_while(|(until, ..)| *until <= self.now);
+        let ended = ended.filter(|(_, of, key)| *of == kind && parts.pool_of(*key) == Some(id));
+        cooled
+            .chain(ended.map(|(.., key)| *key))
+            .filter(|key| parts.is_in_share(*key, self.share) && !self.pools.held.contains_key(&(kind, *key)))
+            .filter_map(|key| Value::at(kind, key))
+            .find(|value| wanted.is_free(*value) && self.permits(*value))
+    }
+
+    /// A value outside the Service's own pool and outside exclusive pools.
+    fn shared(&mut self, wanted: Wanted<'_>) -> Option<Value> {
+        let (kind, none) = (wanted.kind(), super::Parts::default());
+        let parts = self.pools.parts.get(&kind).unwrap_or(&none);
+        let is_open = |id: PoolId| !self.pools.all[id.0].exclusive && Some(id) != self.membership.pool(kind);
+        let mut except: Vec<Key> =
+            wanted.except().iter().map(|port| Key::from(*port)).chain(keys(&self.pools.held, kind)).collect();
+        except.sort_unstable();
+        [true, false].into_iter().find_map(|upper| {
+            let open = wanted.ranges().open(kind, upper);
+            Value::at(kind, pick::uniform(&parts.others(&open, is_open, self.share), &except, self.rng)?)
+        })
+    }
+
+    /// Accounts for every value of a pool that has none to give.
+    fn exhausted(&self, wanted: Wanted<'_>, id: PoolId) -> Shortage {
+        let (pools, kind) = (self.pools, wanted.kind());
+        let (name, noun) = (&pools.all[id.0].name, kind.noun());
+        let fill = pools.parts.get(&kind).and_then(|parts| parts.fill(id, kind, wanted.ranges()));
+        let [lower, upper] = fill.unwrap_or_default();
+        let (used, free) = (lower.0 + upper.0, lower.1.saturating_add(upper.1));
+        if used == 0 && free == 0 {
+            return Shortage {
+                message: format!("ServicePool {name} has no usable {noun} (see its Ready condition)"),
+                pending: false,
+            };
+        }
+        let mut counted = std::collections::BTreeSet::new();
+        let mut count = |keys: &mut dyn Iterator<Item = Key>| {
+            let own = keys
+                .filter(|key| pools.part_of(kind, *key) == Some(id))
+                .filter_map(|key| Value::at(kind, key));
+            own.filter(|value| wanted.is_free(*value) && counted.insert(*value)).count() as u64
+        };
+        let reserved = count(&mut keys(&pools.reserved, kind));
+        let cooling = count(
+            &mut pools.cooling[id.0]
+                .last(self.now, usize::MAX)
+                .filter(|(of, ..)| *of == kind)
+                .map(|(_, key, _)| key),
+        );
+        let pending = count(&mut keys(&pools.held, kind));
+        let mut counts = vec![format!("{used} used, {reserved} reserved, {cooling} cooling down")];
+        for (count, what) in [
+            (pending, "held for other requests"),
+            (free.saturating_sub(reserved + cooling + pending), "needed by other ports of this Service"),
+        ] {
+            counts.extend((count > 0).then(|| format!("{count} {what}")));
+        }
+        let total = used.saturating_add(free);
+        Shortage {
+            message: format!(
+                "ServicePool {name} has no free {noun} ({total} in total: {})",
+                counts.join(", ")
+            ),
+            pending: pending > 0,
+        }
+    }
+
+    /// Explains ranges that have unallocated values but none for this Service. The planner describes ranges that are simply full.
+    fn ranges_exhausted(&mut self, wanted: Wanted<'_>) {
+        let kind = wanted.kind();
+        let open = [true, false].into_iter().flat_map(|upper| wanted.ranges().open(kind, upper));
+        let (used, free) = open.fold((0, 0_u64), |(used, free), (.., set)| {
+            (used + set.taken(), free.saturating_add(set.free()))
+        });
+        if free > 0 {
+            let message = format!(
+                "range is full: {used} {} are used, and {free} are reserved, cooling down, in exclusive ServicePools or being allocated",
+                kind.noun()
+            );
+            self.fail(Shortage { message, pending: keys(&self.pools.held, kind).next().is_some() });
+        }
+    }
+
+    fn is_unrestricted(&self) -> bool {
+        self.pools.is_empty() && self.pools.held.is_empty()
+    }
+}
+
+fn keys<T>(map: &BTreeMap<(Kind, Key), T>, kind: Kind) -> impl Iterator<Item = Key> {
+    map.range((kind, 0)..=(kind, Key::MAX)).map(|((_, key), _)| *key)
+}
+
+impl<R: Rng> Source for Chooser<'_, R> {
+    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
+        if self.is_unrestricted() {
+            return ledger.choose(family, self.rng);
+        }
+        match self.choose(Wanted::Address(ledger, family))? {
+            Some(Value::Address(address)) => Ok(address),
+            _ => Err(AddressError::Full),
+        }
+    }
+
+    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
+        self.choose_port_for(None, ledger, except)
+    }
+
+    fn choose_port_for(
+        &mut self,
+        target: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        if self.is_unrestricted() {
+            return ledger.choose(except, self.rng);
+        }
+        match self.choose(Wanted::Port { ledger, target, except })? {
+            Some(Value::Port(port)) => Ok(port),
+            _ => Err(PortError::Full),
+        }
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.failure.clone()
+    }
+
+    fn checks_requests(&self) -> bool {
+        self.checks_requests
+    }
+
+    fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
+        Ok(self.pools.admit(&self.service, self.membership, Value::Address(address), self.now)?)
+    }
+
+    fn admit_port(&self, port: u16) -> Result<(), PortError> {
+        Ok(self.pools.admit(&self.service, self.membership, Value::Port(port), self.now)?)
+    }
+}

@@ -1,0 +1,259 @@
+//! Which values a Service may have. Admission, the audits and the diagnostics all apply these rules.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use k8s_openapi::api::core::v1::Service;
+use service_api::service::spec_of;
+
+use super::{Kind, PoolId, PoolRefusal, Pools, Seconds, Value};
+use crate::plan::Ledger;
+use crate::prefix::Family;
+use crate::service_key::ServiceKey;
+use crate::spec;
+
+type Labels = BTreeMap<String, String>;
+
+/// Whether the cluster may need this Service to start: `default/kubernetes`, and any in `kube-system`. No pool rejects one.
+pub fn is_system_service(service: &ServiceKey) -> bool {
+    service.namespace() == "kube-system" || is_api_server(service)
+}
+
+fn is_api_server(service: &ServiceKey) -> bool {
+    (service.namespace(), service.name()) == ("default", "kubernetes")
+}
+
+/// The cluster IPs and node ports that a Service names. `clusterIP` alone counts as `clusterIPs` with one address.
+pub fn values_of(service: &Service) -> Vec<Value> {
+    let spec = spec_of(service);
+    let mut addresses = spec::held_addresses(spec);
+    if addresses.is_empty() && spec::holds_addresses(spec) {
+        addresses.extend(spec.cluster_ip.as_deref().and_then(service_api::address::parse_lenient));
+    }
+    addresses
+        .into_iter()
+        .map(Value::Address)
+        .chain(spec::held_ports(spec).into_keys().map(Value::Port))
+        .collect()
+}
+
+/// A Service's pool for each kind of value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Membership([Option<PoolId>; 3]);
+
+impl Membership {
+    /// `selecting` is in order of precedence.
+    pub(super) fn of(pools: &Pools, selecting: impl IntoIterator<Item = PoolId>) -> Self {
+        let mut membership = Self::default();
+        for id in selecting {
+            for kind in Kind::ALL.into_iter().filter(|kind| pools.all[id.0].has(*kind)) {
+                membership.0[kind as usize].get_or_insert(id);
+            }
+        }
+        membership
+    }
+
+    /// The first pool that selects the Service and has values of this kind.
+    pub fn pool(self, kind: Kind) -> Option<PoolId> {
+        self.0[kind as usize]
+    }
+}
+
+impl Pools {
+    /// The pools of a Service with the labels `service`, in a namespace with the labels `namespace`.
+    pub fn membership(&self, service: &Labels, namespace: &Labels) -> Membership {
+        Membership::of(
+            self,
+            self.names().map(|(id, _)| id).filter(|id| self.all[id.0].is_for(service, namespace)),
+        )
+    }
+
+    /// Whether pools let a Service request this value.
+    pub(super) fn admit(
+        &self,
+        service: &ServiceKey,
+        membership: Membership,
+        value: Value,
+        now: Seconds,
+    ) -> Result<(), PoolRefusal> {
+        if is_system_service(service) { Ok(()) } else { self.check(service, Some(membership), value, now) }
+    }
+
+    /// Rules that depend on membership are skipped if it is unknown.
+    pub(super) fn check(
+        &self,
+        service: &ServiceKey,
+        membership: Option<Membership>,
+        value: Value,
+        now: Seconds,
+    ) -> Result<(), PoolRefusal> {
+        let (kind, key) = value.locate();
+        let name = |id: PoolId| self.all[id.0].name.clone();
+        if let Some(reserved) = self.reserved.get(&(kind, key)).filter(|r| !r.is_over(now)) {
+            if reserved.owner == *service {
+                return Ok(());
+            }
+            return Err(PoolRefusal::Reserved {
+                value,
+                owner: reserved.owner.clone(),
+                pool: name(reserved.pool),
+            });
+        }
+        let Some(membership) = membership else { return Ok(()) };
+        let (holder, own) = (self.part_of(kind, key), membership.pool(kind));
+        if let Some(id) = holder {
+            if self.all[id.0].exclusive && own != holder {
+                return Err(PoolRefusal::Exclusive { value, pool: name(id) });
+            }
+            if let Some((left, owner)) = self.cooling[id.0].keeps(kind, key, service, now) {
+                return Err(PoolRefusal::Cooling { value, owner: owner.cloned(), pool: name(id), left });
+            }
+        }
+        match own {
+            Some(id) if holder != own && !self.allows_fallback(id) && !is_system_service(service) => {
+                Err(PoolRefusal::Outside { value, pool: name(id) })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A value that breaks a rule of a ServicePool or NodePortRange, or that is a permitted fallback.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Violation {
+    /// The cluster IP or node port.
+    pub value: Value,
+    /// The name of the ServicePool or NodePortRange.
+    pub object: String,
+    /// When the violated reservation expires.
+    pub until: Option<Seconds>,
+    rule: Rule,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Rule {
+    Pool(PoolRefusal),
+    Fallback,
+    Excluded,
+}
+
+impl Violation {
+    /// The reason in Events and metrics.
+    pub fn reason(&self) -> &'static str {
+        match self.rule {
+            Rule::Pool(PoolRefusal::Reserved { .. }) => "ReservationViolated",
+            Rule::Pool(PoolRefusal::Cooling { .. }) => "CoolDownViolated",
+            Rule::Pool(PoolRefusal::Exclusive { .. }) => "ExclusivePoolViolated",
+            Rule::Pool(PoolRefusal::Outside { .. } | PoolRefusal::Full { .. }) => "OutsidePool",
+            Rule::Fallback => "PoolFallback",
+            Rule::Excluded => "PortExcluded",
+        }
+    }
+
+    /// What the owner of a stored Service can do about it.
+    pub fn remedy(&self) -> &'static str {
+        match (&self.rule, self.value) {
+            (Rule::Excluded, _) => "change the node port or the NodePortRange",
+            (_, Value::Port(_)) => "change the node port or the ServicePool",
+            (_, Value::Address(_)) => "recreate the Service or change the ServicePool",
+        }
+    }
+
+    /// Whether `fallback: Allowed` permits the value.
+    pub fn is_fallback(&self) -> bool {
+        self.rule == Rule::Fallback
+    }
+
+    /// The name of the ServicePool; `None` for an excluded port.
+    pub fn pool(&self) -> Option<&str> {
+        (self.rule != Rule::Excluded).then_some(&self.object)
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { value, object, .. } = self;
+        match &self.rule {
+            Rule::Pool(refusal) => refusal.fmt(f),
+            Rule::Fallback => write!(
+                f,
+                "{value} is outside of ServicePool {object}, which selects this Service and allows fallback"
+            ),
+            Rule::Excluded => write!(f, "node port {value} is excluded by NodePortRange {object}"),
+        }
+    }
+}
+
+/// The rules of a cluster at one time.
+#[derive(Debug, Clone, Copy)]
+pub struct Policy<'a> {
+    /// The ServicePools.
+    pub pools: &'a Pools,
+    /// The ranges. Pools do not apply to an IP family that has no ServiceCIDR.
+    pub ledger: &'a Ledger,
+    /// The current time.
+    pub now: Seconds,
+}
+
+impl Policy<'_> {
+    /// The violations of a Service. `namespace` has the labels of its namespace, if they are known.
+    pub fn violations(&self, service: &Service, namespace: Option<&Labels>) -> Vec<Violation> {
+        let none = Labels::new();
+        self.check(
+            &spec::key(service),
+            service.metadata.labels.as_ref().unwrap_or(&none),
+            namespace,
+            values_of(service),
+        )
+    }
+
+    /// [`Self::violations`] among some values of a Service.
+    pub fn check(
+        &self,
+        service: &ServiceKey,
+        labels: &Labels,
+        namespace: Option<&Labels>,
+        values: impl IntoIterator<Item = Value>,
+    ) -> Vec<Violation> {
+        if is_api_server(service) {
+            return Vec::new();
+        }
+        let none = Labels::new();
+        let namespace = namespace.or_else(|| (!self.pools.selects_namespaces()).then_some(&none));
+        let membership = namespace.map(|namespace| self.pools.membership(labels, namespace));
+        values.into_iter().filter_map(|value| self.violation(service, membership, value)).collect()
+    }
+
+    fn violation(
+        &self,
+        service: &ServiceKey,
+        membership: Option<Membership>,
+        value: Value,
+    ) -> Option<Violation> {
+        let found =
+            |object: &str, rule, until| Some(Violation { value, object: object.to_owned(), until, rule });
+        match value {
+            Value::Address(address) if !self.ledger.addresses.has_ranges(Family::of(address)) => return None,
+            Value::Address(_) => {}
+            Value::Port(port) => {
+                if let Some((range, _)) = self.ledger.ports.excluded_by(port) {
+                    return found(range, Rule::Excluded, None);
+                }
+            }
+        }
+        let reserved =
+            self.pools.reserved.get(&value.locate()).filter(|reserved| !reserved.is_over(self.now));
+        if let Err(refusal) = self.pools.check(service, membership, value, self.now) {
+            return found(
+                refusal.pool(),
+                Rule::Pool(refusal.clone()),
+                reserved.and_then(|reserved| reserved.until),
+            );
+        }
+        let own = &self.pools.all[membership?.pool(value.kind())?.0].name;
+        if self.pools.pool_of(value) == Some(own) || reserved.is_some() || is_system_service(service) {
+            return None;
+        }
+        found(own, Rule::Fallback, None)
+    }
+}

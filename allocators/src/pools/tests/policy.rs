@@ -1,0 +1,138 @@
+//! `Chooser` and `Policy` on a ledger that follows stored objects.
+
+use rstest::rstest;
+use serde_json::Value as Json;
+
+use super::*;
+use crate::{Claim, LiveLedger};
+
+fn live(pools: &[ServicePool]) -> LiveLedger {
+    let mut live = LiveLedger::new(ledger().families, ledger().ports);
+    live.ledger = ledger();
+    for pool in pools {
+        live.set_pool(pool);
+    }
+    live
+}
+
+fn create(live: &mut LiveLedger, mut service: Service) -> Result<Service, String> {
+    let mut rng = StdRng::seed_from_u64(3);
+    let mut chooser = Chooser::new(&live.pools, &service, &BTreeMap::new(), 0, &mut rng);
+    let plan = live
+        .ledger
+        .plan_create_from(&mut service, &mut chooser, PlanOptions::default())
+        .map_err(|error| error.to_string())?;
+    live.move_addresses(&plan.service, &[], &plan.take_addresses, 0);
+    live.set_service(None, Some(&service), 0);
+    Ok(service)
+}
+
+fn delete(live: &mut LiveLedger, service: &Service) {
+    let claim = Claim::of(service);
+    live.move_addresses(&claim.service, &claim.addresses, &[], 0);
+    live.set_service(Some(service), None, 0);
+}
+
+fn node_ports(service: &Service) -> Vec<i32> {
+    service
+        .spec
+        .iter()
+        .flat_map(|spec| spec.ports.iter().flatten())
+        .filter_map(|port| port.node_port)
+        .collect()
+}
+
+#[rstest]
+#[case::same(json!([{"name": "http", "port": 80}, {"name": "https", "port": 443}]), false, &[30011, 30017])]
+#[case::restarted(json!([{"name": "http", "port": 80}, {"name": "https", "port": 443}]), true, &[30011, 30017])]
+#[case::by_name(json!([{"name": "https", "port": 80}, {"name": "http", "port": 8080}]), false, &[30017, 30011])]
+#[case::by_port(json!([{"name": "tls", "port": 443}, {"name": "web", "port": 80}]), false, &[30017, 30011])]
+#[case::added(json!([{"name": "new", "port": 1}, {"name": "http", "port": 80}, {"name": "tls", "port": 443}]), false, &[30011, 30017])]
+fn each_port_gets_its_own_number_back(#[case] ports: Json, #[case] restart: bool, #[case] expected: &[i32]) {
+    let mut gold =
+        pool("gold", json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30019}], "coolDownSeconds": 60}));
+    let mut cluster = live(std::slice::from_ref(&gold));
+    let before = json!([{"name": "http", "port": 80, "nodePort": 30011}, {"name": "https", "port": 443, "nodePort": 30017}]);
+    let web = create(&mut cluster, service("web", json!({"ports": before}))).unwrap();
+    delete(&mut cluster, &web);
+    if restart {
+        gold.status.get_or_insert_default().cooling_down = cluster.pools.cooling_down("gold", 0, 9);
+        cluster = live(&[gold]);
+    }
+    let after = node_ports(&create(&mut cluster, service("web", json!({"ports": ports}))).unwrap());
+    assert!(after.ends_with(expected), "{after:?}");
+}
+
+#[test]
+fn a_rejection_accounts_for_every_value() {
+    let reservations = json!([{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]);
+    let mut cluster = live(&[pool(
+        "gold",
+        json!({"addresses": ["10.96.0.128/30"], "coolDownSeconds": 60, "fallback": "Forbidden", "reservations": reservations}),
+    )]);
+    // The IPAddress of a rejected create starts no cool-down.
+    cluster.set_address("10.96.0.129", 0);
+    cluster.remove_address("10.96.0.129", || None, 0);
+    let [first, ..] = ["a", "b", "c"].map(|name| create(&mut cluster, service(name, json!({}))).unwrap());
+    delete(&mut cluster, &first);
+    let error = create(&mut cluster, service("d", json!({}))).unwrap_err();
+    assert!(error.contains("(4 in total: 2 used, 1 reserved, 1 cooling down)"), "{error}");
+    cluster.set_address("10.96.0.128", 0);
+    let error = create(&mut cluster, service("till", json!({}))).unwrap_err();
+    assert!(error.contains("but is still allocated"), "{error}");
+    let mut dns = service("dns", json!({}));
+    dns.metadata.namespace = Some("kube-system".into());
+    create(&mut cluster, dns).unwrap();
+}
+
+#[test]
+fn a_nested_pool_takes_only_its_own_values_and_kinds() {
+    let all = pool(
+        "all",
+        json!({"priority": -1, "addresses": ["10.96.0.0/24"], "nodePorts": [{"firstPort": 30005, "lastPort": 30005}]}),
+    );
+    let mut cluster = live(&[all, pool("team", json!({"addresses": ["10.96.0.128/32"]}))]);
+    assert_eq!(cluster.pools.faults(), []);
+    let web = create(&mut cluster, service("web", json!({}))).unwrap();
+    assert_eq!((ip(&web).as_str(), port(&web)), ("10.96.0.128", 30005));
+    assert_eq!(cluster.pools.usage_of("all", &cluster.ledger).unwrap().total(Kind::V4), Some((0, 253)));
+}
+
+#[rstest]
+#[case(Some("gold"), "10.96.0.129", 30001, &[])]
+#[case(Some("gold"), "10.96.0.9", 30050, &["OutsidePool", "PortExcluded"])]
+#[case(Some("other"), "10.96.0.129", 30020, &["ExclusivePoolViolated", "PoolFallback"])]
+#[case(None, "10.96.0.129", 30001, &[])]
+#[case(None, "10.96.0.128", 30001, &["ReservationViolated"])]
+fn violations(
+    #[case] team: Option<&str>,
+    #[case] address: &str,
+    #[case] port: u16,
+    #[case] expected: &[&str],
+) {
+    let gold = json!({"addresses": ["10.96.0.128/30"], "fallback": "Forbidden", "exclusive": true,
+        "namespaceSelector": {"matchLabels": {"team": "gold"}},
+        "reservations": [{"address": "10.96.0.128", "namespace": "shop", "name": "till"}]});
+    let mut cluster = live(&[
+        pool("gold", gold),
+        pool("ports", json!({"nodePorts": [{"firstPort": 30000, "lastPort": 30009}]})),
+    ]);
+    cluster.ledger.ports.set_range("no", "30050".parse().unwrap(), service_api::crds::Role::Excluded, None);
+    let web = service("web", json!({"clusterIP": address, "ports": [{"port": 80, "nodePort": port}]}));
+    let labels = team.map(|team| BTreeMap::from([("team".to_owned(), team.to_owned())]));
+    let found =
+        Policy { pools: &cluster.pools, ledger: &cluster.ledger, now: 0 }.violations(&web, labels.as_ref());
+    assert_eq!(found.iter().map(Violation::reason).collect::<Vec<_>>(), expected);
+}
+
+#[rstest]
+#[case("more", 10)]
+#[case("kubernetes", 95)]
+fn only_the_default_range_can_exceed_the_flag(#[case] name: &str, #[case] available: u64) {
+    let range = serde_json::from_value(
+        json!({"metadata": {"name": name}, "spec": {"firstPort": 30005, "lastPort": 30099}}),
+    )
+    .unwrap();
+    let ports = PortLedger::effective("30000-30009".parse().unwrap(), [&range], PortSharing::WithinService);
+    assert_eq!(ports.available(), available);
+}
