@@ -131,3 +131,11 @@ spec:
           annotations:
             summary: "{{ $value }} Services wait for an address or a port"
             description: The Events of the Services say why.
+        - alert: ServiceAllocationPolicyViolated
+          expr: max by (object, reason) (service_ledger_policy_violations{reason!="PoolFallback"}) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} cluster IPs or node ports violate {{ $labels.object }} ({{ $labels.reason }})"
+            description: The Compliant condition of the ServicePool or NodePortRange names the Services.

@@ -71,6 +71,12 @@ struct ByReason {
     reason: &'static str,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByRule {
+    reason: &'static str,
+    object: String,
+}
+
 impl Gauges {
     /// Registers them.
     pub fn register(registry: &mut Registry) -> Self {
@@ -96,7 +102,14 @@ impl Collector for Gauges {
         let (mut addresses, mut ports) = (Vec::new(), Vec::new());
         let pools: Family<PoolPart, Gauge> = Family::default();
         let lacking: Gauge = Gauge::default();
+        let violations: Family<ByRule, Gauge> = Family::default();
         ledger.with(|known| {
+            known.index_violations(super::writes::now());
+            for (_, violation) in known.violations() {
+                violations
+                    .get_or_create(&ByRule { reason: violation.reason(), object: violation.object.clone() })
+                    .inc();
+            }
             for range in known.live.ledger.addresses.usage() {
                 let (used, free) = (range.allocated, range.available);
                 addresses.push(Fill { range: range.prefix.to_string(), used, free });
@@ -132,11 +145,13 @@ impl Collector for Gauges {
         )?;
         fills(&mut encoder, ("service_ledger_node_ports", "node ports of ranges"), &ports, (of_ports, now))?;
         show(&mut encoder, "service_pool_values", "Values of ServicePools by state", &pools)?;
-        show(&mut encoder, "service_ledger_findings", "What the audits find, by reason", &found)?;
+        show(&mut encoder, "service_ledger_findings", "Current audit findings, by reason", &found)?;
+        let help = "Values of Services that violate a ServicePool or NodePortRange";
+        show(&mut encoder, "service_ledger_policy_violations", help, &violations)?;
         let name = "service_ledger_services_without_values";
         lacking.encode(encoder.encode_descriptor(
             name,
-            "Services that lack a value",
+            "Services waiting for a cluster IP or node port",
             None,
             lacking.metric_type(),
         )?)

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::audit::policy::PolicyAudit;
 use super::audit::reconcile::{Audit, Repair};
 use super::gauges::Gauges;
 use super::ranges::reconcile::Ranges;
@@ -28,7 +29,7 @@ use crate::bounded::bounded;
 use crate::client::KubeApi;
 use crate::controller::{Controller, Key};
 use crate::leadership::Leadership;
-use crate::ledger::{Changes, Known, Ledger, Wanted, feed};
+use crate::ledger::{Changes, Known, Ledger, Mode, Wanted, feed};
 use crate::readiness::Readiness;
 use crate::reconcile::pacing::Urgency;
 use crate::reconcile::pending::Next;
@@ -89,6 +90,9 @@ pub async fn start(client: Client, settings: Settings, shutdown: CancellationTok
     let listener = listener(&settings, &queue, &triggers);
     // What was there before this process works is looked at when it begins.
     let ledger = Ledger::new(settings.node_ports, settings.sharing, listener).silent();
+    if settings.controllers.contains(&Controller::Allocation) {
+        ledger.with(|known| known.set_mode(Mode::Allocate));
+    }
     let watches = settings.metrics.watches().clone();
     let failures = Arc::clone(&settings.failures);
     let wanted = Wanted { pools: true };
@@ -192,6 +196,7 @@ struct Context {
     server: Server,
     ledger: Ledger,
     audits: [Audit; 2],
+    policy: PolicyAudit,
     ranges: Ranges,
     failures: Arc<FailureLog>,
     reporter: Reporter,
@@ -229,6 +234,7 @@ impl Context {
         Self {
             controllers: settings.controllers.clone(),
             audits: [audit(Controller::Addresses), audit(Controller::NodePorts)],
+            policy: PolicyAudit::default(),
             ranges: Ranges { client, ledger: ledger.clone(), reporter: reporter.clone() },
             server,
             ledger,
@@ -240,6 +246,10 @@ impl Context {
             told: settings.told.clone(),
             remembered: Mutex::default(),
         }
+    }
+
+    fn audit(&self, controller: Controller) -> &Audit {
+        &self.audits[usize::from(controller == Controller::NodePorts)]
     }
 
     fn findings(&self) -> BTreeMap<&'static str, usize> {
@@ -293,8 +303,10 @@ impl Context {
     /// what is known of them.
     fn wants(&self, known: &Known, controller: Controller, key: &ServiceKey) -> bool {
         match controller {
-            Controller::Addresses => self.audits[0].wants(known, key),
-            Controller::NodePorts => self.audits[1].wants(known, key),
+            Controller::Addresses | Controller::NodePorts => {
+                let audit = self.audit(controller);
+                audit.wants(known, key) || self.policy.wants(audit, known, key)
+            }
             _ => !decide(known, key, now(), &mut rand::rng()).is_done(),
         }
     }
@@ -335,9 +347,12 @@ impl Context {
                 let looked = reconcile(&self.server, &self.ledger, &service, &sent).await;
                 looked.map(|looked| self.settle(&key, &service, looked, sent.id()))
             }
-            Controller::Addresses => self.audits[0].look(&service, &sent).await,
-            Controller::NodePorts => self.audits[1].look(&service, &sent).await,
-            _ => self.ranges.look(controller, &key.name, &sent).await.map(|()| None),
+            Controller::Addresses | Controller::NodePorts => {
+                let audit = self.audit(controller);
+                let due = self.policy.reconcile(audit, &service, sent.id());
+                audit.look(&service, &sent).await.map(|later| later.into_iter().chain(due).min())
+            }
+            _ => self.ranges.look(controller, &key.name, &sent).await,
         };
         drop(working);
         sent.tell(&key, &trigger, waited);

@@ -12,6 +12,7 @@
 mod entry;
 mod feed;
 mod known;
+mod labels;
 mod lean;
 mod services;
 
@@ -23,6 +24,7 @@ use service_allocators::{NodePortRange, PortSharing};
 pub use entry::{Entry, EntryKind, IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, SERVICE_UID};
 pub use feed::{Fed, Wanted, feed};
 pub use known::{Changes, Happened, Known, Mark};
+pub(crate) use known::{Cursor, Mode, Releases};
 pub use services::Facts;
 
 /// What is told of changes.

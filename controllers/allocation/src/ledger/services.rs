@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use service_allocators::pools::Seconds;
+use service_allocators::pools::{Seconds, Value};
 use service_allocators::port::Protocols;
 use service_allocators::{Claim, ServiceKey};
 use service_api::crds::nodeport::{self, NodePortSpec};
@@ -16,6 +16,7 @@ use service_api::service::{
 use smallvec::SmallVec;
 
 use super::entry::version_of;
+use super::labels::PackedLabels;
 use crate::text::Uid;
 
 /// What is known of a Service. There is one for each, so that it is small for what most of them are: one address, no port.
@@ -31,6 +32,7 @@ pub struct Facts {
     pub going: bool,
     service: ServiceKey,
     addresses: SmallVec<[IpAddr; 1]>,
+    pub(super) labels: Option<PackedLabels>,
     more: Option<Box<More>>,
 }
 
@@ -62,6 +64,7 @@ impl Facts {
             going,
             service: key,
             addresses: addresses.into(),
+            labels: meta.labels.as_ref().map(PackedLabels::new),
             more: (more != More::default()).then(|| Box::new(more)),
         }
     }
@@ -74,6 +77,12 @@ impl Facts {
             invalid: self.invalid().to_vec(),
             ports: self.ports().to_vec(),
         }
+    }
+
+    /// Its cluster IPs and node ports.
+    pub(crate) fn values(&self) -> impl Iterator<Item = Value> + '_ {
+        let addresses = self.addresses.iter().map(|address| Value::Address(*address));
+        addresses.chain(self.ports().iter().map(|(port, _)| Value::Port(*port)))
     }
 
     /// Its cluster IPs.

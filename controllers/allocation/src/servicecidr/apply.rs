@@ -27,7 +27,7 @@ impl Context {
             let written = self.api.patch_status(&name, &PatchParams::default(), &patch).await;
             let stored = written.map_err(|error| Error::Condition(request_error_of(&error)))?;
             self.state.lock().wrote(&name, cidr.version());
-            let decision = if said.usable { "say that it is ready" } else { "say that addresses hold it" };
+            let decision = if said.usable { "set Ready" } else { "set Terminating" };
             self.tell_write(cidr, version(&stored), decision, &looking);
         }
         Ok(Action::await_change())
@@ -37,7 +37,7 @@ impl Context {
     pub(super) fn tell_finalizer(&self, cidr: &ServiceCidr, looking: &Looking) {
         let decision = match (cidr.has_finalizer(), cidr.deleted().is_some()) {
             (false, false) => "add the finalizer",
-            (true, true) => "take the finalizer off",
+            (true, true) => "remove the finalizer",
             (true, false) | (false, true) => return,
         };
         self.tell_write(cidr, None, decision, looking);

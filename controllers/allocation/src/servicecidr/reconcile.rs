@@ -73,7 +73,7 @@ pub enum Error {
     #[error("addresses are in no other range")]
     Blocked,
     /// Allocators may not have noticed its end yet.
-    #[error("allocators have {0:?} to notice that the range goes")]
+    #[error("waiting {0:?} for allocators to notice the deletion")]
     Notice(Duration),
     /// The condition could not be written.
     #[error("the condition Ready was not written: {0}")]
@@ -196,7 +196,7 @@ fn in_use(cidr: &ServiceCidr, holders: &str) -> Note {
         warning: true,
         reason: "ServiceCIDRInUse",
         message: format!(
-            "The ServiceCIDR is removed when no address is left that is in no other: it has {holders}"
+            "The ServiceCIDR will be deleted when no allocated address depends on it: it has {holders}"
         ),
         controller: Controller::Cidrs,
     }

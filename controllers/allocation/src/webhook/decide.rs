@@ -1,165 +1,204 @@
-//! What is said about one Service: pure.
+//! The decision on one create or update: pure.
 //!
-//! Owns the decision which of the planner's choices are passed on: those of a kind that a pool concerns. What the planner
-//! refuses for any other reason than a pool is left to the API server, which says it better.
+//! Only kinds of value that a pool or range restricts are chosen here. Whether a requested value is free, and every other
+//! error in a Service, is left to the API server.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
-use service_allocators::plan::Source;
-use service_allocators::pools::{Kind, PoolId, PoolRefusal, Seconds, Share, Steered, Value};
-use service_allocators::{
-    AddressError, AddressLedger, Family, PlanOptions, PortError, PortLedger, ServiceKey,
+use service_allocators::pools::{
+    Chooser, Kind, Membership, Seconds, Share, Value, Violation, is_system_service,
 };
-use service_api::address::parse_lenient;
-use service_api::service::{
-    self, cluster_ips, needs_cluster_ip, needs_health_check, needs_node_port, ports, spec_of,
-};
+use service_allocators::{Plan, PlanError, PlanOptions};
+use service_api::service::{self, cluster_ips, ports, spec_of};
 
-use super::review::{Operation, Services, Verdict};
-use crate::ledger::Known;
+use super::metrics::Stage;
+use super::review::{Change, Operation, Verdict};
+use crate::ledger::{Entry, Known};
 
-/// One question.
+const NO_ADDRESSES: &str =
+    "ServicePool addresses are ignored: they need the ServiceCIDR API of Kubernetes 1.33 or later";
+
+/// Why deciding again shortly may give a better result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Doubt {
+    /// The cache may not have seen a deletion yet.
+    Cache,
+    /// The IPAddress of a deleted Service of this name still exists.
+    Leftover,
+    /// The remaining values are claimed for requests that may yet fail.
+    Claims,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Decision {
+    pub(super) verdict: Verdict,
+    pub(super) warnings: Vec<String>,
+    /// The values to keep from other requests until the API server has stored the Service.
+    pub(super) claim: Vec<Value>,
+    pub(super) doubt: Option<Doubt>,
+}
+
+impl Decision {
+    fn reject(message: String) -> Self {
+        Self { verdict: Verdict::Refuse(message), ..Self::default() }
+    }
+
+    pub(super) fn rejects(&self) -> bool {
+        matches!(self.verdict, Verdict::Refuse(_))
+    }
+}
+
+/// Everything that a decision depends on.
 #[derive(Debug)]
-pub(super) struct Asked<'a> {
+pub(super) struct Input<'a> {
     pub(super) known: &'a Known,
-    pub(super) services: &'a Services,
-    pub(super) share: Share,
+    pub(super) change: &'a Change,
+    /// The labels of the Service's namespace.
+    pub(super) namespace: &'a BTreeMap<String, String>,
     pub(super) now: Seconds,
 }
 
-/// A [`Source`] that remembers why a pool gave nothing.
-struct Recording<S> {
-    inner: S,
-    refusal: Option<PoolRefusal>,
-}
-
-impl<S: Source> Source for Recording<S> {
-    fn choose_address(&mut self, ledger: &AddressLedger, family: Family) -> Result<IpAddr, AddressError> {
-        let chosen = self.inner.choose_address(ledger, family);
-        if let Err(AddressError::Pool(refusal)) = &chosen {
-            self.refusal = Some(refusal.clone());
+impl Input<'_> {
+    /// Values in `share` are preferred.
+    pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
+        let requested = self.validate(&self.change.new);
+        if stage == Stage::Validate || requested.rejects() {
+            return requested;
         }
-        chosen
+        let mut decision = self.mutate(share, rng);
+        if decision.doubt.is_some() && share != Share::WHOLE {
+            decision = self.mutate(Share::WHOLE, rng);
+        }
+        decision.doubt = decision
+            .doubt
+            .max(self.requests_used_value().then_some(Doubt::Cache))
+            .max(self.has_leftover().then_some(Doubt::Leftover));
+        decision
     }
 
-    fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        let chosen = self.inner.choose_port(ledger, except);
-        if let Err(PortError::Pool(refusal)) = &chosen {
-            self.refusal = Some(refusal.clone());
-        }
-        chosen
-    }
-}
-
-impl Asked<'_> {
-    /// Whether the values that the Service asks for are none that a pool forbids it.
-    pub(super) fn validate(&self) -> Verdict {
-        let mut rng = rand::rng();
-        let Some((_, source)) = self.steered(&mut rng) else { return Verdict::LeaveAlone };
-        let held = self.services.old.as_ref().map(values).unwrap_or_default();
-        let asked = values(&self.services.new).into_iter().filter(|value| !held.contains(value));
-        let refusal = asked.into_iter().find_map(|value| match value {
-            Value::Address(address) => source.admit_address(address).err().map(|e| e.to_string()),
-            Value::Port(port) => source.admit_port(port).err().map(|e| e.to_string()),
+    /// Checks the values that `service` adds. Values that it already has are the audit's concern.
+    pub(super) fn validate(&self, service: &Service) -> Decision {
+        let (key, added, none) = (&self.change.key, self.change.added(service), BTreeMap::new());
+        let labels = service.metadata.labels.as_ref().unwrap_or(&none);
+        let found =
+            self.known.policy(self.now).check(key, labels, Some(self.namespace), added.iter().copied());
+        let (fallbacks, violations): (Vec<_>, Vec<_>) = found.into_iter().partition(Violation::is_fallback);
+        let kept = added.iter().filter_map(|value| match value {
+            Value::Port(port) => self.known.manual_port(*port, key),
+            Value::Address(_) => None,
         });
-        refusal.map_or(Verdict::LeaveAlone, Verdict::Refuse)
+        let kept = kept.map(|Entry { name, .. }| {
+            format!("node port {name} is already allocated (see `kubectl get nodeport {name}`)")
+        });
+        let mut warnings: Vec<String> = violations.iter().map(ToString::to_string).chain(kept).collect();
+        if !warnings.is_empty() && !is_system_service(key) {
+            return Decision::reject(warnings.swap_remove(0));
+        }
+        warnings.extend(fallbacks.iter().map(ToString::to_string));
+        Decision { warnings, ..Decision::default() }
     }
 
-    /// The values that the Service gets, and the answer that says so.
-    pub(super) fn mutate(&self, rng: &mut impl Rng) -> (Verdict, Vec<Value>) {
-        let nothing = (Verdict::LeaveAlone, Vec::new());
-        if let Verdict::Refuse(why) = self.validate() {
-            return (Verdict::Refuse(why), Vec::new());
+    fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
+        let (Change { key, new, old, .. }, live) = (self.change, &self.known.live);
+        let mut planned = new.clone();
+        match old {
+            Some(old) => service::prepare_update(&mut planned, old),
+            None => service::prepare_create(&mut planned),
         }
-        let Some((pool, inner)) = self.steered(rng) else { return nothing };
-        let key = inner.service.clone();
-        let mut source = Recording { inner, refusal: None };
-        let mut planned = self.services.new.clone();
-        let ledger = &self.known.live.ledger;
-        let plan = match &self.services.old {
-            None => ledger.plan_create_from(&mut planned, &mut source, PlanOptions::default()),
-            Some(old) => {
-                service::prepare_update(&mut planned, old);
-                ledger.plan_update_from(old, &mut planned, &mut source, PlanOptions::default())
+        let chooser = Chooser::new(&live.pools, &planned, self.namespace, self.now, rng);
+        let mut chooser = chooser.replacing(old.as_ref()).within(share).trusting_requests();
+        let membership = chooser.membership();
+        let (before, spec) = (old.as_ref().map(spec_of), planned.spec.get_or_insert_default());
+        let (mut plan, options, mut patch) = (Plan::empty(key.clone()), PlanOptions::default(), Vec::new());
+        let mut result = Ok(());
+        if self.restricts(membership, Kind::V4) || self.restricts(membership, Kind::V6) {
+            let requested = cluster_ips(spec).to_vec();
+            result = live.ledger.plan_addresses(&mut plan, before, spec, &mut chooser, options);
+            if !plan.take_addresses.is_empty() && requested != cluster_ips(spec) {
+                patch.push(Operation::set("/spec/clusterIP", spec.cluster_ip.clone()));
+                patch.push(Operation::set("/spec/clusterIPs", cluster_ips(spec)));
             }
-        };
-        let Ok(plan) = plan else {
-            let refusal = source.refusal.map(|refusal| refusal.to_string());
-            return (refusal.map_or(Verdict::LeaveAlone, Verdict::Refuse), Vec::new());
-        };
-        let steers = |kind| self.known.live.pools.steers(pool, &key, kind);
-        let mut operations = Vec::new();
-        let mut chosen = Vec::new();
-        let asked = spec_of(&self.services.new);
-        let given = spec_of(&planned);
-        if plan.take_addresses.iter().any(|a| steers(Kind::of(Family::of(*a))))
-            && cluster_ips(asked) != cluster_ips(given)
+        }
+        if result.is_ok() && self.restricts(membership, Kind::Port) {
+            result = live.ledger.plan_ports(&mut plan, before, spec, &mut chooser, options);
+            patch.extend(port_patch(spec_of(new), spec));
+        }
+        let doubt =
+            chooser.shortage().map(|shortage| if shortage.pending { Doubt::Claims } else { Doubt::Cache });
+        match result {
+            Err(PlanError::Internal(message)) if !is_system_service(key) => {
+                return Decision { doubt: doubt.or(Some(Doubt::Cache)), ..Decision::reject(message) };
+            }
+            Err(_) => return Decision::default(),
+            Ok(()) => {}
+        }
+        let mut warnings: Vec<String> =
+            chooser.shortage().map(|shortage| shortage.message.clone()).into_iter().collect();
+        warnings.extend(self.validate(&planned).warnings);
+        if old.is_none()
+            && !self.known.knows_addresses()
+            && membership.pool(Kind::V4).or(membership.pool(Kind::V6)).is_some()
         {
-            operations.extend(addresses(given));
-            chosen.extend(plan.take_addresses.iter().copied().map(Value::Address));
+            warnings.push(NO_ADDRESSES.to_owned());
         }
-        if steers(Kind::Port) {
-            let (set, ports) = node_ports(asked, given);
-            let is_new = |port: &u16| plan.take_ports.iter().any(|claim| claim.port == *port);
-            chosen.extend(ports.into_iter().filter(is_new).map(Value::Port));
-            operations.extend(set);
+        let mut claim = self.change.added(&planned);
+        claim.retain(|value| !self.change.dry_run && self.restricts(membership, value.kind()));
+        Decision {
+            verdict: if patch.is_empty() { Verdict::LeaveAlone } else { Verdict::Set(patch) },
+            warnings,
+            claim,
+            doubt,
         }
-        if operations.is_empty() { nothing } else { (Verdict::Set(operations), chosen) }
     }
 
-    /// The choice for the Service; `None` when no pool concerns it.
-    fn steered<'r, R>(&self, rng: &'r mut R) -> Option<(Option<PoolId>, Steered<'r, R>)>
-    where
-        Self: 'r,
-    {
-        let service = &self.services.new;
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        let key = ServiceKey::new(text(&service.metadata.namespace), text(&service.metadata.name));
-        let pools = &self.known.live.pools;
-        let pool = pools.find(service, self.known.labels(key.namespace()));
-        if !Kind::ALL.into_iter().any(|kind| pools.steers(pool, &key, kind)) {
-            return None;
+    /// Whether the API server's own choice of a value of this kind could break a rule.
+    fn restricts(&self, membership: Membership, kind: Kind) -> bool {
+        let by_pools = self.known.live.pools.steers(membership.pool(kind), &self.change.key, kind);
+        match kind {
+            Kind::Port => by_pools || !self.known.port_ranges().is_empty() || self.known.has_manual_ports(),
+            Kind::V4 | Kind::V6 => by_pools && self.known.knows_addresses(),
         }
-        let steered = Steered { pools, pool, service: key, share: self.share, now: self.now, rng };
-        Some((pool, steered))
+    }
+
+    /// Whether the Service requests a value of a pool that seems to be in use. If it was just released, it may be cooling down.
+    fn requests_used_value(&self) -> bool {
+        let live = &self.known.live;
+        let mut pooled = self
+            .change
+            .added(&self.change.new)
+            .into_iter()
+            .filter(|value| live.pools.pool_of(*value).is_some());
+        pooled.any(|value| match value {
+            Value::Address(address) => live.ledger.addresses.contains(address),
+            Value::Port(port) => live.ledger.ports.contains(port),
+        })
+    }
+
+    /// Whether the Service's predecessor left an IPAddress that blocks an address which the Service requests or is entitled to.
+    pub(super) fn has_leftover(&self) -> bool {
+        let (Change { key, new, old, .. }, pools) = (self.change, &self.known.live.pools);
+        old.is_none()
+            && self.known.entries_of(key).filter_map(Entry::address).map(Value::Address).any(|value| {
+                pools.reserved_for(value) == Some(key)
+                    || pools.last_owner(value) == Some(key)
+                    || self.change.added(new).contains(&value)
+            })
     }
 }
 
-/// All values that a Service names.
-fn values(service: &Service) -> Vec<Value> {
-    let spec = spec_of(service);
-    let addresses = cluster_ips(spec).iter().filter(|_| needs_cluster_ip(spec));
-    let single = spec.cluster_ip.iter().filter(|_| cluster_ips(spec).is_empty() && needs_cluster_ip(spec));
-    let addresses = addresses.chain(single).filter_map(|text| parse_lenient(text)).map(Value::Address);
-    let node_ports = ports(spec).iter().filter(|_| needs_node_port(spec)).filter_map(|port| port.node_port);
-    let health = spec.health_check_node_port.filter(|_| needs_health_check(spec));
-    let numbers = node_ports.chain(health).filter_map(|port| u16::try_from(port).ok());
-    addresses.chain(numbers.filter(|port| *port != 0).map(Value::Port)).collect()
-}
-
-fn addresses(given: &ServiceSpec) -> [Operation; 2] {
-    [
-        Operation::set("/spec/clusterIP", given.cluster_ip.clone()),
-        Operation::set("/spec/clusterIPs", cluster_ips(given)),
-    ]
-}
-
-/// The ports that were left open and are chosen now, and how they are set.
-fn node_ports(asked: &ServiceSpec, given: &ServiceSpec) -> (Vec<Operation>, Vec<u16>) {
-    let mut operations = Vec::new();
-    let mut chosen = Vec::new();
-    let is_open = |number: Option<i32>| number.unwrap_or_default() == 0;
-    let mut set = |path: String, before: Option<i32>, after: Option<i32>| {
-        if let Some(number) = after.filter(|number| *number != 0 && is_open(before)) {
-            operations.push(Operation::set(path, number));
-            chosen.extend(u16::try_from(number));
-        }
-    };
-    for (i, (before, after)) in ports(asked).iter().zip(ports(given)).enumerate() {
-        set(format!("/spec/ports/{i}/nodePort"), before.node_port, after.node_port);
-    }
-    set("/spec/healthCheckNodePort".to_owned(), asked.health_check_node_port, given.health_check_node_port);
-    (operations, chosen)
+/// Sets the node ports that `requested` leaves open.
+fn port_patch(requested: &ServiceSpec, planned: &ServiceSpec) -> Vec<Operation> {
+    let pairs = ports(requested).iter().zip(ports(planned)).enumerate();
+    pairs
+        .map(|(i, (before, after))| (format!("/spec/ports/{i}/nodePort"), before.node_port, after.node_port))
+        .chain([(
+            "/spec/healthCheckNodePort".to_owned(),
+            requested.health_check_node_port,
+            planned.health_check_node_port,
+        )])
+        .filter(|(_, before, after)| before.unwrap_or(0) == 0 && after.unwrap_or(0) != 0)
+        .map(|(path, _, after)| Operation::set(path, after))
+        .collect()
 }

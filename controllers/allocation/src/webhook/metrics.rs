@@ -40,24 +40,38 @@ struct Labels {
 pub struct WebhookMetrics {
     requests: Family<Labels, Counter>,
     seconds: Histogram,
+    claim_failures: Counter,
 }
 
 impl WebhookMetrics {
     /// Adds the series to a registry.
     pub fn register(registry: &mut Registry) -> Self {
-        let buckets = [0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1];
-        let metrics = Self { requests: Family::default(), seconds: Histogram::new(buckets) };
+        let buckets = [0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.05, 0.1, 0.5, 2.0];
+        let metrics = Self {
+            requests: Family::default(),
+            seconds: Histogram::new(buckets),
+            claim_failures: Counter::default(),
+        };
+        registry.register(
+            "service_webhook_claim_failures",
+            "Failed writes of the Lease in which replicas claim values",
+            metrics.claim_failures.clone(),
+        );
         registry.register(
             "service_webhook_requests",
-            "Questions of the API server, by answer",
+            "Admission requests, by outcome",
             metrics.requests.clone(),
         );
         registry.register(
             "service_webhook_decision_duration_seconds",
-            "Time from the body of a question to the body of its answer",
+            "Time taken to decide an admission request",
             metrics.seconds.clone(),
         );
         metrics
+    }
+
+    pub(super) fn claim_failed(&self) {
+        self.claim_failures.inc();
     }
 
     pub(super) fn count(&self, webhook: Stage, verdict: &Verdict, took: Duration) {

@@ -1,24 +1,26 @@
-//! The admission webhook: it steers the choice that a real API server makes for a Service.
+//! The admission webhook, which applies ServicePools and NodePortRanges to kube-apiserver.
 //!
 //! ```text
-//!   watches --> known (what is taken, pools, labels of namespaces)
-//!                  |
-//!   review --> decide (pure) --> answer, remembered for seconds
+//!   watches --> ledger --+
+//!                        v
+//!   review --> batch --> decide (pure) --> claim in the Lease --> response
 //! ```
 //!
-//! It chooses addresses and ports for Services that a pool concerns, before the API server does, which then records
-//! them; it refuses what pools forbid; everything else it leaves alone. Correctness never depends on it: a choice that
-//! is taken by then is refused by the API server, and without an answer the API server chooses itself. It never writes.
+//! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids.
+//! The API server still records every allocation, so no failure here can allocate a value twice.
 
 mod answers;
+mod batch;
+mod claims;
 mod decide;
 mod metrics;
+mod replica;
 mod review;
 pub mod tls;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -26,11 +28,13 @@ use service_allocators::pools::{Seconds, Share};
 use service_allocators::{NodePortRange, PortSharing};
 
 use answers::Answers;
-use review::{Request, Review, Verdict};
+use decide::{Decision, Input};
+use review::Change;
 
-use crate::ledger::{Changes, Known, Ledger};
+use crate::ledger::{Changes, Known, Ledger, Mode};
 
 pub use metrics::{Stage, WebhookMetrics};
+pub use replica::{Replica, ReviewError};
 pub use review::Malformed;
 
 /// How long a chosen value is kept from others while the API server stores it, and an answer is remembered.
@@ -39,9 +43,9 @@ const HELD: Seconds = 5;
 /// What a webhook is told at the start.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The node ports of a cluster without NodePortRanges.
+    /// The API server's `--service-node-port-range`.
     pub node_ports: NodePortRange,
-    /// The part of the free values that this replica chooses from.
+    /// The share of the free values that this replica prefers when it cannot claim values in the Lease.
     pub share: Share,
 }
 
@@ -49,7 +53,6 @@ pub struct Settings {
 #[derive(Clone)]
 pub struct Webhook {
     ledger: Ledger,
-    /// Whoever needs this and the ledger takes this first.
     answers: Arc<Mutex<Answers>>,
     share: Share,
     metrics: WebhookMetrics,
@@ -65,6 +68,7 @@ impl Webhook {
     /// A webhook that knows nothing yet; [`crate::ledger::feed`] makes its ledger know a cluster.
     pub fn new(settings: &Settings, metrics: WebhookMetrics) -> Self {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).silent();
+        ledger.with(|known| known.set_mode(Mode::Admit));
         Self { ledger, answers: Arc::default(), share: settings.share, metrics }
     }
 
@@ -73,58 +77,65 @@ impl Webhook {
         &self.ledger
     }
 
-    /// Answers one AdmissionReview, as the API server sends it and reads it.
+    /// Responds to an AdmissionReview from the cache alone. [`Replica::review`] also cooperates with other replicas.
     ///
     /// # Errors
-    /// When the body is no AdmissionReview with a request.
+    /// When the body is not a valid AdmissionReview with a request.
     pub fn answer(&self, stage: Stage, body: &[u8]) -> Result<Vec<u8>, Malformed> {
         let begun = Instant::now();
-        let review = Review::read(body)?;
-        let request = &review.request;
-        let mut hasher = DefaultHasher::new();
-        (stage, request.object.to_string(), request.old_object.to_string()).hash(&mut hasher);
-        let about = hasher.finish();
-        let service = request.services();
-        let verdict = {
-            let mut answers = self.answers.lock();
-            let now = Timestamp::now().as_second();
-            answers.forget(now);
-            if let Some(verdict) = answers.find(&request.uid, about) {
-                verdict
-            } else {
-                let verdict = self.ledger.with(|known| self.decide(stage, request, service, known, now));
-                answers.remember(request.uid.clone(), about, verdict.clone(), now + HELD);
-                verdict
-            }
-        };
-        self.metrics.count(stage, &verdict, begun.elapsed());
-        Ok(review.answer(&verdict))
+        let (uid, change) = review::read(body)?;
+        let about = fingerprint(stage, body);
+        let decide = || change.map(|change| self.ledger.with(|known| self.decide(stage, &change, known)));
+        let decision = self.recall(&uid, about).or_else(decide).unwrap_or_default();
+        Ok(self.respond(stage, (uid, about), &decision, begun.elapsed()))
     }
 
-    fn decide(
+    fn decide(&self, stage: Stage, change: &Change, known: &mut Known) -> Decision {
+        if !known.is_complete() {
+            return Decision::default();
+        }
+        let now = Timestamp::now().as_second();
+        known.live.pools.advance(now, &known.live.ledger);
+        let input = Input { known, change, namespace: known.labels(change.key.namespace()), now };
+        let decision = input.decide(stage, self.share, &mut rand::rng());
+        for value in &decision.claim {
+            known.live.pools.hold(*value, now + HELD);
+        }
+        decision
+    }
+
+    /// The earlier decision on a repeated request, which must not claim more values.
+    fn recall(&self, uid: &str, about: u64) -> Option<Decision> {
+        let mut answers = self.answers.lock();
+        answers.forget(Timestamp::now().as_second());
+        answers.find(uid, about).map(|verdict| Decision { verdict, ..Decision::default() })
+    }
+
+    fn respond(
         &self,
         stage: Stage,
-        request: &Request,
-        services: Option<review::Services>,
-        known: &mut Known,
-        now: Seconds,
-    ) -> Verdict {
-        let Some(services) = services.filter(|_| known.is_complete()) else { return Verdict::LeaveAlone };
-        known.live.pools.advance(now, &known.live.ledger);
-        let asked = decide::Asked { known, services: &services, share: self.share, now };
-        match stage {
-            Stage::Validate => asked.validate(),
-            Stage::Mutate => {
-                let (verdict, values) = asked.mutate(&mut rand::rng());
-                if !request.dry_run {
-                    for value in values {
-                        known.live.pools.hold(value, now + HELD);
-                    }
-                }
-                verdict
-            }
+        (uid, about): (String, u64),
+        decision: &Decision,
+        took: Duration,
+    ) -> Vec<u8> {
+        let response = review::respond(&uid, &decision.verdict, &decision.warnings);
+        if !decision.claim.is_empty() {
+            self.answers.lock().remember(
+                uid,
+                about,
+                decision.verdict.clone(),
+                Timestamp::now().as_second() + HELD,
+            );
         }
+        self.metrics.count(stage, &decision.verdict, took);
+        response
     }
+}
+
+fn fingerprint(stage: Stage, body: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (stage, body).hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]

@@ -5,16 +5,17 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Service;
-use serde::{Deserialize, Serialize};
+use kube::core::admission::{self, AdmissionRequest, AdmissionReview, META_API_VERSION_V1 as API_VERSION};
+use serde::Serialize;
 use serde_json::{Value, json};
-
-const API_VERSION: &str = "admission.k8s.io/v1";
+use service_allocators::ServiceKey;
+use service_allocators::pools::{self, values_of};
 
 /// A body that cannot be answered.
 #[derive(Debug, thiserror::Error)]
 pub enum Malformed {
     /// No JSON, or not what it should be.
-    #[error("the body is no AdmissionReview: {0}")]
+    #[error("the body is not a valid AdmissionReview: {0}")]
     Json(#[from] serde_json::Error),
     /// Another version.
     #[error(
@@ -26,57 +27,38 @@ pub enum Malformed {
     NoRequest,
 }
 
-/// What the API server asks.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Request {
-    pub(super) uid: String,
-    pub(super) resource: Resource,
-    pub(super) sub_resource: String,
-    pub(super) operation: String,
-    pub(super) dry_run: bool,
-    pub(super) namespace: String,
-    pub(super) name: String,
-    pub(super) object: Value,
-    pub(super) old_object: Value,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Resource {
-    group: String,
-    resource: String,
-}
-
-/// A Service as it shall be, and as it was before an update.
+/// A create or update of a Service.
 #[derive(Debug)]
-pub(super) struct Services {
+pub(super) struct Change {
+    /// The name is empty if it is yet to be generated.
+    pub(super) key: ServiceKey,
     pub(super) new: Service,
     pub(super) old: Option<Service>,
+    pub(super) dry_run: bool,
 }
 
-impl Request {
-    /// The Service that is created or updated; `None` for everything else, and for what cannot be read: that is for the
-    /// API server to refuse.
-    pub(super) fn services(&self) -> Option<Services> {
-        let is_service = self.resource.group.is_empty()
-            && self.resource.resource == "services"
-            && self.sub_resource.is_empty();
-        if !is_service {
-            return None;
-        }
-        let old = match self.operation.as_str() {
-            "CREATE" => None,
-            "UPDATE" => Some(Service::deserialize(&self.old_object).ok()?),
+impl Change {
+    fn of(request: AdmissionRequest<Service>) -> Option<Self> {
+        let resource = (
+            &*request.resource.group,
+            &*request.resource.resource,
+            request.sub_resource.as_deref().unwrap_or_default(),
+        );
+        let old = match (resource, request.operation) {
+            (("", "services", ""), admission::Operation::Create) => None,
+            (("", "services", ""), admission::Operation::Update) => Some(request.old_object?),
             _ => return None,
         };
-        let mut new = Service::deserialize(&self.object).ok()?;
-        // With generateName the name is not there yet, and the namespace may stand in the request alone.
-        new.metadata.namespace.get_or_insert_with(|| self.namespace.clone());
-        if !self.name.is_empty() {
-            new.metadata.name.get_or_insert_with(|| self.name.clone());
-        }
-        Some(Services { new, old })
+        let mut new = request.object?;
+        let namespace = new.metadata.namespace.get_or_insert(request.namespace.unwrap_or_default()).clone();
+        let key = ServiceKey::new(namespace, new.metadata.name.get_or_insert(request.name).clone());
+        Some(Self { key, new, old, dry_run: request.dry_run })
+    }
+
+    /// The values of `service` that the Service did not have before the change.
+    pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
+        let held = self.old.as_ref().map(values_of).unwrap_or_default();
+        values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
     }
 }
 
@@ -96,9 +78,10 @@ impl Operation {
 }
 
 /// The answer.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Verdict {
     /// Nothing to say.
+    #[default]
     LeaveAlone,
     /// These fields.
     Set(Vec<Operation>),
@@ -106,45 +89,50 @@ pub(super) enum Verdict {
     Refuse(String),
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Wire {
-    #[serde(default)]
-    api_version: String,
-    request: Option<Request>,
+/// Decodes a review into its uid and its change. There is no change for other resources, or for an undecodable Service,
+/// which is for the API server to reject.
+pub(super) fn read(body: &[u8]) -> Result<(String, Option<Change>), Malformed> {
+    if let Ok(AdmissionReview::<Service> { types, request: Some(request), .. }) = serde_json::from_slice(body)
+        && types.api_version == API_VERSION
+    {
+        return Ok((request.uid.clone(), Change::of(request)));
+    }
+    let mut review: Value = serde_json::from_slice(body)?;
+    if review["apiVersion"] != API_VERSION {
+        return Err(Malformed::Version(review["apiVersion"].as_str().unwrap_or_default().to_owned()));
+    }
+    let Value::Object(mut request) = review["request"].take() else { return Err(Malformed::NoRequest) };
+    // kube requires these fields, but they are not used here, so callers may omit them.
+    request.insert("kind".into(), json!({"group": "", "version": "v1", "kind": "Service"}));
+    request.insert("userInfo".into(), json!({}));
+    if let Some(Value::Object(resource)) = request.get_mut("resource") {
+        for field in ["group", "version"] {
+            resource.entry(field).or_insert_with(|| "".into());
+        }
+    }
+    let uid = request.get("uid").and_then(Value::as_str).unwrap_or_default().to_owned();
+    Ok((uid, serde_json::from_value(request.into()).ok().and_then(Change::of)))
 }
 
-#[derive(Debug)]
-pub(super) struct Review {
-    pub(super) request: Request,
-}
-
-impl Review {
-    pub(super) fn read(body: &[u8]) -> Result<Self, Malformed> {
-        let wire: Wire = serde_json::from_slice(body)?;
-        if wire.api_version != API_VERSION {
-            return Err(Malformed::Version(wire.api_version));
-        }
-        Ok(Self { request: wire.request.ok_or(Malformed::NoRequest)? })
+/// Encodes the response. kube's type is not used because it writes `patch` as an array of numbers instead of base64.
+pub(super) fn respond(uid: &str, verdict: &Verdict, warnings: &[String]) -> Vec<u8> {
+    let mut response = json!({"uid": uid, "allowed": !matches!(verdict, Verdict::Refuse(_))});
+    if !warnings.is_empty() {
+        response["warnings"] = warnings.into();
     }
-
-    pub(super) fn answer(&self, verdict: &Verdict) -> Vec<u8> {
-        let mut response =
-            json!({"uid": self.request.uid, "allowed": !matches!(verdict, Verdict::Refuse(_))});
-        match verdict {
-            Verdict::LeaveAlone => {}
-            Verdict::Set(operations) => {
-                let patch = serde_json::to_vec(operations).unwrap_or_default();
-                response["patchType"] = "JSONPatch".into();
-                response["patch"] = STANDARD.encode(patch).into();
-            }
-            Verdict::Refuse(message) => {
-                response["status"] =
-                    json!({"status": "Failure", "message": message, "reason": "Forbidden", "code": 403});
-            }
+    match verdict {
+        Verdict::LeaveAlone => {}
+        Verdict::Set(operations) => {
+            let patch = serde_json::to_vec(operations).unwrap_or_default();
+            response["patchType"] = "JSONPatch".into();
+            response["patch"] = STANDARD.encode(patch).into();
         }
-        json!({"apiVersion": API_VERSION, "kind": "AdmissionReview", "response": response})
-            .to_string()
-            .into_bytes()
+        Verdict::Refuse(message) => {
+            response["status"] =
+                json!({"status": "Failure", "message": message, "reason": "Forbidden", "code": 403});
+        }
     }
+    json!({"apiVersion": API_VERSION, "kind": "AdmissionReview", "response": response})
+        .to_string()
+        .into_bytes()
 }

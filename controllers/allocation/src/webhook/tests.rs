@@ -106,7 +106,7 @@ fn a_service_under_a_pool_gets_values_of_the_pool() {
 #[case::headless("shop", json!({"clusterIP": "None", "clusterIPs": ["None"]}))]
 #[case::external("shop", json!({"type": "ExternalName", "externalName": "example.com"}))]
 #[case::asked_for("shop", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))]
-#[case::in_no_range("shop", json!({"clusterIP": "10.1.1.1", "clusterIPs": ["10.1.1.1"]}))]
+#[case::in_no_range("other", json!({"clusterIP": "10.1.1.1", "clusterIPs": ["10.1.1.1"]}))]
 #[case::nonsense("shop", json!({"clusterIP": "x", "clusterIPs": ["x"]}))]
 #[case::unreadable("shop", json!({"ports": 7}))]
 fn everything_else_is_left_alone(#[case] namespace: &str, #[case] spec: Value) {
@@ -138,7 +138,8 @@ fn what_a_pool_forbids_is_refused() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "exclusive": true}));
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     let inside = service("other", &json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}));
-    for (service, text) in [(outside, "outside of ServicePool gold"), (inside, "for other Services alone")] {
+    for (service, text) in [(outside, "outside of ServicePool gold"), (inside, "exclusive to other Services")]
+    {
         for stage in [Stage::Mutate, Stage::Validate] {
             let response = ask(&webhook, stage, &question("1", &service, None));
             assert_eq!((&response["allowed"], &response["status"]["code"]), (&json!(false), &json!(403)));
@@ -182,7 +183,10 @@ fn a_full_pool_says_so() {
         );
     }
     let response = ask(&webhook, Stage::Mutate, &question("late", &service("shop", &json!({})), None));
-    assert!(response["status"]["message"].as_str().unwrap().contains("has nothing left"), "{response}");
+    assert!(
+        response["status"]["message"].as_str().unwrap().contains("has no free IPv4 addresses"),
+        "{response}"
+    );
 }
 
 #[test]
@@ -292,7 +296,7 @@ fn what_is_stored_meanwhile_is_not_chosen() {
 }
 
 #[rstest]
-#[case("", "the body is no AdmissionReview")]
+#[case("", "the body is not a valid AdmissionReview")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1beta1", "request": {}}"#, "admissionReviewVersions")]
 #[case(r#"{"apiVersion": "admission.k8s.io/v1"}"#, "has no request")]
 fn what_is_no_question_has_no_answer(#[case] body: &str, #[case] text: &str) {

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
-use kube::api::PostParams;
+use kube::api::{PostParams, WatchEvent, WatchParams};
 use kube::{Api, Client};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -39,10 +40,10 @@ const END: &str = "-----END CERTIFICATE-----";
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A certificate cannot be made.
-    #[error("make a certificate: {0}")]
+    #[error("failed to generate a certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// The TLS library refuses it.
-    #[error("use a certificate: {0}")]
+    #[error("failed to load the certificate: {0}")]
     Rustls(#[from] rustls::Error),
     /// A file has none.
     #[error("{what}: {source}")]
@@ -203,6 +204,40 @@ pub async fn publish(client: &Client, name: &str, authority: &str) -> Result<usi
         }
     }
     Ok(found)
+}
+
+/// Returns when a webhook configuration called `name` does not trust `authority`. Never returns if they cannot be watched, so
+/// callers also [`publish`] periodically.
+pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
+    let mutating = until(client, name, |mut seen: MutatingWebhookConfiguration| {
+        add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)
+    });
+    let validating = until(client, name, |mut seen: ValidatingWebhookConfiguration| {
+        add(seen.webhooks.iter_mut().flatten().map(|w| &mut w.client_config.ca_bundle), authority)
+    });
+    tokio::select! {
+        () = mutating => {}
+        () = validating => {}
+    }
+}
+
+async fn until<K>(client: &Client, name: &str, holds: impl Fn(K) -> bool)
+where
+    K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
+{
+    let (api, params) =
+        (Api::<K>::all(client.clone()), WatchParams::default().fields(&format!("metadata.name={name}")));
+    if let Ok(events) = api.watch(&params, "0").await {
+        let mut events = std::pin::pin!(events);
+        while let Some(Ok(event)) = events.next().await {
+            if let WatchEvent::Added(seen) | WatchEvent::Modified(seen) = event
+                && holds(seen)
+            {
+                return;
+            }
+        }
+    }
+    std::future::pending::<()>().await;
 }
 
 /// Adds the authority to each bundle; says whether any changed.
@@ -366,7 +401,7 @@ mod tests {
         let error =
             from_pem(one.cert.pem().as_bytes(), other.signing_key.serialize_pem().as_bytes(), "a", now);
         assert!(
-            error.unwrap_err().to_string().starts_with("use a certificate"),
+            error.unwrap_err().to_string().starts_with("failed to load the certificate"),
             "they do not belong together"
         );
     }

@@ -5,5 +5,6 @@
 //! object can lose by.
 
 pub(crate) mod plan;
+pub(crate) mod policy;
 pub(crate) mod reconcile;
 mod words;

@@ -42,15 +42,15 @@ impl Verdict {
         !self.is_doubtful() && self.guards.is_empty()
     }
 
-    /// What is put right, in words, as `make the entry of 10.96.0.5; free 30005`.
+    /// What is put right, in words, as `create the record of 10.96.0.5; free 30005`.
     pub(crate) fn words(&self) -> String {
         let of_entries = |entries: &[Entry]| entries.iter().map(|entry| entry.name.to_string()).collect();
         let parts: [(&str, Vec<String>); 5] = [
-            ("make the entry of", self.creates.iter().map(|draft| draft.name.to_string()).collect()),
+            ("create the record of", self.creates.iter().map(|draft| draft.name.to_string()).collect()),
             ("correct", self.claims.iter().map(|(entry, _)| entry.name.to_string()).collect()),
             ("free", of_entries(&self.frees)),
-            ("put the finalizer on", of_entries(&self.guards)),
-            ("take the finalizer off", of_entries(&self.unguards)),
+            ("add the finalizer to", of_entries(&self.guards)),
+            ("remove the finalizer from", of_entries(&self.unguards)),
         ];
         let parts = parts.into_iter().filter(|(_, names)| !names.is_empty());
         let parts: Vec<String> =
@@ -70,7 +70,7 @@ pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Sec
     let mut verdict = Verdict::default();
     // A Service on its way out keeps its values until it is gone.
     let facts = known.service(key).filter(|facts| !facts.going);
-    if known.service(key).is_some_and(|facts| facts.going) {
+    if !known.knows_addresses() || known.service(key).is_some_and(|facts| facts.going) {
         return verdict;
     }
     if are_in_order(known, key) {
@@ -196,6 +196,17 @@ pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
         let claims = in_the_right(known, key, facts.claim());
         verdict.findings = audit(&claims, &[], &limits(known));
         verdict.findings.retain(|finding| finding.service() == Some(key));
+        // A user's NodePort may name a holder that is not a stored Service with this port.
+        for (port, _) in facts.ports().iter().filter(|(port, _)| known.manual_port(*port, key).is_some()) {
+            let holder = known.live.ledger.ports.holders(*port).iter().find(|holder| holder.owner != *key);
+            let finding = holder.map(|holder| Finding::PortOfAnother {
+                service: key.clone(),
+                port: *port,
+                holder: holder.owner.clone(),
+            });
+            let finding = finding.filter(|finding| !verdict.findings.contains(finding));
+            verdict.findings.extend(finding);
+        }
     }
     if !known.serves("nodeports") {
         return verdict;

@@ -17,7 +17,7 @@ pub(crate) fn message(finding: &Finding, repairs: bool) -> String {
     if repairs || finding.remedy().is_none() {
         return finding.told_repairing();
     }
-    format!("{finding}; --repair=safe puts that right")
+    format!("{finding}; use --repair=safe to repair it")
 }
 
 /// What makes two findings about a Service the same: not which ranges there are, which is told beside it.

@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use serde_json::{Value, json};
+use service_allocators::ServiceKey;
+use service_allocators::pools::Violation;
+use service_allocators::port::DEFAULT_RANGE;
 use service_api::crds::nodeportrange::FINALIZER;
 use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role};
 
@@ -12,6 +15,7 @@ use crate::ledger::Known;
 
 /// Of so many Services a range says that they hold it.
 const NAMED: usize = 3;
+const COMPLIANT: &str = "Compliant";
 /// Why the condition Ready is not true of a range that is deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
 
@@ -33,13 +37,19 @@ pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> Ra
     let has_finalizer = range.metadata.finalizers.iter().flatten().any(|name| name == FINALIZER);
     let mut decision = RangeDecision::default();
     let going = range.metadata.deletion_timestamp.is_some();
-    let blockers = if going { blockers(known, range) } else { Vec::new() };
+    // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
+    let protects = known.live.ledger.ports.limit().is_none() && !is_within_flag(known, range);
+    let blockers = if going && protects { blockers(known, range) } else { Vec::new() };
     if going && blockers.is_empty() {
         decision.object = has_finalizer.then(|| without_finalizer(&range.metadata));
-        decision.words.push("take the finalizer off".to_owned());
+        decision.words.push("remove the finalizer".to_owned());
         return decision;
     }
-    if !going && !has_finalizer {
+    if !protects && has_finalizer {
+        decision.object = Some(without_finalizer(&range.metadata));
+        decision.words.push("remove the finalizer".to_owned());
+    }
+    if protects && !going && !has_finalizer {
         decision.object = Some(with_finalizer(&range.metadata));
         decision.words.push("add the finalizer".to_owned());
     }
@@ -47,25 +57,62 @@ pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> Ra
     let before = range.status.clone().unwrap_or_default();
     if going && !before.conditions.iter().any(|c| c.reason == TERMINATING) {
         let message = format!(
-            "The NodePortRange is removed when no port is left that is in no other: {}",
+            "The NodePortRange will be deleted when no allocated port depends on it: {}",
             said.message
         );
         decision.event = Some(("NodePortRangeInUse", message));
     }
     let ports = if going { before.ports } else { fill(known, range) };
-    if range.spec.role == Role::Dynamic && !going && is_full(ports) && !is_full(before.ports) {
+    if range.spec.role == Role::Dynamic && said.holds && is_full(ports) && !is_full(before.ports) {
         decision.event = Some(("PortRangeFull", told_full(range, ports)));
     }
     let in_words = status_in_words(&said, ports);
-    let status = NodePortRangeStatus {
-        conditions: with_condition(&before.conditions, said, range.metadata.generation, now),
-        ports,
-    };
+    let mut conditions = with_condition(&before.conditions, said, range.metadata.generation, now);
+    if range.spec.role == Role::Excluded {
+        let own = known.violations().filter(|(_, found)| {
+            found.pool().is_none() && Some(&found.object) == range.metadata.name.as_ref()
+        });
+        conditions =
+            with_condition(&conditions, compliance(&own.collect::<Vec<_>>()), range.metadata.generation, now);
+    } else {
+        conditions.retain(|condition| condition.type_ != COMPLIANT);
+    }
+    let status = NodePortRangeStatus { conditions, ports };
     if range.status.as_ref() != Some(&status) {
         decision.status = Some(json!({"status": status}));
         decision.words.push(in_words);
     }
     decision
+}
+
+/// Whether this is the default range, and `--service-node-port-range`, which applies without it, has all its ports.
+fn is_within_flag(known: &Known, range: &NodePortRange) -> bool {
+    range.metadata.name.as_deref() == Some(DEFAULT_RANGE) && is_within(range, known.flag_ports())
+}
+
+fn is_within(range: &NodePortRange, ports: service_allocators::NodePortRange) -> bool {
+    range.spec.first_port >= i32::from(ports.first()) && range.spec.last_port <= i32::from(ports.last())
+}
+
+/// The `Compliant` condition of a pool or range with these violations.
+pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> Said {
+    let Some((_, first)) = violations.first() else {
+        return Said {
+            kind: COMPLIANT,
+            holds: true,
+            reason: "NoViolations".to_owned(),
+            message: "no Service violates the rules".to_owned(),
+        };
+    };
+    let mut named: Vec<String> = violations
+        .iter()
+        .take(NAMED)
+        .map(|(service, violation)| format!("Service {service}: {violation}"))
+        .collect();
+    if violations.len() > NAMED {
+        named.push(format!("and {} more", violations.len() - NAMED));
+    }
+    Said { kind: COMPLIANT, holds: false, reason: first.reason().to_owned(), message: named.join("; ") }
 }
 
 fn status_in_words(said: &Said, ports: Option<BandFill>) -> String {
@@ -157,14 +204,14 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
     let counts_more = |other: Role| strength(other) > strength(range.spec.role);
     let overlaps: Vec<String> = overlaps
         .map(|(other, object)| match object.spec.role {
-            role if counts_more(role) => format!("{other} ({role:?}), which counts there"),
+            role if counts_more(role) => format!("{other} ({role:?}), which takes precedence"),
             _ => other.clone(),
         })
         .collect();
     let mut message = match range.spec.role {
-        Role::Dynamic => "ports are given from this range".to_owned(),
-        Role::StaticOnly => "ports of this range are given to who asks for them".to_owned(),
-        Role::Excluded => "ports of this range are given to nobody".to_owned(),
+        Role::Dynamic => "ports are allocated from this range".to_owned(),
+        Role::StaticOnly => "ports of this range are allocated only on request".to_owned(),
+        Role::Excluded => "ports of this range are not allocated".to_owned(),
     };
     if !overlaps.is_empty() {
         message = format!("{message}; it overlaps {}", overlaps.join(", "));
@@ -172,6 +219,16 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
     if range.spec.first_port > range.spec.last_port {
         let message = "the last port comes before the first".to_owned();
         return Said { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
+    }
+    if let Some(limit) = known.live.ledger.ports.limit()
+        && range.spec.role != Role::Excluded
+        && !is_within(range, limit)
+    {
+        let message = format!(
+            "the API server accepts only node ports {limit}; recreate this range within them, or change --service-node-port-range \
+             on the API server, the ledger and the webhook"
+        );
+        return Said { kind: "Ready", holds: false, reason: "OutsideServerRange".to_owned(), message };
     }
     Said { kind: "Ready", holds: true, reason: "InUse".to_owned(), message }
 }
@@ -205,7 +262,7 @@ fn blocked(blockers: &[(u16, String)]) -> Said {
     let first = blockers.first().map(|(port, _)| *port).unwrap_or_default();
     let (are, ports) = if blockers.len() == 1 { ("is", "node port") } else { ("are", "node ports") };
     let message = format!(
-        "There {are} still {} {ports} in the range, the first is {first}, of {}{more}; please remove what has them or create \
+        "There {are} still {} {ports} in the range, the first is {first}, of {}{more}; delete their holders or create \
          another range with them",
         blockers.len(),
         named.join(", ")
@@ -221,7 +278,7 @@ fn told_full(range: &NodePortRange, ports: Option<BandFill>) -> String {
     let used = ports.map(|ports| ports.upper.used.saturating_add(ports.lower.used)).unwrap_or_default();
     format!(
         "Port range {}-{} is full: all of its {used} ports are taken; create another NodePortRange to create new Services (a \
-         kube-apiserver that gives ports itself goes by its --service-node-port-range)",
+         kube-apiserver is limited to its --service-node-port-range)",
         range.spec.first_port, range.spec.last_port
     )
 }

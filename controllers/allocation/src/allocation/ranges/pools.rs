@@ -6,7 +6,7 @@ use service_allocators::pools::{Kind, Level, PoolUsage};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
-use super::plan::{RangeDecision, Said, with_condition};
+use super::plan::{RangeDecision, Said, compliance, with_condition};
 use crate::ledger::Known;
 use crate::report::words::few;
 
@@ -20,30 +20,7 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     let name = pool.metadata.name.as_deref().unwrap_or_default();
     let usage = known.live.pools.usage_of(name, &known.live.ledger);
     let before = pool.status.clone().unwrap_or_default();
-    let faults: Vec<&str> = known
-        .live
-        .pools
-        .faults()
-        .iter()
-        .filter(|fault| fault.pool == name)
-        .map(|fault| fault.text.as_str())
-        .collect();
-    let outside = outside(known, name);
-    let ready = match &usage {
-        Some(usage) if faults.is_empty() && usage.kinds.values().any(|bands| has_values(*bands)) => Said {
-            kind: "Ready",
-            holds: true,
-            reason: "InUse".to_owned(),
-            message: format!("values are given from this pool{outside}"),
-        },
-        Some(_) if faults.is_empty() => Said {
-            kind: "Ready",
-            holds: false,
-            reason: "OutsideOfRanges".to_owned(),
-            message: format!("no part of the pool lies in a ServiceCIDR or NodePortRange{outside}"),
-        },
-        _ => Said { kind: "Ready", holds: false, reason: "Faulty".to_owned(), message: faults.join("; ") },
-    };
+    let ready = ready(known, name, usage.as_ref());
     let users = |kind| known.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
     let filling = filling(usage.as_ref(), level_of(&before));
     let generation = pool.metadata.generation;
@@ -58,10 +35,11 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     let used = if said.message.is_empty() { String::new() } else { format!(", {}", said.message) };
     let in_words = format!("{}{used}", ready.in_words());
     let conditions = with_condition(&before.conditions, ready, generation, now);
+    let conditions = with_condition(&conditions, said, generation, now);
     let fill = |kind| usage.as_ref().and_then(|usage| band_fill(usage, kind));
     let mut status = ServicePoolStatus {
         observed_generation: generation,
-        conditions: with_condition(&conditions, said, generation, now),
+        conditions: with_condition(&conditions, compliant(known, name), generation, now),
         v4: fill(Kind::V4),
         v6: fill(Kind::V6),
         node_ports: fill(Kind::Port),
@@ -76,6 +54,29 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     status.cooling_down = cooling;
     let words = if differs { vec![in_words] } else { Vec::new() };
     RangeDecision { object: None, status: differs.then(|| replacing(&status)), event, words }
+}
+
+/// A pool is ready if it has usable values of every kind that it lists.
+fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> Said {
+    let faults = known.live.pools.faults().iter().filter(|fault| fault.pool == name);
+    let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
+    let empty = usage.into_iter().flat_map(|usage| &usage.kinds).find(|(_, bands)| !has_values(**bands));
+    let (reason, message) = match empty {
+        _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
+        Some((Kind::V4 | Kind::V6, _)) if !known.knows_addresses() => ("AddressesUnsupported",
+            "spec.addresses is ignored: it needs the ServiceCIDR API of Kubernetes 1.33 or later; node ports are unaffected".to_owned()),
+        Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(known, name))),
+        None => ("InUse", format!("the pool is in use{}", outside(known, name))),
+    };
+    Said { kind: "Ready", holds: reason == "InUse", reason: reason.to_owned(), message }
+}
+
+/// Whether every stored Service keeps to the pool's rules.
+fn compliant(known: &Known, name: &str) -> Said {
+    let mut found: Vec<_> =
+        known.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
+    found.sort_by_key(|(_, violation)| violation.is_fallback());
+    compliance(&found)
 }
 
 /// Which parts of a pool lie in no range, to be said behind how it is.
@@ -96,7 +97,7 @@ fn replacing(status: &ServicePoolStatus) -> serde_json::Value {
 }
 
 fn has_values([lower, upper]: [(u64, u64); 2]) -> bool {
-    lower.0 + lower.1 + upper.0 + upper.1 > 0
+    lower != (0, 0) || upper != (0, 0)
 }
 
 fn band_fill(usage: &PoolUsage, kind: Kind) -> Option<BandFill> {
@@ -136,7 +137,7 @@ fn filling(usage: Option<&PoolUsage>, before: Level) -> Filling {
 fn told(fill: &str, users: &[User]) -> String {
     let users: Vec<String> =
         users.iter().map(|user| format!("{} ({})", user.namespace, user.values)).collect();
-    if users.is_empty() { fill.to_owned() } else { format!("{fill}; most by {}", users.join(", ")) }
+    if users.is_empty() { fill.to_owned() } else { format!("{fill}; largest users: {}", users.join(", ")) }
 }
 
 fn user((namespace, values): (&str, u64)) -> User {
@@ -181,7 +182,7 @@ mod tests {
             assert_eq!(largest[0], json!({"namespace": "addresses", "values": 8}), "{status}");
             decision.event
         });
-        let text = "4 of 5 nodePorts are used; most by ports (4)".to_owned();
+        let text = "4 of 5 nodePorts are used; largest users: ports (4)".to_owned();
         assert_eq!(event, Some(("EightyPercentUsed", text)));
     }
 }

@@ -1,5 +1,7 @@
 //! A look at a NodePortRange or a ServicePool: decide, write, tell.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams};
@@ -43,7 +45,7 @@ pub(crate) struct Ranges {
 }
 
 impl Ranges {
-    /// Looks at the object of that name.
+    /// Reconciles the object of that name. Returns when its status will change by itself.
     ///
     /// # Errors
     /// What the server said to a write that has to be tried again.
@@ -52,26 +54,32 @@ impl Ranges {
         controller: Controller,
         name: &str,
         sent: &Sent<'_>,
-    ) -> Result<(), RequestError> {
+    ) -> Result<Option<Duration>, RequestError> {
         debug_assert_eq!(API_VERSION, format!("{GROUP}/{VERSION}"));
         let now = Timestamp::now();
         if controller == Controller::Pools {
             let decided = self.ledger.with(|known| {
                 known.count_users();
+                known.index_violations(now.as_second());
                 let pool = known.pools().get(name)?;
-                Some((pools::decide(known, pool, now), pool.metadata.clone()))
+                let expiry = known.violations().filter_map(|(_, violation)| violation.until).min();
+                Some((pools::decide(known, pool, now), pool.metadata.clone(), expiry))
             });
-            let Some((decision, meta)) = decided else { return Ok(()) };
+            let Some((decision, meta, expiry)) = decided else { return Ok(None) };
             let of = Of { controller, kind: "ServicePool", resource: Resource::Pools };
-            return self.carry_out::<ServicePool>(&meta, decision, of, sent).await;
+            self.carry_out::<ServicePool>(&meta, decision, of, sent).await?;
+            return Ok(expiry.map(|until| {
+                Duration::from_secs(until.abs_diff(now.as_second())).min(Duration::from_hours(24))
+            }));
         }
         let decided = self.ledger.with(|known| {
+            known.index_violations(now.as_second());
             let range = known.port_ranges().get(name)?;
             Some((plan::decide(known, range, now), range.metadata.clone()))
         });
-        let Some((decision, meta)) = decided else { return Ok(()) };
+        let Some((decision, meta)) = decided else { return Ok(None) };
         let of = Of { controller, kind: "NodePortRange", resource: Resource::NodePortRanges };
-        self.carry_out::<NodePortRange>(&meta, decision, of, sent).await
+        self.carry_out::<NodePortRange>(&meta, decision, of, sent).await.map(|()| None)
     }
 
     async fn carry_out<K>(

@@ -12,11 +12,11 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
 use serde_json::{Value, json};
 use service_allocators::plan::{Source, TakenBefore};
-use service_allocators::pools::{Seconds, Share, Steered};
+use service_allocators::pools::{Chooser, Seconds};
 use service_allocators::{
     AddressError, AddressLedger, Family, PlanError, PortError, PortLedger, PortSharing, ServiceKey,
 };
@@ -80,7 +80,7 @@ impl Decision {
             [("give", made.chain(claimed).collect()), ("claim again", Vec::new()), ("free", freed.collect())]
         } else {
             [
-                ("make the entry of", made.collect()),
+                ("create the record of", made.collect()),
                 ("claim again", claimed.collect()),
                 ("free", freed.collect()),
             ]
@@ -88,7 +88,7 @@ impl Decision {
         let parts = parts.into_iter().filter(|(_, names)| !names.is_empty());
         let parts: Vec<String> =
             parts.map(|(verb, names)| format!("{verb} {}", few(names.into_iter()))).collect();
-        if parts.is_empty() { "write what it has".to_owned() } else { parts.join("; ") }
+        if parts.is_empty() { "update the Service".to_owned() } else { parts.join("; ") }
     }
 }
 
@@ -137,9 +137,7 @@ fn fill_in(
     (now, rng): (Seconds, &mut impl Rng),
 ) -> Result<Service, Problem> {
     let before = taken_before(known, key, own);
-    let pools = &known.live.pools;
-    let pool = pools.find(service, known.labels(key.namespace()));
-    let inner = Steered { pools, pool, service: key.clone(), share: Share::WHOLE, now, rng };
+    let inner = Chooser::new(&known.live.pools, service, known.labels(key.namespace()), now, rng);
     let mut source = Recording { inner, reason: "AllocationFailed" };
     let mut target = service.clone();
     let planned = known.live.ledger.plan_missing(&mut target, &before, &mut source);
@@ -170,7 +168,20 @@ impl<S: Source> Source for Recording<S> {
     }
 
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        let chosen = self.inner.choose_port(ledger, except);
+        self.choose_port_for(None, ledger, except)
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.inner.failure()
+    }
+
+    fn choose_port_for(
+        &mut self,
+        port: Option<&ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        let chosen = self.inner.choose_port_for(port, ledger, except);
         if chosen == Err(PortError::Full) {
             self.reason = "PortRangeFull";
         }
@@ -209,8 +220,11 @@ fn wanted(known: &Known, key: &ServiceKey, target: &Facts) -> Vec<Draft> {
         parent_uid: target.uid.clone(),
         port,
     };
-    let addresses =
-        target.addresses().iter().map(|ip: &IpAddr| draft(EntryKind::Address, ip.to_string(), None));
+    let addresses = target
+        .addresses()
+        .iter()
+        .filter(|_| known.knows_addresses())
+        .map(|ip: &IpAddr| draft(EntryKind::Address, ip.to_string(), None));
     let per_protocol = known.live.ledger.ports.sharing() == PortSharing::PerProtocol;
     let ports = target.node_ports(per_protocol).into_iter().filter(|_| known.serves("nodeports"));
     addresses.chain(ports.map(|(name, spec)| draft(EntryKind::Port, name, Some(Box::new(spec))))).collect()
@@ -269,7 +283,7 @@ fn of_another(draft: &Draft, holder: Option<&ServiceKey>) -> Problem {
         EntryKind::Port => ("PortAlreadyAllocated", "Port", "NodePort"),
     };
     let holder = holder.map_or_else(
-        || format!("what is no Service, see spec.parentRef of the {kind}"),
+        || format!("an object other than a Service, see spec.parentRef of the {kind}"),
         |holder| format!("Service {holder}"),
     );
     let message = format!("{value} {} was assigned to {holder}; please recreate service", draft.name);

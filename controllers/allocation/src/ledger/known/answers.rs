@@ -64,6 +64,7 @@ impl Known {
 
     /// The server was put back: of the Services that are known any version may come.
     pub(in crate::ledger) fn doubt_services(&mut self) {
+        self.releases = super::Releases::default();
         self.doubted.services = self.services.keys().cloned().collect();
     }
 

@@ -6,16 +6,18 @@
 mod answers;
 mod entries;
 mod ranges;
+mod releases;
 mod users;
+mod violations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::Bound;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
-use service_allocators::pools::Seconds;
+use service_allocators::pools::{Seconds, Value};
 use service_allocators::{
     ClusterFamilies, Family, LiveLedger, NodePortRange, PortLedger, PortSharing, ServiceKey,
 };
@@ -29,6 +31,7 @@ use crate::report::trigger::Event;
 use crate::text::{Text, Uid};
 
 pub use answers::Mark;
+pub(crate) use releases::{Cursor, Releases};
 
 /// So many of the Services that lack a value are told when one comes free: one gets it, and some may go meanwhile.
 const WOKEN: usize = 4;
@@ -57,6 +60,17 @@ impl Changes {
     }
 }
 
+/// What the ledger is used for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Auditing what the API server allocates.
+    Audit,
+    /// Allocating in the API server's place, so NodePortRanges may lie anywhere.
+    Allocate,
+    /// Choosing values for the API server. Managed NodePorts only mirror Services, with a delay, so they are ignored.
+    Admit,
+}
+
 /// What is known of the cluster.
 #[derive(Debug)]
 pub struct Known {
@@ -77,6 +91,12 @@ pub struct Known {
     port_ranges: BTreeMap<String, crds::NodePortRange>,
     pools: BTreeMap<String, ServicePool>,
     users: users::Users,
+    violations: violations::Violations,
+    label_keys: HashSet<std::sync::Arc<str>>,
+    pub(crate) releases: Releases,
+    mode: Mode,
+    /// The names of the NodePorts that users created.
+    manual_ports: BTreeSet<Box<str>>,
     namespaces: HashMap<String, BTreeMap<String, String>>,
     /// Kinds whose first list is not complete yet.
     missing: BTreeSet<&'static str>,
@@ -90,7 +110,7 @@ pub struct Known {
 
 impl Known {
     pub(super) fn new(node_ports: NodePortRange, sharing: PortSharing) -> Self {
-        let ports = PortLedger::new(node_ports, sharing);
+        let ports = PortLedger::effective(node_ports, [], sharing);
         Self {
             live: LiveLedger::new(ClusterFamilies::single(Family::V4), ports),
             node_ports,
@@ -104,6 +124,11 @@ impl Known {
             port_ranges: BTreeMap::new(),
             pools: BTreeMap::new(),
             users: users::Users::default(),
+            violations: violations::Violations::default(),
+            label_keys: HashSet::default(),
+            releases: Releases::default(),
+            mode: Mode::Audit,
+            manual_ports: BTreeSet::new(),
             namespaces: HashMap::default(),
             missing: BTreeSet::new(),
             absent: BTreeSet::new(),
@@ -149,13 +174,35 @@ impl Known {
         !self.absent.contains(kind)
     }
 
+    /// Whether cluster IPs can be judged: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is known.
+    pub(crate) fn knows_addresses(&self) -> bool {
+        self.serves("ipaddresses") && self.serves("servicecidrs") && !self.cidrs.is_empty()
+    }
+
+    /// Whether users have created NodePorts to keep ports from Services.
+    pub(crate) fn has_manual_ports(&self) -> bool {
+        !self.manual_ports.is_empty()
+    }
+
+    /// The NodePort that a user created to keep `port` for something other than this Service.
+    pub(crate) fn manual_port(&self, port: u16, service: &ServiceKey) -> Option<&Entry> {
+        self.entry(EntryKind::Port, &port.to_string())
+            .filter(|entry| !entry.managed && entry.parent.as_ref() != Some(service))
+    }
+
     /// The labels of a namespace.
     pub fn labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.get(namespace).unwrap_or(&self.none)
     }
 
     pub(crate) fn set_namespace(&mut self, name: String, labels: BTreeMap<String, String>) {
+        let changed = self.violations.awaited.remove(&name)
+            || self.namespaces.get(&name).is_some_and(|old| *old != labels);
+        let changed = changed.then(|| name.clone());
         self.namespaces.insert(name, labels);
+        if let Some(name) = changed {
+            self.recheck_namespace(&name);
+        }
     }
 
     pub(super) fn remove_namespace(&mut self, name: &str) {
@@ -196,8 +243,17 @@ impl Known {
         }
         // A key that is shared is there once.
         let key = self.entries.shared_key(&key).cloned().unwrap_or(key);
-        let facts = Box::new(Facts::of(&key, uid, service));
+        let mut facts = Box::new(Facts::of(&key, uid, service));
+        if let Some(labels) = &mut facts.labels {
+            labels.share_keys(&mut self.label_keys);
+        }
         let old = self.services.get(&key);
+        self.releases.cursor.services = self.releases.cursor.services.max(version);
+        if let Some(old) = old {
+            for value in old.values().filter(|value| !facts.values().any(|kept| kept == *value)) {
+                self.releases.record(value).services = old.version;
+            }
+        }
         self.users.follow(&self.live.pools, &key, old.map(|old| &**old), Some(&facts));
         let event = if old.is_some() { Event::ServiceChanged } else { Event::ServiceAdded };
         let before: SmallVec<[IpAddr; 2]> = old.map(|old| old.addresses().into()).unwrap_or_default();
@@ -207,6 +263,7 @@ impl Known {
         self.follow_lack(&key, facts.lacking().is_some());
         let moved = *before != *facts.addresses() || held.is_some() || facts.held().is_some();
         self.services.insert(key.clone(), facts);
+        self.recheck_service(&key, now);
         self.call(key, (event, None));
         self.changes.fill |= moved;
     }
@@ -227,6 +284,10 @@ impl Known {
         self.users.follow(&self.live.pools, key, Some(&old), None);
         self.live.set_service(old.held(), None, now);
         self.live.move_addresses(key, old.addresses(), &[], now);
+        for value in old.values() {
+            self.releases.record(value).services = old.version;
+        }
+        self.recheck_service(key, now);
         self.follow_lack(key, false);
         self.call(key.clone(), (Event::ServiceDeleted, None));
         self.changes.fill = true;
@@ -315,7 +376,12 @@ impl Known {
 
     /// A NodePort is stored, new or changed. One that is older than what is known says nothing.
     pub fn set_port(&mut self, port: &crds::NodePort, now: Seconds) {
-        self.set_entry(Entry::of_port(port), now);
+        let entry = Entry::of_port(port);
+        if entry.managed && self.mode == Mode::Admit {
+            self.remove_entry(entry.kind, &entry.name, now);
+        } else {
+            self.set_entry(entry, now);
+        }
     }
 
     /// An entry is there, or shall be: of one that is being made, version and uid are not known yet.
@@ -342,12 +408,18 @@ impl Known {
         }
         match entry.kind {
             EntryKind::Address => {
+                self.releases.cursor.addresses = self.releases.cursor.addresses.max(entry.version);
                 self.live.set_address(&entry.name, now);
                 if let Some(address) = entry.address() {
                     self.call_those_with(address, &happened);
                 }
             }
             EntryKind::Port => {
+                if entry.managed {
+                    self.manual_ports.remove(&entry.name);
+                } else {
+                    self.manual_ports.insert(entry.name.clone());
+                }
                 if let Some(spec) = &entry.port {
                     self.live.set_port(&crds::NodePort::new(&entry.name, (**spec).clone()), now);
                 }
@@ -390,8 +462,9 @@ impl Known {
         self.changes.fill = true;
         match kind {
             EntryKind::Address => {
-                self.live.remove_address(name, || old.parent.clone(), now);
+                self.live.remove_address(name, || None, now);
                 if let Some(address) = old.address() {
+                    self.releases.record(Value::Address(address)).addresses = old.version;
                     self.call_those_with(address, &happened);
                     if !self.live.services_with(address).is_empty() {
                         self.lost.insert((kind, name.into()));
@@ -399,6 +472,7 @@ impl Known {
                 }
             }
             EntryKind::Port => {
+                self.manual_ports.remove(name);
                 self.live.remove_port(name, now);
                 if let Some(port) = old.number() {
                     self.call_holders(port, &happened);

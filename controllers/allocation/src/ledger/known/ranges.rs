@@ -7,7 +7,7 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{ClusterFamilies, Family};
 use service_api::crds::{self, Role, ServicePool};
 
-use super::Known;
+use super::{Known, Mode};
 
 /// The ServiceCIDR that says which families the cluster has, as upstream.
 const DEFAULT_CIDR: &str = "kubernetes";
@@ -21,7 +21,7 @@ impl Known {
     pub(crate) fn set_cidr(&mut self, cidr: &ServiceCIDR) {
         let name = cidr.metadata.name.as_deref().unwrap_or_default();
         if let Err(error) = self.live.set_cidr(cidr) {
-            tracing::warn!(servicecidr = name, %error, "a range can not give addresses");
+            tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
         }
         let nets = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
         let family = |text: &String| text.parse::<ipnet::IpNet>().ok().map(|net| Family::of(net.addr()));
@@ -57,7 +57,7 @@ impl Known {
         };
         let only_status = self.port_ranges.get(&name).is_some_and(same);
         if !only_status && !self.live.set_port_range(range) {
-            tracing::warn!(nodeportrange = name, "a range has no ports");
+            tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         self.port_ranges.insert(name, range.clone());
         self.range_changed(only_status);
@@ -107,7 +107,34 @@ impl Known {
         }
     }
 
+    pub(crate) fn set_mode(&mut self, mode: Mode) {
+        self.mode = mode;
+        self.limit_ports();
+    }
+
+    /// The range of `--service-node-port-range`.
+    pub(crate) fn flag_ports(&self) -> service_allocators::NodePortRange {
+        self.node_ports
+    }
+
+    /// Applies the rule of `PortLedger::effective`. A server that calls the webhook never supports more than one range.
+    fn limit_ports(&mut self) {
+        let ports = &mut self.live.ledger.ports;
+        let extensible = match self.mode {
+            Mode::Audit => self.port_ranges.contains_key(DEFAULT_RANGE),
+            Mode::Allocate => true,
+            Mode::Admit => false,
+        };
+        let server = ports
+            .named_ranges()
+            .find(|(name, ..)| *name == DEFAULT_RANGE)
+            .map_or(self.node_ports, |(_, range, _)| range);
+        ports.set_limit((!extensible).then_some(server));
+    }
+
     fn ranges_changed(&mut self) {
+        self.limit_ports();
+        self.violations.index = None;
         self.changes.ranges = true;
         self.wake();
     }

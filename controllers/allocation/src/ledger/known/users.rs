@@ -3,7 +3,7 @@
 //! Owns when all Services are gone through for it: once after the pools were cut anew, and only if somebody asks.
 
 use service_allocators::ServiceKey;
-use service_allocators::pools::{Kind, PoolUsers, Pools, Value};
+use service_allocators::pools::{Kind, PoolUsers, Pools};
 
 use super::Known;
 use crate::ledger::services::Facts;
@@ -14,12 +14,6 @@ pub(super) struct Users {
     counted: Option<PoolUsers>,
     #[cfg(test)]
     recounts: usize,
-}
-
-/// The values that a Service has.
-fn values(facts: &Facts) -> impl Iterator<Item = Value> + '_ {
-    let addresses = facts.addresses().iter().map(|address| Value::Address(*address));
-    addresses.chain(facts.ports().iter().map(|(port, _)| Value::Port(*port)))
 }
 
 impl Users {
@@ -36,7 +30,7 @@ impl Users {
             return;
         }
         let parts = |facts: Option<&Facts>, each: &mut dyn FnMut(&str, Kind)| {
-            for value in facts.into_iter().flat_map(values) {
+            for value in facts.into_iter().flat_map(Facts::values) {
                 if let Some(pool) = pools.pool_of(value) {
                     each(pool, value.kind());
                 }

@@ -1,0 +1,76 @@
+//! Emits one Event for each lasting violation of a pool, a reservation or an excluded range.
+
+use std::time::Duration;
+
+use foldhash::HashMap;
+use parking_lot::Mutex;
+use service_allocators::ServiceKey;
+use service_allocators::pools::{Kind, Violation};
+use tokio::time::Instant;
+
+use super::reconcile::{Audit, Repair, SETTLE};
+use crate::allocation::writes::now;
+use crate::controller::Controller;
+use crate::ledger::Known;
+use crate::report::look::LookId;
+use crate::report::note::Note;
+
+/// Violations, each with the time at which its Event is due; `None` once it is emitted.
+type Schedule = Vec<(Violation, Option<Instant>)>;
+
+/// The violations that both audits have seen.
+#[derive(Debug, Default)]
+pub(crate) struct PolicyAudit(Mutex<HashMap<(Controller, ServiceKey), Schedule>>);
+
+/// Each audit reports its own kind of value.
+fn violations(audit: &Audit, known: &Known, key: &ServiceKey) -> Vec<Violation> {
+    let mut found = known.violations_of(key, now());
+    found.retain(|violation| {
+        (violation.value.kind() == Kind::Port) == (audit.controller == Controller::NodePorts)
+    });
+    found
+}
+
+impl PolicyAudit {
+    /// Whether the Service has violations, or had some.
+    pub(crate) fn wants(&self, audit: &Audit, known: &Known, key: &ServiceKey) -> bool {
+        !violations(audit, known, key).is_empty()
+            || self.0.lock().contains_key(&(audit.controller, key.clone()))
+    }
+
+    /// Emits the Events that are due. Returns when to check again.
+    pub(crate) fn reconcile(&self, audit: &Audit, key: &ServiceKey, id: LookId) -> Option<Duration> {
+        let (found, uid) = audit
+            .ledger
+            .with(|known| (violations(audit, known, key), known.service(key).map(|facts| facts.uid.clone())));
+        let slot = (audit.controller, key.clone());
+        let before = self.0.lock().remove(&slot).unwrap_or_default();
+        let uid = uid.filter(|_| !found.is_empty() && audit.repair != Repair::Off)?;
+        let (mut schedule, now) = (Schedule::new(), Instant::now());
+        for violation in found {
+            // The delay lets the watches of namespaces and pools catch up with that of Services.
+            let mut due = before
+                .iter()
+                .find(|(seen, _)| *seen == violation)
+                .map_or(Some(now + SETTLE), |(_, due)| *due);
+            if due.take_if(|due| *due <= now).is_some() {
+                let note = Note {
+                    kind: "Service",
+                    api_version: "v1",
+                    namespace: key.namespace().into(),
+                    name: key.name().into(),
+                    uid: uid.clone(),
+                    warning: true,
+                    reason: violation.reason(),
+                    message: format!("{violation}; {}", violation.remedy()),
+                    controller: audit.controller,
+                };
+                audit.reporter.tell_of(note, Some(id));
+            }
+            schedule.push((violation, due));
+        }
+        let next = schedule.iter().filter_map(|(_, due)| *due).min();
+        self.0.lock().insert(slot, schedule);
+        next.map(|due| due - now)
+    }
+}

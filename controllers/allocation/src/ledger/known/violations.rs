@@ -1,0 +1,80 @@
+//! The stored Services that violate a pool, a reservation or an excluded range.
+//!
+//! The index is built on first use and after pools or ranges change; otherwise it follows single Services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use service_allocators::ServiceKey;
+use service_allocators::pools::{Policy, Seconds, Violation};
+
+use super::Known;
+use crate::ledger::labels::PackedLabels;
+use crate::report::trigger::Event;
+
+#[derive(Debug, Default)]
+pub(super) struct Violations {
+    pub(super) index: Option<BTreeMap<ServiceKey, Vec<Violation>>>,
+    /// Namespaces whose Services arrived before they did.
+    pub(super) awaited: BTreeSet<String>,
+}
+
+impl Known {
+    pub(crate) fn policy(&self, now: Seconds) -> Policy<'_> {
+        Policy { pools: &self.live.pools, ledger: &self.live.ledger, now }
+    }
+
+    /// The violations of one Service.
+    pub(crate) fn violations_of(&self, key: &ServiceKey, now: Seconds) -> Vec<Violation> {
+        let may_violate =
+            self.service(key).filter(|facts| !self.pools.is_empty() || !facts.ports().is_empty());
+        let Some(facts) = may_violate else { return Vec::new() };
+        let labels = facts.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
+        self.policy(now).check(key, &labels, self.namespaces.get(key.namespace()), facts.values())
+    }
+
+    /// Builds the index if it is missing or a violated reservation has expired.
+    pub(crate) fn index_violations(&mut self, now: Seconds) {
+        let expired =
+            self.violations().any(|(_, violation)| violation.until.is_some_and(|until| until <= now));
+        if expired || self.violations.index.is_none() {
+            let all = self.services.keys().map(|key| (key.clone(), self.violations_of(key, now)));
+            self.violations.index = Some(all.filter(|(_, found)| !found.is_empty()).collect());
+        }
+    }
+
+    /// All violations, ordered by Service; none before [`Self::index_violations`].
+    pub(crate) fn violations(&self) -> impl Iterator<Item = (&ServiceKey, &Violation)> {
+        self.violations
+            .index
+            .iter()
+            .flatten()
+            .flat_map(|(key, found)| found.iter().map(move |violation| (key, violation)))
+    }
+
+    pub(super) fn recheck_service(&mut self, key: &ServiceKey, now: Seconds) {
+        if self.services.contains_key(key) && !self.namespaces.contains_key(key.namespace()) {
+            self.violations.awaited.insert(key.namespace().to_owned());
+        }
+        let Some(mut index) = self.violations.index.take() else { return };
+        let found = self.violations_of(key, now);
+        self.changes.fill |= index.remove(key).unwrap_or_default() != found;
+        if !found.is_empty() {
+            index.insert(key.clone(), found);
+        }
+        self.violations.index = Some(index);
+    }
+
+    /// Checks the Services of a namespace whose labels changed.
+    pub(super) fn recheck_namespace(&mut self, namespace: &str) {
+        if self.silent || !self.live.pools.selects_namespaces() {
+            return;
+        }
+        let now = jiff::Timestamp::now().as_second();
+        let keys: Vec<ServiceKey> =
+            self.services.keys().filter(|key| key.namespace() == namespace).cloned().collect();
+        for key in keys {
+            self.recheck_service(&key, now);
+            self.call(key, (Event::RangesOrPools, None));
+        }
+    }
+}
