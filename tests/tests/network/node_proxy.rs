@@ -224,5 +224,5 @@ async fn without_root_it_says_so_and_ends() {
     let ended = tokio::time::timeout(PATIENCE, command.output()).await.unwrap().unwrap();
     assert!(!ended.status.success());
     let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(said.contains("nftables may only be changed by root (CAP_NET_ADMIN)"), "{said}");
+    assert!(said.contains("requires root or CAP_NET_ADMIN"), "{said}");
 }
