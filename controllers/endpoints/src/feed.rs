@@ -89,6 +89,11 @@ impl Feed {
         self.flush(out);
     }
 
+    /// Makes the controllers emit their lasting warnings again, before the API server expires the Events.
+    pub fn repeat_warnings(&self) {
+        self.change(|_, states, out| tell!(states, [slices, mirrors], |state| state.repeat_warnings(out)));
+    }
+
     fn flush(&self, out: Outbox) {
         if !out.is_empty() {
             (self.pass_on)(out);

@@ -36,6 +36,14 @@ pub(super) struct ServiceEvents {
 }
 
 impl ServiceEvents {
+    /// Forgets the warnings that were emitted, so that the next plan repeats those that still apply. Returns whether there were any.
+    pub(super) fn forget_warnings(&mut self) -> bool {
+        let hints = self.hints.len();
+        self.hints.retain(|(_, state)| *state == HintState::Given);
+        let left_out = std::mem::take(&mut self.left_out);
+        std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < hints
+    }
+
     /// What became of the topology hints, as notes: one for each new state, not for each plan.
     pub(super) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
         let mut notes = Vec::new();

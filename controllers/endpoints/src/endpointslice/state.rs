@@ -82,6 +82,16 @@ impl State {
         }
     }
 
+    /// Requeues the Services that have a warning, to emit it again if it still applies.
+    pub(crate) fn repeat_warnings(&mut self, out: &mut Outbox) {
+        for (key, state) in &mut self.services {
+            if state.events.forget_warnings() {
+                state.dirty.all(true, Event::Time, None);
+                out.ask(WHO, &key.namespace, &key.name, Urgency::Settle);
+            }
+        }
+    }
+
     /// A Service came, changed or went.
     pub fn service_changed(&mut self, change: &ServiceChange, out: &mut Outbox) {
         let (namespace, name) = (&change.namespace, &change.name);

@@ -87,6 +87,15 @@ impl State {
         }
     }
 
+    /// Requeues the objects that have a warning, to emit it again if it still applies.
+    pub(crate) fn repeat_warnings(&mut self, out: &mut Outbox) {
+        for (key, state) in &mut self.objects {
+            if std::mem::take(&mut state.told) != (0, 0) {
+                out.ask(WHO, &key.namespace, &key.name, Urgency::Settle);
+            }
+        }
+    }
+
     /// A Service came, changed or went: a mirror depends on nothing but whether there is one, and has a selector.
     pub fn service_changed(&mut self, index: &Index, change: &ServiceChange, out: &mut Outbox) {
         let has_selector = |service: &Arc<crate::cache::Service>| service.selector.is_some();
