@@ -171,10 +171,10 @@ pub enum RequestError {
         message: String,
     },
     /// No answer came; the write may have happened.
-    #[error("no answer: {0}")]
+    #[error("no response: {0}")]
     Unreachable(String),
     /// The answer does not say what became of the request; the write may have happened.
-    #[error("unclear answer: {0}")]
+    #[error("unexpected response: {0}")]
     Unknown(String),
     /// It was not sent, or given up: another process may lead.
     #[error(transparent)]
@@ -209,10 +209,10 @@ impl RequestError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum WatchError {
     /// The version it should go on from is not kept any more: a list is needed.
-    #[error("the version to continue from has expired: {0}")]
+    #[error("resource version expired: {0}")]
     Expired(String),
     /// The server was put back to an earlier state: a list is needed.
-    #[error("the server's versions went back from {from} to {to}")]
+    #[error("resource version went back from {from} to {to}")]
     Back {
         /// The last version known.
         from: String,
@@ -223,10 +223,10 @@ pub enum WatchError {
     #[error(transparent)]
     Refused(#[from] RequestError),
     /// The answer breaks off.
-    #[error("the connection broke off: {0}")]
+    #[error("connection closed: {0}")]
     Broken(String),
     /// The answer is nothing an API server says.
-    #[error("unreadable answer: {0}")]
+    #[error("invalid response: {0}")]
     Unreadable(String),
 }
 

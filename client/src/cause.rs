@@ -135,7 +135,7 @@ impl Cause {
     pub fn words(&self) -> Words {
         let (trouble, over) = match self {
             Self::Unreachable => (
-                "the API server cannot be reached; it is tried again, at least once a minute",
+                "the API server cannot be reached; cached state may be stale, retrying",
                 "the API server can be reached again",
             ),
             Self::Untrusted => (
@@ -147,44 +147,39 @@ impl Cause {
                 "the API server accepts the credentials again",
             ),
             Self::Denied(_) => (
-                "the role lacks a right; grant it, see manifests/rbac.yaml",
-                "the role has the right that it lacked",
+                "missing RBAC permission; grant it by applying this component's rbac.yaml from manifests/",
+                "the RBAC permission was granted",
             ),
-            Self::Unwell(_) => (
-                "the API server is overloaded or reports an error of its own; the request is sent again",
-                "the API server works again",
-            ),
+            Self::Unwell(_) => {
+                ("the API server is overloaded or failing; retrying", "the API server has recovered")
+            }
             Self::Broken => (
-                "the connection to the API server breaks again and again; it is opened again",
-                "the connection to the API server holds again",
+                "the connection to the API server keeps closing; reconnecting",
+                "the connection to the API server is stable again",
             ),
             Self::Overtaken => (
-                "writes fail because somebody else changes the object first, again and again; see who else writes it",
-                "writes succeed again: nobody else changes the object first",
+                "writes keep conflicting; check whether another controller manages the object",
+                "writes no longer conflict",
             ),
-            Self::Expired => (
-                "the watch's version has expired; everything is listed again, nothing has to be done",
-                "the watch goes on",
-            ),
-            Self::Back => (
-                "the API server went back to an earlier state; everything is listed again and put right",
-                "the watch goes on",
-            ),
+            Self::Expired => ("the watch's resource version has expired; relisting", "the watch has resumed"),
+            Self::Back => {
+                ("the API server was restored to an earlier state; relisting", "the watch has resumed")
+            }
             Self::NotServed => (
-                "the API server does not serve this kind; install it (manifests/crds) if it is one of ours, or leave out the controller that needs it (--controllers)",
-                "the API server serves the kind now",
+                "the API server does not serve this kind; check the server's URL and version, or disable the controller that needs it (--controllers)",
+                "the API server now serves the kind",
             ),
             Self::Unreadable => (
-                "the answer does not look like an API server's; check what is at its address, perhaps a proxy",
-                "the answers look like an API server's again",
+                "a response cannot be decoded; if this persists, check the server's URL and any proxy in between",
+                "responses can be decoded again",
             ),
             Self::NotLeading => (
-                "the lease is not held any more; what was left to write is dropped, another replica puts it right",
+                "the lease is no longer held; pending writes are left to the next leader",
                 "the lease is held again",
             ),
             Self::Rejected(_) => (
-                "the API server rejects the request; it is sent again, at least once a minute",
-                "the API server accepts the request that it rejected",
+                "the API server rejected the request; see the error for the reason",
+                "the API server now accepts the request",
             ),
             Self::Withheld => (WITHHELD, WITHHELD),
         };
@@ -274,7 +269,7 @@ mod tests {
 
     #[test]
     fn the_page_about_the_log_has_every_trouble() {
-        let page = include_str!("../../docs/log.md");
+        let page = include_str!("../../docs/troubleshooting.md");
         let text = String::new;
         for cause in [
             Cause::Unreachable,
@@ -291,7 +286,7 @@ mod tests {
             Cause::Rejected(text()),
         ] {
             let (what, _) = cause.words().trouble.split_once(';').unwrap();
-            assert!(page.contains(&format!("| {what} |")), "docs/log.md lacks: {what}");
+            assert!(page.contains(&format!("| {what} |")), "docs/troubleshooting.md lacks: {what}");
         }
     }
 }

@@ -4,7 +4,7 @@
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Another process holds the lease now, or may soon; this one must not write any more.
-    #[error("the lease {namespace}/{name} was lost: {why}; start again to stand by")]
+    #[error("the lease {namespace}/{name} was lost: {why}; restart the process to rejoin the election")]
     LeaseLost {
         /// Namespace of the lease.
         namespace: String,
@@ -14,7 +14,7 @@ pub enum Error {
         why: String,
     },
     /// A task of the set ended in a panic.
-    #[error("a task of the controllers ended unexpectedly, which is a fault of ours: {0}")]
+    #[error("a controller task panicked (this is a bug): {0}")]
     Task(#[from] tokio::task::JoinError),
 }
 

@@ -16,7 +16,7 @@ use crate::deadline::Deadlines;
 
 /// This process does not lead: another may, so nothing is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this process does not hold the lease; another may write by now")]
+#[error("this process does not hold the lease")]
 pub struct NotLeading;
 
 /// A moment, and how far it lies back.

@@ -76,7 +76,7 @@ pub fn request_error_of(error: &kube::Error) -> RequestError {
             request_error(code, None, &serde_json::to_vec(status).unwrap_or_default())
         }
         kube::Error::Service(error) if error.is::<NotLeading>() => RequestError::NotLeading(NotLeading),
-        kube::Error::SerdeError(error) => RequestError::Unknown(format!("unreadable answer: {error}")),
+        kube::Error::SerdeError(error) => RequestError::Unknown(format!("invalid response: {error}")),
         error => RequestError::Unreachable(with_causes(error)),
     }
 }

@@ -55,6 +55,12 @@ struct Server {
     lacks_ours: AtomicBool,
     /// Whether it refuses whatever is asked of leases.
     refuses_leases: AtomicBool,
+    /// Whether the Lease exists and names this replica.
+    has_lease: AtomicBool,
+    /// The items of a list of pods.
+    pods: &'static str,
+    /// Requests whose URL contains one of these texts get its status.
+    failing: Mutex<Vec<(&'static str, u16)>>,
     events: AtomicUsize,
     watches: AtomicUsize,
     cut: tokio::sync::Notify,
@@ -63,6 +69,8 @@ struct Server {
 /// The kinds that are watched.
 const KINDS: usize = 4;
 const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
+const CIDR: &str =
+    r#"{"metadata":{"name":"range","uid":"c","resourceVersion":"4"},"spec":{"cidrs":["10.96.0.0/24"]}}"#;
 const MADE: &str = r#"{"metadata":{"name":"web-1","uid":"s","resourceVersion":"7"}}"#;
 const FORBIDDEN: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403,"message":"endpointslices.discovery.k8s.io is forbidden: User \"u\" cannot create resource \"endpointslices\" in API group \"discovery.k8s.io\" in the namespace \"n\""}"#;
 
@@ -77,6 +85,9 @@ impl Server {
     fn answer(self: &Arc<Self>, method: &Method, uri: &Uri) -> io::Result<Response<Answer>> {
         if self.away.load(Ordering::Relaxed) {
             return Err(io::Error::other("Connection refused"));
+        }
+        if let Some((_, code)) = self.failing.lock().iter().find(|(part, _)| uri.to_string().contains(part)) {
+            return Ok(Response::builder().status(*code).body(Answer::default()).unwrap());
         }
         let query = uri.query().unwrap_or_default();
         let (code, body) = match *method {
@@ -98,6 +109,9 @@ impl Server {
             _ if uri.path().contains("/leases") && self.refuses_leases.load(Ordering::Relaxed) => {
                 (403, NO_LEASES.to_owned())
             }
+            _ if uri.path().contains("/leases/") && self.has_lease.load(Ordering::Relaxed) => {
+                (200, r#"{"metadata":{"name":"lock"},"spec":{"holderIdentity":"me"}}"#.to_owned())
+            }
             _ if uri.path().contains("/leases/") => (404, r#"{"code":404,"reason":"NotFound"}"#.to_owned()),
             _ if query.contains("watch=true") => {
                 let server = Arc::clone(self);
@@ -109,8 +123,12 @@ impl Server {
                 return Ok(Response::new(Answer::new(StreamBody::new(cut))));
             }
             _ => {
-                let services = uri.path().ends_with("/services");
-                let items = if services { SERVICE } else { "" };
+                let items = match uri.path().rsplit('/').next() {
+                    Some("services") => SERVICE,
+                    Some("pods") => self.pods,
+                    Some("servicecidrs") => CIDR,
+                    _ => "",
+                };
                 (200, format!(r#"{{"metadata":{{"resourceVersion":"5"}},"items":[{items}]}}"#))
             }
         };
@@ -136,8 +154,8 @@ impl Running {
         Self::start_with(server, leader_election, &[])
     }
 
-    /// With these controllers of the ledger in the same process.
-    fn start_with(server: Server, leader_election: Option<Candidate>, of_ledger: &[Controller]) -> Self {
+    /// With more controllers in the same process.
+    fn start_with(server: Server, leader_election: Option<Candidate>, more: &[Controller]) -> Self {
         let (server, lines, shutdown) = (Arc::new(server), Lines::default(), CancellationToken::new());
         let written = lines.clone();
         let log = tracing_subscriber::fmt()
@@ -153,12 +171,14 @@ impl Running {
             let (method, uri) = (request.method().clone(), request.uri().clone());
             async move { server.answer(&method, &uri) }
         });
-        let controllers = [Controller::Slices].into();
+        let (of_ledger, more): (Vec<Controller>, Vec<Controller>) =
+            more.iter().partition(|controller| Controller::OF_THE_LEDGER.contains(controller));
+        let controllers = more.into_iter().chain([Controller::Slices]).collect();
         let settings = Settings { controllers, leader_election, ..Settings::default() };
         let renewed = Arc::clone(&settings.renewed);
         let client = kube::Client::new(service, "default");
         if !of_ledger.is_empty() {
-            let ledger = ledger_beside(&settings, of_ledger);
+            let ledger = ledger_beside(&settings, &of_ledger);
             tokio::spawn(allocation::start(client.clone(), ledger, shutdown.clone()));
         }
         let ended = tokio::spawn(start(client, settings, shutdown.clone()));
@@ -321,7 +341,7 @@ async fn events_that_cannot_be_written_are_told_once() {
     let of_events: Vec<&String> = lines.iter().filter(|line| line.contains("object=\"events\"")).collect();
     assert_eq!(of_events.len(), 1, "{lines:#?}");
     assert!(
-        of_events[0].contains("WARN the role lacks a right")
+        of_events[0].contains("WARN missing RBAC permission")
             && of_events[0].contains("lacks=\"create events\"")
     );
 }
@@ -342,7 +362,7 @@ async fn a_refused_write_is_one_line_that_says_everything() {
         lines.iter().filter(|line| line.contains("slice") && !line.contains("caches")).collect();
     assert_eq!(lines.len(), 1, "{lines:#?}");
     for part in [
-        "WARN the role lacks a right",
+        "WARN missing RBAC permission",
         "controller=\"endpointslice-controller\" namespace=\"n\" service=\"web\" trigger=\"start of the controller\"",
         "verb=\"create\" object=\"endpointslices\" lacks=\"create endpointslices.discovery.k8s.io\"",
         "why=rejected with code 403",
@@ -354,7 +374,7 @@ async fn a_refused_write_is_one_line_that_says_everything() {
     run.server.refuses.store(false, Ordering::Relaxed);
     let lines = run.lines_of(100).await;
     assert!(lines[0].contains("wrote slice") && lines[0].contains("slices=\"web-1\""), "{lines:#?}");
-    assert!(lines[1].contains("the role has the right that it lacked"), "{lines:#?}");
+    assert!(lines[1].contains("the RBAC permission was granted"), "{lines:#?}");
     assert_eq!(lines.len(), 2, "{lines:#?}");
 }
 
@@ -378,7 +398,10 @@ async fn a_lease_that_cannot_be_taken_is_told_once() {
     assert!(lines[1].contains("lease=\"lock\" verb=\"take\"") && lines[1].contains("again=2s"), "{lines:?}");
     run.server.refuses_leases.store(false, Ordering::Relaxed);
     let lines = run.lines_of(3).await;
-    assert!(lines[0].contains("the role has the right") && lines[1].contains("leading"), "{lines:#?}");
+    assert!(
+        lines[0].contains("the RBAC permission was granted") && lines[1].contains("leading"),
+        "{lines:#?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -425,4 +448,71 @@ async fn an_outage_of_an_hour_is_told_now_and_then_and_over_at_once_when_it_is()
     assert!(line.contains("can be reached again") && line.contains("lasted=360"), "{line}");
     let again = run.server.watches.load(Ordering::Relaxed) - watches;
     assert_eq!(again, KINDS, "all watches are open again");
+}
+
+fn count(lines: &[String], words: &str) -> usize {
+    lines.iter().filter(|line| line.contains(words)).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
+    let failing = vec![("/ipaddresses", 404), ("/servicecidrs", 404)].into();
+    let run = Running::start_with(Server { failing, ..Server::default() }, None, &[Controller::Cidrs]);
+    let lines = run.lines_of(200).await;
+    assert_eq!([count(&lines, "needs Kubernetes 1.33"), count(&lines, "wrote slice")], [2, 1], "{lines:#?}");
+    run.server.failing.lock().pop();
+    let lines = run.lines_of(400).await;
+    assert_eq!(count(&lines, "now serves ServiceCIDR"), 1, "{lines:#?}");
+    assert_eq!(count(&lines, "service-cidr-controller") + count(&lines, "does not serve"), 0, "{lines:#?}");
+    run.server.failing.lock().clear();
+    assert_ne!(count(&run.lines_of(35).await, "service-cidr-controller"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_with_a_stale_cache_does_not_lead() {
+    let run = Running::start(Server { refuses_leases: true.into(), ..Server::default() }, Some(candidate()));
+    run.lines_of(5).await;
+    run.server.failing.lock().push(("/pods", 500));
+    run.server.cut.notify_waiters();
+    run.server.refuses_leases.store(false, Ordering::Relaxed);
+    assert_eq!(count(&run.lines_of(100).await, "leading"), 0);
+    run.server.failing.lock().clear();
+    assert_eq!(count(&run.lines_of(12).await, "leading"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_stale_cache_steps_down_unless_it_is_throttled() {
+    let mut run = Running::start(Server { has_lease: true.into(), ..Server::default() }, Some(candidate()));
+    run.lines_of(5).await;
+    run.server.failing.lock().push(("/pods", 429));
+    run.server.cut.notify_waiters();
+    run.lines_of(100).await;
+    assert!(!run.ended.is_finished());
+    *run.server.failing.lock() = vec![("/pods", 403)];
+    run.lines_of(50).await;
+    assert!(run.ended.is_finished());
+    let error = (&mut run.ended).await.unwrap().unwrap_err().to_string();
+    assert!(error.contains("stale cache: cannot list or watch pods"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_is_retried() {
+    let server = Server { refuses: true.into(), failing: vec![("/events", 503)].into(), ..Server::default() };
+    let run = Running::start(server, None);
+    run.lines_of(20).await;
+    assert_eq!(run.server.events.load(Ordering::Relaxed), 0);
+    run.server.failing.lock().clear();
+    run.lines_of(60).await;
+    assert_eq!(run.server.events.load(Ordering::Relaxed), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_warning_is_repeated_before_its_event_expires() {
+    let pods = r#"{"metadata":{"name":"p","namespace":"n","uid":"p","resourceVersion":"2","labels":{"app":"web"}},
+        "spec":{"nodeName":"missing"},"status":{"phase":"Running","podIP":"10.0.0.1","podIPs":[{"ip":"10.0.0.1"}]}}"#;
+    let run = Running::start(Server { pods, ..Server::default() }, None);
+    for events in [1, 2] {
+        let lines = run.lines_of(25 * 60).await;
+        assert_eq!(run.server.events.load(Ordering::Relaxed), events, "{lines:#?}");
+    }
 }

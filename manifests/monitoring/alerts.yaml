@@ -58,6 +58,13 @@ spec:
           annotations:
             summary: "The watch of {{ $labels.kind }} breaks again and again"
             description: The log says why. Until it works, what changes is not seen.
+        - alert: ServiceWatchStale
+          expr: service_controller_watch_stale_seconds > 120
+          labels:
+            severity: warning
+          annotations:
+            summary: "The cache of {{ $labels.kind }} has been stale for over two minutes"
+            description: Changes are not being processed. The pod's log names the cause.
         - alert: ServiceObjectsUnreadable
           expr: increase(service_controller_unreadable_objects_total[15m]) > 0
           labels:

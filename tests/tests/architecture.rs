@@ -300,3 +300,18 @@ fn a_circle_is_seen() {
     let below = BTreeMap::from([("x", BTreeSet::from(["y"])), ("y", BTreeSet::from(["x"]))]);
     assert_eq!(circles(&arrows[&["leaf".to_owned()][..]]), below);
 }
+
+/// Whether a path names one of kube's ways to start a watch. Its event and error types are not among them.
+fn starts_a_watch(path: &[String]) -> bool {
+    let names = ["watcher", "metadata_watcher", "watch_object", "WatchParams"];
+    path.last().is_some_and(|last| names.contains(&last.trim_start_matches(':')))
+        && path.first().is_some_and(|first| ["::kube", "::runtime", "::watcher"].contains(&first.as_str()))
+        && path.len() > 1
+}
+
+#[test]
+fn only_the_client_crate_starts_watches() {
+    let watches =
+        |name: &&str| Reader::read(&root(name)).iter().any(|reference| starts_a_watch(&reference.to));
+    assert_eq!(CRATES.iter().copied().filter(watches).collect::<Vec<_>>(), ["client"]);
+}

@@ -26,13 +26,13 @@ pub enum ClusterError {
         source: Box<FileError>,
     },
     /// Not in a cluster.
-    #[error("no --kubeconfig is given, and this is no pod with a service account: {}", missing_in_pod(.0))]
+    #[error("no kubeconfig found (set KUBECONFIG or use --kubeconfig), and in-cluster configuration failed: {}", missing_in_pod(.0))]
     InCluster(#[from] InClusterError),
     /// Not where a request can go: kube's client takes it and panics at the first one.
     #[error("{}", invalid_server(.0))]
     Url(String),
     /// The kubeconfig leads elsewhere by now, where nobody asked for these controllers.
-    #[error("the kubeconfig leads to {now} now, and led to {before} at the start")]
+    #[error("the kubeconfig's server changed from {before} to {now}; restart to use it")]
     Moved {
         /// The server at the start.
         before: String,
@@ -58,9 +58,7 @@ pub enum ClusterError {
         reason: String,
     },
     /// Credentials that kube's client panics at.
-    #[error(
-        "no request to {0} can carry the credentials; is there a line end or another control character in the token?"
-    )]
+    #[error("invalid credentials for {0}; check the token for a line ending or another control character")]
     Unsendable(String),
     /// No client for it.
     #[error("cannot use {url}: {}", describe(source))]
@@ -85,7 +83,7 @@ pub enum ClusterError {
         url: String,
     },
     /// It knows us, and does not let us in.
-    #[error("{url} refuses the credentials: {message}")]
+    #[error("{url} rejected the credentials: {message}")]
     Refused {
         /// The server.
         url: String,
@@ -97,7 +95,7 @@ pub enum ClusterError {
 /// What of a pod's environment is not there, by its name.
 pub(super) fn missing_in_pod(error: &InClusterError) -> String {
     let file = |name: &str, source: &std::io::Error| {
-        format!("{SERVICE_ACCOUNT}/{name}: {source}; a pod with automountServiceAccountToken has it")
+        format!("{SERVICE_ACCOUNT}/{name}: {source}; set automountServiceAccountToken: true on the pod")
     };
     match error {
         InClusterError::ReadEnvironmentVariable(source) => {

@@ -19,12 +19,12 @@ pub enum FileError {
     Read(#[from] KubeconfigError),
     /// It does not say which of its contexts is meant.
     #[error(
-        "no current-context is set; `kubectl config use-context NAME` sets one, the file has {}",
+        "no current-context is set; use --context or `kubectl config use-context NAME` (available: {})",
         listed(.0)
     )]
     NoCurrentContext(Vec<String>),
     /// It means a context that it does not have.
-    #[error("the current-context is {name:?}, but the file has {}", listed(known))]
+    #[error("context {name:?} does not exist (available: {})", listed(known))]
     UnknownContext {
         /// What it means.
         name: String,
@@ -32,7 +32,7 @@ pub enum FileError {
         known: Vec<String>,
     },
     /// The context means a cluster that is not there.
-    #[error("the context {context:?} means the cluster {cluster:?}, which the file does not have")]
+    #[error("context {context:?} refers to the undefined cluster {cluster:?}")]
     UnknownCluster {
         /// The context.
         context: String,
@@ -48,7 +48,7 @@ pub enum FileError {
 }
 
 fn listed(names: &[String]) -> String {
-    if names.is_empty() { "no context".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// What a file says.
@@ -107,7 +107,7 @@ async fn from(
         config.proxy_url = environment.proxy_for(&config.cluster_url)?;
     }
     if config.accept_invalid_certs {
-        tracing::warn!("insecure-skip-tls-verify: whoever answers is believed to be the API server");
+        tracing::warn!("insecure-skip-tls-verify is set; the API server's certificate is not verified");
     }
     Ok(Read { config, context })
 }
@@ -135,11 +135,7 @@ fn meant(kubeconfig: &Kubeconfig) -> Result<&Cluster, FileError> {
         && !user.is_empty()
         && !kubeconfig.auth_infos.iter().any(|known| known.name == *user)
     {
-        tracing::warn!(
-            user,
-            context = name,
-            "the kubeconfig does not have this user: no credentials are sent"
-        );
+        tracing::warn!(user, context = name, "user not found in the kubeconfig; sending no credentials");
     }
     Ok(cluster)
 }
@@ -178,14 +174,14 @@ mod tests {
     }
 
     #[rstest]
-    #[case::unset(r#""current-context": "work","#, "", "the file has play, work")]
+    #[case::unset(r#""current-context": "work","#, "", "available: play, work")]
     #[case::empty(r#""current-context": "work""#, r#""current-context": """#, "use-context")]
     #[case::another(
         r#""current-context": "work""#,
         r#""current-context": "wrk""#,
-        "\"wrk\", but the file has play, work"
+        "\"wrk\" does not exist (available: play, work)"
     )]
-    #[case::cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "means the cluster \"reel\"")]
+    #[case::cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "undefined cluster \"reel\"")]
     #[case::server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
     #[tokio::test]
     async fn what_is_missing_is_named(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
@@ -196,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn an_empty_file_has_no_context() {
         let error = read("{}").await.unwrap_err().to_string();
-        assert!(error.contains("the file has no context"), "{error}");
+        assert!(error.contains("available: none"), "{error}");
     }
 
     #[tokio::test]

@@ -211,7 +211,7 @@ async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
             Err(source) if Instant::now() + RETRY >= deadline => {
                 return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
             }
-            Err(error) => tracing::debug!(%error, url, "API server does not answer yet"),
+            Err(error) => tracing::debug!(%error, url, "waiting for the API server"),
         }
         sleep(RETRY).await;
     }
@@ -255,7 +255,7 @@ fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFile
             Ok(Some(file))
         }
         Err(error) if credentials.token.is_some() => {
-            tracing::warn!(%error, "the token file cannot be used; the token beside it in the kubeconfig is");
+            tracing::warn!(%error, "cannot use the token file; using the kubeconfig's inline token");
             Ok(None)
         }
         Err(error) => Err(error),

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 /// A proxy that is no URL.
 #[derive(Debug, thiserror::Error)]
-#[error("the proxy {text:?} of the environment is no URL: {source}")]
+#[error("the proxy {text:?} from the environment is not a valid URL: {source}")]
 pub struct ProxyError {
     text: String,
     source: InvalidUri,

@@ -34,13 +34,13 @@ pub enum TokenFileError {
     #[error("{0} is empty")]
     Empty(PathBuf),
     /// It is no file that can be read again and again.
-    #[error("{0} is no regular file")]
+    #[error("{0} is not a regular file")]
     NoFile(PathBuf),
     /// More is in it than a request can carry.
-    #[error("{0} holds no token: it is longer than {LONGEST} bytes")]
+    #[error("{0} does not contain a valid token: it is longer than {LONGEST} bytes")]
     TooLong(PathBuf),
     /// What is in it can be no token.
-    #[error("{file} holds no token: {source}")]
+    #[error("{file} does not contain a valid token: {source}")]
     Unusable {
         /// The file.
         file: PathBuf,
@@ -76,7 +76,9 @@ impl TokenFile {
             last.read = now;
             match read(&self.path) {
                 Ok(header) => last.header = header,
-                Err(error) => tracing::debug!(%error, "the token that was read before is used on"),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot reload the token file; keeping the previous token")
+                }
             }
         }
         last.header.clone()
@@ -148,13 +150,13 @@ mod tests {
     #[case::nothing("/dev/null")]
     fn what_is_no_file_is_not_read(#[case] path: &str) {
         let error = TokenFile::open(path, Instant::now()).unwrap_err().to_string();
-        assert_eq!(error, format!("{path} is no regular file"));
+        assert_eq!(error, format!("{path} is not a regular file"));
     }
 
     #[rstest]
     #[case::missing(None, "No such file")]
     #[case::empty(Some(" \n"), "is empty")]
-    #[case::several_lines(Some("one\ntwo"), "holds no token")]
+    #[case::several_lines(Some("one\ntwo"), "does not contain a valid token")]
     #[case::huge(Some(&*"x".repeat((1 << 20) + 1)), "longer than 1048576 bytes")]
     fn a_file_without_a_token_is_named(#[case] content: Option<&str>, #[case] part: &str) {
         let dir = tempfile::tempdir().unwrap();

@@ -79,10 +79,14 @@ impl RequestMetrics {
         };
         registry.register("rest_client_requests", "Requests to the API server", new.answers.clone());
         for (name, help, family) in [
-            ("request_duration_seconds", "From a request to the head of its answer", &new.duration),
-            ("request_size_bytes", "Bodies of requests", &new.sent),
-            ("response_size_bytes", "Bodies of answers, but for those of watches", &new.received),
-            ("rate_limiter_duration_seconds", "Waits for --kube-api-qps", &new.limited),
+            ("request_duration_seconds", "Time from a request to its response headers", &new.duration),
+            ("request_size_bytes", "Request body size", &new.sent),
+            ("response_size_bytes", "Response body size, excluding watches", &new.received),
+            (
+                "rate_limiter_duration_seconds",
+                "Time spent waiting for the --kube-api-qps limit",
+                &new.limited,
+            ),
         ] {
             registry.register(format!("rest_client_{name}"), help, family.clone());
         }

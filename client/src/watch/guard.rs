@@ -321,7 +321,7 @@ impl Guard {
         version: &str,
     ) -> Result<Response<Answer>, WatchError> {
         if self.ended_at_once(version) {
-            return Err(WatchError::Broken("the watch ended as soon as it began".to_owned()));
+            return Err(WatchError::Broken("the watch closed immediately".to_owned()));
         }
         let (is_back, expired, check) = {
             let mut known = self.known.lock();
@@ -331,7 +331,7 @@ impl Guard {
             return Ok(gone(&message));
         }
         if is_back {
-            return Ok(gone("the server was put back to an earlier state"));
+            return Ok(gone("the server was restored to an earlier state"));
         }
         if check {
             let now = list_meta(&request::probe(client, path, query).await?)?.resource_version;
@@ -340,7 +340,7 @@ impl Guard {
             known.check = false;
             if is_before(&now, version) {
                 known.back = Some((version.to_owned(), now));
-                return Ok(gone("the server was put back to an earlier state"));
+                return Ok(gone("the server was restored to an earlier state"));
             }
         }
         let only_metadata = self.partial.as_ref().is_some_and(|partial| partial.load(Ordering::Relaxed));
@@ -394,7 +394,7 @@ fn list_meta(body: &[u8]) -> Result<ListMeta, WatchError> {
     let meta: ListMeta =
         partial::metadata(body).map_err(|error| WatchError::Unreadable(error.to_string()))?;
     if meta.resource_version.is_empty() {
-        return Err(WatchError::Unreadable("a list without a version".to_owned()));
+        return Err(WatchError::Unreadable("the list has no resourceVersion".to_owned()));
     }
     Ok(meta)
 }
@@ -449,7 +449,7 @@ impl WatchBody {
             None => self.line + data.len(),
         };
         if self.line > LONGEST_LINE {
-            return Err(BrokenOff("a line has no end".to_owned()));
+            return Err(BrokenOff("a watch event exceeds 64 MiB".to_owned()));
         }
         Ok(self.lines.take(data))
     }
@@ -462,7 +462,7 @@ impl WatchBody {
             self.guard.works();
         }
         let overdue = self.overdue.as_mut().poll(context);
-        overdue.map(|()| BrokenOff("the server does not end the watch in time".to_owned()))
+        overdue.map(|()| BrokenOff("the watch outlived its timeout".to_owned()))
     }
 }
 

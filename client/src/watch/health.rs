@@ -15,7 +15,7 @@ use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
 
 use super::guard::{Guard, Observer};
-use crate::api::WatchError;
+use crate::api::{RequestError, WatchError};
 use crate::objects::ObjectKind;
 
 /// The state of all watches that were created with [`guard`](Self::guard). Clones share it.
@@ -87,6 +87,23 @@ impl WatchHealth {
             .filter(|watch| watch.guard.strong_count() > 0)
             .filter_map(failure)
             .collect()
+    }
+
+    /// Waits until a watch is rejected outright or has been failing for `patience`. For commands, which must not wait forever.
+    pub async fn gives_up(&self, patience: Duration) -> WatchFailure {
+        let is_final = |failure: &WatchFailure| {
+            failure.duration >= patience
+                || matches!(
+                    failure.error,
+                    WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::NotFound(_))
+                )
+        };
+        loop {
+            if let Some(failure) = self.failures().into_iter().find(is_final) {
+                return failure;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 
     /// Reopens every watch at its last version, without a list.

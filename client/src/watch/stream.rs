@@ -306,7 +306,7 @@ fn of_client(guard: &Guard, error: kube::Error) -> WatchError {
         // kube takes a line that is no event for a `Status`; one without a code is none either.
         kube::Error::Api(status) if status.code == 0 => {
             guard.cut();
-            WatchError::Unreadable("no event".to_owned())
+            WatchError::Unreadable("not a watch event".to_owned())
         }
         kube::Error::Api(status) => request_error_of(&kube::Error::Api(status)).into(),
         error => RequestError::Unreachable(with_causes(&error)).into(),

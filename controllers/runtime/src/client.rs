@@ -100,7 +100,7 @@ impl KubeApi {
             }
         };
         let (status, after, body) =
-            answer.ok_or_else(|| RequestError::Unreachable(format!("none within {TIMEOUT:?}")))??;
+            answer.ok_or_else(|| RequestError::Unreachable(format!("timed out after {TIMEOUT:?}")))??;
         if status == StatusCode::TOO_MANY_REQUESTS {
             permit.refused();
         } else {
@@ -138,7 +138,7 @@ impl KubeApi {
 
 #[allow(clippy::needless_pass_by_value)] // as `map_err` gives it
 fn unreadable(error: serde_json::Error) -> RequestError {
-    RequestError::Unknown(format!("unreadable answer: {error}"))
+    RequestError::Unknown(format!("invalid response: {error}"))
 }
 
 impl ApiServer for KubeApi {
@@ -162,7 +162,9 @@ impl ApiServer for KubeApi {
             let metadata: ReplyMeta = partial::metadata(&answer).map_err(unreadable)?;
             let stored = matches!(write.verb, Verb::Create | Verb::Update);
             if stored && (metadata.uid.is_empty() || metadata.resource_version.is_empty()) {
-                return Err(RequestError::Unknown("the answer does not say what was stored".to_owned()));
+                return Err(RequestError::Unknown(
+                    "the response does not identify the stored object".to_owned(),
+                ));
             }
             Ok(Reply { metadata })
         }
@@ -432,7 +434,7 @@ mod tests {
             "a line of the log is one line"
         );
         let refused = request_error(StatusCode::BAD_GATEWAY, None, b"<html>\n<p>\nBad gateway\x1b[31m");
-        assert_eq!(refused.to_string(), "unclear answer: 502 Bad Gateway: <html> <p> Bad gateway [31m");
+        assert_eq!(refused.to_string(), "unexpected response: 502 Bad Gateway: <html> <p> Bad gateway [31m");
         let body = br#"{"reason":"Forbidden","details":{"causes":[{"reason":"NamespaceTerminating"}]}}"#;
         assert_eq!(request_error(StatusCode::FORBIDDEN, None, body), RequestError::NamespaceTerminating);
         let never = Some(Duration::from_secs(u64::MAX));

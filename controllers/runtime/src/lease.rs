@@ -248,10 +248,10 @@ impl Election {
         TermEnd::Overdue(match &self.failed {
             Some(failed) => format!("it was not renewed within {renew_deadline:?}: {failed}"),
             None if gone > *retry_period + STALL => format!(
-                "it was not renewed within {renew_deadline:?}, for this process did not run, or hardly, for {gone:.1?} (stopped, suspended, or without CPU time)"
+                "it was not renewed within {renew_deadline:?}: this process did not run for {gone:.1?} (stopped, suspended or starved of CPU)"
             ),
             None => {
-                format!("it was not renewed within {renew_deadline:?}: others wrote it each time in between")
+                format!("it was not renewed within {renew_deadline:?}: every update conflicted")
             }
         })
     }
@@ -268,7 +268,7 @@ impl Election {
             Ok(Err(error)) => request_error_of(&error),
             // It had no fair chance, and what comes of it is told.
             Err(_) if within < LAST_ATTEMPT => return None,
-            Err(_) => RequestError::Unreachable(format!("none within {within:.1?}")),
+            Err(_) => RequestError::Unreachable(format!("timed out after {within:.1?}")),
         };
         self.failed = Some(error.to_string());
         let about = About { verb: Some(verb), ..About::default() };
@@ -282,7 +282,7 @@ impl Election {
         let lease = self.api.get_opt(&self.candidate.name).await?;
         let stale = self.watches.failures().iter().any(|failure| failure.stale);
         let Some(lease) = lease else {
-            if stale {
+            if stale && self.leadership.check().is_err() {
                 return Ok(Attempt::Stale);
             }
             let spec = next(None, &self.candidate, Timestamp::now(), false);
@@ -333,7 +333,7 @@ impl Election {
                 );
             }
             Err(_) => tracing::warn!(
-                why = "no answer",
+                why = "timed out",
                 "cannot release the lease; another replica can take it when it has expired"
             ),
         }

@@ -35,7 +35,7 @@ use crate::reconcile::outbox::Outbox;
 use crate::reconcile::report::look;
 use crate::reconcile::runner::{self, Queue, Requests};
 use crate::report::cause::Cause;
-use crate::report::events::Reporter;
+use crate::report::events::{REPEAT_WARNINGS, Reporter};
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::metrics::Measured;
@@ -232,8 +232,9 @@ impl Set {
                     Some(ended) => ended?,
                     None => return Ok(()),
                 },
+                () = tokio::time::sleep(REPEAT_WARNINGS) => self.feed.repeat_warnings(),
                 () = &mut overdue => {
-                    tracing::warn!("the server does not answer; what was sent to it is not waited for");
+                    tracing::warn!("shutting down with requests still in flight");
                     runners.shutdown().await;
                     return Ok(());
                 }

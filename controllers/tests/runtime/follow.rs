@@ -169,10 +169,10 @@ async fn an_expired_version_calls_for_a_list() {
         [
             "list",
             "end",
-            "failed: the version to continue from has expired: too old",
+            "failed: resource version expired: too old",
             "list",
             "end",
-            "failed: the version to continue from has expired: too old as well",
+            "failed: resource version expired: too old as well",
             "list",
             "end",
         ]
@@ -200,7 +200,7 @@ async fn a_list_that_expires_between_its_pages_starts_anew() {
         (200, EMPTY),
     ]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    assert_eq!(heard, ["list", "failed: the version to continue from has expired: old", "list", "end"]);
+    assert_eq!(heard, ["list", "failed: resource version expired: old", "list", "end"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,7 +208,7 @@ async fn a_list_that_expires_before_its_first_page_starts_anew() {
     let old = (410, r#"{"kind":"Status","code":410,"reason":"Expired","message":"old"}"#);
     let script = Script::new(&[old, old, (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    let failed = "failed: the version to continue from has expired: old";
+    let failed = "failed: resource version expired: old";
     assert_eq!(heard, ["list", failed, "list", failed, "list", "end"]);
 }
 
@@ -271,7 +271,7 @@ async fn an_object_that_cannot_be_read_is_named_and_passed_over() {
     let script = Script::new(&[(200, list), (200, list), (200, &events)]);
     let mut heard = taken(&script, ObjectKind::Pods).await;
     let told = heard.remove(1);
-    assert!(told.starts_with("failed: unreadable answer: invalid type: integer `7`"), "{told}");
+    assert!(told.starts_with("failed: invalid response: invalid type: integer `7`"), "{told}");
     assert_eq!(heard, ["list", "list", "unreadable n/bad", "seen 3", "end", "unreadable n/odd", "seen 9"]);
 }
 
@@ -287,7 +287,7 @@ async fn an_event_that_cannot_be_read_is_asked_for_once_more_and_named() {
     ]);
     let mut heard = taken(&script, ObjectKind::Pods).await;
     let told = heard.remove(3);
-    assert!(told.starts_with("failed: unreadable answer"), "{told}");
+    assert!(told.starts_with("failed: invalid response"), "{told}");
     assert_eq!(heard, ["list", "end", "seen 6", "unreadable n/odd", "seen 9", "unreadable n/odd"]);
     let asked = script.asked.lock();
     assert!(asked[2].ends_with("resourceVersion=6"), "from the last that could be read: {asked:?}");
@@ -310,7 +310,7 @@ async fn an_event_may_begin_with_its_object() {
         (200, LATER),
     ]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    let failed = "failed: the version to continue from has expired: too old";
+    let failed = "failed: resource version expired: too old";
     assert_eq!(heard, ["list", "end", "seen 6", "seen 7", "gone 8", failed, "list", "end"]);
     assert!(script.asked.lock()[2].ends_with("resourceVersion=9"), "the bookmark counts");
 }
@@ -331,7 +331,7 @@ async fn a_line_that_is_no_event_is_told_and_the_watch_goes_on_from_the_last_tha
         let script =
             Script::new(&[(200, EMPTY), (200, &(pod("ADDED", "a", 6) + line + "\n" + &lost)), (200, &lost)]);
         let heard = taken(&script, ObjectKind::Pods).await;
-        assert!(heard[3].starts_with("failed: unreadable answer: "), "{line}: {heard:?}");
+        assert!(heard[3].starts_with("failed: invalid response: "), "{line}: {heard:?}");
         // What came after the line comes again, and the line with it, if it was an event.
         assert_eq!(
             heard.iter().filter(|word| !word.starts_with("failed")).collect::<Vec<_>>(),
@@ -358,7 +358,7 @@ async fn a_line_without_end_is_cut_off() {
     let endless = "x".repeat((64 << 20) + 1);
     let script = Script::new(&[(200, EMPTY), (200, &endless), (200, &pod("ADDED", "a", 6))]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    assert!(heard[2].ends_with("a line has no end"), "{heard:?}");
+    assert!(heard[2].ends_with("a watch event exceeds 64 MiB"), "{heard:?}");
     assert_eq!(heard.last().unwrap(), "seen 6");
 }
 
@@ -382,7 +382,7 @@ async fn an_error_without_a_code_is_told_by_what_it_says() {
         "{heard:?}"
     );
     assert!(heard.iter().any(|word| word == "seen 6"), "{heard:?}");
-    let expired = "failed: the version to continue from has expired: too old";
+    let expired = "failed: resource version expired: too old";
     assert_eq!(heard[heard.len() - 3..], [expired, "list", "end"], "{heard:?}");
     assert_eq!(heard.iter().filter(|word| **word == expired).count(), 1, "{heard:?}");
 }
@@ -391,7 +391,7 @@ async fn an_error_without_a_code_is_told_by_what_it_says() {
 async fn an_answer_without_a_version_is_no_empty_list() {
     let script = Script::new(&[(200, "{}"), (200, r#"{"kind":"Status","metadata":{}}"#), (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    let failed = "failed: unreadable answer: a list without a version";
+    let failed = "failed: invalid response: the list has no resourceVersion";
     assert_eq!(heard, ["list", failed, "list", failed, "list", "end"]);
 }
 
@@ -425,8 +425,8 @@ async fn a_server_that_was_put_back_is_listed_anew() {
             "list",
             "seen 80",
             "end",
-            "failed: the connection broke off: the watch ended as soon as it began",
-            "failed: the server's versions went back from 90 to 50",
+            "failed: connection closed: the watch closed immediately",
+            "failed: resource version went back from 90 to 50",
             "list",
             "restored",
             "seen 40",
@@ -436,6 +436,6 @@ async fn a_server_that_was_put_back_is_listed_anew() {
     // It may show only by an event.
     let script = Script::new(&[(200, EMPTY), (200, &pod("ADDED", "a", 4)), (200, EMPTY)]);
     let heard = taken(&script, ObjectKind::Pods).await;
-    let failed = "failed: the server's versions went back from 5 to 4";
+    let failed = "failed: resource version went back from 5 to 4";
     assert_eq!(heard, ["list", "end", "seen 4", failed, "list", "end"]);
 }

@@ -206,7 +206,7 @@ async fn a_server_that_was_put_back_is_believed() {
     // All three are asked after their watches ended; then the server goes on.
     *script.at.lock() = [50, 50, 50].into();
     let followed = Followed::new(&script);
-    followed.until("the watch goes on", |k| known(k, "a") == Some((51, "10.96.0.5".to_owned()))).await;
+    followed.until("the watch has resumed", |k| known(k, "a") == Some((51, "10.96.0.5".to_owned()))).await;
     for (kind, name) in [(EntryKind::Address, "10.96.0.8"), (EntryKind::Port, "30005")] {
         followed
             .until("the entry is that of then", |k| {

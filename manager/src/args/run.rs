@@ -22,12 +22,11 @@ pub struct RunArgs {
     /// The port for people and scrapers.
     #[command(flatten)]
     pub serving: ServingArgs,
-    /// Serve a page to look at on the secure port, at /page/: addresses, node ports, Services and reconciles. It is shown
-    /// to whoever may get the path /page/.
+    /// Serve the web UI at /page/ on the secure port. Viewers need permission to get the path /page/.
     #[arg(long, env = "SCM_PAGE")]
     pub page: bool,
-    /// Names of hosts by which the page is reached, as those of an Ingress; without them by addresses and as localhost alone:
-    /// another name could have been pointed here by anybody.
+    /// Host names under which the web UI may be reached, such as those of an Ingress. IP addresses and localhost are
+    /// always allowed.
     #[arg(long, env = "SCM_PAGE_HOSTS", value_name = "HOST[,HOST]", value_delimiter = ',', requires = "page", value_parser = host_name)]
     pub page_hosts: Vec<String>,
     /// How much is done at once.
@@ -36,11 +35,11 @@ pub struct RunArgs {
     /// How fast requests go out.
     #[command(flatten)]
     pub rate: RateArgs,
-    /// Plan, and write nothing: what would be written for longer than --shadow-grace is logged once and counted. Runs
-    /// beside the controllers that write, without their Lease.
+    /// Write nothing; log and count each difference that lasts longer than --shadow-grace. Runs alongside the active
+    /// controllers and takes no Lease.
     #[arg(long, env = "SCM_SHADOW")]
     pub shadow: bool,
-    /// How long a difference has to last before it is told with --shadow.
+    /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "30s")]
     pub shadow_grace: GoDuration,
     /// Addresses and node ports.
@@ -49,8 +48,7 @@ pub struct RunArgs {
     /// One of several replicas.
     #[command(flatten)]
     pub lease: LeaseArgs,
-    /// File with a TracingConfiguration, as kube-apiserver reads it: where traces of reconciles go over OTLP, and how many
-    /// of a million; without it there are none.
+    /// File with a TracingConfiguration, in kube-apiserver's format, for exporting reconcile traces over OTLP.
     #[arg(long, env = "SCM_TRACING_CONFIG_FILE", value_name = "FILE", help_heading = "Logging")]
     pub tracing_config_file: Option<PathBuf>,
     /// The log.
@@ -64,7 +62,7 @@ pub struct DiffArgs {
     /// The API server.
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Only differences of objects in this namespace are told.
+    /// Report only differences in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// Which controllers plan.
@@ -73,10 +71,10 @@ pub struct DiffArgs {
     /// How much is done at once.
     #[command(flatten)]
     pub sync: SyncArgs,
-    /// How long a difference has to last before it is told.
+    /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "5s")]
     pub shadow_grace: GoDuration,
-    /// Range of node ports of a cluster that has no NodePortRange objects.
+    /// Node port range to use when the cluster has no NodePortRange objects.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -93,20 +91,20 @@ pub struct DiffArgs {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Secure port")]
 pub struct ServingArgs {
-    /// HTTPS port for /metrics, /livez, /readyz and /debug; 0 takes any free one.
+    /// HTTPS port for /metrics, /livez, /readyz and /debug; 0 picks a free port.
     #[arg(long, env = "SCM_SECURE_PORT", value_name = "PORT", default_value_t = 10257)]
     pub secure_port: u16,
-    /// Address of that port; 0.0.0.0 or :: for all addresses of both families.
+    /// Address to listen on; 0.0.0.0 or :: for all addresses of both families.
     #[arg(long, env = "SCM_BIND_ADDRESS", value_name = "ADDRESS", default_value = "127.0.0.1")]
     pub bind_address: IpAddr,
-    /// File with its certificate and the chain after it, PEM; without one a certificate is made at each start.
+    /// PEM file with the serving certificate and its chain. By default a certificate is generated at start-up.
     #[arg(long, env = "SCM_TLS_CERT_FILE", value_name = "FILE", requires = "tls_private_key_file")]
     pub tls_cert_file: Option<PathBuf>,
-    /// File with the key of that certificate, PEM.
+    /// PEM file with the private key for --tls-cert-file.
     #[arg(long, env = "SCM_TLS_PRIVATE_KEY_FILE", value_name = "FILE", requires = "tls_cert_file")]
     pub tls_private_key_file: Option<PathBuf>,
-    /// Paths that are answered to anybody; a `*` at the end stands for all that begin so. For others, the API server is
-    /// asked who the caller is (TokenReview) and whether they may (SubjectAccessReview).
+    /// Paths that need no authorization; a trailing `*` matches any suffix. Other requests are checked with a TokenReview
+    /// and a SubjectAccessReview.
     #[arg(
         long,
         env = "SCM_AUTHORIZATION_ALWAYS_ALLOW_PATHS",
@@ -121,16 +119,16 @@ pub struct ServingArgs {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Controllers")]
 pub struct SyncArgs {
-    /// Services whose EndpointSlices are synced at once.
+    /// Number of Services whose EndpointSlices are synced concurrently.
     #[arg(long, env = "SCM_CONCURRENT_SERVICE_ENDPOINT_SYNCS", value_name = "N", default_value = "8")]
     pub concurrent_service_endpoint_syncs: NonZeroU16,
-    /// Services whose Endpoints are synced at once.
+    /// Number of Services whose Endpoints are synced concurrently.
     #[arg(long, env = "SCM_CONCURRENT_ENDPOINT_SYNCS", value_name = "N", default_value = "8")]
     pub concurrent_endpoint_syncs: NonZeroU16,
-    /// The most endpoints in one EndpointSlice, up to 1000.
+    /// Maximum number of endpoints in an EndpointSlice, up to 1000.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100", value_parser = up_to_a_thousand)]
     pub max_endpoints_per_slice: NonZeroU16,
-    /// How long changes of pods are gathered before EndpointSlices are written.
+    /// How long to batch pod changes before writing EndpointSlices.
     #[arg(
         long,
         env = "SCM_ENDPOINTSLICE_UPDATES_BATCH_PERIOD",
@@ -138,10 +136,10 @@ pub struct SyncArgs {
         default_value = "0s"
     )]
     pub endpointslice_updates_batch_period: GoDuration,
-    /// How long changes of pods are gathered before Endpoints are written.
+    /// How long to batch pod changes before writing Endpoints.
     #[arg(long, env = "SCM_ENDPOINT_UPDATES_BATCH_PERIOD", value_name = "DURATION", default_value = "0s")]
     pub endpoint_updates_batch_period: GoDuration,
-    /// Endpoints objects that are mirrored at once.
+    /// Number of Endpoints objects that are mirrored concurrently.
     #[arg(
         long,
         env = "SCM_MIRRORING_CONCURRENT_SERVICE_ENDPOINT_SYNCS",
@@ -149,10 +147,10 @@ pub struct SyncArgs {
         default_value = "5"
     )]
     pub mirroring_concurrent_service_endpoint_syncs: NonZeroU16,
-    /// The most endpoints that are mirrored of one subset, up to 1000.
+    /// Maximum number of endpoints mirrored per subset, up to 1000.
     #[arg(long, env = "SCM_MIRRORING_MAX_ENDPOINTS_PER_SUBSET", value_name = "N", default_value = "1000", value_parser = up_to_a_thousand)]
     pub mirroring_max_endpoints_per_subset: NonZeroU16,
-    /// How long changes of mirrored slices are gathered before they are put right.
+    /// How long to batch changes to mirrored EndpointSlices before correcting them.
     #[arg(
         long,
         env = "SCM_MIRRORING_ENDPOINTSLICE_UPDATES_BATCH_PERIOD",
@@ -173,15 +171,14 @@ fn up_to_a_thousand(text: &str) -> Result<NonZeroU16, String> {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Addresses and node ports")]
 pub struct LedgerArgs {
-    /// What the audits do about what they find: count it, tell it in Events too, or put right what no living object can
-    /// lose by.
+    /// Action on audit findings.
     #[arg(long, env = "SCM_REPAIR", value_name = "HOW", default_value = "safe")]
     pub repair: RepairMode,
-    /// Put a finalizer on IPAddresses while a Service has them (with --repair=safe): one that is deleted stays, and nobody
-    /// else can take it. Run once without this flag before you remove the controllers: that takes it off again.
+    /// Add a finalizer to IPAddresses that are in use, so that deleting one does not free it (needs --repair=safe). Before
+    /// uninstalling, run once without this flag to remove the finalizers.
     #[arg(long, env = "SCM_PROTECT_ADDRESSES")]
     pub protect_addresses: bool,
-    /// Range of node ports of a cluster that has no NodePortRange objects.
+    /// Node port range to use when the cluster has no NodePortRange objects.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -194,11 +191,11 @@ pub struct LedgerArgs {
 /// What the audits do about what they find.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RepairMode {
-    /// Count it.
+    /// Only update metrics.
     Off,
-    /// Tell it in Events, too.
+    /// Also emit Events.
     Report,
-    /// And put right what no living object can lose by.
+    /// Also recreate missing records and delete orphaned ones.
     Safe,
 }
 
@@ -206,10 +203,10 @@ pub enum RepairMode {
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Requests")]
 pub struct RateArgs {
-    /// Requests a second to the API server over time; 0 leaves the limit to the server's priority and fairness.
+    /// Sustained requests per second to the API server; 0 leaves throttling to API Priority and Fairness.
     #[arg(long, env = "SCM_KUBE_API_QPS", value_name = "N", default_value = "1000", value_parser = rate)]
     pub kube_api_qps: f64,
-    /// Requests to the API server at once before that limit holds.
+    /// Requests allowed in a burst above --kube-api-qps.
     #[arg(long, env = "SCM_KUBE_API_BURST", value_name = "N", default_value_t = 2000)]
     pub kube_api_burst: u32,
 }
@@ -229,24 +226,24 @@ fn rate(text: &str) -> Result<f64, String> {
     let number: Option<f64> = text.parse().ok();
     number
         .filter(|number| number.is_finite() && *number >= 0.0)
-        .ok_or_else(|| "it must be a number from 0".to_owned())
+        .ok_or_else(|| "it must be a non-negative number".to_owned())
 }
 
 /// How replicas agree which of them works.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Leader election")]
 pub struct LeaseArgs {
-    /// Whether to work only while holding the Lease.
+    /// Run the controllers only while holding the Lease.
     #[arg(long, env = "SCM_LEADER_ELECT", value_name = "BOOL", default_value_t = true, action = ArgAction::Set,
         num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub leader_elect: bool,
-    /// How long a lease holds without being renewed.
+    /// How long standbys wait after the last renewal before taking over; rounded up to whole seconds.
     #[arg(long, env = "SCM_LEADER_ELECT_LEASE_DURATION", value_name = "DURATION", default_value = "15s")]
     pub leader_elect_lease_duration: GoDuration,
-    /// How long the leader tries to renew before it stops working.
+    /// How long the leader tries to renew the Lease before it exits.
     #[arg(long, env = "SCM_LEADER_ELECT_RENEW_DEADLINE", value_name = "DURATION", default_value = "10s")]
     pub leader_elect_renew_deadline: GoDuration,
-    /// How long to wait between two tries.
+    /// Interval between attempts to acquire or renew the Lease.
     #[arg(long, env = "SCM_LEADER_ELECT_RETRY_PERIOD", value_name = "DURATION", default_value = "2s")]
     pub leader_elect_retry_period: GoDuration,
     /// Name of the Lease.

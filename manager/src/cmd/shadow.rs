@@ -110,6 +110,7 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
         &settings,
     );
     let (ready, listed, grace) = (settings.ready.clone(), settings.readiness.clone(), args.shadow_grace.0);
+    let watches = settings.metrics.watches().health().clone();
     let work = shutdown.child_token();
     let ledger = tokio::spawn(controllers::start_ledger(shadow.clone(), of_ledger, work.clone()));
     let running = tokio::spawn(runtime::start(shadow, settings, work.clone()));
@@ -131,6 +132,10 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
     tokio::select! {
         () = looked => {}
         () = shutdown.cancelled() => return Err(CommandError::NotCompared),
+        failure = watches.gives_up(std::time::Duration::from_secs(30)) => {
+            let source = Box::new(kube::Error::Service(failure.into()));
+            return Err(cluster::ClusterError::Client { url: "the API server".to_owned(), source }.into());
+        }
         ended = &mut running => {
             ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
         }

@@ -33,9 +33,7 @@ pub enum TracingConfigError {
         kind: String,
     },
     /// An endpoint that cannot be used.
-    #[error(
-        "endpoint: {0:?} is no HOST:PORT; spans go over gRPC without TLS, as from the components of Kubernetes"
-    )]
+    #[error("endpoint: {0:?} is not HOST:PORT; spans are sent over gRPC without TLS")]
     Endpoint(String),
     /// A rate out of range.
     #[error("samplingRatePerMillion: {0} is not 0 to 1000000")]
@@ -112,9 +110,9 @@ mod tests {
     #[case("endpoint: 10.0.0.1:4317", Ok("http://10.0.0.1:4317/"))]
     #[case("endpoint: '[fd00::1]:4317'", Ok("http://[fd00::1]:4317/"))]
     #[case("endpoint: dns:///collector.monitoring:4317", Ok("http://collector.monitoring:4317/"))]
-    #[case("endpoint: https://collector:4317", Err("endpoint: \"https://collector:4317\" is no HOST:PORT"))]
-    #[case("endpoint: unix:///run/otel", Err("endpoint: \"unix:///run/otel\" is no HOST:PORT"))]
-    #[case("endpoint: collector", Err("endpoint: \"collector\" is no HOST:PORT"))]
+    #[case("endpoint: https://collector:4317", Err("endpoint: \"https://collector:4317\" is not HOST:PORT"))]
+    #[case("endpoint: unix:///run/otel", Err("endpoint: \"unix:///run/otel\" is not HOST:PORT"))]
+    #[case("endpoint: collector", Err("endpoint: \"collector\" is not HOST:PORT"))]
     #[case("samplingRatePerMillion: -1", Err("samplingRatePerMillion: -1 is not"))]
     #[case("samplingRatePerMillion: 1000001", Err("samplingRatePerMillion: 1000001 is not"))]
     #[case("samplingRate: 5", Err("samplingRate"))]

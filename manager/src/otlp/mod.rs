@@ -47,7 +47,7 @@ pub struct OtlpError {
 #[derive(Debug, thiserror::Error)]
 pub enum TracingError {
     /// The file cannot be read.
-    #[error("cannot read {}: {source}; --tracing-config-file names it", .file.display())]
+    #[error("cannot read --tracing-config-file {}: {source}", .file.display())]
     File {
         /// Which.
         file: PathBuf,
@@ -157,7 +157,7 @@ async fn send_all(
                     tracing::warn!(
                         endpoint,
                         lost,
-                        "spans are lost: the collector took too long, or too many came"
+                        "dropped spans: the export queue was full or the collector timed out"
                     );
                 }
                 if std::mem::take(&mut fails) {
@@ -167,7 +167,7 @@ async fn send_all(
             Err(error) => {
                 *lost.lock() += spans;
                 if !std::mem::replace(&mut fails, true) {
-                    tracing::warn!(endpoint, why = %error, "spans cannot be sent; they are dropped until that works");
+                    tracing::warn!(endpoint, why = %error, "failed to export spans; dropping them until the collector recovers");
                 }
             }
         }

@@ -52,7 +52,7 @@ fn spans(reconcile: &Reconcile<'_>, now: SystemTime, scope: &InstrumentationScop
     let at = |offset: Duration| began + offset;
     let mut whole = of.span(0, "reconcile".into(), (began, now), SpanKind::Internal, about(reconcile));
     if reconcile.failed > 0 {
-        whole.status = Status::error(format!("{} writes were not carried out", reconcile.failed));
+        whole.status = Status::error(format!("{} writes failed", reconcile.failed));
     }
     let looked = gathering + queued;
     let parts = [

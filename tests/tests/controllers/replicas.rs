@@ -91,7 +91,7 @@ async fn a_leader_that_was_stopped_does_not_write_when_it_wakes() {
     assert!(!status.success());
     assert_eq!(slices(&server, POD_COUNT).await, made, "{said}");
     assert!(said.contains("this process did not run"), "{said}");
-    assert!(said.contains("what was left to write is dropped"), "{said}");
+    assert!(said.contains("pending writes are left to the next leader"), "{said}");
     let waits = next.output();
     assert!(waits.contains("another replica leads") && waits.contains(&first), "{waits}");
     next.terminate().await.unwrap();

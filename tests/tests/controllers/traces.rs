@@ -128,7 +128,7 @@ async fn a_file_that_says_what_cannot_be_done_is_refused_in_one_line() {
     std::fs::write(&file, "apiVersion: v1\nkind: Pod\n").unwrap();
     for (file, part) in [
         (&file, "is not apiserver.config.k8s.io/v1"),
-        (&dir.path().join("none"), "--tracing-config-file names it"),
+        (&dir.path().join("none"), "cannot read --tracing-config-file"),
     ] {
         let kubeconfig = dir.path().join("kubeconfig");
         let mut command = tokio::process::Command::new(BINARY);

@@ -140,7 +140,7 @@ async fn a_data_directory_that_was_damaged() {
 #[tokio::test]
 async fn an_api_server_that_cannot_be_used() {
     let said = fails(&["run", "--secure-port", "0", "--kubeconfig", "/nowhere/kubeconfig"]).await;
-    assert!(said.contains("--kubeconfig /nowhere/kubeconfig"), "{said}");
+    assert!(said.contains("kubeconfig /nowhere/kubeconfig"), "{said}");
     let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
@@ -149,7 +149,7 @@ async fn an_api_server_that_cannot_be_used() {
     let said =
         fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", file.to_str().unwrap()])
             .await;
-    assert!(said.contains("refuses the credentials"), "{said}");
+    assert!(said.contains("rejected the credentials"), "{said}");
     lab.stop().await.unwrap();
 }
 
@@ -186,9 +186,9 @@ async fn a_kubeconfig_that_cannot_be_meant() {
     let file = dir.path().join("kubeconfig");
     let path = file.to_str().unwrap();
     for (text, part) in [
-        (kubeconfig_text("http://127.0.0.1:1") + "kind: Config\n", format!("--kubeconfig {path}: ")),
-        ("users: [\nclusters: }\n".to_owned(), format!("--kubeconfig {path}: ")),
-        (kubeconfig_text("apiserver"), "\"apiserver\" is no http or https URL".to_owned()),
+        (kubeconfig_text("http://127.0.0.1:1") + "kind: Config\n", format!("kubeconfig {path}: ")),
+        ("users: [\nclusters: }\n".to_owned(), format!("kubeconfig {path}: ")),
+        (kubeconfig_text("apiserver"), "\"apiserver\" is not a valid http or https URL".to_owned()),
     ] {
         std::fs::write(&file, text).unwrap();
         let said = fails(&["run", "--secure-port", "0", "--leader-elect=false", "--kubeconfig", path]).await;

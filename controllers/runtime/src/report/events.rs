@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use serde_json::json;
 use service_client::backoff::Backoff;
@@ -21,6 +22,8 @@ use crate::keys;
 
 /// So many Events may wait; more are dropped and counted.
 const WAITING: usize = 1000;
+/// How often a warning that still applies is emitted again. By default an API server keeps an Event for an hour.
+pub const REPEAT_WARNINGS: Duration = Duration::from_mins(30);
 /// Attempts per Event, as in client-go.
 const ATTEMPTS: u32 = 12;
 /// Bytes of an object's name that fit into an Event's name before the timestamp.
@@ -81,7 +84,7 @@ impl Reporter {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             // The more there are, the less the next one says.
             if dropped.is_power_of_two() {
-                tracing::warn!(dropped, "Events are dropped: too many wait");
+                tracing::warn!(dropped, "Event queue is full; dropping Events");
             }
         }
     }

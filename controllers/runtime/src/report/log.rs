@@ -14,7 +14,7 @@ use super::failures::{Failures, Over, Say, Span, Subject};
 use super::lines::{Named, line_of};
 
 /// What is said where the trouble is over because nobody needs any more what failed.
-const MOOT: &str = "what failed is not needed any more";
+const MOOT: &str = "the failed request is no longer needed";
 
 /// What a failed request was about; what does not apply is left out of the line.
 #[derive(Clone, Copy, Debug, Default)]

@@ -129,7 +129,7 @@ impl Event {
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("", "start of the controller"),
-            Self::Restored => ("", "return of the server to an earlier state"),
+            Self::Restored => ("", "restore of the API server"),
             Self::Packing => ("", "packing"),
             Self::ServiceAdded => ("service", "added"),
             Self::ServiceChanged => ("service", "changed"),
@@ -143,8 +143,8 @@ impl Event {
             Self::NodeChanged => ("node", "added or changed"),
             Self::NodeDeleted => ("node", "deleted"),
             Self::ZoneShares => ("", "change of the zones' CPU"),
-            Self::SliceChanged => ("endpointslice", "changed by somebody else"),
-            Self::SliceDeleted => ("endpointslice", "deleted by somebody else"),
+            Self::SliceChanged => ("endpointslice", "changed by another client"),
+            Self::SliceDeleted => ("endpointslice", "deleted by another client"),
             Self::EndpointsChanged => ("endpoints", "changed"),
             Self::EndpointsDeleted => ("endpoints", "deleted"),
             Self::RangeChanged => ("", "service CIDRs or addresses"),
@@ -154,10 +154,10 @@ impl Event {
             Self::NodePortAdded => ("nodeport", "added"),
             Self::NodePortChanged => ("nodeport", "changed"),
             Self::NodePortDeleted => ("nodeport", "deleted"),
-            Self::CameFree => ("", "a value that came free"),
-            Self::RangesOrPools => ("", "a range or pool that changed"),
-            Self::Fill => ("", "values taken or given back"),
-            Self::Time => ("", "a look after a while"),
+            Self::CameFree => ("", "an address or port was released"),
+            Self::RangesOrPools => ("", "a range or pool changed"),
+            Self::Fill => ("", "allocations changed"),
+            Self::Time => ("", "scheduled recheck"),
         }
     }
 }
@@ -202,7 +202,7 @@ impl Trigger {
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.first {
-            None => f.write_str("none known")?,
+            None => f.write_str("unknown")?,
             Some((event, name)) => match (event.words(), name) {
                 ((kind, what), Some(name)) if !kind.is_empty() => write!(f, "{kind} {name} {what}")?,
                 ((kind, what), None) if !kind.is_empty() => write!(f, "{kind} {what}")?,
@@ -225,7 +225,7 @@ mod tests {
     #[test]
     fn the_first_event_is_named_and_the_others_are_counted() {
         let mut trigger = Trigger::default();
-        assert_eq!(trigger.to_string(), "none known");
+        assert_eq!(trigger.to_string(), "unknown");
         trigger.note(Event::PodNotReady, Some(&"web-1".into()));
         assert_eq!(trigger.to_string(), "pod web-1 not ready");
         trigger.note(Event::PodReady, Some(&"web-2".into()));

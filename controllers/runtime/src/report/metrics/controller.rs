@@ -59,7 +59,7 @@ impl ControllerMetrics {
         let changed: Family<_, _, fn() -> Histogram> = Family::new_with_constructor(unnamed);
         registry.register(
             "endpointslices_changed_per_sync",
-            "Slices changed by a sync, by what gives the hints",
+            "Slices changed by a sync, by source of hints",
             changed.clone(),
         );
         let moved = Some(Moved::register(registry));
@@ -90,8 +90,12 @@ impl ControllerMetrics {
             mirrored: None,
         };
         registry.register("changes", "Writes that succeeded", new.changes.clone());
-        registry.register("syncs", "Looks at a key, by what came of them", new.syncs.clone());
-        registry.register(duration, "From taking a key to the last answer, in seconds", new.duration.clone());
+        registry.register("syncs", "Reconciles, by result", new.syncs.clone());
+        registry.register(
+            duration,
+            "Duration of a reconcile, including its writes, in seconds",
+            new.duration.clone(),
+        );
         new
     }
 

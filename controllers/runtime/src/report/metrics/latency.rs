@@ -22,12 +22,12 @@ impl Latency {
         let new = Self { since_event: seconds(), since_change: seconds() };
         registry.register(
             "service_controller_event_to_slice_seconds",
-            "From the first event of a change of endpoints to the answer of its last write",
+            "Time from the first watch event of a change to its last completed write",
             new.since_event.clone(),
         );
         registry.register(
             "service_controller_pod_change_to_slice_seconds",
-            "From the time in a pod's condition Ready, in whole seconds, to the answer of the last write",
+            "Time from a pod's Ready transition (in whole seconds) to the last completed write",
             new.since_change.clone(),
         );
         new

@@ -133,7 +133,7 @@ impl Metrics {
         };
         registry.register(
             "service_controller_slice_writes_per_endpoint_change",
-            "Writes of slices that a sync took for each endpoint that it changed",
+            "EndpointSlice writes per changed endpoint in a sync",
             metrics.writes_per_change.clone(),
         );
         registry.register_collector(Box::new(metrics.source.clone()));

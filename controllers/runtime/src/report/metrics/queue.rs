@@ -69,19 +69,19 @@ impl QueueMetrics {
         };
         registry.register(
             "workqueue_queue_duration_seconds",
-            "From when a key is due to when it is taken, in seconds",
+            "Seconds that a due key waits in the queue",
             new.waited.clone(),
         );
         registry.register(
             "workqueue_work_duration_seconds",
-            "How long a look at a key takes, in seconds",
+            "Duration of a reconcile in seconds",
             new.worked.clone(),
         );
         // Every queue has the series from the start, as upstream's, so that the first retry is an increase.
         for controller in Controller::ALL {
             drop(new.retries.get_or_create(&QueueLabel::of(controller)));
         }
-        registry.register("workqueue_retries", "Looks that failed and are taken again", new.retries.clone());
+        registry.register("workqueue_retries", "Failed reconciles that were requeued", new.retries.clone());
         registry.register_collector(Box::new(new.clone()));
         new
     }
@@ -120,14 +120,14 @@ impl Collector for QueueMetrics {
             unfinished.get_or_create(&label).set(times.iter().fold(0.0, |all, time| all + time));
             longest.get_or_create(&label).set(times.into_iter().fold(0.0, f64::max));
         }
-        let help = "How long the looks that are under way have lasted together, in seconds";
+        let help = "Total age of running reconciles in seconds";
         unfinished.encode(encoder.encode_descriptor(
             "workqueue_unfinished_work_seconds",
             help,
             None,
             unfinished.metric_type(),
         )?)?;
-        let help = "How long the longest look that is under way has lasted, in seconds";
+        let help = "Age of the oldest running reconcile in seconds";
         longest.encode(encoder.encode_descriptor(
             "workqueue_longest_running_processor_seconds",
             help,

@@ -48,7 +48,7 @@ impl Collector for Source {
             leads.get_or_create(&LeaseLabel { name: lease.clone() }).set(leadership.check().is_ok().into());
             leads.encode(encoder.encode_descriptor(
                 "leader_election_master_status",
-                "Whether this process holds the lease of that name",
+                "Whether this process holds the named Lease",
                 None,
                 leads.metric_type(),
             )?)?;
@@ -71,9 +71,9 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usi
 
 fn slices(encoder: &mut DescriptorEncoder<'_>, prefix: &str, slices: Slices) -> fmt::Result {
     for (name, help, value) in [
-        ("endpoints_desired", "Endpoints in its slices", slices.endpoints),
-        ("num_endpoint_slices", "Its slices", slices.slices),
-        ("desired_endpoint_slices", "Slices that would do for their endpoints", slices.desired),
+        ("endpoints_desired", "Endpoints in managed EndpointSlices", slices.endpoints),
+        ("num_endpoint_slices", "Managed EndpointSlices", slices.slices),
+        ("desired_endpoint_slices", "EndpointSlices needed with perfect packing", slices.desired),
     ] {
         gauge(encoder, &format!("{prefix}_{name}"), help, value)?;
     }
@@ -97,7 +97,7 @@ fn caches(encoder: &mut DescriptorEncoder<'_>, sizes: &Sizes) -> fmt::Result {
     }
     by_traffic.encode(encoder.encode_descriptor(
         "endpoint_slice_controller_services_count_by_traffic_distribution",
-        "Services whose hints come from their field trafficDistribution, by its value",
+        "Services by the value of spec.trafficDistribution",
         None,
         by_traffic.metric_type(),
     )?)
@@ -111,7 +111,7 @@ fn oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Resul
     }
     by_reason.encode(encoder.encode_descriptor(
         "service_controller_pods_left_out",
-        "Pods that a Service selects and that are none of its endpoints, by reason",
+        "Selected pods that are not endpoints, by reason",
         None,
         by_reason.metric_type(),
     )?)?;
@@ -135,7 +135,7 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, measured: &dyn Measured) -> fmt::
     }
     depth.encode(encoder.encode_descriptor(
         "workqueue_depth",
-        "Keys that wait",
+        "Keys waiting in the queue",
         None,
         depth.metric_type(),
     )?)?;

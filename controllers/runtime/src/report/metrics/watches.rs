@@ -23,11 +23,11 @@ impl WatchMetrics {
     pub fn register(registry: &mut Registry) -> Self {
         let new = Self::default();
         for (name, help, family) in [
-            ("watch_lists", "Lists begun, by kind", &new.lists),
+            ("watch_lists", "Lists started, by kind", &new.lists),
             ("watch_errors", "Watch errors, by kind", &new.errors),
             (
                 "unreadable_objects",
-                "Objects passed over because they cannot be read, by kind",
+                "Objects skipped because they cannot be decoded, by kind",
                 &new.unreadable,
             ),
         ] {
