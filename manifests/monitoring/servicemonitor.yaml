@@ -1,6 +1,5 @@
-# For a cluster with the Prometheus operator: `kubectl apply -f manifests/monitoring/servicemonitor.yaml` after the rest. Metrics are given to
-# who has the right to `get` the path /metrics; the ClusterRole here is that right. Bind it to the service account of your
-# Prometheus, whose name only you know; that of kube-prometheus stands here.
+# Needs the Prometheus operator. Reading metrics requires `get` on /metrics, so bind this ClusterRole to the ServiceAccount
+# of your Prometheus. The default is kube-prometheus's.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -22,7 +21,7 @@ subjects:
     name: prometheus-k8s
     namespace: monitoring
 ---
-# Each replica is scraped by itself: the one that waits for the Lease has metrics too.
+# Headless, so that the standby is scraped too.
 apiVersion: v1
 kind: Service
 metadata:
@@ -57,5 +56,5 @@ spec:
       scheme: https
       bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
       tlsConfig:
-        # The certificate is made at the start. With --tls-cert-file name its authority here instead (`ca`, `serverName`).
+        # The certificate is self-signed. With --tls-cert-file, name its CA here instead (`ca`, `serverName`).
         insecureSkipVerify: true

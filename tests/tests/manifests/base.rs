@@ -32,7 +32,6 @@ const KUSTOMIZATION: &str = include_str!("../../../manifests/kustomization.yaml"
 const KIND: &str = include_str!("../../../manifests/kind.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 const PAGE: &str = include_str!("../../../docs/on-a-cluster.md");
-const WORKSPACE: &str = include_str!("../../../Cargo.toml");
 /// What kubeadm gives kube-controller-manager, and an argument of the same name replaces (kubeadm, `controlplane/manifests.go`).
 const OF_KUBEADM: [&str; 3] = ["*", "bootstrapsigner", "tokencleaner"];
 
@@ -271,19 +270,6 @@ fn the_image_is_the_one_that_the_dockerfile_makes() {
     }
 }
 
-#[test]
-fn the_dockerfile_has_the_toolchain_and_every_part_of_the_workspace() {
-    let of = |key: &str| WORKSPACE.lines().find_map(|line| line.strip_prefix(key)).unwrap();
-    let version = of("rust-version = ").trim_matches('"');
-    assert!(DOCKERFILE.contains(&format!("\nARG BUILD_IMAGE=rust:{version}-alpine\n")));
-    let members =
-        of("members = ").trim_matches(['[', ']']).split(", ").map(|member| member.trim_matches('"'));
-    for member in members {
-        let folder = member.split_once('/').map_or(member, |(folder, _)| folder);
-        assert!(DOCKERFILE.contains(&format!("\nCOPY {folder} {folder}\n")), "{member}");
-    }
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct KindCluster {
@@ -404,7 +390,9 @@ async fn kubectl_takes_the_manifests() {
         let all = lab.ok(&format!("kustomize {manifests}")).await;
         assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
         // The lab serves neither RBAC nor PodDisruptionBudgets.
-        let known = all.split("---\n").filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
+        let known = all
+            .split("---\n")
+            .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));
         let known = known.collect::<Vec<_>>().join("---\n");
         let misspelt = known.replace("readOnlyRootFilesystem", "readonlyRootFilesystem");
         has(&lab.refused("apply --validate=strict -f -", &misspelt).await, &["readonlyRootFilesystem"]);

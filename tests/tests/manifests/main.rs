@@ -3,9 +3,14 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod base;
+mod chart;
+mod crds;
+mod files;
+mod image;
 mod kind;
 mod ledger;
 mod monitoring;
 mod overlays;
+mod pods;
 mod proxy;
 mod webhook;

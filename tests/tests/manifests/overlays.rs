@@ -103,12 +103,12 @@ async fn allocation_is_the_ledger_and_one_controller_more() {
 #[test]
 fn policies_are_about_the_pods_and_open_the_ports_that_are_served() {
     for (policies, workload) in [
-        ("policies.yaml", "deployment.yaml"),
+        ("policies.yaml disruption-budget.yaml", "deployment.yaml"),
         ("ledger/deployment.yaml", "ledger/deployment.yaml"),
         ("shadow/deployment.yaml", "shadow/deployment.yaml"),
         ("webhook/statefulset.yaml", "webhook/statefulset.yaml"),
     ] {
-        let (policies, workload) = (file(policies), file(workload));
+        let (policies, workload) = (policies.split(' ').flat_map(file).collect::<Vec<_>>(), file(workload));
         let pods = pods(&workload);
         let labels = pods.metadata.unwrap().labels.unwrap();
         let policy = all::<NetworkPolicy>(&policies, "NetworkPolicy").remove(0).spec.unwrap();

@@ -1,0 +1,4 @@
+{{- if .Values.ledger.enabled }}
+{{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
+{{- include "scm.component" (dict "root" . "folder" "manifests/ledger" "values" .Values.ledger "args" $args) }}
+{{- end }}

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# The commands of cluster.sh for the existing kind cluster named in SCM_TEST_KIND_CLUSTER; n1 is its control plane node and
+# n2 its first worker. Use a disposable cluster from `hack/kind-up.sh all`: `up` deletes its workloads, and `down` keeps it.
+set -euo pipefail
+name=${SCM_TEST_KIND_CLUSTER:?set it to the name of a disposable kind cluster}
+manifests=$(dirname "$0")/../../manifests
+
+container() {
+    case $1 in
+        n1) echo "$name-control-plane" ;;
+        n2) echo "$name-worker" ;;
+        *) echo "$1" ;;
+    esac
+}
+
+connect() {
+    KUBECONFIG=$(mktemp)
+    export KUBECONFIG
+    trap 'rm -f "$KUBECONFIG"' EXIT
+    kind get kubeconfig --name "$name" >"$KUBECONFIG"
+}
+
+reset() {
+    local folder range
+    local controllers=${CONTROLLERS:-*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller}
+    helm uninstall service-controller-manager --namespace kube-system --ignore-not-found
+    for folder in webhook ledger shadow . proxy; do kubectl delete -k "$manifests/$folder" --ignore-not-found --cascade=foreground; done
+    kubectl -n kube-system delete daemonset kube-proxy --ignore-not-found
+    kubectl delete namespaces -l 'kubernetes.io/metadata.name notin (default,kube-system,kube-public,kube-node-lease,local-path-storage)'
+    kubectl -n default delete deployments,pods,services --field-selector metadata.name!=kubernetes
+    for range in $(kubectl get nodeportranges -o name 2>/dev/null); do
+        kubectl patch "$range" --type merge -p '{"metadata":{"finalizers":null}}'
+    done
+    kubectl delete -k "$manifests/crds" --ignore-not-found
+    docker exec "$(container n1)" sed -i "s/--controllers=.*/--controllers=$controllers/" /etc/kubernetes/manifests/kube-controller-manager.yaml
+    echo 'FROM busybox:1.37' | docker build -t busybox:local -
+    kind load docker-image busybox:local --name "$name"
+}
+
+command=${1:-}
+shift || true
+case $command in
+    up) connect; reset ;;
+    down) ;;
+    run) connect; "$@" ;;
+    exec) docker exec "$(container "${NODE:-n1}")" "$@" ;;
+    load) kind load image-archive "$1" --name "$name" ;;
+    stop) docker kill "$(container "$1")" ;;
+    start) docker start "$(container "$1")" ;;
+    logs) kind export logs "$1" --name "$name" ;;
+    *) echo "error: '$command' is not supported on kind; use cluster.sh" >&2; exit 2 ;;
+esac

@@ -1,0 +1,209 @@
+//! A real cluster that has the image under test, and a shell for it.
+
+use std::{
+    path::Path,
+    process::{Command, Output},
+    thread,
+    time::{Duration, Instant},
+};
+
+use parking_lot::{Mutex, MutexGuard};
+use tempfile::TempDir;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const INSTALLATION: &str = include_str!("../../../docs/on-a-cluster.md");
+/// Generous, but shorter than the five minutes after which an undetected dead watch ends by itself.
+const TIMEOUT: Duration = Duration::from_secs(150);
+const POLL: Duration = Duration::from_millis(500);
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+/// Nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping it removes the cluster.
+pub(crate) struct Cluster {
+    /// The working directory of scripts, with editable copies of `manifests`, `charts` and `hack`.
+    checkout: TempDir,
+    started: Instant,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl Cluster {
+    /// Starts a cluster with upstream's endpoint controllers disabled.
+    pub(crate) fn start() -> Self {
+        Self::start_with_controllers("")
+    }
+
+    /// Starts a cluster whose kube-controller-manager has this `--controllers` value.
+    pub(crate) fn start_with_controllers(controllers: &str) -> Self {
+        let cluster = Self {
+            _turn: ONE_AT_A_TIME.lock(),
+            checkout: tempfile::tempdir().unwrap(),
+            started: Instant::now(),
+        };
+        let checkout = cluster.checkout.path();
+        succeed(
+            Command::new("cp").args(["-a", "manifests", "charts", "hack"]).arg(checkout).current_dir(ROOT),
+        );
+        std::os::unix::fs::symlink(BINARY, checkout.join("service-controller-manager")).unwrap();
+        let build = checkout.join("hack/image/build.sh");
+        succeed(Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY));
+        succeed(cluster.command(&["up"]).env("CONTROLLERS", controllers));
+        cluster.driver(&["load", "image.tar"]);
+        cluster
+    }
+
+    fn command(&self, arguments: &[&str]) -> Command {
+        let script =
+            if std::env::var_os("SCM_TEST_KIND_CLUSTER").is_some() { "kind.sh" } else { "cluster.sh" };
+        let mut command = Command::new(self.checkout.path().join("hack/cluster").join(script));
+        command.args(arguments).current_dir(&self.checkout);
+        command.env("CLUSTER_NAME", format!("test-{}", std::process::id()));
+        command
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let (limit, script) = (TIMEOUT.as_secs().to_string(), format!("PATH=$PWD:$PATH\n{script}"));
+        self.command(&["run", "timeout", &limit, "bash", "-euo", "pipefail", "-c", &script])
+    }
+
+    fn log(&self, step: &str) {
+        eprintln!("[{:3}s] {}", self.started.elapsed().as_secs(), step.lines().next().unwrap_or_default());
+    }
+
+    /// Runs a command of `cluster.sh`.
+    pub(crate) fn driver(&self, arguments: &[&str]) {
+        self.log(&arguments.join(" "));
+        succeed(&mut self.command(arguments));
+    }
+
+    /// Runs a script on a node and returns its standard output.
+    pub(crate) fn on_node(&self, node: &str, script: &str) -> String {
+        self.log(script);
+        succeed(self.command(&["exec", "sh", "-ec", script]).env("NODE", node))
+    }
+
+    /// Runs a script as the cluster's administrator and returns its standard output.
+    pub(crate) fn sh(&self, script: &str) -> String {
+        self.log(script);
+        succeed(&mut self.shell(script))
+    }
+
+    /// Runs a script, and returns whether it succeeded and everything it printed.
+    pub(crate) fn try_sh(&self, script: &str) -> (bool, String) {
+        let output = self.shell(script).output().unwrap();
+        (output.status.success(), printed(&output))
+    }
+
+    /// Repeats a script until it succeeds and prints `expected`.
+    pub(crate) fn until(&self, script: &str, expected: &str) -> String {
+        self.retry(&format!("{script} => {expected}"), || {
+            let (succeeded, output) = self.try_sh(script);
+            (succeeded && output.contains(expected), output)
+        })
+    }
+
+    /// Repeats `attempt` until it returns true, and returns its last output.
+    pub(crate) fn retry(&self, goal: &str, mut attempt: impl FnMut() -> (bool, String)) -> String {
+        self.log(goal);
+        let start = Instant::now();
+        loop {
+            let (done, output) = attempt();
+            if done {
+                return output;
+            }
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for: {goal}\nlast output:\n{output}");
+            thread::sleep(POLL);
+        }
+    }
+
+    /// Runs the commands under a heading of `docs/on-a-cluster.md`.
+    pub(crate) fn follow(&self, heading: &str) -> String {
+        let section = INSTALLATION.split("\n## ").find(|section| section.lines().next() == Some(heading));
+        let blocks = section.expect(heading).split("```").filter_map(|block| block.strip_prefix("sh\n"));
+        let script: String = blocks.collect();
+        assert!(!script.is_empty(), "{heading} has no commands");
+        self.sh(&script)
+    }
+
+    pub(crate) fn install_controllers(&self) {
+        self.follow("Install the controllers");
+    }
+
+    /// Creates the Deployment and the NodePort Service `default/web`.
+    pub(crate) fn deploy_web(&self) {
+        self.sh("kubectl apply -f hack/cluster/web.yaml; kubectl rollout status deployment/web");
+    }
+
+    /// Replaces the pods of `default/web` and waits until the old ones are gone.
+    pub(crate) fn roll_web(&self) {
+        self.sh("kubectl rollout restart deployment/web; kubectl rollout status deployment/web");
+        self.until("kubectl get pods -l app=web -o name | wc -l", "3");
+    }
+
+    /// Waits until a Service that selects the `web` pods responds on its node port on every node.
+    pub(crate) fn await_node_port(&self, service: &str) {
+        let script = format!(
+            r#"port=$(kubectl get service {service} -o jsonpath='{{.spec.ports[0].nodePort}}')
+            for node in $(kubectl get nodes -o jsonpath='{{..addresses[?(@.type=="InternalIP")].address}}'); do
+                for _ in 1 2 3 4 5; do curl -fsS --max-time 2 "http://$node:$port/hostname"; done
+            done"#
+        );
+        self.until(&script, "web-");
+    }
+
+    /// Starts a pod that keeps sending requests to the cluster IP of `default/web`.
+    pub(crate) fn start_traffic(&self) -> Traffic<'_> {
+        self.sh("kubectl apply -f hack/cluster/traffic.yaml");
+        self.until("kubectl logs traffic", "ok web-");
+        Traffic(self)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if thread::panicking() {
+            let overview = "kubectl() { command kubectl --request-timeout=5s \"$@\"; }
+                kubectl get pods -A -o wide; kubectl get events -A --field-selector type=Warning
+                kubectl -n kube-system logs -l '!tier' --all-containers --prefix --tail=15 --ignore-errors";
+            let test = thread::current().name().unwrap_or("test").replace("::", "-");
+            let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{}", std::process::id()));
+            let _ = self.command(&["logs"]).arg(&logs).output();
+            eprintln!("{}\nThe cluster's logs are in {}", self.try_sh(overview).1, logs.display());
+            let _ = self.command(&["down"]).output();
+        } else {
+            self.driver(&["down"]);
+        }
+    }
+}
+
+#[must_use]
+pub(crate) struct Traffic<'a>(&'a Cluster);
+
+impl Traffic<'_> {
+    /// Stops the client, and asserts that every request succeeded.
+    pub(crate) fn assert_no_failures(self) {
+        // A request that is hanging now must be counted too.
+        let sent = self.0.sh("kubectl logs traffic").lines().count();
+        let log = self.0.retry("one more request", || {
+            let (succeeded, log) = self.0.try_sh("kubectl logs traffic --timestamps");
+            (succeeded && log.lines().count() > sent, log)
+        });
+        let failed: Vec<&str> = log.lines().filter(|line| !line.contains(" ok web-")).collect();
+        assert!(
+            failed.is_empty(),
+            "{} of {} requests failed: {failed:#?}",
+            failed.len(),
+            log.lines().count()
+        );
+        self.0.sh("kubectl delete pod traffic");
+    }
+}
+
+fn printed(output: &Output) -> String {
+    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+}
+
+fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}\n{}", output.status, printed(&output));
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
+}

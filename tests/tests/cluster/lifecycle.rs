@@ -1,0 +1,167 @@
+//! A cluster without kube-proxy or upstream's endpoint controllers, from installation to removal.
+
+use std::collections::BTreeSet;
+
+use crate::{guide, harness::Cluster};
+
+const CREATE_POOL: &str = "kubectl apply -f - <<END
+apiVersion: service-control-plane.io/v1alpha1
+kind: ServicePool
+metadata: {name: lifecycle}
+spec:
+  namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: default}}
+  addresses: [10.96.200.0/24]
+  nodePorts: [{firstPort: 32000, lastPort: 32099}]
+END";
+const CREATE_RANGE: &str = "kubectl apply -f - <<END
+apiVersion: service-control-plane.io/v1alpha1
+kind: NodePortRange
+metadata: {name: lifecycle}
+spec: {firstPort: 32000, lastPort: 32099}
+END";
+const CONTROLLERS: &str = "app.kubernetes.io/name=service-controller-manager";
+
+#[test]
+#[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
+fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
+    let cluster = Cluster::start();
+    rejects_the_placeholder(&cluster);
+    cluster.follow("Install the node proxy");
+    cluster.install_controllers();
+    cluster.follow("Install the ledger and the webhook");
+    spreads_replicas(&cluster);
+    allocates_from_a_pool(&cluster);
+    carries_traffic_through_a_rollout(&cluster);
+    survives_a_control_plane_power_cut(&cluster);
+    survives_the_loss_of_the_leaders_node(&cluster);
+    uninstalls_without_losing_data(&cluster);
+}
+
+#[test]
+#[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
+fn the_kind_guide_works_on_a_helm_installation() {
+    let cluster = Cluster::start();
+    cluster.follow("Install with Helm");
+    // The webhook fails open, so wait until the API server can reach it.
+    cluster.sh(CREATE_POOL);
+    await_webhook(&cluster);
+    cluster.deploy_web();
+    cluster.await_node_port("web");
+    cluster.sh("kubectl delete -f hack/cluster/web.yaml; kubectl delete servicepool lifecycle");
+
+    guide::follow(&cluster);
+
+    cluster.sh(CREATE_POOL);
+    cluster.sh("helm uninstall service-controller-manager --namespace kube-system --wait");
+    assert_eq!(
+        cluster.sh("kubectl get servicepool lifecycle -o jsonpath='{.spec.addresses[0]}'"),
+        "10.96.200.0/24"
+    );
+}
+
+fn rejects_the_placeholder(cluster: &Cluster) {
+    cluster.sh("kubectl apply -k manifests/proxy");
+    let log = cluster.until("kubectl -n kube-system logs daemonset/service-node-proxy", "error");
+    for expected in ["KUBERNETES_SERVICE_HOST", "placeholder", "kustomization.yaml"] {
+        assert!(log.contains(expected), "{log}");
+    }
+}
+
+fn spreads_replicas(cluster: &Cluster) {
+    for selector in [CONTROLLERS, "app=service-ledger", "app=service-webhook"] {
+        let nodes = cluster
+            .sh(&format!("kubectl -n kube-system get pods -l {selector} -o jsonpath='{{..nodeName}}'"));
+        assert_eq!(nodes.split(' ').collect::<BTreeSet<_>>().len(), 2, "{selector}: {nodes}");
+    }
+}
+
+fn await_webhook(cluster: &Cluster) {
+    cluster.until(
+        "kubectl create service clusterip probe --tcp=80 --dry-run=server -o yaml",
+        "clusterIP: 10.96.200.",
+    );
+}
+
+/// Asserts that a Service's address and port are from the pool, and that the ledger records the port.
+fn assert_in_pool(cluster: &Cluster, service: &str) {
+    let allocated = cluster
+        .sh(&format!("kubectl get service {service} -o jsonpath='{{.spec.clusterIP}} {{..nodePort}}'"));
+    let (address, port) = allocated.split_once(' ').unwrap();
+    assert!(address.starts_with("10.96.200.") && port.starts_with("320"), "{allocated}");
+    cluster.until(&format!("kubectl get nodeport {port}"), service);
+}
+
+fn allocates_from_a_pool(cluster: &Cluster) {
+    cluster.sh(CREATE_POOL);
+    cluster.sh(CREATE_RANGE);
+    cluster
+        .sh("kubectl wait --for=condition=Ready --timeout=2m servicepool/lifecycle nodeportrange/lifecycle");
+    await_webhook(cluster);
+    cluster.deploy_web();
+    assert_in_pool(cluster, "web");
+}
+
+fn carries_traffic_through_a_rollout(cluster: &Cluster) {
+    cluster.await_node_port("web");
+    let traffic = cluster.start_traffic();
+    cluster.roll_web();
+    traffic.assert_no_failures();
+    let report = cluster.follow("Check the installation");
+    assert!(report.contains("manager: service-controller-manager"), "{report}");
+    assert!(!report.contains("kube-controller-manager"), "{report}");
+}
+
+/// Makes a replica on a worker the leader, and returns that node.
+fn move_leader_to_a_worker(cluster: &Cluster) -> String {
+    let script = r#"kubectl -n kube-system wait deployment/service-controller-manager --for=jsonpath='{.status.readyReplicas}'=2 >/dev/null
+        holder=$(kubectl -n kube-system get lease service-controller-manager -o jsonpath='{.spec.holderIdentity}')
+        node=$(kubectl -n kube-system get pod "${holder%_*}" -o jsonpath='{.spec.nodeName}')
+        if [[ $(kubectl get node "$node") == *control-plane* ]]; then kubectl -n kube-system delete pod "${holder%_*}"; exit 1; fi
+        echo "$node""#;
+    cluster.until(script, "").trim().to_owned()
+}
+
+/// The components on the worker receive no FIN or RST, so they must notice their dead connections themselves.
+fn survives_a_control_plane_power_cut(cluster: &Cluster) {
+    move_leader_to_a_worker(cluster);
+    cluster.driver(&["stop", "n1"]);
+    cluster.driver(&["start", "n1"]);
+    cluster.until("kubectl get --raw /readyz --request-timeout=3s", "ok");
+    cluster.sh("kubectl expose deployment web --name=after-power-cut --type=NodePort --port=8080");
+    cluster.await_node_port("after-power-cut");
+    cluster.await_node_port("web");
+    cluster.until("kubectl get nodeports", "after-power-cut");
+    await_webhook(cluster);
+}
+
+fn survives_the_loss_of_the_leaders_node(cluster: &Cluster) {
+    let node = move_leader_to_a_worker(cluster);
+    cluster.driver(&["stop", &node]);
+    // The node lifecycle controller does the same, but only after its grace period.
+    cluster.sh(&format!(
+        r#"kubectl get pods -l app=web --field-selector spec.nodeName={node} -o name |
+            xargs kubectl patch --subresource=status -p '{{"status":{{"conditions":[{{"type":"Ready","status":"False"}}]}}}}'"#
+    ));
+    let readiness = format!(r#"{{.items[*].endpoints[?(@.nodeName=="{node}")].conditions.ready}}"#);
+    cluster.until(
+        &format!("kubectl get endpointslices -l kubernetes.io/service-name=web -o jsonpath='{readiness}'"),
+        "false",
+    );
+    cluster.driver(&["start", &node]);
+}
+
+fn uninstalls_without_losing_data(cluster: &Cluster) {
+    let data = "kubectl get servicepools,nodeportranges,nodeports,services \
+        -o custom-columns=:.metadata.uid,:.metadata.deletionTimestamp,:.spec";
+    let before = cluster.sh(data);
+    cluster.follow("Uninstall");
+    assert_eq!(cluster.sh(data), before);
+
+    cluster.follow("Delete the data");
+    let left = cluster
+        .sh("kubectl get -A -o name crds,leases,deployments,daemonsets,statefulsets,services,secrets,pdb,\
+        networkpolicies,clusterroles,roles,mutatingwebhookconfigurations,validatingwebhookconfigurations");
+    let ours: Vec<&str> =
+        left.lines().filter(|name| name.contains("/service-") || name.contains(".service-")).collect();
+    assert!(ours.is_empty(), "left behind: {ours:?}");
+}

@@ -1,0 +1,12 @@
+//! The built image on a real cluster, installed by the commands in the documentation.
+//!
+//! Each test starts its own cluster with `hack/cluster/cluster.sh`. To use a disposable kind cluster instead, set
+//! `SCM_TEST_KIND_CLUSTER` to its name. A failed test saves the cluster's logs and prints their location.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stderr)]
+
+mod guide;
+mod harness;
+mod lifecycle;
+mod takeover;
