@@ -25,7 +25,6 @@ const POLL: Duration = Duration::from_millis(50);
 /// Chromium as a test wants it: it asks nobody for anything, and keeps nothing.
 const FLAGS: &[&str] = &[
     "--headless",
-    "--no-sandbox",
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",
@@ -92,7 +91,11 @@ impl Browser {
         let tls = tls::trusting_anyone().map_err(LaunchError::from)?;
         let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
         let data = format!("--user-data-dir={}", profile.path().join("profile").display());
-        let arguments: Vec<&str> = FLAGS.iter().copied().chain([&*data]).collect();
+        // Chromium refuses to start as root with its sandbox on. The profile's owner is the current user.
+        let root =
+            profile.path().metadata().is_ok_and(|meta| std::os::unix::fs::MetadataExt::uid(&meta) == 0);
+        let arguments: Vec<&str> =
+            FLAGS.iter().copied().chain([&*data]).chain(root.then_some("--no-sandbox")).collect();
         let wanted = json!({"capabilities": {"alwaysMatch": {
             "browserName": "chrome", "acceptInsecureCerts": true,
             "goog:chromeOptions": {"args": arguments}, "goog:loggingPrefs": {"browser": "ALL"},
