@@ -68,6 +68,7 @@ impl Session {
             let text = output.err + &output.out;
             let Err(mismatch) = holds(&text) else { return };
             assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }

@@ -28,7 +28,7 @@ async fn a_whole_session() {
     session(Terminal::start(program, &[]).await).await;
 }
 
-/// The same expectations hold for kube-proxy's rules.
+/// The same expectations hold for kube-proxy, except for the exact text of its rules.
 #[tokio::test]
 #[ignore = "needs KUBE_PROXY_BINARY, root, kubectl, nft, conntrack, curl and xxd"]
 async fn the_same_session_on_kube_proxy() {
@@ -39,7 +39,9 @@ async fn the_same_session_on_kube_proxy() {
 
 async fn session(terminal: Terminal) {
     rules::a_service_and_the_proxys_configuration(&terminal).await;
-    rules::the_table_of_a_node(&terminal).await;
+    if terminal.built_in_proxy {
+        rules::the_table_of_a_node(&terminal).await;
+    }
     rules::the_map_follows_the_pods(&terminal).await;
     packets::a_client_is_spread_over_the_pods(&terminal).await;
     rules::a_pod_that_is_not_ready_and_one_that_ends(&terminal).await;

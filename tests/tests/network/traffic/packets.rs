@@ -4,7 +4,7 @@ use service_tests::transcript::Mismatch;
 
 use super::{
     manifests::{EXTERNAL_NAME, LEGACY, LEGACY_SLICE, service},
-    rules::{balanced, pods_on},
+    rules::{pods_on, until_balanced},
     terminal::{At, Terminal},
 };
 
@@ -137,13 +137,13 @@ pub(crate) async fn node_ports_and_their_policies(terminal: &Terminal) {
     terminal.shows(Laptop, local, "service/hello-np patched").await;
     let chain = "local-BJ5L76QF-demo/hello-np/tcp/http";
     let own = pods_on(terminal, 1).await;
-    let list = format!("nft list chain ip kube-proxy '{chain}'");
-    terminal.comes_to_show(Node(1), &list, &balanced(chain, own)).await;
-    terminal
-        .comes_to_show(
-            Node(1),
-            "nft list chain ip kube-proxy 'external-BJ5L76QF-demo/hello-np/tcp/http'",
-            "
+    until_balanced(terminal, 1, chain, own).await;
+    if terminal.built_in_proxy {
+        terminal
+            .comes_to_show(
+                Node(1),
+                "nft list chain ip kube-proxy 'external-BJ5L76QF-demo/hello-np/tcp/http'",
+                "
 table ip kube-proxy {
 	chain external-BJ5L76QF-demo/hello-np/tcp/http {
 		ip saddr 10.244.0.0/16 goto service-BJ5L76QF-demo/hello-np/tcp/http comment \"short-circuit pod traffic\"
@@ -153,8 +153,9 @@ table ip kube-proxy {
 	}
 }
 ",
-        )
-        .await;
+            )
+            .await;
+    }
     let dropped = "tcp . 30080 comment \"demo/hello-np:http\" : drop";
     terminal.comes_to_have(Node(3), "nft list map ip kube-proxy no-endpoint-nodeports", &[dropped]).await;
     let three = "for i in 1 2 3; do curl -s -m 5 http://192.168.10.20:30080/; done";

@@ -12,10 +12,10 @@ const CONDITIONS: &str = "kubectl -n demo get endpointslice -l kubernetes.io/ser
     jsonpath='{range .items[*].endpoints[*]}{.addresses[0]} ready={.conditions.ready} serving={.conditions.serving} \
     terminating={.conditions.terminating}{\"\\n\"}{end}'";
 const READY: &str = "{ip} ready=true serving=true terminating=false\n";
-const CHAIN: &str = "nft list chain ip kube-proxy 'service-VSI2YVQZ-demo/hello/tcp/http'";
+const CHAIN: &str = "service-VSI2YVQZ-demo/hello/tcp/http";
 
 /// The one rule of a chain that has so many endpoints.
-pub(crate) fn balanced(chain: &str, endpoints: usize) -> String {
+fn balanced(chain: &str, endpoints: usize) -> String {
     let map: Vec<String> = (0..endpoints).map(|number| format!("{number} : {{ip}} . 8080")).collect();
     format!(
         "
@@ -28,8 +28,14 @@ table ip kube-proxy {{
     )
 }
 
-fn hello(endpoints: usize) -> String {
-    balanced("service-VSI2YVQZ-demo/hello/tcp/http", endpoints)
+/// Waits until a chain of a node balances over this many endpoints.
+pub(crate) async fn until_balanced(terminal: &Terminal, node: u8, chain: &str, endpoints: usize) {
+    let list = format!("nft list chain ip kube-proxy '{chain}'");
+    if terminal.built_in_proxy {
+        terminal.comes_to_show(Node(node), &list, &balanced(chain, endpoints)).await;
+    } else {
+        terminal.comes_to_have(Node(node), &list, &[&format!("numgen random mod {endpoints} ")]).await;
+    }
 }
 
 /// How many pods of the Deployment a node has.
@@ -79,7 +85,7 @@ pub(crate) async fn the_table_of_a_node(terminal: &Terminal) {
     terminal
         .comes_to_show(Node(1), "nft list tables | grep -E 'table (ip|arp) '", "table ip kube-proxy")
         .await;
-    terminal.comes_to_show(Node(1), CHAIN, &hello(3)).await;
+    until_balanced(terminal, 1, CHAIN, 3).await;
     let address = |name: &str| format!("kubectl -n demo get svc {name} -o jsonpath='{{.spec.clusterIP}}'");
     let (hello, np) = (terminal.value(&address("hello")).await, terminal.value(&address("hello-np")).await);
     let table = terminal
@@ -154,9 +160,9 @@ goto service-BJ5L76QF-demo/hello-np/tcp/http
 pub(crate) async fn the_map_follows_the_pods(terminal: &Terminal) {
     let scaled = "deployment.apps/hello scaled";
     terminal.shows(Laptop, "kubectl -n demo scale deployment hello --replicas=2", scaled).await;
-    terminal.comes_to_show(Node(1), CHAIN, &hello(2)).await;
+    until_balanced(terminal, 1, CHAIN, 2).await;
     terminal.shows(Laptop, "kubectl -n demo scale deployment hello --replicas=3", scaled).await;
-    terminal.comes_to_show(Node(1), CHAIN, &hello(3)).await;
+    until_balanced(terminal, 1, CHAIN, 3).await;
 }
 
 pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Terminal) {
@@ -173,7 +179,7 @@ pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Termina
             &["Readiness probe failed: HTTP probe failed with statuscode: 404"],
         )
         .await;
-    terminal.comes_to_show(Node(1), CHAIN, &hello(3)).await;
+    until_balanced(terminal, 1, CHAIN, 3).await;
     terminal.value("kubectl -n demo rollout undo deployment hello").await;
     terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
     let pod = terminal
@@ -185,7 +191,7 @@ pub(crate) async fn a_pod_that_is_not_ready_and_one_that_ends(terminal: &Termina
     terminal.shows(Laptop, &format!("kubectl -n demo delete pod {pod} --wait=false"), &gone).await;
     let terminating = READY.repeat(3) + "{ip} ready=false serving=true terminating=true";
     terminal.comes_to_show_unordered(Laptop, CONDITIONS, &terminating).await;
-    terminal.comes_to_show(Node(1), CHAIN, &hello(3)).await;
+    until_balanced(terminal, 1, CHAIN, 3).await;
     terminal.value(&format!("{slowly}=0s --overwrite")).await;
     terminal.comes_to_show(Laptop, CONDITIONS, &READY.repeat(3)).await;
 }
@@ -246,8 +252,7 @@ pub(crate) async fn nearby_pods(terminal: &Terminal) {
     // A node with pods takes its own; one without takes all.
     let (own, chain) = (pods_on(terminal, 1).await, "service-AKGLRN4Y-demo/hello-near/tcp/http");
     for (node, endpoints) in [(1, own), (3, 3)] {
-        let line = format!("nft list chain ip kube-proxy '{chain}'");
-        terminal.comes_to_show(Node(node), &line, &balanced(chain, endpoints)).await;
+        until_balanced(terminal, node, chain, endpoints).await;
     }
     let gone = "service \"hello-near\" deleted{from}";
     terminal.shows(Laptop, "kubectl -n demo delete svc hello-near", gone).await;

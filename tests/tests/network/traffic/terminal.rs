@@ -64,6 +64,8 @@ pub(crate) struct Laptop {
 /// The laptop, and the nodes behind it.
 pub(crate) struct Terminal {
     pub(crate) laptop: Laptop,
+    /// Whether our proxy writes the rules. Their exact text is that of kube-proxy 1.36; other versions differ.
+    pub(crate) built_in_proxy: bool,
     id: u32,
 }
 
@@ -82,7 +84,11 @@ impl Terminal {
             ("KUBECONFIG", person.kubectl.kubeconfig.display().to_string()),
             ("KUBECACHEDIR", person.kubectl.cache.display().to_string()),
         ];
-        Self { laptop: Laptop { person, environment, _dir: dir }, id }
+        Self {
+            laptop: Laptop { person, environment, _dir: dir },
+            built_in_proxy: !more.contains(&"--proxy-command"),
+            id,
+        }
     }
 
     pub(crate) async fn types(&self, at: At, line: &str, input: &str) -> Printed {
@@ -155,6 +161,7 @@ impl Terminal {
             let text = self.types(at, line, "").await.all();
             let Err(mismatch) = pleases(&text) else { return text };
             assert!(Instant::now() < deadline, "still {mismatch} in\n$ {line}\n{text}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }
