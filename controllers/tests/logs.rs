@@ -68,7 +68,7 @@ struct Server {
 
 /// The kinds that are watched.
 const KINDS: usize = 4;
-const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
+const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","clusterIPs":["10.96.0.9"],"ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
 const CIDR: &str =
     r#"{"metadata":{"name":"range","uid":"c","resourceVersion":"4"},"spec":{"cidrs":["10.96.0.0/24"]}}"#;
 const MADE: &str = r#"{"metadata":{"name":"web-1","uid":"s","resourceVersion":"7"}}"#;
@@ -113,6 +113,8 @@ impl Server {
                 (200, r#"{"metadata":{"name":"lock"},"spec":{"holderIdentity":"me"}}"#.to_owned())
             }
             _ if uri.path().contains("/leases/") => (404, r#"{"code":404,"reason":"NotFound"}"#.to_owned()),
+            _ if uri.path().ends_with("/services/web") => (200, SERVICE.to_owned()),
+            _ if uri.path().contains("/ipaddresses/") => (404, ABSENT.to_owned()),
             _ if query.contains("watch=true") => {
                 let server = Arc::clone(self);
                 server.watches.fetch_add(1, Ordering::Relaxed);
@@ -230,7 +232,7 @@ fn ledger_beside(others: &Settings, controllers: &[Controller]) -> allocation::S
         kube_api_burst: 0,
         metrics: others.metrics.clone(),
         readiness: others.readiness.clone(),
-        repair: allocation::Repair::Off,
+        repair: allocation::Repair::Report,
         protect: false,
         gauges: allocation::Gauges::register(&mut Registry::default()),
         told: others.told.clone(),
@@ -510,8 +512,9 @@ async fn an_event_is_retried() {
 async fn a_lasting_warning_is_repeated_before_its_event_expires() {
     let pods = r#"{"metadata":{"name":"p","namespace":"n","uid":"p","resourceVersion":"2","labels":{"app":"web"}},
         "spec":{"nodeName":"missing"},"status":{"phase":"Running","podIP":"10.0.0.1","podIPs":[{"ip":"10.0.0.1"}]}}"#;
-    let run = Running::start(Server { pods, ..Server::default() }, None);
-    for events in [1, 2] {
+    // One warning for the pod without a Node, and one for the cluster IP without an IPAddress.
+    let run = Running::start_with(Server { pods, ..Server::default() }, None, &[Controller::Addresses]);
+    for events in [2, 4] {
         let lines = run.lines_of(25 * 60).await;
         assert_eq!(run.server.events.load(Ordering::Relaxed), events, "{lines:#?}");
     }

@@ -35,7 +35,7 @@ use crate::reconcile::pacing::Urgency;
 use crate::reconcile::pending::Next;
 use crate::reconcile::runner::{self, Queue};
 use crate::report::cause::Cause;
-use crate::report::events::Reporter;
+use crate::report::events::{REPEAT_WARNINGS, Reporter};
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::look::LookId;
@@ -119,6 +119,7 @@ pub async fn start(client: Client, settings: Settings, shutdown: CancellationTok
     settings.gauges.attach(context.ledger.clone(), Box::new(move || counted.findings()));
     context.ledger.tell();
     context.ask_for_all();
+    tasks.spawn(Arc::clone(&context).repeat_warnings());
     let look = move |key: Key| -> BoxFuture<'static, Next> {
         let context = Arc::clone(&context);
         apart(async move { context.look(key).await }).boxed()
@@ -329,6 +330,24 @@ impl Context {
         };
         for name in names {
             self.ask(Key::new(controller, &"".into(), &name), event);
+        }
+    }
+
+    /// Has warnings that still apply emitted again before the API server expires their Events. Never returns.
+    async fn repeat_warnings(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(REPEAT_WARNINGS).await;
+            self.remembered.lock().values_mut().for_each(|remembered| remembered.told.clear());
+            self.policy.forget();
+            for audit in self.audits.iter().filter(|audit| self.controllers.contains(&audit.controller)) {
+                audit
+                    .found
+                    .lock()
+                    .values_mut()
+                    .flat_map(BTreeMap::values_mut)
+                    .for_each(|found| found.repeat = true);
+                self.ask(everything(audit.controller), Event::Time);
+            }
         }
     }
 

@@ -32,6 +32,11 @@ fn violations(audit: &Audit, known: &Known, key: &ServiceKey) -> Vec<Violation> 
 }
 
 impl PolicyAudit {
+    /// Forgets which Events were emitted.
+    pub(crate) fn forget(&self) {
+        self.0.lock().clear();
+    }
+
     /// Whether the Service has violations, or had some.
     pub(crate) fn wants(&self, audit: &Audit, known: &Known, key: &ServiceKey) -> bool {
         !violations(audit, known, key).is_empty()

@@ -51,6 +51,8 @@ pub(crate) struct Audit {
 pub(crate) struct Found {
     pub(crate) reason: &'static str,
     told: bool,
+    /// Whether its Event is about to expire and has to be emitted again.
+    pub(crate) repeat: bool,
 }
 
 impl Audit {
@@ -133,7 +135,7 @@ impl Audit {
             let text = words::identity(finding);
             let found = before.get(&text).copied();
             is_new |= found.is_none();
-            after.insert(text, found.unwrap_or(Found { reason, told: false }));
+            after.insert(text, found.unwrap_or(Found { reason, told: false, repeat: false }));
         }
         all.insert(key.clone(), after);
         is_new && !lost
@@ -174,8 +176,9 @@ impl Audit {
             let news = {
                 let mut all = self.found.lock();
                 let found = all.entry(key.clone()).or_default().entry(words::identity(finding));
-                let found = found.or_insert(Found { reason, told: false });
-                !std::mem::replace(&mut found.told, true)
+                let found = found.or_insert(Found { reason, told: false, repeat: false });
+                let repeat = std::mem::take(&mut found.repeat);
+                !std::mem::replace(&mut found.told, true) || repeat
             };
             if news && self.repair != Repair::Off {
                 self.reporter.tell_of(self.note(finding, reason, &uid), Some(sent.id()));
