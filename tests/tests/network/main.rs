@@ -1,7 +1,8 @@
-//! `lab --network` and `proxy` with real packets.
+//! `lab --network` and `proxy` with real packets, and faults on the way to the API server.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod api_faults;
 mod networked;
 mod node_proxy;
 mod traffic;

@@ -1,0 +1,213 @@
+//! One set of API faults against every consumer: controllers, ledger, webhook, node proxy, web UI and commands.
+//!
+//! A wait gives up after two minutes, well before the five-minute timeout that would end a dead watch anyway.
+
+mod consumers;
+mod gateway;
+mod old_servers;
+
+use std::time::{Duration, Instant};
+
+use rstest::rstest;
+use service_tests::{
+    api_server::ApiServer,
+    eventually::eventually,
+    http::{Client, Target},
+    require,
+};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use consumers::{BINARY, Consumers, Setup, admin, nft, until};
+use gateway::{Fault, Gateway};
+
+const WITH_PROXY: Setup = Setup { proxy: true, http1: false };
+
+struct Scene {
+    consumers: Consumers,
+    gateway: Gateway,
+    server: ApiServer,
+    _dir: TempDir,
+}
+
+impl Scene {
+    async fn start(setup: Setup) -> Self {
+        if setup.proxy {
+            require::programs(&["nft"]);
+            require::private_namespaces();
+        }
+        let (dir, server) = (tempfile::tempdir().unwrap(), lab().await);
+        let gateway = Gateway::start(server.target.clone(), dir.path()).await;
+        let mut consumers = Consumers::start(&gateway.kubeconfig(), dir.path(), setup).await;
+        consumers.see_changes(&server.client).await;
+        Self { consumers, gateway, server, _dir: dir }
+    }
+
+    async fn recovers(&mut self, fault: &str) {
+        let start = Instant::now();
+        self.consumers.see_changes(&self.server.client).await;
+        println!("{fault}: all consumers recovered after {:.1?}", start.elapsed());
+    }
+
+    /// Applies a fault to all watches for a while. Returns the requests per watch, and the seconds that really passed.
+    async fn suffer(&self, fault: Fault) -> (usize, usize) {
+        let start = Instant::now();
+        self.gateway.set(fault);
+        self.gateway.reset();
+        sleep(Duration::from_secs(1)).await;
+        (
+            self.gateway.requests().len() / self.consumers.watches(),
+            start.elapsed().as_secs().try_into().unwrap(),
+        )
+    }
+
+    /// Waits until the controllers report stale caches. No liveness check may fail, or an outage would restart every pod.
+    async fn shows_staleness(&self) {
+        for process in [&self.consumers.run, &self.consumers.ledger] {
+            let admin = admin(process);
+            until(&admin, "/readyz?verbose", |text| text.to_string().contains("[-]watches failed")).await;
+            assert_eq!(admin.get("/readyz").await.unwrap().0, 503);
+            assert_eq!(admin.get("/livez").await.unwrap().0, 200);
+        }
+        assert_eq!(admin(&self.consumers.webhook).get("/readyz").await.unwrap().0, 200);
+        if self.consumers.proxy.is_some() {
+            let local = |port: u16| {
+                Client::new(Target { authority: format!("127.0.0.1:{port}"), tls: None, token: None })
+            };
+            until(&local(10249), "/metrics", |text| text.to_string().contains("watches_failing 4")).await;
+            for path in ["/healthz", "/livez"] {
+                assert_eq!(local(10256).get(path).await.unwrap().0, 200);
+            }
+        }
+    }
+}
+
+async fn lab() -> ApiServer {
+    ApiServer::lab(BINARY, &["--controllers", "none"]).await.unwrap()
+}
+
+/// Drops all packets from and to these ports, in the test's network namespace.
+async fn drop_packets(ports: &[u16]) {
+    let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+    let rules = format!("tcp sport {{ {ports} }} drop; tcp dport {{ {ports} }} drop;");
+    nft(&format!("table inet fault {{ chain input {{ type filter hook input priority 0; {rules} }}; }}"))
+        .await;
+}
+
+#[rstest]
+#[case::without_proxy(Setup::default())]
+#[ignore = "needs root and nft"]
+#[case::with_proxy(WITH_PROXY)]
+#[tokio::test]
+async fn consumers_recover_from_bad_responses(#[case] setup: Setup) {
+    let mut scene = Scene::start(setup).await;
+
+    let (requests, seconds) = scene.suffer(Fault::Throttle).await;
+    assert!(requests <= 1 + seconds / 2, "Retry-After is ignored: {requests} requests per watch");
+    scene.gateway.set(Fault::None);
+    scene.recovers("429").await;
+
+    let (requests, seconds) = scene.suffer(Fault::ShortWatches).await;
+    assert!(requests <= 12 + 2 * seconds, "no backoff: {requests} requests per watch");
+    scene.gateway.set(Fault::None);
+    scene.recovers("short watches").await;
+
+    scene.suffer(Fault::Expired).await;
+    let is_list = |query: &&String| !query.contains("watch=true") && !query.ends_with("limit=1");
+    eventually("a relist", async || scene.gateway.requests().iter().find(is_list).map(drop)).await;
+    assert!(scene.gateway.requests().iter().filter(is_list).all(|query| query.contains("limit=")));
+    scene.gateway.set(Fault::None);
+    scene.recovers("410").await;
+
+    // A new server has lower resource versions, like one restored from a backup. The writes widen the gap.
+    for index in 0..50 {
+        let patch = serde_json::json!({"metadata": {"labels": {"write": index.to_string()}}});
+        scene.server.send("PATCH", "/api/v1/namespaces/default", &patch).await.unwrap();
+    }
+    scene.consumers.see_changes(&scene.server.client).await;
+    let _original = std::mem::replace(&mut scene.server, lab().await);
+    scene.gateway.set(Fault::Undecodable);
+    scene.gateway.switch_to(scene.server.target.clone());
+    scene.gateway.reset();
+    scene.consumers.all_log("default/broken").await;
+    until(&admin(&scene.consumers.run), "/page/data", |data| {
+        !data["rows"]["services"].to_string().contains("round-")
+    })
+    .await;
+    scene.recovers("restore with an undecodable object").await;
+
+    scene.gateway.rotate_ca();
+    scene.gateway.reset();
+    scene.recovers("CA rotation").await;
+    for log in scene.consumers.processes().map(service_tests::process::Process::output) {
+        assert!(!log.contains(" { ") && !log.contains("\"items\""), "debug output or a response body: {log}");
+    }
+}
+
+#[tokio::test]
+async fn commands_retry_and_a_missing_permission_is_named() {
+    let mut scene = Scene::start(Setup::default()).await;
+    scene.gateway.set(Fault::Throttle);
+    let relent = async {
+        eventually("a request", async || scene.gateway.requests().pop()).await;
+        scene.gateway.set(Fault::None);
+    };
+    let (output, ()) = tokio::join!(scene.consumers.command(&["ranges"]), relent);
+    assert!(output.status.success(), "{output:?}");
+
+    scene.suffer(Fault::Forbidden).await;
+    let diff = scene.consumers.command(&["diff"]).await;
+    assert_eq!(diff.status.code(), Some(2), "{diff:?}");
+    assert!(String::from_utf8_lossy(&diff.stderr).contains("cannot list or watch services"), "{diff:?}");
+    scene.shows_staleness().await;
+    for process in scene.consumers.processes() {
+        assert_eq!(process.output().matches(r#"lacks="list services""#).count(), 1);
+    }
+    scene.gateway.set(Fault::None);
+    scene.recovers("403").await;
+    until(&admin(&scene.consumers.run), "/readyz", |text| text == "ok").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and nft"]
+async fn tcp_keepalive_detects_dropped_packets() {
+    let mut scene = Scene::start(Setup { http1: true, ..WITH_PROXY }).await;
+    drop_packets(&scene.gateway.client_ports()).await;
+    scene.recovers("dropped packets").await;
+    scene.consumers.all_log("lost the connection").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and nft"]
+async fn pings_detect_a_dead_server_behind_a_load_balancer() {
+    let mut scene = Scene::start(WITH_PROXY).await;
+    scene.gateway.freeze();
+    scene.recovers("frozen connections").await;
+    scene.consumers.all_log("lost the connection").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and nft"]
+async fn a_power_cut_shows_as_staleness_until_the_server_returns() {
+    let mut scene = Scene::start(WITH_PROXY).await;
+    drop_packets(&[scene.gateway.address.port()]).await;
+    scene.gateway.reset();
+    scene.shows_staleness().await;
+    scene.consumers.all_log("cannot be reached").await;
+    nft("delete table inet fault").await;
+    scene.recovers("power cut").await;
+}
+
+#[tokio::test]
+async fn an_unedited_placeholder_is_named_with_its_remedy() {
+    let mut command = tokio::process::Command::new(BINARY);
+    command.args(["run", "--secure-port=0"]).env_clear().env("KUBERNETES_SERVICE_HOST", "REPLACE-ME");
+    let output = command.output().await.unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        error.contains("KUBERNETES_SERVICE_HOST is still the placeholder")
+            && error.contains("kustomization.yaml"),
+        "{error}"
+    );
+}

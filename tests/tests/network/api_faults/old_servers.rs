@@ -1,0 +1,52 @@
+//! Every consumer against real API servers that lack ServiceCIDRs, IPAddresses and, at first, our CRDs.
+
+use std::path::Path;
+
+use rstest::rstest;
+use service_tests::{
+    api_server::ranges, http::Client, launch::kubeconfig_text, real_server::RealServer, require,
+};
+
+use super::{
+    WITH_PROXY,
+    consumers::{Consumers, admin, until},
+};
+
+#[rstest]
+#[case::v1_30("KUBE_BIN_1_30")]
+#[case::v1_32("KUBE_BIN_1_32")]
+#[tokio::test]
+#[ignore = "needs root, nft, and kube-apiserver 1.30 and 1.32"]
+async fn everything_supported_runs_and_the_rest_is_named_once(#[case] binaries: &str) {
+    require::programs(&["nft"]);
+    require::private_namespaces();
+    // kube-apiserver takes its advertised address from the default route.
+    let route = "ip link add v0 type veth peer name v1 && ip addr add 192.0.2.1/24 dev v0 && ip link set v0 up \
+        && ip link set v1 up && ip route add default via 192.0.2.2";
+    assert!(std::process::Command::new("sh").args(["-c", route]).status().unwrap().success());
+    let server = RealServer::start(Path::new(&require::variable(binaries)), &ranges()).await.unwrap();
+    let (client, dir) = (Client::new(server.target.clone()), tempfile::tempdir().unwrap());
+    let mut consumers =
+        Consumers::start(&kubeconfig_text(&server.target.url()), dir.path(), WITH_PROXY).await;
+    consumers.see_service(&client).await;
+
+    for crd in service_api::crds::definitions() {
+        let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+        let (code, response) = client.call("POST", path, &serde_json::json!(crd)).await.unwrap();
+        assert_eq!(code, 201, "{response}");
+    }
+    let diff = consumers.command(&["diff", "--shadow-grace=1s"]).await;
+    assert!(diff.status.success(), "{diff:?}");
+    consumers.see_pool(&client).await;
+
+    for process in consumers.processes() {
+        assert_eq!(process.output().matches("does not serve ServiceCIDR").count(), 1);
+    }
+    for words in ["does not serve ServicePool", "now serves ServicePool"] {
+        assert_eq!(consumers.ledger.output().matches(words).count(), 1, "{words}");
+    }
+    let missing = r#"service_controller_kind_served{kind="servicecidrs"} 0"#;
+    until(&admin(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(missing)).await;
+    let (_, warnings) = client.get("/api/v1/events?fieldSelector=type=Warning").await.unwrap();
+    assert_eq!(warnings["items"], serde_json::json!([]));
+}
