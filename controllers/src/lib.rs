@@ -8,7 +8,7 @@ pub mod runtime;
 use service_client::bounded;
 pub use service_client::{api, error, keys, leadership, objects, text, watch};
 pub use service_controllers_allocation::{allocation, ledger, servicecidr, webhook};
-pub use service_controllers_diagnostics::{explain, simulate};
+pub use service_controllers_diagnostics::{check, explain, input, simulate, words};
 pub use service_controllers_endpoints::{
     differences, endpoints, endpointslice, feed, mirroring, reconcile, requests,
 };

@@ -1,9 +1,12 @@
-//! Explains and simulates Services from a snapshot of a cluster.
+//! Checks, explains and simulates Services from a snapshot of a cluster.
 //!
 //! Calls the same plans as the controllers and does no I/O: the caller supplies the objects and prints the reports.
 
+pub mod check;
 pub mod explain;
+pub mod input;
 pub mod simulate;
+pub mod words;
 
 use service_client::{api, keys, objects, text};
 use service_controllers_allocation::servicecidr;

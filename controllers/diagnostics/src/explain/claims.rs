@@ -1,8 +1,10 @@
 //! Which values a Service has.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
+use service_allocators::pools::Value;
 use service_api::service::{cluster_ips, ports, spec_of};
 
 /// Whether a Service has an address as a cluster IP.
@@ -16,4 +18,13 @@ pub(super) fn has_port(service: &Service, port: u16) -> bool {
     let spec = spec_of(service);
     let own = ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
     own.into_iter().any(|number| number == i32::from(port))
+}
+
+/// The cluster IPs and node ports of a Service.
+pub(crate) fn values(service: &Service) -> BTreeSet<Value> {
+    let spec = spec_of(service);
+    let addresses = cluster_ips(spec).iter().chain(&spec.cluster_ip).filter_map(|text| text.parse().ok());
+    let numbers = ports(spec).iter().filter_map(|port| port.node_port).chain(spec.health_check_node_port);
+    let numbers = numbers.filter_map(|number| u16::try_from(number).ok().filter(|number| *number != 0));
+    addresses.map(Value::Address).chain(numbers.map(Value::Port)).collect()
 }

@@ -3,7 +3,7 @@
 //! Owns the small structs and how they are made of what is on the wire.
 
 use super::report::{Change, EventFacts};
-use super::wire::{EventWire, HistoryWire, PodDetailWire};
+use super::wire::{ContainerStatusWire, EventWire, HistoryWire, PodDetailWire, StateDetailWire};
 use crate::cache::label;
 use crate::keys;
 use crate::objects::SliceWire;
@@ -20,6 +20,8 @@ pub(super) struct PodDetail {
     pub gates: Vec<String>,
     /// Whether there is a condition Ready at all.
     pub has_ready: bool,
+    /// The state of the container that keeps the pod from being ready.
+    pub container: Option<String>,
 }
 
 /// A condition of a pod that is not True.
@@ -36,6 +38,8 @@ impl From<PodDetailWire> for PodDetail {
         let is_true = |name: &str| conditions.iter().any(|c| c.r#type == name && c.status == "True");
         let gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
         Self {
+            container: failing_container(&wire.status.init_container_statuses, true)
+                .or_else(|| failing_container(&wire.status.container_statuses, false)),
             gates: gates.filter(|gate| !is_true(gate)).collect(),
             has_ready: conditions.iter().any(|c| c.r#type == "Ready"),
             phase: wire.status.phase,
@@ -53,6 +57,31 @@ impl From<PodDetailWire> for PodDetail {
                 .collect(),
         }
     }
+}
+
+fn failing_container(statuses: &[ContainerStatusWire], init: bool) -> Option<String> {
+    let is_done = |status: &ContainerStatusWire| {
+        init && status.state.terminated.as_ref().is_some_and(|end| end.exit_code == 0)
+    };
+    let failing = statuses.iter().filter(|status| !status.ready && !is_done(status));
+    // Init containers run in order. Among the others, one that does not run says more than one that fails a probe.
+    let status = failing.min_by_key(|status| !init && status.state.running.is_some())?;
+    let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
+    let exit = |end: &StateDetailWire| format!("{}, exit code {}", end.reason, end.exit_code);
+    if let Some(waiting) = &status.state.waiting {
+        let detail = status.last_state.terminated.as_ref().map(exit).or_else(|| waiting.message.clone());
+        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+        return Some(format!("{} in {container}{detail}", waiting.reason));
+    }
+    if let Some(end) = &status.state.terminated {
+        return Some(format!("{container} terminated ({})", exit(end)));
+    }
+    let why = if init {
+        "has not finished"
+    } else {
+        "is running but has not passed its readiness or startup probe"
+    };
+    status.state.running.as_ref().map(|_| format!("{container} {why}"))
 }
 
 fn said(reason: Option<String>, message: Option<String>) -> String {

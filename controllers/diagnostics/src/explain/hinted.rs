@@ -74,11 +74,11 @@ fn said(
     hinted: usize,
 ) -> (bool, &'static str, String) {
     match hinting {
-        Hinting::Off => (false, "Off", "the Service asks for no hints".to_owned()),
+        Hinting::Off => (false, "Off", "the Service does not request hints".to_owned()),
         _ if ready == 0 => (false, "NoReadyEndpoints", "no endpoint is ready".to_owned()),
         Hinting::TopologyMode => match planned.plan.hints.iter().find(|(f, _)| *f == family) {
             Some((_, HintOutcome::Withheld(withheld))) => {
-                (false, withheld.cause.name(), format!("withheld: {}", withheld.detail))
+                (false, withheld.cause.name(), withheld.detail.clone())
             }
             _ => (true, "Given", format!("each of {ready} ready endpoints has hints")),
         },
@@ -95,7 +95,7 @@ fn said(
             false,
             "TrafficDistributionIncomplete",
             format!(
-                "{} of {ready} ready endpoints are in no zone: readers then ignore the hints of all",
+                "{} of {ready} ready endpoints have no zone, so proxies ignore all hints",
                 ready - hinted
             ),
         ),

@@ -119,17 +119,17 @@ impl Kind {
     #[must_use]
     pub const fn without(self) -> &'static str {
         match self {
-            Self::Service => "nothing can be said of Services",
-            Self::Pod => "only what slices say of pods is known",
-            Self::Node => "nodes are taken to exist, in the zones that slices name",
-            Self::EndpointSlice => "what is written for readers is not known, only what should be",
-            Self::Endpoints => "the Endpoints object and mirrors of it are not compared",
-            Self::Event => "what was told of it is not known",
-            Self::IpAddress => "who holds an address is taken from Services alone",
-            Self::ServiceCidr => "the ranges of addresses are not known",
-            Self::NodePort => "who holds a node port is taken from Services alone",
-            Self::NodePortRange => "the node ports are taken to be one range",
-            Self::ServicePool => "pools are not known",
+            Self::Service => "Services are not checked",
+            Self::Pod => "selectors, target ports and readiness are not checked",
+            Self::Node => "the nodes that pods and slices name are assumed to exist",
+            Self::EndpointSlice => "published slices are not compared with pods",
+            Self::Endpoints => "Endpoints objects are not checked",
+            Self::Event => "probe failures and load balancer errors are not shown",
+            Self::IpAddress => "address ownership is inferred from Services",
+            Self::ServiceCidr => "cluster IPs are not checked against ranges",
+            Self::NodePort => "node port ownership is inferred from Services",
+            Self::NodePortRange => "a single node port range is assumed",
+            Self::ServicePool => "pools are not checked",
         }
     }
 }

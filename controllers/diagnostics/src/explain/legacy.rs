@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use foldhash::HashSet;
 
+use super::kind::Kind;
 use super::planned::{Planned, pairs};
 use super::report::{EndpointsFacts, Many, SliceState};
 use super::snapshot::Snapshot;
@@ -17,6 +18,7 @@ use crate::mirroring::plan as mirroring_plan;
 use crate::subsets::Subset;
 use crate::text::Text;
 use crate::verdict;
+use crate::words::counted;
 
 /// So many addresses are shown that one has and the other lacks.
 const SHOWN: usize = 5;
@@ -26,7 +28,8 @@ const MIRRORED: usize = 1000;
 /// What `Endpoints` should have of a Service's pods; none of a Service that they are not made for.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
     let index = &snapshot.index;
-    let space = index.namespace(&service.namespace).filter(|_| service.has_slices())?;
+    let space =
+        index.namespace(&service.namespace).filter(|_| service.has_slices() && snapshot.can_plan(service))?;
     let pods = space.pods.pods_of(&service.name).map(|pod| &**pod);
     Some(endpoints_plan::desired(service, pods, |node| index.nodes.contains_key(node)))
 }
@@ -59,9 +62,13 @@ pub(super) fn facts(
     };
     match desired {
         Some(desired) => of_pods(&mut facts, service, desired, known),
+        None if service.has_slices() => {
+            (facts.state, facts.message) =
+                ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned())
+        }
         None => of_hand(&mut facts, snapshot, service, known),
     }
-    if let (Some(subsets), true) = (subsets, service.has_slices()) {
+    if let (Some(subsets), true) = (subsets, desired.is_some() && snapshot.knows(Kind::EndpointSlice)) {
         compare(&mut facts, service, subsets, planned);
     }
     facts
@@ -73,24 +80,26 @@ fn of_pods(
     desired: &Desired,
     known: Option<&EndpointsObject>,
 ) {
-    let total: usize = desired.subsets.iter().map(Subset::len).sum();
+    let total = counted(desired.subsets.iter().map(Subset::len).sum(), "address");
     facts.over_capacity = desired.truncated;
-    let right = endpoints_plan::after(known, desired, None).is_none();
+    // Before Kubernetes 1.33 the object has no managed-by label, which makes no difference to its readers.
+    let after = endpoints_plan::after(known, desired, None);
+    let right = after.is_none_or(|after| known.is_some_and(|known| known.digest == after.digest));
     (facts.state, facts.message) = match known {
-        None => ("ToCreate", format!("the controllers would make it with {total} addresses")),
-        Some(_) if right => ("Right", format!("it is right, with {total} addresses")),
-        Some(_) => ("ToUpdate", format!("the controllers would write it anew, with {total} addresses")),
+        None => ("ToCreate", format!("missing; expected with {total}")),
+        Some(_) if right => ("Right", format!("up to date, with {total}")),
+        Some(_) => ("ToUpdate", format!("out of date; expected {total}")),
     };
     if desired.truncated {
         let _ = write!(
             facts.message,
-            "; it may have {CAPACITY} at most: the rest is in slices alone, and the annotation {} says so",
+            "; truncated to {CAPACITY} (annotation {}), while the EndpointSlices are complete",
             crate::keys::OVER_CAPACITY
         );
     }
     if service.families.len() > 1 {
         let family = verdict::endpoints_family(service).name();
-        let _ = write!(facts.message, "; it has addresses of {family} alone");
+        let _ = write!(facts.message, "; {family} only");
     }
 }
 
@@ -101,25 +110,22 @@ fn of_hand(
     known: Option<&EndpointsObject>,
 ) {
     let Some(object) = known else {
-        (facts.state, facts.message) = ("None", "there is none".to_owned());
+        (facts.state, facts.message) = ("None", "does not exist".to_owned());
         return;
     };
-    if service.selector.is_some() {
+    if service.external_name {
         let left = object.is_made_here();
         (facts.state, facts.message) = if left {
-            ("ToDelete", "it was made from pods, and the Service has none any more".to_owned())
+            ("ToDelete", "left over from before the Service became an ExternalName".to_owned())
         } else {
-            ("None", "the Service is an external name: the object is not used".to_owned())
+            ("None", "unused, because the Service is an ExternalName".to_owned())
         };
         return;
     }
     if !mirroring_plan::is_mirrored(object) {
-        let why = if object.is_lock() {
-            "it is the lock of a leader election"
-        } else {
-            "its label skip-mirror says so"
-        };
-        (facts.state, facts.message) = ("NotMirrored", format!("it is not mirrored: {why}"));
+        let why =
+            if object.is_lock() { "it is a leader election lock" } else { "it has the skip-mirror label" };
+        (facts.state, facts.message) = ("NotMirrored", format!("not mirrored: {why}"));
         return;
     }
     let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();
@@ -129,19 +135,19 @@ fn of_hand(
     let wrong = pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
     facts.over_capacity = plan.skipped > 0;
     facts.state = "Mirrored";
-    facts.message = format!("it is yours, and mirrored in {} slices", mirrors.len());
+    facts.message = format!("managed manually and mirrored to {}", counted(mirrors.len(), "slice"));
     if wrong > 0 {
-        let _ = write!(facts.message, ", of which the controllers would change {wrong}");
+        let _ = write!(facts.message, "; {wrong} to be written");
     }
     if plan.skipped > 0 {
         let _ = write!(
             facts.message,
-            "; {} addresses are too many for a mirror ({MIRRORED} of a subset)",
+            "; {} addresses exceed the mirroring limit of {MIRRORED} per subset",
             plan.skipped
         );
     }
     if plan.invalid > 0 {
-        let _ = write!(facts.message, "; {} addresses are none", plan.invalid);
+        let _ = write!(facts.message, "; {} addresses are invalid", plan.invalid);
     }
 }
 

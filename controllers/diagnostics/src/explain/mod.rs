@@ -8,12 +8,14 @@
 //! Owns the schema of explanations (`report`, `reason`) and what of an object is kept for them (`snapshot`). It decides
 //! nothing of its own: whether a pod is an endpoint is `crate::verdict`'s to say, and what would be written the plans'.
 
-mod claims;
+pub(crate) mod claims;
+pub(crate) mod code;
 mod details;
 mod findings;
 mod hinted;
 pub mod kind;
 mod legacy;
+pub(crate) mod loopback;
 mod near;
 mod origin;
 mod others;
@@ -21,6 +23,7 @@ pub(crate) mod planned;
 mod pods;
 mod policies;
 pub mod reason;
+pub(crate) mod related;
 pub mod report;
 mod service;
 pub mod snapshot;
@@ -29,10 +32,13 @@ mod tests;
 mod values;
 mod wire;
 
+pub use code::IGNORE_ANNOTATION;
+pub(crate) use findings::Lookup;
 pub use kind::Kind;
 pub use others::{pod, slice};
 pub use reason::Reason;
-pub use service::service;
+pub(crate) use service::diagnose;
+pub use service::{service, services};
 pub use snapshot::{Snapshot, Subject};
 pub use values::{address, cidr, node_port};
 
@@ -71,7 +77,7 @@ pub fn near_names(snapshot: &Snapshot, subject: &Subject) -> Vec<String> {
 /// Names of Services that are like one that does not exist, the most like first; of other namespaces as `namespace/name`.
 #[must_use]
 fn near_services(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<String> {
-    let all = || snapshot.service_names.iter();
+    let all = || snapshot.services.keys();
     let same = all().filter(|(other, _)| other != namespace).filter(|(_, other)| other == name);
     let elsewhere = same.map(|(namespace, name)| format!("{namespace}/{name}"));
     let own = all().filter(|(other, _)| other == namespace).map(|(_, name)| name.as_str());

@@ -48,7 +48,7 @@ fn one_label_off(index: &Index, service: &Service, selector: &Labels) -> Vec<Nea
     let near = |((key, wanted, there), mut pods): (Difference, Many<String>)| {
         pods.first.sort();
         pods.first.truncate(NAMED);
-        let message = format!("they {}", differs(&key, &wanted, there.as_ref()));
+        let message = differs(&key, &wanted, there.as_ref());
         let found = there.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string());
         NearMiss {
             reason: Reason::OneLabelOff,
@@ -68,7 +68,8 @@ pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference
     let mut differing = selector.iter().filter(|(key, value)| labels.get(key) != Some(value));
     let (Some((key, wanted)), None) = (differing.next(), differing.next()) else { return None };
     let there = labels.get(key).map(|value| (key.clone(), value.clone()));
-    let there = there.or_else(|| misspelt(labels, key, wanted));
+    let there =
+        there.or_else(|| misspelt(labels, key, wanted).filter(|(other, _)| selector.get(other).is_none()));
     if selector.iter().len() == 1 && !is_alike(key, wanted, there.as_ref()) {
         return None;
     }
@@ -78,19 +79,16 @@ pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference
 /// What is there in place of a label that is wanted, in words.
 pub(super) fn differs(key: &Text, wanted: &Text, there: Option<&(Text, Text)>) -> String {
     match there {
-        None => format!("lack the label {key}={wanted}"),
-        Some((other, value)) if other == key => {
-            format!("have {key}={value}, and the selector wants {key}={wanted}")
-        }
-        Some((other, value)) => format!("have {other}={value}, and the selector wants {key}={wanted}"),
+        None => format!("missing label {key}={wanted}"),
+        Some((other, value)) => format!("labeled {other}={value} instead of {key}={wanted}"),
     }
 }
 
-/// A label under a key that is spelt nearly so, with a value that is wanted.
+/// A label with the wanted value under another key, preferably a similar one.
 fn misspelt(labels: &Labels, key: &str, wanted: &Text) -> Option<(Text, Text)> {
     let last = |key: &str| key.rsplit_once('/').map_or(key.to_owned(), |(_, name)| name.to_owned());
     let alike = |other: &str| last(other) == last(key) || damerau_levenshtein(other, key) <= ALIKE;
-    labels.iter().find(|(other, value)| value == wanted && alike(other)).cloned()
+    labels.iter().filter(|(_, value)| value == wanted).min_by_key(|(other, _)| !alike(other)).cloned()
 }
 
 /// With a single label every pod of the namespace is one label off: only what looks like a mistake counts.
@@ -118,7 +116,7 @@ fn elsewhere(index: &Index, service: &Service, selector: &Labels) -> Vec<NearMis
         pods.first.truncate(NAMED);
         found.push(NearMiss {
             reason: Reason::OtherNamespace,
-            message: format!("they are in the namespace {namespace}: a Service selects in its own alone"),
+            message: format!("in namespace {namespace}; a Service selects only in its own namespace"),
             namespace: namespace.to_string(),
             label: None,
             pods,

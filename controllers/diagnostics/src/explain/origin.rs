@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::bands::{address_band, port_band};
 use service_allocators::pools::{Pools, Value};
-use service_allocators::{NodePortRange, ServicePrefix};
+use service_allocators::{ClusterFamilies, Family, Ledger, NodePortRange, ServicePrefix};
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
@@ -23,12 +23,26 @@ const UPPER: &str = "Upper";
 /// The ranges and pools of a cluster, read once.
 pub(super) struct Origins<'a> {
     snapshot: &'a Snapshot,
-    pools: Pools,
+    pub(super) pools: Pools,
+    /// The ranges, with nothing taken.
+    pub(super) ledger: Ledger,
+    server_range: Option<NodePortRange>,
 }
 
 impl<'a> Origins<'a> {
     pub(super) fn new(snapshot: &'a Snapshot) -> Self {
-        Self { snapshot, pools: Pools::new(&snapshot.pools) }
+        let families = snapshot.families().unwrap_or_else(|| ClusterFamilies::dual(Family::V4));
+        let mut ledger = Ledger::new(families, snapshot.port_ledger());
+        for cidr in &snapshot.cidrs {
+            // An invalid ServiceCIDR provides no addresses.
+            let _ = ledger.addresses.set_service_cidr(cidr);
+        }
+        Self {
+            snapshot,
+            pools: Pools::new(&snapshot.pools),
+            ledger,
+            server_range: snapshot.server_port_range(),
+        }
     }
 
     /// The ServiceCIDRs that have an address, the smallest first.
@@ -71,64 +85,74 @@ impl<'a> Origins<'a> {
                 format!("in the {band} band of ServiceCIDR {name} ({span})")
             }
             (Some(name), Some(span)) => {
-                format!("the first or last address of ServiceCIDR {name} ({span}): it is never given away")
+                format!("the first or last address of ServiceCIDR {name} ({span}), which is never allocated")
             }
-            _ if !self.snapshot.knows(Kind::ServiceCidr) => "the ranges are not known".to_owned(),
-            _ => "in no ServiceCIDR".to_owned(),
+            _ if !self.snapshot.knows(Kind::ServiceCidr) => "range unknown".to_owned(),
+            _ => "not in any ServiceCIDR".to_owned(),
         };
         if let Some(pool) = &pool {
             let _ = write!(message, ", part of ServicePool {pool}");
         }
-        message += &self.held(ledger.as_ref(), Kind::IpAddress);
+        message += &self.held(ledger.as_ref(), Value::Address(ip));
         Origin { range, span, band, pool, ledger, message }
     }
 
-    /// The NodePortRange that has a port, with its ports and lower band; the default one where there are none.
+    /// The range that contains a port, with its role and lower band. An Excluded range takes precedence, and the API
+    /// server's own range, which has no name, comes last.
     pub(super) fn port_range(&self, port: u16) -> Option<(String, NodePortRange, Role, u64)> {
-        if self.snapshot.port_ranges.is_empty() {
-            let range = NodePortRange::default();
-            let name = String::new();
-            return range.contains(port).then(|| (name, range, Role::Dynamic, port_band(range.size())));
-        }
-        self.snapshot.port_ranges.iter().find_map(|object| {
+        let of_server = self.server_range.filter(|range| range.contains(port));
+        let of_server = of_server.map(|range| (String::new(), range, Role::Dynamic, port_band(range.size())));
+        let named = self.snapshot.port_ranges.iter().filter_map(|object| {
             let end = |number: i32| u16::try_from(number).ok();
             let range = NodePortRange::new(end(object.spec.first_port)?, end(object.spec.last_port)?)?;
             let own = object.spec.lower_band.and_then(|band| u64::try_from(band).ok());
             let band = own.unwrap_or_else(|| port_band(range.size()));
             let name = object.metadata.name.clone().unwrap_or_default();
             range.contains(port).then_some((name, range, object.spec.role, band))
-        })
+        });
+        named.chain(of_server).min_by_key(|(_, _, role, _)| *role != Role::Excluded)
     }
 
     /// Where a node port comes from.
-    pub(super) fn of_port(&self, port: u16) -> Origin {
+    pub(super) fn of_port(&self, port: u16, owner: Option<&Service>) -> Origin {
         let found = self.port_range(port);
         let lower = found.as_ref().is_some_and(|(_, range, _, band)| u64::from(port - range.first()) < *band);
         let pool = self.pools.pool_of(Value::Port(port)).map(ToOwned::to_owned);
-        let ledger = self.ledger_of_port(port);
+        let ledger = self.ledger_of_port(port, owner);
         let mut message = match &found {
-            Some((_, range, Role::Excluded, _)) => format!("in {range}, which is kept from Services"),
+            Some((name, range, Role::Excluded, _)) => format!("excluded by NodePortRange {name} ({range})"),
             Some((name, range, ..)) => {
                 let band = if lower { "lower" } else { "upper" };
-                let name =
-                    if name.is_empty() { "the range".to_owned() } else { format!("NodePortRange {name}") };
+                let name = if name.is_empty() {
+                    "the API server's range".to_owned()
+                } else {
+                    format!("NodePortRange {name}")
+                };
                 format!("in the {band} band of {name} ({range})")
             }
-            None => "in no range of node ports".to_owned(),
+            None => "not in any node port range".to_owned(),
         };
         if let Some(pool) = &pool {
             let _ = write!(message, ", part of ServicePool {pool}");
         }
-        message += &self.held(ledger.as_ref(), Kind::NodePort);
+        message += &self.held(ledger.as_ref(), Value::Port(port));
         let band = found.as_ref().map(|_| if lower { LOWER } else { UPPER });
         let (range, span) = found.map(|(name, range, ..)| (name, range.to_string())).unzip();
         let range = range.filter(|name| !name.is_empty());
         Origin { range, span, band, pool, ledger, message }
     }
 
-    fn ledger_of_port(&self, port: u16) -> Option<LedgerFacts> {
-        let objects = self.snapshot.node_ports.iter();
-        let (name, object) = objects.into_iter().find(|(name, _)| nodeport::port_of(name) == Some(port))?;
+    fn ledger_of_port(&self, port: u16, owner: Option<&Service>) -> Option<LedgerFacts> {
+        // A port that Services share by protocol has one object per protocol, named like `30080-udp`.
+        let named = self.snapshot.node_ports.range(port.to_string()..);
+        let objects = named.take_while(|(name, _)| nodeport::port_of(name) == Some(port));
+        let (name, object) = objects.min_by_key(|(_, object)| {
+            let parent = &object.spec.parent_ref;
+            !owner.is_some_and(|owner| {
+                owner.metadata.name.as_ref() == Some(&parent.name)
+                    && owner.metadata.namespace.as_ref() == Some(&parent.namespace)
+            })
+        })?;
         let parent = &object.spec.parent_ref;
         let key = (parent.namespace.clone(), parent.name.clone());
         Some(LedgerFacts {
@@ -141,14 +165,16 @@ impl<'a> Origins<'a> {
     }
 
     /// By which object a value is taken, in words.
-    fn held(&self, ledger: Option<&LedgerFacts>, kind: Kind) -> String {
+    fn held(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
         match ledger {
             Some(facts) if facts.agrees => {
                 let since = facts.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
-                format!("; taken by {} {}{since}", facts.kind, facts.name)
+                format!("; recorded in {} {}{since}", facts.kind, facts.name)
             }
             Some(facts) => format!("; {} {} names {} as its holder", facts.kind, facts.name, facts.holder),
-            None if self.snapshot.knows(kind) => format!("; no {} says so", kind.name()),
+            None if self.snapshot.related.example_values.contains(&value) => {
+                "; an example, the real value is chosen on creation".to_owned()
+            }
             None => String::new(),
         }
     }
@@ -167,13 +193,13 @@ impl<'a> Origins<'a> {
         });
         let said = |message: &str| Origin { message: message.to_owned(), ..Origin::default() };
         let external = spec.external_ips.iter().flatten();
-        let external =
-            external.map(|ip| fact(ip, "ExternalIP", said("asked for in spec.externalIPs; nobody gives it")));
+        let external = external
+            .map(|ip| fact(ip, "ExternalIP", said("from spec.externalIPs; not allocated by Kubernetes")));
         let status = service.status.iter().filter_map(|status| status.load_balancer.as_ref());
         let ingress = status.filter_map(|balancer| balancer.ingress.as_ref()).flatten();
         let balanced = ingress.filter_map(|ingress| ingress.ip.as_deref().or(ingress.hostname.as_deref()));
-        let balanced = balanced
-            .map(|ip| fact(ip, "LoadBalancer", said("given by the load balancer's controller, in status")));
+        let balanced =
+            balanced.map(|ip| fact(ip, "LoadBalancer", said("assigned by the load balancer controller")));
         cluster.chain(external).chain(balanced).collect()
     }
 
@@ -190,7 +216,7 @@ impl<'a> Origins<'a> {
                 k8s_openapi::apimachinery::pkg::util::intstr::IntOrString::String(name) => name.clone(),
             }),
             node_port: port.node_port.filter(|number| *number != 0),
-            origin: node_port(port.node_port).map(|number| self.of_port(number)),
+            origin: node_port(port.node_port).map(|number| self.of_port(number, Some(service))),
         });
         let health = node_port(spec.health_check_node_port).map(|number| PortFacts {
             name: "healthCheckNodePort".to_owned(),
@@ -198,7 +224,7 @@ impl<'a> Origins<'a> {
             protocol: "TCP".to_owned(),
             target_port: None,
             node_port: Some(i32::from(number)),
-            origin: Some(self.of_port(number)),
+            origin: Some(self.of_port(number, Some(service))),
         });
         own.chain(health).collect()
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::findings::{note, problem, warning};
+use super::code::Code;
 use super::kind::Kind;
 use super::near::{self, label_off};
 use super::planned::Planned;
@@ -57,7 +57,7 @@ fn verdict(
     pod: &Pod,
     question: &Question,
 ) -> super::report::PodVerdict {
-    let known = snapshot.knows(Kind::Pod);
+    let known = snapshot.can_plan(service);
     let planned = Planned::of_pods(&snapshot.index, service, question.max_endpoints_per_slice, known);
     let around = Around {
         index: &snapshot.index,
@@ -107,15 +107,15 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
 fn of_pod(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
     let mut found = Vec::new();
     if services.is_empty() && snapshot.knows(Kind::Service) {
-        found.push(note("NoService", "no Service of its namespace selects it".to_owned()));
+        found.push(Code::NoService.note("No Service selects this pod."));
     }
     for PodInService { service, verdict } in services {
-        let said = format!("{service}: {}", verdict.message);
+        let said = format!("Service {service}: {}.", verdict.message);
         match verdict.state {
-            PodState::LeftOut => found.push(problem("LeftOut", said)),
-            PodState::NotReady => found.push(warning("NotReady", said)),
+            PodState::LeftOut => found.push(Code::LeftOut.problem(said)),
+            PodState::NotReady => found.push(Code::NotReady.warning(said)),
             PodState::Ready if !verdict.missing_ports.is_empty() => {
-                found.push(warning("NamedPortMissing", said));
+                found.push(Code::NamedPortMissing.warning(said));
             }
             PodState::Ready => {}
         }
@@ -170,9 +170,9 @@ fn of_ours(
     let Some(service) = service else {
         if snapshot.knows(Kind::Service) {
             let said = format!(
-                "there is no Service {name}: the garbage collector takes the slice away with its owner"
+                "Service {name} does not exist. The garbage collector deletes a slice whose owner is gone."
             );
-            findings.push(warning("NoService", said));
+            findings.push(Code::NoService.warning(said));
         }
         return (facts, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
@@ -180,7 +180,7 @@ fn of_ours(
         &snapshot.index,
         service,
         question.max_endpoints_per_slice,
-        snapshot.knows(Kind::Pod),
+        snapshot.can_plan(service),
     );
     if keeper == SliceKeeper::Slices {
         facts.capacity = Some(question.max_endpoints_per_slice);
@@ -189,11 +189,12 @@ fn of_ours(
             (facts.state, facts.change) = (pair.state(), pair.change());
         }
         if let Some(change) = &facts.change {
-            findings.push(warning("SliceDiffers", format!("the controllers would {change}")));
+            findings
+                .push(Code::SliceDiffers.warning(format!("The slice is out of date. Pending: {change}.")));
         }
         if !slice.is_owned_by("Service", &service.uid) {
-            let said = format!("its owner is not the Service {name} that is there now");
-            findings.push(warning("OwnerGone", said));
+            let said = format!("The slice is not owned by the current Service {name}.");
+            findings.push(Code::OwnerGone.warning(said));
         }
     }
     let around = Around {
@@ -211,10 +212,12 @@ fn of_ours(
 
 fn of_others(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
-    let by = slice.managed_by.as_ref().map_or("by hand".to_owned(), |by| format!("by {by}"));
-    let mut findings = vec![note("Foreign", format!("it is kept {by}: no controller of ours changes it"))];
+    let by = slice.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
+    let mut findings = vec![Code::Foreign.note(format!("The slice is managed {by}."))];
     if slice.service.is_empty() {
-        findings.push(note("NoService", "it has no label that names a Service: nobody uses it".to_owned()));
+        findings.push(
+            Code::NoService.note("The slice has no kubernetes.io/service-name label, so it is unused."),
+        );
     }
     Some((foreign_facts(name, slice), slice.service.clone(), Vec::new(), findings))
 }

@@ -35,8 +35,8 @@ impl Pair {
     pub(crate) fn change(&self) -> Option<String> {
         let (old, new) = match (&self.old, &self.new) {
             (Some(old), Some(new)) if !Arc::ptr_eq(old, new) => (old, new),
-            (None, Some(new)) => return Some(format!("make it with {}", endpoints(new.endpoints.len()))),
-            (Some(old), None) => return Some(format!("delete it with {}", endpoints(old.endpoints.len()))),
+            (None, Some(new)) => return Some(format!("create with {}", endpoints(new.endpoints.len()))),
+            (Some(old), None) => return Some(format!("delete with {}", endpoints(old.endpoints.len()))),
             _ => return None,
         };
         let known: HashMap<_, &Endpoint> = old.endpoints.iter().map(|e| (&e.addresses, e)).collect();
@@ -54,16 +54,16 @@ impl Pair {
         }
         let removed = old.endpoints.len().saturating_sub(kept);
         let counts =
-            [(added, "added"), (removed, "removed"), (changed, "changed"), (hints, "given other hints")];
+            [(added, "added"), (removed, "removed"), (changed, "changed"), (hints, "with new hints")];
         let mut text = String::new();
         for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
             let _ = write!(text, "{}{} {what}", if text.is_empty() { "" } else { ", " }, endpoints(count));
         }
         if old.labels != new.labels {
-            let _ = write!(text, "{}its labels", if text.is_empty() { "" } else { ", " });
+            let _ = write!(text, "{}labels changed", if text.is_empty() { "" } else { ", " });
         }
         if old.ports != new.ports {
-            let _ = write!(text, "{}its ports", if text.is_empty() { "" } else { ", " });
+            let _ = write!(text, "{}ports changed", if text.is_empty() { "" } else { ", " });
         }
         Some(text)
     }
@@ -183,8 +183,8 @@ impl Places<'_> {
             });
         }
         let pending = match (now.map(|n| n.1), then.map(|n| n.1)) {
-            (None, Some(_)) => Some("it is still to be written".to_owned()),
-            (Some(_), None) => Some("it is still to be taken out".to_owned()),
+            (None, Some(_)) => Some("not in a slice yet".to_owned()),
+            (Some(_), None) => Some("not removed from its slice yet".to_owned()),
             (Some(now), Some(then)) => difference(now, then),
             (None, None) => None,
         };
@@ -202,19 +202,19 @@ pub(crate) fn difference(now: &Endpoint, then: &Endpoint) -> Option<String> {
     ];
     let word = |value: Option<bool>| value.map_or("not set".to_owned(), |value| value.to_string());
     for (name, now, then) in conditions.into_iter().filter(|(_, now, then)| now != then) {
-        parts.push(format!("{name} is {} and should be {}", word(now), word(then)));
+        parts.push(format!("{name}: {} -> {}", word(now), word(then)));
     }
     if now.hints != then.hints {
-        parts.push("its hints should be others".to_owned());
+        parts.push("hints change".to_owned());
     }
     if now.addresses != then.addresses {
-        parts.push("its address should be another".to_owned());
+        parts.push("address changes".to_owned());
     }
     if (&now.node, &now.zone) != (&then.node, &then.zone) {
-        parts.push("its node or zone should be another".to_owned());
+        parts.push("node or zone changes".to_owned());
     }
     if parts.is_empty() && !now.equals_beside_hints(then) {
-        parts.push("it should be written anew".to_owned());
+        parts.push("endpoint changes".to_owned());
     }
     (!parts.is_empty()).then(|| parts.join("; "))
 }

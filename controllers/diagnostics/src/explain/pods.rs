@@ -3,11 +3,13 @@
 //! Pure. The verdict is `crate::verdict`'s, as for the controllers; this owns the sentence, and why a pod is not ready.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::details::PodDetail;
 use super::planned::Places;
 use super::reason::Reason;
 use super::report::{FamilyVerdict, PodCounts, PodState, PodVerdict};
+use super::snapshot::is_redacted;
 use crate::cache::{AddressType, Pod, Service, TargetPort, rfc3339};
 use crate::index::Index;
 use crate::target_ports;
@@ -26,12 +28,18 @@ pub(super) struct Around<'a> {
 pub(super) fn verdict(around: &Around<'_>, service: &Service, pod: &Pod) -> PodVerdict {
     let node = pod.node.as_ref().and_then(|name| around.index.nodes.get(name));
     let missing = missing_ports(service, pod);
-    let detail = around.details.get(&(service.namespace.to_string(), pod.name.to_string()));
+    let key = (!pod.ready || !pod.is_listed()).then(|| (service.namespace.to_string(), pod.name.to_string()));
+    let detail = key.and_then(|key| around.details.get(&key));
+    // A redacted address may be of either family.
+    let any_family = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)];
+    let unredacted = is_redacted(pod)
+        .then(|| Pod { ips: any_family.into_iter().map(Into::into).collect(), ..pod.clone() });
     let families: Vec<(FamilyVerdict, Option<Conditions>)> = service
         .families
         .iter()
         .map(|family| {
-            let found = verdict::in_slices(service, pod, node.is_some(), *family);
+            let found =
+                verdict::in_slices(service, unredacted.as_ref().unwrap_or(pod), node.is_some(), *family);
             let (state, reason) = match found {
                 Ok(conditions) => of_endpoint(conditions, pod, detail, !missing.is_empty()),
                 Err(why) => (PodState::LeftOut, why.into()),
@@ -127,38 +135,46 @@ fn message(
 ) -> String {
     let node = pod.node.as_deref().unwrap_or_default();
     match reason {
-        Reason::Ready => "it is ready".to_owned(),
+        Reason::Ready => "receives traffic".to_owned(),
         Reason::Published => {
-            let why = if pod.terminating { "it is being deleted".to_owned() } else { condition(detail) };
-            format!("{why}, and the Service has publishNotReadyAddresses")
+            let why = if pod.terminating { "terminating".to_owned() } else { condition(detail) };
+            format!("{why}, but the Service sets publishNotReadyAddresses")
         }
         Reason::ConditionNotTrue => condition(detail),
         Reason::ReadinessGate => {
             let gates = detail.map(|detail| detail.gates.join(", ")).unwrap_or_default();
-            format!("its readiness gate {gates} is not True")
+            format!("readiness gate {gates} is not True")
         }
         Reason::Terminating if pod.ready => {
-            "it is being deleted, and still serves: it is sent to only while no endpoint is ready".to_owned()
+            "terminating; receives traffic only if no endpoint is ready".to_owned()
         }
-        Reason::Terminating => "it is being deleted".to_owned(),
+        Reason::Terminating => "terminating".to_owned(),
         Reason::TerminalPhase => match detail.map(|detail| (&detail.phase, &detail.reason)) {
-            Some((phase, why)) if why.is_empty() => format!("its phase is {phase}"),
-            Some((phase, why)) => format!("its phase is {phase} ({why})"),
-            None => "its phase is Succeeded or Failed".to_owned(),
+            Some((phase, why)) if why.is_empty() => format!("phase is {phase}"),
+            Some((phase, why)) => format!("phase is {phase} ({why})"),
+            None => "phase is Succeeded or Failed".to_owned(),
         },
+        Reason::NoAddress
+            if detail.is_some_and(|detail| detail.container.is_some() || !detail.not_true.is_empty()) =>
+        {
+            format!("no IP address yet; {}", condition(detail))
+        }
         Reason::NoAddress => match detail.map(|detail| detail.phase.as_str()) {
-            Some(phase) if !phase.is_empty() => format!("it has no address yet; its phase is {phase}"),
-            _ => "it has no address yet".to_owned(),
+            Some(phase) if !phase.is_empty() => format!("no IP address yet; phase is {phase}"),
+            _ => "no IP address yet".to_owned(),
         },
         Reason::NoAddressOfFamily => {
             let wanted: Vec<&str> = service.families.iter().map(|family| family.name()).collect();
             let has: Vec<String> = pod.ips.iter().map(ToString::to_string).collect();
-            format!("it has {}, and no address of {}", has.join(" and "), wanted.join(" or "))
+            format!("has {} but no {} address", has.join(" and "), wanted.join(" or "))
         }
-        Reason::NoNode => "it is bound to no node yet".to_owned(),
-        Reason::NodeUnknown => format!("it is bound to the node {node}, which does not exist"),
+        Reason::NoNode => "not scheduled yet".to_owned(),
+        Reason::NodeUnknown => format!("its node {node} does not exist"),
+        Reason::NamedPortMissing if !pod.ready => {
+            format!("{}; no container has the port {}", condition(detail), missing.join(", "))
+        }
         Reason::NamedPortMissing => {
-            format!("none of its containers has the port {}: it is no endpoint for that", missing.join(", "))
+            format!("no container has the port {}", missing.join(", "))
         }
         Reason::OverCapacity | Reason::OneLabelOff | Reason::OtherNamespace => String::new(),
     }
@@ -166,20 +182,24 @@ fn message(
 
 /// The condition that keeps a pod from being ready, in words.
 fn condition(detail: Option<&PodDetail>) -> String {
-    let Some(detail) = detail else { return "its condition Ready is not True".to_owned() };
+    let Some(detail) = detail else { return "condition Ready is not True".to_owned() };
     let named = |name: &str| detail.not_true.iter().find(|condition| condition.name == name);
     // What the node's end says stands in Ready itself; otherwise the conditions behind it say more.
     let lost = named("Ready").filter(|condition| condition.status == "Unknown");
     let first = ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named);
+    if let (None, Some(container)) = (lost, &detail.container) {
+        return container.clone();
+    }
     match lost.or(first) {
+        Some(condition) if condition.name == "PodScheduled" => format!("not scheduled ({})", condition.why),
         Some(condition) if condition.why.is_empty() => {
-            format!("its condition {} is {}", condition.name, condition.status)
+            format!("condition {} is {}", condition.name, condition.status)
         }
         Some(condition) => {
-            format!("its condition {} is {} ({})", condition.name, condition.status, condition.why)
+            format!("condition {} is {} ({})", condition.name, condition.status, condition.why)
         }
-        None if !detail.has_ready => "it has no condition Ready".to_owned(),
-        None => "its condition Ready is not True".to_owned(),
+        None if !detail.has_ready => "no Ready condition".to_owned(),
+        None => "condition Ready is not True".to_owned(),
     }
 }
 

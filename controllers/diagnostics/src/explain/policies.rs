@@ -23,36 +23,40 @@ pub(super) fn facts(
     written: bool,
 ) -> Vec<PolicyFacts> {
     let key = (service.namespace.to_string(), service.name.to_string());
-    let Some(object) = snapshot.services.get(&key).filter(|_| !service.external_name) else {
+    let Some(object) = snapshot.services.get(&key).filter(|_| service.has_slices()) else {
         return Vec::new();
     };
     let spec = spec_of(object);
     let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
     let external = is_local(&spec.external_traffic_policy) && externally_accessible(spec);
     let policies = [
-        ("internalTrafficPolicy", is_local(&spec.internal_traffic_policy), "from pods to its cluster IP"),
-        ("externalTrafficPolicy", external, "from outside of the cluster"),
+        ("internalTrafficPolicy", is_local(&spec.internal_traffic_policy), "to the cluster IP"),
+        ("externalTrafficPolicy", external, "from outside the cluster"),
     ];
+    if !policies.iter().any(|(_, local, _)| *local) {
+        return Vec::new();
+    }
     let used = used_nodes(planned, written);
-    let all: BTreeSet<&Text> = snapshot.index.nodes.keys().collect();
+    let all = &snapshot.index.nodes;
     policies
         .into_iter()
         .filter(|(_, local, _)| *local)
         .map(|(policy, _, traffic)| {
-            let dropping: Vec<String> = all.difference(&used).map(ToString::to_string).collect();
+            let mut dropping: Vec<&Text> = all.keys().filter(|node| !used.contains(node)).collect();
+            dropping.sort_unstable();
             let count = dropping.len();
             let message = if count == 0 {
                 format!("{policy} is Local, and every node has an endpoint")
             } else {
-                format!(
-                    "{policy} is Local: what comes {traffic} is dropped on {count} of {} nodes",
-                    all.len()
-                )
+                format!("{policy} is Local: traffic {traffic} is dropped on {count} of {} nodes", all.len())
             };
             PolicyFacts {
                 policy,
                 nodes_with_endpoints: used.len(),
-                nodes_that_drop: Many { count, first: dropping.into_iter().take(NAMED).collect() },
+                nodes_that_drop: Many {
+                    count,
+                    first: dropping.into_iter().take(NAMED).map(ToString::to_string).collect(),
+                },
                 message,
             }
         })

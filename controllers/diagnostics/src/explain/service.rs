@@ -2,15 +2,19 @@
 //!
 //! Pure: a snapshot in, the explanation out. Owns the order of its parts and the findings; each part is a module's.
 
+use service_api::labels::Selector;
+
+use super::code::is_ignored;
 use super::details::{ForeignSlice, History};
+use super::findings::Lookup;
 use super::hinted;
 use super::kind::Kind;
 use super::legacy;
 use super::near;
-use super::origin::Origins;
 use super::planned::Planned;
 use super::pods::{self, Around};
 use super::policies;
+use super::related::{Key, ObjectId};
 use super::report::{
     API_VERSION, Change, EventFacts, PodVerdict, ServiceExplanation, ServiceFacts, SliceFacts, SliceState,
     Unknown,
@@ -31,18 +35,62 @@ pub fn service(
     name: &str,
     question: &Question,
 ) -> Option<ServiceExplanation> {
+    explained(&Lookup::new(snapshot, question.now, false), &(namespace.to_owned(), name.to_owned()), question)
+}
+
+/// Explains every Service of the snapshot's subject whose labels match `selector`.
+#[must_use]
+pub fn services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
+    let lookup = Lookup::new(snapshot, question.now, false);
+    let matching = snapshot
+        .services
+        .iter()
+        .filter(|(_, object)| selector.matches(&object.metadata.labels.clone().unwrap_or_default()));
+    matching.filter_map(|(key, _)| explained(&lookup, key, question)).collect()
+}
+
+fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
+    let (snapshot, (namespace, name)) = (lookup.snapshot, key);
     let service = snapshot.index.service(namespace, name)?;
-    let object = snapshot.services.get(&(namespace.to_owned(), name.to_owned()))?;
+    let mut explanation = diagnose(lookup, key, question)?;
+    let ignored = snapshot.ignored_by(&ObjectId::service(key));
+    explanation.findings.retain(|finding| !is_ignored(ignored, finding.reason));
+    explanation.near_misses = near::near_misses(&snapshot.index, service);
+    explanation.changes = changes(snapshot, namespace, name);
+    explanation.events = events(snapshot, namespace, name);
+    if snapshot.related.created.contains(key) {
+        let why = "the Service comes from a manifest".to_owned();
+        explanation.unknown.push(Unknown {
+            kind: "EndpointSlice",
+            why,
+            means: "showing the expected state, in which new pods are ready",
+        });
+    } else {
+        explanation.unknown = unknown(snapshot, namespace, name);
+    }
+    explanation.unknown.extend(lookup.gaps.iter().cloned());
+    let is_listed = explanation.unknown.iter().any(|unknown| unknown.kind == "Pod");
+    if service.has_slices() && !snapshot.knows_pods_of(service) && !is_listed {
+        let why = "the input has no pods or workload manifests for this Service".to_owned();
+        explanation.unknown.push(Unknown { kind: "Pod", why, means: Kind::Pod.without() });
+    }
+    Some(explanation)
+}
+
+/// The findings for a Service, silenced ones included, and the parts of the explanation that they rest on.
+pub(crate) fn diagnose(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
+    let (snapshot, origins) = (lookup.snapshot, &lookup.origins);
+    let service = snapshot.index.service(&key.0, &key.1)?;
+    let object = snapshot.services.get(key)?;
     let planned = Planned::of_pods(
         &snapshot.index,
         service,
         question.max_endpoints_per_slice,
-        snapshot.knows(Kind::Pod),
+        snapshot.can_plan(service),
     );
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     let desired = legacy::desired(snapshot, service);
     let pods = verdicts(snapshot, service, &planned, slices_known, desired.as_ref());
-    let origins = Origins::new(snapshot);
     let mut explanation = ServiceExplanation {
         api_version: API_VERSION,
         kind: "ServiceExplanation",
@@ -50,20 +98,25 @@ pub fn service(
         addresses: origins.addresses(object),
         ports: origins.ports(object),
         counts: pods::count(&pods),
-        near_misses: near::near_misses(&snapshot.index, service),
+        near_misses: Vec::new(),
         slices: slices(snapshot, service, &planned, question.max_endpoints_per_slice),
         hints: hinted::facts(service, &planned, &snapshot.index.topology),
         endpoints: snapshot
             .knows(Kind::Endpoints)
             .then(|| legacy::facts(snapshot, service, desired.as_ref(), &planned)),
-        traffic_policies: policies::facts(snapshot, service, &planned, slices_known),
-        changes: changes(snapshot, namespace, name),
-        events: events(snapshot, namespace, name),
-        unknown: unknown(snapshot, namespace, name),
+        traffic_policies: policies::facts(
+            snapshot,
+            service,
+            &planned,
+            slices_known && !snapshot.related.changed.contains(key),
+        ),
+        changes: Vec::new(),
+        events: Vec::new(),
+        unknown: Vec::new(),
         service: facts(service, object),
         pods,
     };
-    explanation.findings = findings::of_service(&explanation, service, snapshot);
+    explanation.findings = findings::of_service(lookup, key, service, object, &explanation);
     Some(explanation)
 }
 
@@ -102,7 +155,7 @@ fn facts(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> Ser
         deleting: service.deleting,
         selector: selector.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         families: service.families.iter().map(|family| family.name().to_owned()).collect(),
-        headless: service.headless,
+        headless: service_api::service::cluster_ip(spec) == service_api::service::CLUSTER_IP_NONE,
         publish_not_ready_addresses: service.publish_not_ready,
         hinting: match service.hinting() {
             Hinting::Off => "Off",
@@ -131,10 +184,12 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
         let mirrors = space.slices_of(SliceKeeper::Mirrors, &service.name).iter();
         facts.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..slice_facts(slice) }));
     }
-    let foreign = snapshot.foreign.iter().filter(|((namespace, _), slice)| {
-        **namespace == *service.namespace && *slice.service == *service.name
-    });
-    facts.extend(foreign.map(|((_, name), slice)| foreign_facts(name, slice)));
+    let key = (service.namespace.to_string(), service.name.to_string());
+    for name in snapshot.foreign_of.get(&key).into_iter().flatten() {
+        let slice =
+            snapshot.foreign.get(&(key.0.clone(), name.clone())).filter(|slice| slice.service == key.1);
+        facts.extend(slice.map(|slice| foreign_facts(name, slice)));
+    }
     facts
 }
 
@@ -198,8 +253,8 @@ fn histories<'a>(
 
 /// The Events about this, the latest first.
 pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<EventFacts> {
-    let own = snapshot.events.iter().filter(|((own, named), _)| own == namespace && named == name);
-    let mut events: Vec<EventFacts> = own.map(|(_, event)| event.0.clone()).collect();
+    let mut events =
+        snapshot.events.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or_default();
     events.sort_by(|a, b| b.time.cmp(&a.time));
     events.truncate(SHOWN);
     events
@@ -215,8 +270,8 @@ pub(super) fn unknown(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<U
     if !snapshot.of_server && own.peek().is_some() && own.all(|(_, history)| !history.has_managers) {
         unknown.push(Unknown {
             kind: "managedFields",
-            why: "the objects come without them; kubectl prints them with --show-managed-fields".to_owned(),
-            means: "who changed what is not known",
+            why: "the dump was made without --show-managed-fields".to_owned(),
+            means: "the change history is incomplete",
         });
     }
     unknown

@@ -35,27 +35,28 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     };
     let holders = having(has_address);
     let pods = snapshot.pods_with(ip);
-    let (holding, message, frees) = held(&origin, &holders, "IPAddress", "cluster IP", &|service| {
-        format!(
-            "deleting Service {service}, or changing its type to ExternalName; cluster IPs of a Service do not change otherwise"
-        )
-    });
+    let (holding, message, frees) =
+        held(snapshot, &origin, &holders, "IPAddress", "cluster IP", &|service| {
+            format!("To free it, delete Service {service} or change its type to ExternalName.")
+        });
     let usable = origin.band.is_some();
     let (holding, message, frees) = match holding {
         Holding::Free if !pods.is_empty() => (
             Holding::Pod,
-            format!("it is the address of Pod {}, and {}", pods.join(", "), origin.message),
-            "the end of the pod; `explain pod` says which Services it backs".to_owned(),
+            format!("the address of pod {}; {}", pods.join(", "), origin.message),
+            "It is freed when the pod is deleted. `explain pod` lists the pod's Services.".to_owned(),
         ),
+        Holding::Free if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
+        Holding::Free if !snapshot.knows(Kind::ServiceCidr) => undecided(snapshot, Kind::ServiceCidr),
         Holding::Free if !usable => (
             Holding::Unavailable,
-            format!("no Service can have it: it is {}", origin.message),
-            "a ServiceCIDR with it would make it available".to_owned(),
+            format!("cannot be allocated: {}", origin.message),
+            "To use it, add a ServiceCIDR that contains it.".to_owned(),
         ),
         Holding::Free => (
             holding,
-            format!("no Service has it; it is {}", origin.message),
-            "it can be had: a Service asks for it with spec.clusterIP".to_owned(),
+            format!("not used by any Service; {}", origin.message),
+            "This address is free. Request it with spec.clusterIP.".to_owned(),
         ),
         _ => (holding, message, frees),
     };
@@ -80,6 +81,14 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
     }
 }
 
+/// The answer for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].
+fn undecided(snapshot: &Snapshot, kind: Kind) -> (Holding, String, String) {
+    let lacking = if snapshot.of_server { "could not list" } else { "the input has no" };
+    let so_far =
+        if kind == Kind::Service { "" } else { "; no Service uses this address, but it may be out of range" };
+    (Holding::Free, format!("{lacking} {}s{so_far}", kind.name()), String::new())
+}
+
 fn has_external(service: &Service, ip: IpAddr) -> bool {
     spec_of(service).external_ips.iter().flatten().any(|text| text.parse() == Ok(ip))
 }
@@ -92,6 +101,7 @@ fn has_balancer(service: &Service, ip: IpAddr) -> bool {
 
 /// Whether a value is taken, by whom in words, and what would free it; whether a free one can be had is not said here.
 fn held(
+    snapshot: &Snapshot,
     origin: &Origin,
     holders: &[String],
     object: &str,
@@ -101,31 +111,39 @@ fn held(
     let recorded = origin.ledger.as_ref();
     match (holders, recorded) {
         ([], None) => (Holding::Free, String::new(), String::new()),
+        ([], Some(facts)) if !snapshot.knows(Kind::Service) => (
+            Holding::Held,
+            format!("allocated to {} according to {object} {}", facts.holder, facts.name),
+            frees(facts.holder.trim_start_matches("services/")),
+        ),
         ([], Some(facts)) => (
             Holding::Orphaned,
             format!(
-                "{object} {} says that it is taken by {}, which does not have it; {}",
+                "{object} {} assigns it to {}, which does not use it; {}",
                 facts.name, facts.holder, origin.message
             ),
-            format!("deleting {object} {}; the audit does that when it has seen it often enough", facts.name),
+            format!("To free it, delete {object} {}, or let the audit repair it.", facts.name),
         ),
         ([one], Some(facts)) if facts.holder == format!("services/{one}") => {
-            (Holding::Held, format!("it is a {value} of Service {one}; {}", origin.message), frees(one))
+            (Holding::Held, format!("a {value} of Service {one}; {}", origin.message), frees(one))
         }
         ([one], Some(facts)) => (
             Holding::Contested,
-            format!("Service {one} has it, and {object} {} names {} as its holder", facts.name, facts.holder),
+            format!(
+                "Service {one} uses it, but {object} {} names {} as its holder",
+                facts.name, facts.holder
+            ),
             frees(one),
         ),
         ([one], None) => (
             Holding::Unrecorded,
-            format!("it is a {value} of Service {one}, and no {object} says so; {}", origin.message),
+            format!("a {value} of Service {one}, with no known {object} object; {}", origin.message),
             frees(one),
         ),
         (several, _) => (
             Holding::Contested,
-            format!("several Services have it: {}", several.join(", ")),
-            format!("it is free when {} are all gone", several.join(", ")),
+            format!("used by several Services: {}", several.join(", ")),
+            format!("To free it, delete {}.", several.join(", ")),
         ),
     }
 }
@@ -134,33 +152,34 @@ fn held(
 #[must_use]
 pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let origins = Origins::new(snapshot);
-    let origin = origins.of_port(port);
+    let origin = origins.of_port(port, None);
     let role = origins.port_range(port).map(|(_, _, role, _)| role);
     let having = snapshot.services.iter().filter(|(_, service)| has_port(service, port));
     let holders: Vec<(String, &Service)> =
         having.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let names: Vec<String> = holders.iter().map(|(name, _)| name.clone()).collect();
-    let (holding, message, frees) = held(&origin, &names, "NodePort", "node port", &|service| {
-        format!(
-            "deleting Service {service}, changing its type to ClusterIP, removing the port, or asking for another nodePort"
-        )
+    let (holding, message, frees) = held(snapshot, &origin, &names, "NodePort", "node port", &|service| {
+        format!("To free it, change or remove the nodePort of Service {service}, or delete the Service.")
     });
     let (holding, message, frees) = match (holding, role) {
+        (Holding::Free, _) if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
         (Holding::Free, None | Some(Role::Excluded)) => (
             Holding::Unavailable,
-            format!("no Service can have it: it is {}", origin.message),
-            "a NodePortRange with it would make it available".to_owned(),
+            format!("cannot be allocated: {}", origin.message),
+            "To use it, change the node port ranges.".to_owned(),
         ),
         (Holding::Free, Some(_)) => (
             holding,
-            format!("no Service has it; it is {}", origin.message),
-            "it can be had: a Service asks for it with spec.ports[].nodePort".to_owned(),
+            format!("not used by any Service; {}", origin.message),
+            "This port is free. Request it with spec.ports[].nodePort.".to_owned(),
         ),
         _ => (holding, message, frees),
     };
     let ephemeral = NodePortRange::LINUX_EPHEMERAL;
     let clashes = ephemeral.contains(port).then(|| {
-        format!("it is one of the ports {ephemeral} that Linux gives to a node's own connections (net.ipv4.ip_local_port_range)")
+        format!(
+            "Linux uses ports {ephemeral} for outgoing connections by default (net.ipv4.ip_local_port_range)."
+        )
     });
     NodePortExplanation {
         api_version: API_VERSION,
@@ -218,20 +237,20 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
     let hold = plan::hold(own, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
     let (message, frees) = match (own.deleted, &hold) {
-        (None, _) if !ready.usable => (ready.message.clone(), "it can be deleted".to_owned()),
-        (None, _) => ("addresses are given from it".to_owned(), free_of(&blockers)),
+        _ if !snapshot.knows(Kind::Service) && !snapshot.knows(Kind::IpAddress) => {
+            ("Usage is unknown: the input has no Services or IPAddresses.".to_owned(), String::new())
+        }
+        (None, _) if !ready.usable => (ready.message.clone(), "It can be deleted.".to_owned()),
+        (None, _) => ("Ready for allocation.".to_owned(), free_of(&blockers)),
         (Some(_), Hold::Addresses { count, .. }) => {
-            (format!("it is being deleted, and {count} addresses hold it"), free_of(&blockers))
+            (format!("Terminating. Addresses still in use: {count}."), free_of(&blockers))
         }
         (Some(_), Hold::Notice(left)) => (
-            format!(
-                "it is being deleted; allocators have {} s more to notice that",
-                left.max(&Duration::ZERO).as_secs()
-            ),
-            "it goes by itself".to_owned(),
+            format!("Terminating. The grace period ends in {} s.", left.max(&Duration::ZERO).as_secs()),
+            "It will be removed automatically.".to_owned(),
         ),
         (Some(_), Hold::Free) => {
-            ("it is being deleted, and nothing holds it".to_owned(), "it goes by itself".to_owned())
+            ("Terminating. No address is in use.".to_owned(), "It will be removed automatically.".to_owned())
         }
     };
     let condition = object.status.iter().filter_map(|status| status.conditions.as_ref()).flatten();
@@ -262,10 +281,10 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
 
 fn free_of(blockers: &Many<String>) -> String {
     if blockers.count == 0 {
-        return "it can be deleted: all its addresses are free or in another range as well".to_owned();
+        return "It can be deleted: no Service depends on it.".to_owned();
     }
     format!(
-        "{} addresses are in no other range: these Services have to go, or another ServiceCIDR has to have them",
+        "To delete it, cover its addresses ({} in use) with another ServiceCIDR, or delete their Services",
         blockers.count
     )
 }

@@ -35,6 +35,35 @@ pub(super) struct PodStatusDetail {
     pub reason: String,
     #[serde(deserialize_with = "list")]
     pub conditions: Vec<PodConditionWire>,
+    #[serde(deserialize_with = "list")]
+    pub init_container_statuses: Vec<ContainerStatusWire>,
+    #[serde(deserialize_with = "list")]
+    pub container_statuses: Vec<ContainerStatusWire>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ContainerStatusWire {
+    pub name: String,
+    pub ready: bool,
+    pub state: ContainerStateWire,
+    pub last_state: ContainerStateWire,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ContainerStateWire {
+    pub waiting: Option<StateDetailWire>,
+    pub running: Option<StateDetailWire>,
+    pub terminated: Option<StateDetailWire>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct StateDetailWire {
+    pub reason: String,
+    pub message: Option<String>,
+    pub exit_code: i32,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -7,6 +7,9 @@ use std::str::FromStr;
 use ipnet::IpNet;
 use serde_json::Value;
 
+/// The most nodes in a new zone: the size limit of a Kubernetes cluster.
+const MAX_NODES: usize = 5000;
+
 /// An edit.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Edit {
@@ -68,16 +71,18 @@ pub enum ServiceEdit {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     /// No value.
-    #[error("{0:?} has no =: an edit is KEY=VALUE, such as max-endpoints-per-slice=50 or node.NAME=drained")]
+    #[error(
+        "{0:?} has no value: expected KEY=VALUE, such as max-endpoints-per-slice=50 or node.NAME=drained"
+    )]
     NoValue(String),
     /// An unknown key.
     #[error(
-        "{0:?} is no edit: max-endpoints-per-slice, zone.NAME, node.NAME, servicecidr.NAME, service.NAMESPACE/NAME and \
-         service.NAMESPACE/NAME.FIELD are"
+        "{0:?} is not a known key: expected max-endpoints-per-slice, zone.NAME, node.NAME, servicecidr.NAME, service.NAMESPACE/NAME or \
+         service.NAMESPACE/NAME.FIELD"
     )]
     Key(String),
     /// A value that does not fit.
-    #[error("{key}: {value:?} is no {expected}")]
+    #[error("{key}: {value:?} is not a {expected}")]
     Value {
         /// The key.
         key: String,
@@ -97,15 +102,19 @@ impl FromStr for Edit {
         let count = |expected| value.parse().ok().filter(|n: &usize| *n > 0).ok_or_else(|| wrong(expected));
         let (kind, rest) = key.split_once('.').unwrap_or((key, ""));
         match (kind, rest) {
-            ("max-endpoints-per-slice", "") => count("number from 1").map(Self::MaxEndpointsPerSlice),
+            ("max-endpoints-per-slice", "") => count("positive number").map(Self::MaxEndpointsPerSlice),
             ("zone", name) if !name.is_empty() => {
-                Ok(Self::Zone { name: name.to_owned(), nodes: count("number of nodes")? })
+                let nodes = value.parse().ok().filter(|nodes| (1..=MAX_NODES).contains(nodes));
+                Ok(Self::Zone {
+                    name: name.to_owned(),
+                    nodes: nodes.ok_or_else(|| wrong("number of nodes from 1 to 5000"))?,
+                })
             }
             ("node", name) if !name.is_empty() => match (value, value.strip_prefix("zone:")) {
                 ("drained", _) => Ok(Self::Drain(name.to_owned())),
                 ("gone", _) => Ok(Self::NodeGone(name.to_owned())),
                 (_, Some(zone)) => Ok(Self::NodeZone { node: name.to_owned(), zone: zone.to_owned() }),
-                _ => Err(wrong("change of a node: drained, gone and zone:ZONE are")),
+                _ => Err(wrong("node change: expected drained, gone or zone:ZONE")),
             },
             ("servicecidr", name) if !name.is_empty() => {
                 let cidrs: Result<Vec<IpNet>, _> = value.split(',').map(|cidr| cidr.trim().parse()).collect();
@@ -113,7 +122,7 @@ impl FromStr for Edit {
                 Ok(Self::Cidr { name: name.to_owned(), cidrs })
             }
             ("service", rest) if rest.contains('/') => of_service(rest, value).ok_or_else(|| {
-                wrong("change of a Service: dual-stack, external-name:HOST, or .FIELD=VALUE are")
+                wrong("Service change: expected dual-stack, external-name:HOST or .FIELD=VALUE")
             }),
             _ => Err(EditError::Key(key.to_owned())),
         }
@@ -171,12 +180,13 @@ mod tests {
     #[test]
     fn what_is_no_edit_is_said() {
         for (text, words) in [
-            ("x", "has no ="),
-            ("max-endpoints-per-slice=0", "is no number from 1"),
-            ("node.a=up", "drained, gone and zone:ZONE are"),
+            ("x", "has no value"),
+            ("max-endpoints-per-slice=0", "is not a positive number"),
+            ("node.a=up", "drained, gone or zone:ZONE"),
             ("servicecidr.a=10.0.0.0", "list of CIDRs"),
             ("service.demo/hello=x", "dual-stack, external-name:HOST"),
-            ("pod.a=b", "is no edit"),
+            ("pod.a=b", "is not a known key"),
+            ("zone.a=2000000", "from 1 to 5000"),
         ] {
             let said = text.parse::<Edit>().unwrap_err().to_string();
             assert!(said.contains(words), "{said}");

@@ -11,7 +11,6 @@ mod lines;
 pub mod report;
 mod stages;
 mod values;
-mod workloads;
 mod world;
 
 #[cfg(test)]
@@ -26,12 +25,16 @@ use service_api::labels::Selector;
 
 use self::report::Totals;
 use self::stages::Kept;
-use self::workloads::Workload;
 use self::world::World;
+use crate::check::{CheckReport, Scope, check};
+use crate::explain::code::Code;
 use crate::explain::kind::Kind;
+use crate::explain::related::ObjectId;
 use crate::explain::report::{API_VERSION, Unknown};
-use crate::explain::{Snapshot, Subject};
-use crate::objects::{IdentityWire, PodWire, partial};
+use crate::explain::{Question, Snapshot, Subject};
+use crate::input::{Input, Object};
+use crate::objects::PodWire;
+use crate::words::counted;
 
 /// For which Services writes are shown and counted; for all, by default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -67,174 +70,183 @@ impl Asked {
     }
 }
 
-/// Takes objects, and then says what would be written.
+/// Collects objects, then computes what the controllers would write.
 #[derive(Debug)]
 pub struct Simulator {
-    world: World,
+    input: Input,
     edits: Vec<Edit>,
     kept: Kept,
-    workloads: Vec<Workload>,
-    later: Vec<(Kind, serde_json::Value)>,
+    max_endpoints_per_slice: usize,
 }
 
 impl Simulator {
-    /// A cluster without objects, whose controllers put at most so many endpoints into one slice.
+    /// An empty cluster.
     #[must_use]
     pub fn new(edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
-        Self {
-            world: World::new(max_endpoints_per_slice),
-            edits,
-            kept: Kept::default(),
-            workloads: Vec::new(),
-            later: Vec::new(),
-        }
+        Self::with_input(Input::new(Snapshot::new(Subject::All), "default"), edits, max_endpoints_per_slice)
     }
 
-    /// Takes in an object; what neither endpoints nor values depend on is left out. One without a namespace is in `default`.
+    /// An empty cluster that reads objects through `input`, whose subject is [`Subject::All`].
+    #[must_use]
+    pub fn with_input(input: Input, edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
+        Self { input, edits, kept: Kept::default(), max_endpoints_per_slice }
+    }
+
+    /// The objects read so far.
+    pub fn input(&mut self) -> &mut Input {
+        &mut self.input
+    }
+
+    /// Adds an object to the initial state.
     ///
     /// # Errors
-    /// If it is not what its kind says.
+    /// As [`Input::add`].
     pub fn add(&mut self, group: &str, kind: &str, json: &[u8]) -> Result<(), serde_json::Error> {
-        if let Some(workload) = Workload::read(group, kind, json)? {
-            self.workloads.push(workload);
-        }
-        let Some(kind) = Kind::named(group, kind).filter(|kind| *kind != Kind::Event) else { return Ok(()) };
-        if kind == Kind::Pod {
-            self.keep_pod(json)?;
-        }
-        if kind == Kind::Node && self.edits.iter().any(|edit| matches!(edit, Edit::NodeZone { .. })) {
-            self.kept.nodes.push(serde_json::from_slice(json)?);
-        }
-        match placed(kind, json)? {
-            Some(object) => self.world.snapshot.add(kind, &serde_json::to_vec(&object)?),
-            None => self.world.snapshot.add(kind, json),
-        }
+        self.add_object(Object::new(group, kind, json))
     }
 
-    /// Takes in an object that comes, or changes, after the others.
-    ///
-    /// # Errors
-    /// If it is not what its kind says.
-    pub fn add_later(&mut self, group: &str, kind: &str, json: &[u8]) -> Result<(), serde_json::Error> {
-        let Some(kind) = Kind::named(group, kind).filter(|kind| *kind != Kind::Event) else { return Ok(()) };
-        let object = placed(kind, json)?.map_or_else(|| serde_json::from_slice(json), Ok)?;
-        // Read once to be told of what is wrong.
-        Snapshot::new(Subject::All).add(kind, json)?;
-        self.later.push((kind, object));
+    /// [`Self::add`] for an object with a file and line.
+    pub fn add_object(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
+        self.input.add(object)?;
+        match Kind::named(object.group, object.kind) {
+            Some(Kind::Pod) if emptied(&self.edits).next().is_some() => {
+                let pod: PodWire = serde_json::from_slice(object.json)?;
+                if emptied(&self.edits).any(|node| *node == pod.spec.node_name) {
+                    self.kept.pods.push(serde_json::from_slice(object.json)?);
+                }
+            }
+            Some(Kind::Node) if self.edits.iter().any(|edit| matches!(edit, Edit::NodeZone { .. })) => {
+                self.kept.nodes.push(serde_json::from_slice(object.json)?);
+            }
+            _ => {}
+        }
         Ok(())
     }
 
-    /// All objects of a kind that there are have been taken in.
+    /// Adds an object that is applied in a second step.
+    ///
+    /// # Errors
+    /// As [`Input::add`].
+    pub fn add_later(&mut self, group: &str, kind: &str, json: &[u8]) -> Result<(), serde_json::Error> {
+        self.input.add_change(Object::new(group, kind, json))
+    }
+
+    /// Records that all objects of a kind have been added, even if there are none.
     pub fn know(&mut self, kind: Kind) {
-        self.world.snapshot.know(kind);
+        self.input.snapshot.know(kind);
     }
 
     /// Whether there is anything to plan.
     #[must_use]
     pub fn has_services(&self) -> bool {
-        self.world.snapshot.knows(Kind::Service) || !self.later.is_empty()
+        let input = &self.input;
+        input.snapshot.knows(Kind::Service)
+            || !input.manifests.services.is_empty()
+            || !input.changes.is_empty()
     }
 
-    /// Keeps the pods that an edit ends as they are.
-    fn keep_pod(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        let ends = |node: &str| {
-            let mut names = self.edits.iter().filter_map(|edit| match edit {
-                Edit::Drain(name) | Edit::NodeGone(name) => Some(name),
-                _ => None,
-            });
-            names.any(|name| name == node)
-        };
-        if self.edits.iter().any(|edit| matches!(edit, Edit::Drain(_) | Edit::NodeGone(_))) {
-            let pod: PodWire = serde_json::from_slice(json)?;
-            if ends(&pod.spec.node_name) {
-                self.kept.pods.push(serde_json::from_slice(json)?);
-            }
-        }
-        Ok(())
-    }
-
-    /// What would be written: of the objects as they are, and then after each edit; for the Services that are asked for.
-    /// `planned` is called after each Service, in each step.
+    /// The writes for the initial state and after each edit. `planned` is called after each Service, in each step.
     #[must_use]
-    pub fn run(mut self, asked: &Asked, planned: &dyn Fn()) -> Simulation {
-        let mut notes = Vec::new();
-        let made_up = workloads::pods(&self.workloads, &self.world, &mut notes);
-        if !made_up.is_empty() {
-            self.kept.pods.extend(made_up.iter().filter_map(|change| match change {
-                world::Change::Put(Kind::Pod, pod) => Some(pod.clone()),
-                _ => None,
-            }));
-        }
-        let missing = [Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Node];
-        let unknown = missing
-            .into_iter()
-            .filter(|kind| !self.world.snapshot.knows(*kind))
-            .filter(|kind| made_up.is_empty() || !matches!(kind, Kind::Pod | Kind::Node))
-            .map(|kind| Unknown {
-                kind: kind.name(),
-                why: format!("there are no {} in what was read", kind.resource()),
-                means: match kind {
-                    Kind::EndpointSlice | Kind::Endpoints => "all of them would be made",
-                    _ => kind.without(),
-                },
-            })
-            .collect();
-        self.world.snapshot.settle();
-        // What was not read does not exist in this cluster.
-        for kind in [Kind::EndpointSlice, Kind::Endpoints, Kind::Node] {
-            self.world.snapshot.know(kind);
-        }
-        let mut first = self.world.step("as it is".to_owned(), made_up, planned);
-        first.notes.splice(0..0, notes);
-        let mut steps = vec![first];
-        if !self.later.is_empty() {
-            let later = std::mem::take(&mut self.later);
-            steps.push(self.world.step_with(
-                "with the objects of the other files".to_owned(),
-                later,
-                planned,
-            ));
-        }
-        for edit in std::mem::take(&mut self.edits) {
-            match stages::stages(&edit, &self.world, &self.kept) {
-                Ok(stages) => {
-                    for (name, changes) in stages {
-                        steps.push(self.world.step(name, changes, planned));
-                    }
-                }
-                Err(why) => steps.push(report::Step {
-                    name: "an edit that can not be made".to_owned(),
-                    notes: vec![why],
-                    ..report::Step::default()
-                }),
+    pub fn run(self, asked: &Asked, planned: &dyn Fn()) -> Simulation {
+        self.simulate(asked, 0, planned).0
+    }
+
+    /// [`Self::run`] at time `now`, in seconds since 1970, with the findings for the final state.
+    #[must_use]
+    pub fn run_and_check(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, CheckReport) {
+        let (simulation, world) = self.simulate(asked, now, planned);
+        let scope = Scope {
+            namespace: asked.namespace.clone(),
+            selector: asked.selector.clone(),
+            ..Scope::default()
+        };
+        let question = Question { max_endpoints_per_slice: world.max_per_slice, now };
+        (simulation, check(&world.snapshot, &scope, &question))
+    }
+
+    fn simulate(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, World) {
+        let Self { input, edits, mut kept, max_endpoints_per_slice } = self;
+        let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
+        if !snapshot.knows(Kind::Pod) {
+            for (id, workload) in stored_workloads {
+                manifests.workloads.entry(id).or_insert(workload);
             }
         }
-        let packed = world::could_be_packed(&self.world);
+        let unknown = unknown(&snapshot, !manifests.workloads.is_empty());
+        snapshot.settle();
+        let mut world = World::new(snapshot, max_endpoints_per_slice, now);
+        let mut started = |pod: serde_json::Value| {
+            if emptied(&edits).any(|node| pod["spec"]["nodeName"] == *node) {
+                kept.pods.push(pod);
+            }
+        };
+        let mut steps = vec![world.step_with("initial state", manifests, &mut started, planned)];
+        if !changes.is_empty() {
+            steps.push(world.step_with("with the changes applied", changes, &mut started, planned));
+        }
+        // A rollout may have replaced pods since they were read.
+        kept.pods.retain(|pod| {
+            let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
+            world
+                .snapshot
+                .index
+                .namespace(text("namespace"))
+                .is_some_and(|space| space.pods.get(text("name")).is_some())
+        });
+        for (number, edit) in (1..).zip(&edits) {
+            match stages::stages(edit, &world, &kept) {
+                Ok(stages) => {
+                    steps.extend(stages.into_iter().map(|(name, changes)| world.step(name, changes, planned)))
+                }
+                Err(why) => {
+                    let id = ObjectId { kind: "Edit".to_owned(), key: (String::new(), format!("{number}")) };
+                    world.snapshot.related.report(id, Code::Rejected.problem(why.as_str()));
+                    steps.push(report::Step {
+                        name: "rejected edit".to_owned(),
+                        notes: vec![why],
+                        ..report::Step::default()
+                    });
+                }
+            }
+        }
+        let packed = world::could_be_packed(&world);
         if let (Some(last), true) = (steps.last_mut(), packed > 0) {
             last.notes.push(format!(
-                "the slices of {packed} Services could be fewer: they are packed when nothing has happened for a minute"
+                "the slices of {} would be compacted after a minute without changes",
+                counted(packed, "Service")
             ));
         }
-        if let Some(services) = asked.services(&self.world) {
+        if let Some(services) = asked.services(&world) {
             for step in &mut steps {
                 step.writes.retain(|write| services.contains(&write.service));
                 step.totals = Totals::of(&step.writes);
             }
         }
-        Simulation { api_version: API_VERSION, kind: "Simulation", steps, unknown }
+        (Simulation { api_version: API_VERSION, kind: "Simulation", steps, unknown }, world)
     }
 }
 
-/// The object in `default`, if it has to be in a namespace and names none, as many manifests do.
-fn placed(kind: Kind, json: &[u8]) -> Result<Option<serde_json::Value>, serde_json::Error> {
-    if !matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice) {
-        return Ok(None);
-    }
-    let meta: IdentityWire = partial::metadata(json)?;
-    if !meta.namespace.is_empty() {
-        return Ok(None);
-    }
-    let mut object: serde_json::Value = serde_json::from_slice(json)?;
-    object["metadata"]["namespace"] = "default".into();
-    Ok(Some(object))
+/// The nodes that the edits take all pods from.
+fn emptied(edits: &[Edit]) -> impl Iterator<Item = &String> {
+    edits.iter().filter_map(|edit| match edit {
+        Edit::Drain(node) | Edit::NodeGone(node) => Some(node),
+        _ => None,
+    })
+}
+
+fn unknown(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {
+    let kinds = [Kind::Pod, Kind::EndpointSlice, Kind::Endpoints, Kind::Node].into_iter();
+    kinds
+        .filter(|kind| !snapshot.knows(*kind))
+        .filter(|kind| !simulates_pods || !matches!(kind, Kind::Pod | Kind::Node))
+        .map(|kind| Unknown {
+            kind: kind.name(),
+            why: format!("the input has no {}", kind.resource()),
+            means: match kind {
+                Kind::EndpointSlice | Kind::Endpoints => "all are shown as created",
+                _ => kind.without(),
+            },
+        })
+        .chain(snapshot.other_unknowns())
+        .collect()
 }

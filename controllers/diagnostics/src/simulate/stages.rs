@@ -2,19 +2,22 @@
 //!
 //! Pure. Owns how pods are replaced and what a made-up node looks like; what follows from it is planned by `world`.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
 use serde_json::{Value, json};
 
 use super::edit::{Edit, ServiceEdit};
-use super::values;
 use super::world::{Change, World};
 use crate::explain::kind::Kind;
+use crate::input::admission::Admission;
+use crate::input::strict::{drop_nulls, unknown_fields};
+use crate::input::workload::{node, place};
 use crate::keys;
 use crate::text::Text;
+use crate::words::counted;
 
 /// The CPU of a made-up node where no other node says how much is usual.
 const USUAL_CPU: i64 = 4000;
+/// Keeps the addresses of rescheduled pods apart from those of pods that are simulated for manifests.
+const FIRST_REPLACEMENT: usize = 1 << 21;
 
 /// Pods that an edit ends, as they were read.
 #[derive(Debug, Default)]
@@ -34,7 +37,7 @@ pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(Str
             let cpu = world.snapshot.index.nodes.values().map(|node| node.cpu).max().filter(|cpu| *cpu > 0);
             let cpu = cpu.unwrap_or(USUAL_CPU);
             let made = (0..*nodes).map(|n| Change::Put(Kind::Node, node(&format!("{name}-{n}"), name, cpu)));
-            one(format!("zone {name} with {nodes} nodes"), made.collect())
+            one(format!("zone {name} with {}", counted(*nodes, "node")), made.collect())
         }
         Edit::Drain(name) => drained(name, world, kept),
         Edit::NodeGone(name) => {
@@ -42,7 +45,7 @@ pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(Str
             let mut changes = vec![Change::NodeGone(name.clone())];
             changes.extend(on(name, kept).flat_map(|pod| [gone(pod)]));
             changes.extend(replaced(name, world, kept));
-            one(format!("node {name} lost, its pods made anew elsewhere"), changes)
+            one(format!("node {name} lost: its pods are rescheduled"), changes)
         }
         Edit::NodeZone { node, zone } => {
             known(node, world)?;
@@ -62,9 +65,10 @@ pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(Str
         Edit::Service { namespace, name, change } => {
             let key = (namespace.clone(), name.clone());
             let old = world.snapshot.services.get(&key);
-            let old = old.ok_or_else(|| format!("there is no Service {namespace}/{name}"))?;
+            let old = old.ok_or_else(|| format!("Service {namespace}/{name} not found"))?;
             let (said, new) = changed(old, change)?;
-            let new = values::edited(&world.snapshot, old, new)?;
+            let new = Admission::new(&world.snapshot, [], world.now).admit(&world.snapshot, &key, new);
+            let new = new.map_err(|why| format!("Service {namespace}/{name} would be rejected: {why}"))?;
             let new = serde_json::to_value(new).map_err(|error| error.to_string())?;
             one(format!("Service {namespace}/{name}: {said}"), vec![Change::Put(Kind::Service, new)])
         }
@@ -93,27 +97,30 @@ fn changed(
             format!("external name {host}")
         }
         ServiceEdit::Field { path, value } => {
-            let (last, before) = path.split_last().ok_or("a field has no name")?;
-            let parent = before.iter().fold(&mut object, |object, name| &mut object[name.as_str()]);
-            match (parent.as_object_mut(), value) {
-                (Some(fields), Value::Null) => {
-                    fields.remove(last);
+            let mut field = &mut object;
+            for name in path {
+                field = match field {
+                    Value::Array(items) => name.parse().ok().and_then(|index: usize| items.get_mut(index)),
+                    Value::Object(_) | Value::Null => Some(&mut field[name.as_str()]),
+                    _ => None,
                 }
-                (Some(fields), value) => {
-                    fields.insert(last.clone(), value.clone());
-                }
-                (None, value) => *parent = json!({last.as_str(): value}),
+                .ok_or_else(|| format!("{}: there is no field or index {name}", path.join(".")))?;
             }
+            field.clone_from(value);
+            drop_nulls(&mut object);
             format!("{} = {value}", path.join("."))
         }
     };
-    let new = serde_json::from_value(object).map_err(|error| format!("{said}: {error}"))?;
+    let new = serde_json::from_value(object.clone()).map_err(|error| format!("{said}: {error}"))?;
+    if let Some(path) = unknown_fields(&object, &json!(new)).first() {
+        return Err(format!("unknown field \"{path}\""));
+    }
     Ok((said, new))
 }
 
 fn known(node: &str, world: &World) -> Result<(), String> {
     let there = world.snapshot.index.nodes.contains_key(node);
-    if there { Ok(()) } else { Err(format!("there is no Node {node}")) }
+    if there { Ok(()) } else { Err(format!("Node {node} not found")) }
 }
 
 fn drained(name: &str, world: &World, kept: &Kept) -> Result<Vec<(String, Vec<Change>)>, String> {
@@ -127,7 +134,7 @@ fn drained(name: &str, world: &World, kept: &Kept) -> Result<Vec<(String, Vec<Ch
     after.extend(replaced(name, world, kept));
     Ok(vec![
         (format!("node {name} drained: its pods terminate"), terminating.collect()),
-        (format!("node {name} drained: its pods are gone, and made anew elsewhere"), after),
+        (format!("node {name} drained: its pods are rescheduled"), after),
     ])
 }
 
@@ -162,7 +169,7 @@ fn replaced(node: &str, world: &World, kept: &Kept) -> Vec<Change> {
             // A StatefulSet's pods keep their names.
             let name = if kind == "StatefulSet" { old } else { format!("{old}-sim") };
             let families: Vec<bool> = ips(&pod).iter().map(|ip| ip.contains(':')).collect();
-            place(&mut pod, &name, others[number % others.len()], number, &families);
+            place(&mut pod, &name, others[number % others.len()], FIRST_REPLACEMENT + number, &families);
             Change::Put(Kind::Pod, pod)
         })
         .collect()
@@ -171,36 +178,4 @@ fn replaced(node: &str, world: &World, kept: &Kept) -> Vec<Change> {
 fn ips(pod: &Value) -> Vec<String> {
     let listed = pod["status"]["podIPs"].as_array().into_iter().flatten();
     listed.filter_map(|ip| ip["ip"].as_str().map(ToOwned::to_owned)).collect()
-}
-
-/// Makes a pod a new and ready one on a node, with addresses of these families (true is IPv6) that no other has.
-pub(super) fn place(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
-    let number = u32::try_from(number).unwrap_or(u32::MAX) & 0x3f_ffff;
-    let address = |v6: &bool| {
-        if *v6 {
-            Ipv6Addr::from((0xfd00_u128 << 112) | (0x51_u128 << 96) | u128::from(number + 1)).to_string()
-        } else {
-            // 100.64.0.0/10 is for such networks (RFC 6598), and pods are rarely there.
-            Ipv4Addr::from(0x6440_0000_u32 | (number + 1)).to_string()
-        }
-    };
-    let ips: Vec<Value> = families.iter().map(|v6| json!({"ip": address(v6)})).collect();
-    pod["metadata"]["name"] = name.into();
-    pod["metadata"]["uid"] = format!("sim-pod-{name}-{number}").into();
-    pod["spec"]["nodeName"] = node.into();
-    pod["status"] = json!({
-        "phase": "Running", "podIP": ips.first().map(|ip| ip["ip"].clone()), "podIPs": ips,
-        "conditions": [{"type": "Ready", "status": "True"}, {"type": "ContainersReady", "status": "True"}],
-    });
-    if let Some(meta) = pod["metadata"].as_object_mut() {
-        meta.remove("deletionTimestamp");
-    }
-}
-
-/// A node that is ready.
-pub(super) fn node(name: &str, zone: &str, milli_cpu: i64) -> Value {
-    json!({
-        "metadata": {"name": name, "labels": {keys::ZONE: zone}},
-        "status": {"allocatable": {"cpu": format!("{milli_cpu}m")}, "conditions": [{"type": "Ready", "status": "True"}]},
-    })
 }

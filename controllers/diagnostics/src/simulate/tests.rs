@@ -4,6 +4,7 @@ use rstest::rstest;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::input::workload::{node, place};
 
 fn add(simulator: &mut Simulator, group: &str, kind: &str, object: &Value) {
     simulator.add(group, kind, &serde_json::to_vec(object).unwrap()).unwrap();
@@ -17,7 +18,7 @@ fn edits(texts: &[&str]) -> Vec<Edit> {
 fn cluster(what_if: &[&str]) -> Simulator {
     let mut simulator = Simulator::new(edits(what_if), 4);
     for (name, zone) in [("n1", "z1"), ("n2", "z1"), ("n3", "z2")] {
-        add(&mut simulator, "", "Node", &stages::node(name, zone, 4000));
+        add(&mut simulator, "", "Node", &node(name, zone, 4000));
     }
     let cidr =
         json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/20", "fd00:10::/112"]}});
@@ -31,7 +32,7 @@ fn cluster(what_if: &[&str]) -> Simulator {
         let mut pod = json!({"metadata": {"namespace": "demo", "labels": {"app": "web"}, "ownerReferences": [
             {"kind": "ReplicaSet", "name": "web", "uid": "rs", "apiVersion": "apps/v1", "controller": true}]}, "spec": {}});
         let node = format!("n{}", number % 3 + 1);
-        stages::place(&mut pod, &format!("web-{number}"), &node, number + 100, &[false, true]);
+        place(&mut pod, &format!("web-{number}"), &node, number + 100, &[false, true]);
         add(&mut simulator, "", "Pod", &pod);
     }
     simulator
@@ -76,7 +77,7 @@ fn an_edit_is_what_it_costs(#[case] edit: &str, #[case] expected: &[&str]) {
 #[test]
 fn a_smaller_range_says_who_is_left_out() {
     let simulation = cluster(&["servicecidr.kubernetes=10.96.0.0/24"]).run(&Asked::default(), &|| {});
-    assert_eq!(simulation.steps[1].notes, ["1 values would be in no range: demo/web (10.96.8.1)"]);
+    assert_eq!(simulation.steps[1].notes, ["outside every range: demo/web (10.96.8.1)"]);
 }
 
 #[test]
@@ -89,9 +90,9 @@ fn an_edit_that_cannot_be_is_said_and_the_others_go_on() {
     ])
     .run(&Asked::default(), &|| {});
     let said: Vec<&str> = simulation.steps[1..4].iter().map(|step| step.notes[0].as_str()).collect();
-    assert_eq!(said[..2], ["there is no Node n9", "there is no Service demo/none"]);
-    assert!(said[2].contains("would be refused"), "{said:?}");
-    assert_eq!(simulation.steps[4].name, "zone z3 with 1 nodes");
+    assert_eq!(said[..2], ["Node n9 not found", "Service demo/none not found"]);
+    assert!(said[2].contains("would be rejected"), "{said:?}");
+    assert_eq!(simulation.steps[4].name, "zone z3 with 1 node");
 }
 
 #[test]
@@ -106,23 +107,26 @@ fn manifests_get_values_and_pods() {
     let kinds: Vec<&str> = simulation.steps[0].writes.iter().map(|write| write.kind).collect();
     assert_eq!(kinds, ["IPAddress", "NodePort", SLICE, "Endpoints"]);
     assert_eq!(simulation.steps[0].writes[2].lines.len(), 5);
-    assert!(simulation.steps[0].notes.iter().any(|note| note.contains("5 ready ones are made up for web")));
+    assert!(simulation.steps[0].notes.iter().any(|note| note.contains("simulating 5 ready pods for web")));
 }
 
 #[test]
 fn what_was_carried_out_is_right() {
-    let mut simulator =
-        cluster(&["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"]);
-    let again = simulator.world.step("once".to_owned(), Vec::new(), &|| {});
-    assert_eq!(again.writes.len(), 3);
-    let edits = std::mem::take(&mut simulator.edits);
-    for edit in &edits {
-        for (name, changes) in stages::stages(edit, &simulator.world, &simulator.kept).unwrap() {
-            simulator.world.step(name, changes, &|| {});
-            let again = simulator.world.step("again".to_owned(), Vec::new(), &|| {});
-            assert_eq!(again.writes, [], "{edit:?}");
-        }
+    let edits = ["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"];
+    for count in 0..=edits.len() {
+        let (_, mut world) = cluster(&edits[..count]).simulate(&Asked::default(), 0, &|| {});
+        assert_eq!(world.step("again".to_owned(), Vec::new(), &|| {}).writes, [], "{count}");
     }
+}
+
+#[rstest]
+#[case("ports.0.targetPort=81", "")]
+#[case("ports.x.port=81", "spec.ports.x.port: there is no field or index x")]
+#[case("type.a.b=1", "spec.type.a.b: there is no field or index a")]
+#[case("selctor.app=x", "unknown field \"spec.selctor\"")]
+fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) {
+    let step = &cluster(&[&format!("service.demo/web.{edit}")]).run(&Asked::default(), &|| {}).steps[1];
+    assert_eq!((step.notes.concat().as_str(), step.writes.is_empty()), (note, !note.is_empty()));
 }
 
 #[test]

@@ -14,10 +14,11 @@ use crate::api::{Verb, Write as Request};
 use crate::cache::{Service, Slice, SliceKeeper};
 use crate::endpoints::plan as endpoints_plan;
 use crate::endpointslice::plan;
+use crate::explain::Snapshot;
 use crate::explain::kind::Kind;
 use crate::explain::planned::{Pair, Planned, pairs};
-use crate::explain::{Snapshot, Subject};
 use crate::index::endpoints::EndpointsObject;
+use crate::input::apply::Manifests;
 use crate::mirroring::plan as mirroring_plan;
 use crate::objects::SliceWire;
 use crate::requests::endpoints as endpoints_request;
@@ -32,6 +33,8 @@ const MIRRORED: usize = 1000;
 pub(super) struct World {
     pub(super) snapshot: Snapshot,
     pub(super) max_per_slice: usize,
+    /// In seconds since 1970.
+    pub(super) now: i64,
     /// Counts objects that are made and versions that are given.
     made: u64,
 }
@@ -55,8 +58,8 @@ pub(super) enum Change {
 }
 
 impl World {
-    pub(super) fn new(max_per_slice: usize) -> Self {
-        Self { snapshot: Snapshot::new(Subject::All), max_per_slice, made: 0 }
+    pub(super) fn new(snapshot: Snapshot, max_per_slice: usize, now: i64) -> Self {
+        Self { snapshot, now, max_per_slice, made: 0 }
     }
 
     fn next(&mut self) -> u64 {
@@ -70,8 +73,11 @@ impl World {
     pub(super) fn step(&mut self, name: String, changes: Vec<Change>, planned: &dyn Fn()) -> Step {
         let mut notes: Vec<String> =
             changes.into_iter().filter_map(|change| self.change(change).err()).collect();
-        let mut writes = values::give(&mut self.snapshot, &mut notes);
+        let mut writes = Vec::new();
         for (namespace, service) in self.services() {
+            if self.snapshot.related.rejected.contains(&(namespace.to_string(), service.to_string())) {
+                continue;
+            }
             self.slices(&namespace, &service, &mut writes);
             self.endpoints(&namespace, &service, &mut writes);
             self.mirrors(&namespace, &service, &mut writes);
@@ -81,51 +87,33 @@ impl World {
         Step { name, totals: Totals::of(&writes), writes, notes }
     }
 
-    /// Takes in objects as `kubectl apply` would have them, plans, and carries the writes out.
+    /// Applies manifests, plans, and carries the writes out. `started` is called with each simulated pod.
     pub(super) fn step_with(
         &mut self,
-        name: String,
-        objects: Vec<(Kind, Value)>,
+        name: &str,
+        manifests: Manifests,
+        started: &mut dyn FnMut(Value),
         planned: &dyn Fn(),
     ) -> Step {
-        let mut refused = Vec::new();
-        let mut changes = Vec::new();
-        for (kind, object) in objects {
-            match self.applied(kind, object) {
-                Ok(object) => changes.push(Change::Put(kind, object)),
-                Err(why) => refused.push(why),
-            }
-        }
-        let mut step = self.step(name, changes, planned);
-        step.notes.splice(0..0, refused);
+        let applied = manifests.apply(&mut self.snapshot, self.now, started);
+        let mut step = self.step(name.to_owned(), Vec::new(), planned);
+        let allocations =
+            applied.allocated.iter().map(|(key, value)| values::allocation(&self.snapshot, key, *value));
+        step.writes.splice(0..0, allocations);
+        step.notes.splice(0..0, applied.notes);
+        step.totals = Totals::of(&step.writes);
         step
-    }
-
-    /// An object as it is after it was applied: of a Service that is there, its values stay.
-    fn applied(&self, kind: Kind, object: Value) -> Result<Value, String> {
-        let text = |key: &str| object["metadata"][key].as_str().unwrap_or_default().to_owned();
-        let known = self.snapshot.services.get(&(text("namespace"), text("name")));
-        let Some(old) = known.filter(|_| kind == Kind::Service) else { return Ok(object) };
-        let mut new: k8s_openapi::api::core::v1::Service =
-            serde_json::from_value(object).map_err(|error| error.to_string())?;
-        new.metadata.uid.clone_from(&old.metadata.uid);
-        new.metadata.resource_version.clone_from(&old.metadata.resource_version);
-        let new = values::edited(&self.snapshot, old, new)?;
-        serde_json::to_value(new).map_err(|error| error.to_string())
     }
 
     fn change(&mut self, change: Change) -> Result<(), String> {
         match change {
             Change::Put(kind, object) => {
                 let json = serde_json::to_vec(&object).map_err(|error| error.to_string())?;
-                if kind == Kind::ServiceCidr {
-                    let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-                    self.snapshot.cidrs.retain(|cidr| cidr.metadata.name.as_deref() != Some(&*name));
-                }
                 self.snapshot.add(kind, &json).map_err(|error| format!("{}: {error}", kind.name()))?;
             }
             Change::PodGone { namespace, name } => {
-                self.snapshot.index.delete_pod(&namespace, &name);
+                let fact = self.snapshot.index.delete_pod(&namespace, &name);
+                self.snapshot.mark_changed(&fact);
             }
             Change::NodeGone(name) => {
                 self.snapshot.index.delete_node(&name);
@@ -152,7 +140,7 @@ impl World {
 
     fn slices(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let Some(service) = self.snapshot.index.service(namespace, name).cloned() else { return };
-        let pods_known = self.snapshot.knows(Kind::Pod);
+        let pods_known = self.snapshot.can_plan(&service);
         let planned = Planned::of_pods(&self.snapshot.index, &service, self.max_per_slice, pods_known);
         self.write_slices(namespace, name, planned.pairs, out);
     }
@@ -236,10 +224,10 @@ impl World {
             let Some(known) = left else { return };
             let Ok(sent) = endpoints_request::delete(namespace, name, &known) else { return };
             self.snapshot.index.endpoints_gone(namespace, name);
-            out.push(of_endpoints(namespace, name, &sent, "delete it: it was made from pods".to_owned()));
+            out.push(of_endpoints(namespace, name, &sent, "the Service no longer selects pods".to_owned()));
             return;
         }
-        let Some(space) = index.namespace(namespace).filter(|_| self.snapshot.knows(Kind::Pod)) else {
+        let Some(space) = index.namespace(namespace).filter(|_| self.snapshot.can_plan(&service)) else {
             return;
         };
         let pods = space.pods.pods_of(name).map(|pod| &**pod);
@@ -263,8 +251,8 @@ impl World {
         let uid = known.map_or(Uid::from(format!("sim-{version}").as_str()), |known| known.uid);
         let object = EndpointsObject { uid, version, ..after };
         self.snapshot.index.endpoints_written(namespace, name, object);
-        let cut = if desired.truncated { ", cut to what it may have" } else { "" };
-        let message = format!("{ready} ready addresses, {others} that are not{cut}");
+        let cut = if desired.truncated { ", truncated" } else { "" };
+        let message = format!("{ready} ready, {others} not ready{cut}");
         out.push(of_endpoints(namespace, name, &sent, message));
     }
 }

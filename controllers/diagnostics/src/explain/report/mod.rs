@@ -3,6 +3,7 @@
 //! Owns the shape and the names only. A name that stands here does not change its meaning within [`API_VERSION`]; fields
 //! may be added.
 
+mod finding;
 pub mod others;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+pub use self::finding::{Finding, Severity};
 use super::reason::Reason;
 
 /// The version of the schema.
@@ -91,28 +93,6 @@ pub struct ServiceFacts {
     /// The name that an `ExternalName` Service stands for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub external_name: Option<String>,
-}
-
-/// How urgent something is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
-pub enum Severity {
-    /// Traffic is lost, or will be.
-    Problem,
-    /// Something is not as it was asked for.
-    Warning,
-    /// Worth knowing.
-    Note,
-}
-
-/// Something worth knowing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Finding {
-    /// How urgent it is.
-    pub severity: Severity,
-    /// A stable word for it.
-    pub reason: &'static str,
-    /// What it is, in words.
-    pub message: String,
 }
 
 /// How many pods there are in each state.
@@ -337,7 +317,7 @@ pub struct ZoneFacts {
 pub struct EndpointsFacts {
     /// Whether there is one.
     pub exists: bool,
-    /// What it is: `Right`, `ToUpdate`, `ToCreate`, `ToDelete`, `Mirrored`, `NotMirrored` or `None`.
+    /// What it is: `Right`, `ToUpdate`, `ToCreate`, `ToDelete`, `Mirrored`, `NotMirrored`, `None` or `Unknown`.
     pub state: &'static str,
     /// The same in words.
     pub message: String,

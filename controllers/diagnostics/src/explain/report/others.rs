@@ -126,6 +126,7 @@ pub struct SliceEndpoint {
 
 /// Whether a value is taken, and by whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(transform = allow_unknown)]
 pub enum Holding {
     /// A Service has it, and the object by which it is taken says so.
     Held,
@@ -135,12 +136,27 @@ pub enum Holding {
     Orphaned,
     /// Several Services have it.
     Contested,
-    /// It can be had.
+    /// No Service is known to use it.
     Free,
     /// Nobody can have it: it is in no range, or kept from all.
     Unavailable,
     /// It is the address of a pod.
     Pod,
+}
+
+impl Holding {
+    /// Whether the verdict stands although the kinds in `unknown` are missing. If not, it is printed as `Unknown`.
+    #[must_use]
+    pub fn is_certain(self, unknown: &[Unknown]) -> bool {
+        let lacks = |kind: &str| unknown.iter().any(|unknown| unknown.kind == kind);
+        !matches!(self, Self::Free) || !(lacks("Service") || lacks("ServiceCIDR"))
+    }
+}
+
+fn allow_unknown(schema: &mut schemars::Schema) {
+    if let Some(variants) = schema.get_mut("oneOf").and_then(serde_json::Value::as_array_mut) {
+        variants.push(serde_json::json!({"description": "The input lacks the objects that decide.", "type": "string", "const": "Unknown"}));
+    }
 }
 
 /// Where an address comes from and who has it.

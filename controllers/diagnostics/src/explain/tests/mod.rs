@@ -283,12 +283,12 @@ fn good_pod() -> PodDraft {
 #[test]
 fn a_gate_is_told_from_a_condition() {
     for (condition, gate, reason, said) in [
-        ("True", "example.com/lb", Reason::ReadinessGate, "its readiness gate example.com/lb is not True"),
+        ("True", "example.com/lb", Reason::ReadinessGate, "readiness gate example.com/lb is not True"),
         (
             "False",
             "example.com/lb",
             Reason::ConditionNotTrue,
-            "its condition ContainersReady is False (Down: a is down)",
+            "condition ContainersReady is False (Down: a is down)",
         ),
     ] {
         let mut snapshot = plain(Vec::new()).snapshot();
@@ -323,12 +323,8 @@ fn pods_that_almost_match_are_found() {
     assert_eq!(
         found,
         [
-            (Reason::OneLabelOff, "they have tier=y, and the selector wants tier=x", 1),
-            (
-                Reason::OtherNamespace,
-                "they are in the namespace other: a Service selects in its own alone",
-                1
-            ),
+            (Reason::OneLabelOff, "labeled tier=y instead of tier=x", 1),
+            (Reason::OtherNamespace, "in namespace other; a Service selects only in its own namespace", 1),
         ]
     );
     assert_eq!(explanation.findings[0].reason, "NoPods");
@@ -374,6 +370,7 @@ fn the_page_and_the_schema_are_current() {
         "AddressExplanation": schemars::schema_for!(AddressExplanation),
         "NodePortExplanation": schemars::schema_for!(NodePortExplanation),
         "ServiceCIDRExplanation": schemars::schema_for!(CidrExplanation),
+        "CheckReport": schemars::schema_for!(crate::check::CheckReport),
         "Simulation": schemars::schema_for!(crate::simulate::report::Simulation),
     });
     let schema = serde_json::to_string_pretty(&all).unwrap() + "\n";
@@ -384,7 +381,7 @@ fn the_page_and_the_schema_are_current() {
     let kept = std::fs::read_to_string(&file).unwrap_or_default();
     assert!(
         kept == schema,
-        "docs/explain.schema.json is not current: UPDATE_DOCS=1 cargo test -p service-controllers explain"
+        "docs/explain.schema.json is not current: UPDATE_DOCS=1 cargo test -p service-controllers-diagnostics explain"
     );
 }
 
@@ -413,12 +410,12 @@ fn who_has_a_value_and_what_frees_it() {
         (
             "10.96.0.9",
             Holding::Held,
-            "it is a cluster IP of Service n/s; in the lower band of ServiceCIDR kubernetes",
+            "a cluster IP of Service n/s; in the lower band of ServiceCIDR kubernetes",
         ),
-        ("10.96.0.77", Holding::Orphaned, "says that it is taken by services/n/gone, which does not have it"),
+        ("10.96.0.77", Holding::Orphaned, "assigns it to services/n/gone, which does not use it"),
         ("10.96.0.50", Holding::Free, "in the upper band of ServiceCIDR kubernetes"),
-        ("10.96.0.0", Holding::Unavailable, "it is never given away"),
-        ("10.9.9.9", Holding::Unavailable, "in no ServiceCIDR"),
+        ("10.96.0.0", Holding::Unavailable, "never allocated"),
+        ("10.9.9.9", Holding::Unavailable, "not in any ServiceCIDR"),
     ] {
         let ip: std::net::IpAddr = ip.parse().unwrap();
         let found = address(&with_values(Subject::Address(ip)), ip);
@@ -426,9 +423,9 @@ fn who_has_a_value_and_what_frees_it() {
         assert!(found.message.contains(words), "{found:?}");
     }
     for (port, holding, words) in [
-        (30080, Holding::Unrecorded, "it is a node port of Service n/s"),
-        (30500, Holding::Free, "no Service has it"),
-        (8080, Holding::Unavailable, "in no range of node ports"),
+        (30080, Holding::Unrecorded, "a node port of Service n/s"),
+        (30500, Holding::Free, "not used by any Service"),
+        (8080, Holding::Unavailable, "not in any node port range"),
     ] {
         let found = node_port(&with_values(Subject::NodePort(port)), port);
         assert_eq!(found.holding, holding, "{found:?}");

@@ -3,6 +3,9 @@
 //! Owns how much is kept of each: the index that the controllers have, and beside it what only a person wants to know of
 //! the objects that are asked about. Never where they come from, and never what they mean.
 
+mod evidence;
+mod pods;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -14,18 +17,21 @@ use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::labels::{Requirement, Selector};
 use service_api::service::{cluster_ips, ports, spec_of};
 
+pub(crate) use self::evidence::is_redacted;
+pub(crate) use self::pods::declared_ports;
 use super::claims;
 use super::details::{EventSeen, ForeignSlice, History, PodDetail};
 use super::kind::Kind;
-use super::wire::{EventWire, HistoryWire, PodDetailWire};
-use crate::cache::label;
+use super::related::{Key, ObjectId, Related};
+use super::report::EventFacts;
+use super::wire::{EventWire, HistoryWire};
+use crate::cache::{Pod, label};
 use crate::index::Index;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
-use crate::objects::{
-    EndpointsWire, IpAddressWire, MetaWire, NodeStatusWire, NodeWire, Pairs, ServiceWire, SliceWire, partial,
-};
+use crate::objects::{EndpointsWire, IpAddressWire, MetaWire, NodeWire, ServiceWire, SliceWire, partial};
 use crate::subsets::Subset;
+use crate::text::{Labels, Text};
 
 /// What is asked about: it decides how much of an object is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,23 +116,31 @@ pub(super) type Told = (String, String);
 pub struct Snapshot {
     pub(super) subject: Subject,
     /// Whether objects come as a server has them: with all that it knows of who changed them.
-    pub(super) of_server: bool,
+    pub(crate) of_server: bool,
     /// What the controllers know.
     pub index: Index,
-    /// Namespace and name of every Service, for near names.
-    pub(super) service_names: BTreeSet<(String, String)>,
     pub(crate) services: BTreeMap<(String, String), Service>,
     pub(super) pods: BTreeMap<(String, String), PodDetail>,
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
     /// Who changed what, by what it tells of, and the kind and name of the object.
     pub(super) histories: BTreeMap<(Told, String), History>,
-    pub(super) events: Vec<(Told, EventSeen)>,
+    pub(super) events: BTreeMap<Told, Vec<EventFacts>>,
+    /// The latest warning Event of each Service and pod.
+    pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
+    /// The names of the slices in `foreign`, by Service.
+    pub(super) foreign_of: BTreeMap<Key, BTreeSet<String>>,
+    pub(crate) related: Related,
+    /// Whether the history, Events and Endpoints addresses of Services are kept.
+    service_details: bool,
+    has_redacted_pods: bool,
+    /// Pods that wait for [`Self::settle`], with their namespace and labels.
+    deferred: Option<Vec<(Text, Pod, Labels)>>,
     pub(crate) cidrs: Vec<ServiceCIDR>,
     pub(crate) addresses: BTreeMap<IpAddr, IPAddress>,
     pub(super) node_ports: BTreeMap<String, NodePort>,
     pub(crate) port_ranges: Vec<NodePortRange>,
-    pub(super) pools: Vec<ServicePool>,
+    pub(crate) pools: Vec<ServicePool>,
     /// Kinds that were looked at.
     known: BTreeSet<Kind>,
     /// Kinds that could not be, and why.
@@ -138,16 +152,21 @@ impl Snapshot {
     #[must_use]
     pub fn new(subject: Subject) -> Self {
         Self {
+            service_details: subject.is_of_services(),
             subject,
+            warnings: BTreeMap::new(),
+            foreign_of: BTreeMap::new(),
+            related: Related::default(),
+            has_redacted_pods: false,
+            deferred: None,
             of_server: false,
             index: Index::default(),
-            service_names: BTreeSet::new(),
             services: BTreeMap::new(),
             pods: BTreeMap::new(),
             foreign: BTreeMap::new(),
             subsets: BTreeMap::new(),
             histories: BTreeMap::new(),
-            events: Vec::new(),
+            events: BTreeMap::new(),
             cidrs: Vec::new(),
             addresses: BTreeMap::new(),
             node_ports: BTreeMap::new(),
@@ -162,6 +181,11 @@ impl Snapshot {
     #[must_use]
     pub fn of_server(subject: Subject) -> Self {
         Self { of_server: true, ..Self::new(subject) }
+    }
+
+    /// Keeps the history and Events of every Service under [`Subject::All`], for [`super::services`].
+    pub fn keep_service_details(&mut self) {
+        self.service_details |= self.subject == Subject::All;
     }
 
     /// What is asked about.
@@ -269,6 +293,7 @@ impl Snapshot {
                 if matches!(&self.subject, Subject::Cidr(asked) if *asked == name) {
                     self.remember(("", &name), "ServiceCIDR", &name, json)?;
                 }
+                self.cidrs.retain(|known| known.metadata.name != object.metadata.name);
                 self.cidrs.push(object);
                 Ok(())
             }
@@ -283,11 +308,15 @@ impl Snapshot {
                 Ok(())
             }
             Kind::NodePortRange => {
-                self.port_ranges.push(read(json)?);
+                let object: NodePortRange = read(json)?;
+                self.port_ranges.retain(|known| known.metadata.name != object.metadata.name);
+                self.port_ranges.push(object);
                 Ok(())
             }
             Kind::ServicePool => {
-                self.pools.push(read(json)?);
+                let object: ServicePool = read(json)?;
+                self.pools.retain(|known| known.metadata.name != object.metadata.name);
+                self.pools.push(object);
                 Ok(())
             }
         }
@@ -296,9 +325,13 @@ impl Snapshot {
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         let wire: ServiceWire = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-        if self.subject.concerns(&key.0, &key.1) {
+        // Every Service is kept, because any of them may hold an address or port that this one asks for.
+        // The others may come as PartialObjectMetadata, for their names alone.
+        let concerned = self.subject.concerns(&key.0, &key.1);
+        let mut object: Service = if concerned { read(json)? } else { read(json).unwrap_or_default() };
+        object.metadata.managed_fields = None;
+        if concerned {
             self.index.apply_service(&wire);
-            let object: Service = read(json)?;
             // What it says of its values is their history, too.
             let told = match self.subject {
                 Subject::Address(ip) => claims::has_address(&object, ip).then(|| ip.to_string()),
@@ -308,45 +341,11 @@ impl Snapshot {
             if let Some(told) = told {
                 self.remember(("", &told), "Service", &format!("{}/{}", key.0, key.1), json)?;
             }
-            self.services.insert(key.clone(), object);
-            if self.subject.is_of_services() {
+            if self.service_details {
                 self.remember((&key.0, &key.1), "Service", &key.1, json)?;
             }
         }
-        self.service_names.insert(key);
-        Ok(())
-    }
-
-    fn add_pod(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        // Of other namespaces the labels are enough, and those stand at the beginning of a large object.
-        let (wire, is_in) = partial::pod_if(json, |metadata| self.subject.is_in(&metadata.namespace))?;
-        if !is_in {
-            if self.subject.is_of_services() {
-                self.index.apply_pod(&wire);
-            }
-            return Ok(());
-        }
-        self.index.apply_pod(&wire);
-        let ready = wire.status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True");
-        let asked = match &self.subject {
-            Subject::Pod { name, .. } => *name == wire.metadata.name,
-            Subject::Selected { kind: Kind::Pod, selector, .. } => {
-                let value = |key: &str| wire.metadata.labels.0.iter().find(|(own, _)| own == key);
-                let meets = |requirement: &Requirement| {
-                    requirement.holds(value(&requirement.key).map(|(_, value)| value.as_str()))
-                };
-                selector.requirements.iter().all(meets)
-            }
-            _ => false,
-        };
-        if (!ready || asked) && self.subject.namespace().is_some() {
-            let detail: PodDetailWire = read(json)?;
-            let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-            if asked {
-                self.remember((&key.0, &key.1), "Pod", &key.1, json)?;
-            }
-            self.pods.insert(key, PodDetail::from(detail));
-        }
+        self.services.insert(key, object);
         Ok(())
     }
 
@@ -362,12 +361,13 @@ impl Snapshot {
             Subject::Slice { name, .. } if *name == key.1 => {
                 self.remember((&key.0, &key.1), "EndpointSlice", &key.1, json)?;
             }
-            subject if subject.is_of_services() => {
+            _ if self.service_details => {
                 self.remember((&key.0, service), "EndpointSlice", &key.1, json)?;
             }
             _ => {}
         }
         if crate::cache::keeper(&meta).is_none() {
+            self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
         }
         self.index.apply_slice(wire);
@@ -381,7 +381,7 @@ impl Snapshot {
         }
         let wire: EndpointsWire = read(json)?;
         let key = (meta.namespace.clone(), meta.name.clone());
-        if self.subject.is_of_services() {
+        if self.service_details {
             let shared = &mut self.index.shared;
             let subsets = wire.subsets.iter().cloned();
             let subsets = subsets.map(|subset| Subset::read(subset, &key.0, shared)).collect();
@@ -399,15 +399,25 @@ impl Snapshot {
             Subject::Slice { namespace, name } => ("EndpointSlice", Some(namespace), Some(name)),
             Subject::Cidr(name) => ("ServiceCIDR", None, Some(name)),
             Subject::Selected { kind, namespace, .. } => (kind.name(), Some(namespace), None),
-            Subject::Address(_) | Subject::NodePort(_) | Subject::All => return Ok(()),
+            Subject::All => ("Service", None, None),
+            Subject::Address(_) | Subject::NodePort(_) => return Ok(()),
         };
-        let wire: EventWire = read(json)?;
-        let object = &wire.involved_object;
+        let mut wire: EventWire = read(json)?;
+        let object = std::mem::take(&mut wire.involved_object);
+        if namespace.is_some_and(|own| object.namespace != *own) {
+            return Ok(());
+        }
+        let EventSeen(event) = wire.into();
+        let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
         let is_kind = object.kind == kind || (kind == "Service" && object.kind == "Endpoints");
-        let is_named = name.is_none_or(|name| object.name == *name);
-        if is_kind && is_named && namespace.is_none_or(|own| object.namespace == *own) {
-            let told = (namespace.cloned().unwrap_or_default(), object.name.clone());
-            self.events.push((told, wire.into()));
+        if is_kind && name.is_none_or(|name| key.1 == *name) {
+            self.events.entry(key.clone()).or_default().push(event.clone());
+        }
+        if event.r#type == "Warning" && matches!(object.kind.as_str(), "Service" | "Pod") {
+            let id = ObjectId { kind: object.kind, key };
+            if self.warnings.get(&id).is_none_or(|known| known.time <= event.time) {
+                self.warnings.insert(id, event);
+            }
         }
         Ok(())
     }
@@ -432,31 +442,6 @@ impl Snapshot {
         let ours = sets.flat_map(SliceSet::slices).map(|slice| &*slice.name);
         let foreign = self.foreign.keys().filter(move |(own, _)| own == namespace);
         ours.chain(foreign.map(|(_, name)| name.as_str()))
-    }
-
-    /// All objects are in. Where nodes could not be looked at, those that pods and slices name are taken to exist.
-    pub fn settle(&mut self) {
-        if self.knows(Kind::Node) {
-            return;
-        }
-        let mut nodes: BTreeMap<String, Option<String>> = BTreeMap::new();
-        for space in self.index.namespaces.values() {
-            for (_, set) in space.pods.by_labels() {
-                nodes.extend(set.filter_map(|pod| Some((pod.node.as_deref()?.to_owned(), None))));
-            }
-        }
-        for space in self.index.namespaces.values() {
-            for slice in space.slices.values().flat_map(SliceSet::slices) {
-                let placed =
-                    slice.endpoints.iter().filter_map(|e| Some((e.node.as_deref()?, e.zone.as_deref()?)));
-                nodes.extend(placed.map(|(node, zone)| (node.to_owned(), Some(zone.to_owned()))));
-            }
-        }
-        for (name, zone) in nodes {
-            let labels = Pairs(zone.map(|zone| (keys::ZONE.to_owned(), zone)).into_iter().collect());
-            let metadata = MetaWire { name, labels, ..MetaWire::default() };
-            self.index.apply_node(&NodeWire { metadata, status: NodeStatusWire::default() });
-        }
     }
 
     /// Keeps who changed an object that tells of something.

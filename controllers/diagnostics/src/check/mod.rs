@@ -1,0 +1,213 @@
+//! The findings for every Service of a snapshot, as one list. The rules are those of [`crate::explain`].
+
+#[cfg(test)]
+mod tests;
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use service_api::labels::Selector;
+
+use crate::explain::code::{Code, is_ignored};
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::report::{API_VERSION, Finding, Severity, Unknown};
+use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose};
+use crate::words::counted;
+
+/// Which Services to check. The default is all of them.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Scope {
+    /// Only this namespace. Manifests are checked in any namespace.
+    pub namespace: Option<String>,
+    /// Only Services with matching labels.
+    pub selector: Option<Selector>,
+    /// Only Services that the manifests define or affect.
+    pub only_changed: bool,
+    /// Also report best-practice notes.
+    pub advice: bool,
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct CheckReport {
+    /// The version of the schema: `explain.service-control-plane.io/v1`.
+    pub api_version: &'static str,
+    /// `CheckReport`.
+    pub kind: &'static str,
+    /// The number of Services checked.
+    pub services: usize,
+    /// The findings, worst first.
+    pub findings: Vec<Diagnostic>,
+    /// The number of findings silenced by annotations.
+    pub silenced: usize,
+    /// What could not be checked, and why.
+    pub unknown: Vec<Unknown>,
+}
+
+/// A finding and the object that it is about.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Diagnostic {
+    /// The severity.
+    pub severity: Severity,
+    /// The stable code; `reason` in an explanation.
+    pub code: &'static str,
+    /// The kind of the object, usually `Service`.
+    pub kind: String,
+    /// The namespace of the object.
+    pub namespace: String,
+    /// The name of the object.
+    pub name: String,
+    /// The cause.
+    pub message: String,
+    /// What to do about it.
+    pub fix: &'static str,
+    /// The file that the object was read from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// The line in that file, from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<usize>,
+}
+
+/// Checks the Services in `scope`, and the manifests and references around them.
+#[must_use]
+pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckReport {
+    let related = &snapshot.related;
+    let lookup = Lookup::new(snapshot, question.now, scope.advice);
+    let in_namespace = |key: &Key| scope.namespace.as_ref().is_none_or(|namespace| *namespace == key.0);
+    let mut report = CheckReport {
+        api_version: API_VERSION,
+        kind: "CheckReport",
+        services: 0,
+        findings: Vec::new(),
+        silenced: 0,
+        unknown: Vec::new(),
+    };
+    let (mut without_pods, mut new) = (0, 0);
+    for (key, object) in &snapshot.services {
+        let labels = || object.metadata.labels.clone().unwrap_or_default();
+        let wanted = related.changed.contains(key)
+            || related.findings.contains_key(&ObjectId::service(key))
+            || (!scope.only_changed && in_namespace(key));
+        if !wanted || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
+            continue;
+        }
+        let Some(explanation) = diagnose(&lookup, key, question) else { continue };
+        let service = snapshot.index.service(&key.0, &key.1);
+        without_pods += usize::from(
+            service.is_some_and(|service| service.has_slices() && !snapshot.knows_pods_of(service)),
+        );
+        new += usize::from(related.created.contains(key));
+        report.services += 1;
+        report.add(snapshot, &ObjectId::service(key), explanation.findings);
+    }
+    for (id, findings) in &related.findings {
+        if id.kind != "Service" || !snapshot.services.contains_key(&id.key) {
+            report.add(snapshot, id, findings.iter().map(|(finding, _)| finding.clone()).collect());
+        }
+    }
+    for id in related.references.keys().filter(|_| scope.selector.is_none() && snapshot.knows(Kind::Service))
+    {
+        let from_file = related.sources.get(id).is_some_and(|source| !source.file.is_empty());
+        if if scope.only_changed { from_file } else { in_namespace(&id.key) } {
+            report.add(snapshot, id, dangling(snapshot, id));
+        }
+    }
+    report.findings.sort_by_cached_key(|finding| (finding.severity, Code::named(finding.code)));
+    report.unknown = unknown(snapshot, without_pods, new == report.services);
+    report
+}
+
+impl CheckReport {
+    fn add(&mut self, snapshot: &Snapshot, id: &ObjectId, findings: Vec<Finding>) {
+        let source = snapshot.related.sources.get(id);
+        let place = source.filter(|source| !source.file.is_empty());
+        for finding in findings {
+            // A note without a fix describes the Service; only `explain` shows it.
+            let Some(fix) = finding.fix() else { continue };
+            if is_ignored(snapshot.ignored_by(id), finding.reason) {
+                self.silenced += 1;
+                continue;
+            }
+            let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();
+            let exact = of_manifest.find(|(own, _)| *own == finding).and_then(|(_, line)| *line);
+            let field = Code::named(finding.reason).and_then(Code::field);
+            let line = place.map(|place| {
+                let of_field = place.fields.iter().find(|(name, _)| Some(*name) == field);
+                exact.or(of_field.map(|(_, line)| *line)).unwrap_or(place.line)
+            });
+            self.findings.push(Diagnostic {
+                severity: finding.severity,
+                code: finding.reason,
+                kind: id.kind.clone(),
+                namespace: id.key.0.clone(),
+                name: id.key.1.clone(),
+                message: finding.message,
+                fix,
+                file: place.map(|place| place.file.to_string()),
+                line,
+            });
+        }
+    }
+}
+
+/// References from an object to Services that do not exist.
+fn dangling(snapshot: &Snapshot, id: &ObjectId) -> Vec<Finding> {
+    let references = snapshot.related.references.get(id).into_iter().flatten();
+    let names: std::collections::BTreeSet<&String> = references.map(|reference| &reference.service).collect();
+    let missing = names.into_iter().filter(|name| snapshot.index.service(&id.key.0, name).is_none());
+    missing
+        .map(|name| {
+            let message = format!("Service {name} was not found in namespace {}", id.key.0);
+            if id.kind == "StatefulSet" {
+                Code::ServiceMissing.note(format!("{message}, so the pods get no DNS records."))
+            } else if snapshot.of_server {
+                Code::ServiceMissing.problem(format!("{message}."))
+            } else {
+                Code::ServiceMissing.warning(format!("{message}. It may be defined outside this input."))
+            }
+        })
+        .collect()
+}
+
+fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Vec<Unknown> {
+    let mut unknown = Vec::new();
+    let why_not =
+        |kind: Kind| snapshot.missing().find(|(missing, _)| *missing == kind).map(|(_, why)| why.to_owned());
+    if without_pods > 0 {
+        let why = why_not(Kind::Pod).filter(|_| snapshot.of_server);
+        let why = why.unwrap_or_else(|| {
+            format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"))
+        });
+        unknown.push(Unknown {
+            kind: "Pod",
+            why,
+            means: "selectors, target ports and readiness are not checked",
+        });
+    }
+    if only_manifests && !snapshot.of_server {
+        unknown.push(Unknown {
+            kind: "Cluster",
+            why: "the Services come from manifests".to_owned(),
+            means: "pods are assumed to become ready, and conflicts with a cluster need --from-server",
+        });
+        return unknown;
+    }
+    // Most clusters do not have the CRDs, and most dumps have no Events: their absence is worth a line only if access was denied.
+    let matters = |kind: Kind, why: &str| match kind {
+        Kind::Pod => without_pods == 0 && snapshot.of_server,
+        Kind::Node | Kind::EndpointSlice | Kind::Endpoints | Kind::ServiceCidr => true,
+        _ => snapshot.of_server && why != Snapshot::NOT_SERVED,
+    };
+    let missing = snapshot.missing().filter(|(kind, why)| matters(*kind, why));
+    unknown.extend(missing.map(|(kind, why)| Unknown {
+        kind: kind.name(),
+        why: why.to_owned(),
+        means: kind.without(),
+    }));
+    unknown.extend(snapshot.other_unknowns());
+    unknown
+}

@@ -1,0 +1,315 @@
+//! Each case is a working Service with one mistake, and names the finding that must come first.
+
+use rstest::rstest;
+use serde_json::Value;
+
+use super::*;
+use crate::explain::{self, Subject};
+use crate::input::{Input, Object};
+use crate::simulate::{Asked, Simulator};
+
+const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {selector: {app: web}, ports: [{port: 80}]}}";
+const DEPLOYMENT: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}, spec: {replicas: 2, selector: {matchLabels: {app: web}}, \
+    template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, ports: [{containerPort: 80}]}]}}}}";
+const STORED: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, clusterIP: 10.96.0.9, \
+    clusterIPs: [10.96.0.9], ipFamilies: [IPv4], ipFamilyPolicy: SingleStack, selector: {app: web}, ports: [{port: 80, nodePort: 30080}]}}";
+const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: web-5d-x, namespace: default, uid: p, labels: {app: web}}, \
+    spec: {nodeName: n1, containers: [{ports: [{name: http, containerPort: 80}]}]}, status: {podIP: 10.1.0.1, conditions: [{type: Ready, status: 'True'}]}}";
+const CIDR: &str = "{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: kubernetes}, spec: {cidrs: [10.96.0.0/16]}}";
+const ENDPOINTS: &str = "{apiVersion: v1, kind: Endpoints, metadata: {name: web}, subsets: [{addresses: [{ip: 192.0.2.1}], ports: [{port: 80}]}]}";
+const SELECTOR: &str = "selector: {app: web}, ";
+
+fn object(version: &str, kind: &str, spec: &str) -> String {
+    format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: other}}, spec: {spec}}}")
+}
+
+fn policy(rules: &str) -> String {
+    object(
+        "networking.k8s.io/v1",
+        "NetworkPolicy",
+        &format!("{{podSelector: {{matchLabels: {{app: web}}}}, ingress: {rules}}}"),
+    )
+}
+
+fn ingress(service: &str) -> String {
+    object(
+        "networking.k8s.io/v1",
+        "Ingress",
+        &format!("{{rules: [{{http: {{paths: [{{backend: {{service: {service}}}}}]}}}}]}}"),
+    )
+}
+
+fn ours(kind: &str, spec: &str) -> String {
+    object("service-control-plane.io/v1alpha1", kind, spec)
+}
+
+fn other_service(spec: &str) -> String {
+    object("v1", "Service", &format!("{{{SELECTOR}{spec}}}"))
+}
+
+/// Reads one object per line.
+fn input(subject: Subject, objects: &str, changes: &str) -> Input {
+    let mut input = Input::new(Snapshot::new(subject), "default");
+    for (text, change) in [(objects, false), (changes, true)] {
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            let value: Value = serde_saphyr::from_str(line).unwrap();
+            let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
+            let json = value.to_string();
+            let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
+            if change { input.add_change(object) } else { input.add(object) }.unwrap();
+        }
+    }
+    input
+}
+
+fn report(objects: &str, changes: &str) -> CheckReport {
+    check(&input(Subject::All, objects, changes).finish(0), &Scope::default(), &Question::default())
+}
+
+fn of_web(report: &CheckReport) -> Vec<&String> {
+    let own = report
+        .findings
+        .iter()
+        .filter(|found| (&*found.kind, &*found.namespace, &*found.name) == ("Service", "default", "web"));
+    own.map(|found| &found.message).collect()
+}
+
+/// Asserts the first finding, written as `Severity Code: words`, and that `explain` and `simulate` agree with `check`.
+fn assert_first(objects: &str, changes: &str, expected: &str) {
+    let report = report(objects, changes);
+    let (label, words) = expected.split_once(": ").unwrap_or((expected, ""));
+    let first = report.findings.first();
+    assert_eq!(
+        first.map(|found| format!("{} {}", found.severity, found.code)).unwrap_or_default(),
+        label,
+        "{report:#?}"
+    );
+    assert!(first.is_none_or(|found| found.message.contains(words)), "{first:?}");
+
+    let snapshot =
+        input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
+            .finish(0);
+    let explained = explain::service(&snapshot, "default", "web", &Question::default()).unwrap().findings;
+    let explained: Vec<&String> =
+        explained.iter().filter(|found| found.fix().is_some()).map(|found| &found.message).collect();
+    assert_eq!(explained, of_web(&report));
+    let simulator = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100);
+    assert_eq!(of_web(&simulator.run_and_check(&Asked::default(), 0, &|| {}).1), of_web(&report));
+}
+
+#[rstest]
+#[case("", "", "")]
+#[case(
+    SELECTOR,
+    "selector: {app: wbe}, ",
+    "Problem NoPods: Deployment web, which has app=web instead of app=wbe"
+)]
+#[case(SELECTOR, "selector: {name: web}, ", "Problem NoPods: app=web instead of name=web")]
+#[case(SELECTOR, "selector: {app: web, tier: a}, ", "Problem NoPods: lacks tier=a")]
+#[case(
+    "Deployment, metadata: {",
+    "Deployment, metadata: {namespace: shop, ",
+    "Problem NoPods: in namespace shop"
+)]
+#[case("replicas: 2", "replicas: 0", "Warning NoPods: scaled to 0")]
+#[case(SELECTOR, "", "Problem NoEndpoints")]
+#[case("{port: 80", "{port: 80, targetPort: 8080", "Warning TargetPortNotDeclared: only 80/TCP")]
+#[case("{port: 80", "{port: 80, targetPort: http", "Problem NamedPortMissing: \"http\"")]
+#[case("{port: 80", "{port: 80, targetport: 80", "Problem UnknownField: spec.ports[0].targetport")]
+#[case("{port: 80", "{port: 80, targetPort: '80'", "Problem Rejected: at least one letter")]
+#[case("{port: 80", "{port: 80, nodePort: null", "")]
+#[case("containerPort: 80", "containerPort: 80, protocol: UDP", "Warning ProtocolMismatch: as UDP")]
+#[case("containerPort", "containerport", "Problem UnknownField: containers[0].ports[0].containerport")]
+#[case("[{containerPort: 80}]", "null", "")]
+#[case("kind: Deployment", "kind: deployment", "Problem UnknownKind: Deployment")]
+#[case("apps/v1", "v1", "Problem UnknownKind: apps/v1")]
+#[case("apps/v1, kind: Deployment", "argoproj.io/v1alpha1, kind: Rollout", "")]
+#[case("matchLabels: {app: web", "matchLabels: {app: x", "Problem Rejected: does not match")]
+#[case("80}]}}\n", "80, nodePort: 30080}], type: NodePort}}\n", "")]
+#[case("80}]}}\n", "80, nodePort: 8080}], type: NodePort}}\n", "Problem Rejected: 30000-32767")]
+#[case("80}]}}\n", "80}, {port: 81}], clusterIP: None}}\n", "Problem Rejected: name: Required")]
+#[case("80}]}}\n", "81, targetPort: 80}], clusterIP: None}}\n", "Note HeadlessPortMapping")]
+#[case("80}]}}\n", "80}], clusterIP: 172.20.0.10}}\n", "")]
+#[case("80}]}}\n", "80}], type: LoadBalancer, ipFamilyPolicy: RequireDualStack}}\n", "")]
+#[case(SELECTOR, "type: ExternalName, externalName: 192.0.2.1, ", "Warning ExternalNameIsIP")]
+#[case(SELECTOR, "selector: {app: web, role: primary}, ", "Warning NoPods: run time")]
+#[case("name: c,", "args: [--host, 127.0.0.1],", "Warning ListensOnLoopback: --host=127.0.0.1")]
+#[case("name: c,", "args: ['--metrics-bind-address=127.0.0.1:81', --db-host=localhost],", "")]
+#[case("name: c,", "args: ['--listen=127.0.0.1:80']}, {name: proxy,", "")]
+fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
+    let manifests = format!("{SERVICE}\n{DEPLOYMENT}");
+    assert!(manifests.contains(from));
+    assert_first(&manifests.replace(from, to), "", expected);
+}
+
+#[rstest]
+#[case(policy("[]"), "Warning NetworkPolicyBlocks: 80/TCP")]
+#[case(policy("[{ports: [{port: 81}]}]"), "Warning NetworkPolicyBlocks")]
+#[case(policy("[{ports: [{port: 70, endPort: 90}]}]"), "")]
+#[case(policy("[{ports: [{port: http}], from: [{podSelector: {}}]}]"), "Note NetworkPolicyRestricts")]
+#[case(policy("[], policyTypes: [Egress]"), "")]
+#[case(ingress("{name: web, port: {number: 80}}"), "")]
+#[case(ingress("{name: web, port: {number: 81}}"), "Problem IngressPortMissing")]
+#[case(ingress("{name: wbe, port: {number: 80}}"), "Warning ServiceMissing")]
+#[case(DEPLOYMENT.replace("name: web", "name: job").replace("{containerPort: 80}", ""), "Warning MixedBackends: Deployment job")]
+#[case(POD.replace("5d", "6e").replace("True", "False"), "Warning PodsNotReady: 1 of 2")]
+#[case(STORED.replace("name: web", "name: copy"), "Problem AddressOfAnother")]
+#[case(CIDR.replace("96", "97"), "Warning OutOfRange")]
+#[case(ours("NodePortRange", "{firstPort: 30000, lastPort: 30100, role: Excluded}"), "Warning PortExcluded")]
+#[case(ours("NodePortRange", "{firstPort: 31000, lastPort: 31100, role: Excluded}"), "")]
+#[case(ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"), "Warning OutsidePool")]
+#[case(ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Allowed}"), "Note PoolFallback")]
+#[case(
+    ours(
+        "ServicePool",
+        "{addresses: [10.96.0.0/24], exclusive: true, serviceSelector: {matchLabels: {a: b}}}"
+    ),
+    "Warning ExclusivePoolViolated"
+)]
+#[case(
+    ours(
+        "ServicePool",
+        "{addresses: [10.96.0.0/24], exclusive: true, namespaceSelector: {matchLabels: {a: b}}}"
+    ),
+    ""
+)]
+#[case(
+    ours(
+        "ServicePool",
+        "{addresses: [10.96.0.0/24], reservations: [{address: 10.96.0.9, namespace: a, name: b}]}"
+    ),
+    "Warning ReservationViolated"
+)]
+fn another_object_in_a_cluster(#[case] other: String, #[case] expected: &str) {
+    assert_first(&[POD, STORED, CIDR, &other].join("\n"), "", expected);
+}
+
+#[rstest]
+#[case("NodePort", "LoadBalancer", "Warning LoadBalancerPending")]
+#[case("10.1.0.1", "'***HIDDEN***'", "")]
+#[case(
+    "'True'}]",
+    "'False'}], containerStatuses: [{name: c, state: {waiting: {reason: CrashLoopBackOff}}}]",
+    "Problem NoReadyEndpoint: CrashLoopBackOff"
+)]
+#[case(
+    "'True'}]",
+    "'False'}], containerStatuses: [{name: c, state: {running: {}}}]",
+    "Problem NoReadyEndpoint: probe"
+)]
+#[case(
+    "podIP: 10.1.0.1, conditions: [{type: Ready, status: 'True'",
+    "conditions: [{type: PodScheduled, status: 'False', message: Insufficient cpu",
+    "Problem NoReadyEndpoint: Insufficient cpu"
+)]
+#[case("[{ports", "[{env: [{name: HOST, value: localhost}], ports", "Warning ListensOnLoopback")]
+fn a_state_of_a_cluster(#[case] from: &str, #[case] to: &str, #[case] expected: &str) {
+    assert_first(&[STORED, POD].join("\n").replace(from, to), "", expected);
+}
+
+#[rstest]
+#[case([SERVICE, DEPLOYMENT].join("\n"), "")]
+#[case(SERVICE.replace(SELECTOR, "clusterIP: 10.96.0.10, "), "Problem Rejected: may not change")]
+#[case(
+    other_service("type: NodePort, ports: [{port: 80, nodePort: 30080}]"),
+    "Problem Rejected: default/web uses 30080"
+)]
+#[case(
+    other_service("clusterIP: 10.96.0.9, ports: [{port: 80}]"),
+    "Problem Rejected: default/web uses 10.96.0.9"
+)]
+#[case(other_service("clusterIP: 10.97.0.9, ports: [{port: 80}]"), "Problem Rejected")]
+#[case(other_service("clusterIP: 10.96.0.5, ports: [{port: 80}]") + "\n" + &ours("ServicePool", "{addresses: [10.96.8.0/24], fallback: Forbidden}"), "Problem Rejected: ServicePool other")]
+#[case(DEPLOYMENT.replace("Port: 80", "Port: 3000"), "Warning TargetPortNotDeclared: 3000")]
+#[case(DEPLOYMENT.replace("replicas: 2", "replicas: 0"), "Problem RemovesAllEndpoints")]
+#[case([SERVICE, SERVICE].join("\n"), "Warning DuplicateService")]
+fn a_change_to_a_cluster(#[case] changes: String, #[case] expected: &str) {
+    assert_first(&[STORED, POD, CIDR].join("\n"), &changes, expected);
+}
+
+#[test]
+fn manual_endpoints_need_the_port_names_of_the_service() {
+    let service = SERVICE.replace(SELECTOR, "");
+    assert_first(&[&service, ENDPOINTS].join("\n"), "", "");
+    let named = service.replace("[{port", "[{name: pg, port");
+    assert_first(&[&named, ENDPOINTS].join("\n"), "", "Problem EndpointPortMismatch: named \"pg\"");
+}
+
+#[test]
+fn host_names_and_repeated_port_names_are_checked() {
+    let headless = SERVICE.replace("ports", "clusterIP: None, ports");
+    let set = |service: &str| {
+        DEPLOYMENT
+            .replace("Deployment", "StatefulSet")
+            .replace("replicas", &format!("serviceName: {service}, replicas"))
+    };
+    assert_first(&format!("{headless}\n{}", set("web")), "", "");
+    assert_first(
+        &format!("{headless}\n{}", POD.replace("nodeName", "subdomain: db, nodeName")),
+        "",
+        "Note HostnameNotPublished: db",
+    );
+    let twice = POD.replace("80}]}", "80}]}, {ports: [{name: http, containerPort: 81}]}");
+    assert_first(
+        &format!("{}\n{twice}", SERVICE.replace("80", "80, targetPort: http")),
+        "",
+        "Warning DuplicatePortName",
+    );
+}
+
+#[test]
+fn missing_pods_support_no_conclusion() {
+    let endpoints = ENDPOINTS.replace("name: web", "name: web, namespace: default, uid: e");
+    let elsewhere = POD.replace("default", "shop");
+    for objects in
+        [SERVICE.to_owned(), [STORED, &endpoints].join("\n"), [STORED, &endpoints, &elsewhere].join("\n")]
+    {
+        let report = report(&objects, "");
+        assert_eq!((report.findings.len(), report.unknown[0].kind), (0, "Pod"), "{report:#?}");
+    }
+}
+
+#[test]
+fn an_annotation_silences_only_its_codes() {
+    for (codes, expected) in [("NoPods, NoEndpoints", (0, 1)), ("NoPods", (1, 0))] {
+        let metadata = format!("name: web, annotations: {{{}: '{codes}'}}", explain::IGNORE_ANNOTATION);
+        let report = report(&SERVICE.replace(SELECTOR, "").replace("name: web", &metadata), "");
+        assert_eq!((report.findings.len(), report.silenced), expected);
+    }
+}
+
+#[test]
+fn advice_is_given_on_request() {
+    let snapshot = input(Subject::All, &[STORED, POD].join("\n"), "").finish(0);
+    let report = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &Question::default());
+    let codes: Vec<&str> = report.findings.iter().map(|found| found.code).collect();
+    assert_eq!(codes, ["SingleEndpoint", "ExposedOnNodes", "NumericTargetPort"]);
+}
+
+#[test]
+fn simulate_starts_each_workload_and_plans_nothing_for_a_rejected_service() {
+    let fixed = |name: &str| {
+        other_service("type: NodePort, ports: [{port: 80, nodePort: 30080}]").replace("other", name)
+    };
+    let bare_pod = "{apiVersion: v1, kind: Pod, metadata: {name: bare, labels: {app: web}}}";
+    let headless = other_service("clusterIP: None");
+    let manifests = [&fixed("z-first"), &fixed("a-second"), &headless, DEPLOYMENT, bare_pod].join("\n");
+    let unrelated = POD.replace("web", "db");
+    for (objects, changes) in [(&*format!("{unrelated}\n{manifests}"), ""), (&unrelated, &manifests)] {
+        let simulation = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100)
+            .run(&Asked::default(), &|| {});
+        let slices =
+            simulation.steps.last().unwrap().writes.iter().filter(|write| write.kind == "EndpointSlice");
+        let slices: Vec<(&str, usize)> = slices.map(|write| (&*write.service, write.lines.len())).collect();
+        assert_eq!(slices, [("default/other", 3), ("default/z-first", 3)]);
+    }
+}
+
+#[test]
+fn every_code_is_documented() {
+    let page =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/findings.md")).unwrap();
+    for code in Code::ALL {
+        assert!(page.contains(&format!("| `{}` |", code.name())), "docs/findings.md lacks {}", code.name());
+    }
+}

@@ -1,0 +1,109 @@
+//! The catalogue of findings: stable codes and their fixes. `docs/findings.md` describes each one.
+
+/// An annotation that lists, separated by commas, the codes to silence for an object.
+pub const IGNORE_ANNOTATION: &str = "service-control-plane.io/ignore";
+
+macro_rules! codes {
+    ($($code:ident: $fix:literal,)*) => {
+        /// The code of a finding. Causes are ordered before their effects, and findings are sorted in this order.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum Code { $($code,)* }
+
+        impl Code {
+            pub(crate) const ALL: &[Self] = &[$(Self::$code,)*];
+
+            pub(crate) const fn name(self) -> &'static str {
+                match self { $(Self::$code => stringify!($code),)* }
+            }
+
+            pub(crate) const fn fix(self) -> &'static str {
+                match self { $(Self::$code => $fix,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    UnknownKind: "Correct kind or apiVersion. Both are case-sensitive.",
+    UnknownField: "Correct the field's spelling or indentation, or remove it.",
+    Rejected: "Correct the field. To change an immutable field, delete and recreate the object.",
+    DuplicateService: "Rename or remove one of the definitions.",
+    Deleting: "If the deletion does not finish, check the controllers that own metadata.finalizers.",
+    NoClusterIP: "Check that the allocation controller is running and that the ServiceCIDR has free addresses.",
+    NoPods: "Make spec.selector match the labels of running pods in the Service's namespace (in a workload, spec.template.metadata.labels).",
+    NoEndpoints: "Add spec.selector, or create an EndpointSlice whose label kubernetes.io/service-name is the Service's name.",
+    NoReadyEndpoint: "Fix the pods or backends. For a pod, start with `kubectl describe pod` and `kubectl logs`.",
+    NamedPortMissing: "Set targetPort to the name or number of a container port with the same protocol, or name the container port.",
+    EndpointPortMismatch: "Give the port the same name and protocol in the Service and in its Endpoints or EndpointSlice.",
+    RemovesAllEndpoints: "Keep the selector and ports matching the running pods until their replacements are ready.",
+    ProtocolMismatch: "Use the same protocol in the Service port and the container port.",
+    TargetPortNotDeclared: "Set targetPort to the port the application listens on. If it is correct, declare it as a containerPort.",
+    ListensOnLoopback: "Make the application listen on 0.0.0.0 or on the pod's IP address.",
+    MixedBackends: "Add a label to spec.selector that only the intended pods have.",
+    DuplicatePortName: "Give each port in the pod a unique name.",
+    IngressPortMissing: "Set the Ingress backend to a port of the Service (port or name, not targetPort).",
+    ServiceMissing: "Create the Service in the same namespace, or correct the reference.",
+    NetworkPolicyBlocks: "Add an ingress rule that allows the target port. NetworkPolicies match pod ports, not Service ports.",
+    ExternalNameIsIP: "Use a DNS name, or a Service without a selector and an EndpointSlice with the address.",
+    AddressOfAnother: "Recreate the Service to get a new cluster IP, or delete the IPAddress if it is stale.",
+    NodePortOfAnother: "Choose another nodePort, or delete the NodePort object if it is stale.",
+    OutOfRange: "Add a ServiceCIDR that contains the address, or recreate the Service.",
+    ReservationViolated: "Change the node port, recreate the Service to change its cluster IP, or change the ServicePool.",
+    ExclusivePoolViolated: "Change the node port, recreate the Service to change its cluster IP, or change the ServicePool.",
+    OutsidePool: "Change the node port, recreate the Service to change its cluster IP, or change the ServicePool.",
+    PortExcluded: "Change the node port or the NodePortRange.",
+    PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
+    LoadBalancerPending: "Check the load balancer controller. If the cluster has none, install one (such as MetalLB) or use type NodePort.",
+    HeadlessPortMapping: "Connect to the target port, or remove `clusterIP: None`.",
+    NoEndpointsOfFamily: "Give the pods addresses of both families, or make the Service single-stack.",
+    PodsNotReady: "Inspect the pods with `kubectl describe pod`.",
+    NodeUnknown: "Delete the pods so that they are rescheduled, or restore the Node.",
+    LocalPolicyDrops: "Run a pod on every node that receives traffic, or set the policy to Cluster.",
+    HostnameNotPublished: "Set the pod's spec.hostname and spec.subdomain, or the StatefulSet's spec.serviceName, to match this Service.",
+    ServiceNotHeadless: "Point spec.serviceName at a Service with `clusterIP: None`.",
+    SlicesDiffer: "If this persists, check that an EndpointSlice controller is running.",
+    SliceDiffers: "If this persists, check that an EndpointSlice controller is running.",
+    EndpointsDiffer: "If this persists, check that an Endpoints controller is running.",
+    HintsWithheld: "Label every node with its zone and add replicas, or use trafficDistribution: PreferSameZone.",
+    OverCapacity: "Move clients from the Endpoints API to EndpointSlices.",
+    WarningEvent: "See the Events in `kubectl describe service`.",
+    LeftOut: "Inspect the pod with `kubectl describe pod`.",
+    NotReady: "Inspect the pod with `kubectl describe pod`.",
+    OwnerGone: "Delete the slice. The controller recreates it if it is needed.",
+    NetworkPolicyRestricts: "If a client cannot connect, check that an ingress rule allows it.",
+    SingleEndpoint: "Run at least two replicas.",
+    ExposedOnNodes: "Use type ClusterIP, behind an Ingress or Gateway if needed, unless node ports are intended.",
+    ClientAddressLost: "Set externalTrafficPolicy: Local if the application needs client addresses.",
+    NumericTargetPort: "Refer to the container port by name, so that its number can change.",
+    NoContainerPorts: "Declare the ports in the pod template.",
+    ExternalName: "",
+    NoSelector: "",
+    NoService: "",
+    Foreign: "",
+    ForeignSlices: "",
+    SlicesUnknown: "",
+}
+
+impl Code {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
+    }
+
+    /// The field of a Service that the finding points to, if it is always the same.
+    pub(crate) const fn field(self) -> Option<&'static str> {
+        match self {
+            Self::NoPods | Self::MixedBackends => Some("spec.selector"),
+            Self::NamedPortMissing
+            | Self::EndpointPortMismatch
+            | Self::ProtocolMismatch
+            | Self::TargetPortNotDeclared
+            | Self::HeadlessPortMapping => Some("spec.ports"),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a value of [`IGNORE_ANNOTATION`] lists `code`.
+pub(crate) fn is_ignored(annotation: &str, code: &str) -> bool {
+    annotation.split(',').any(|listed| listed.trim().eq_ignore_ascii_case(code))
+}

@@ -1,0 +1,73 @@
+//! Cluster IPs and node ports that are missing, shared, or against a pool, reservation or range.
+
+use foldhash::HashMap;
+use service_allocators::pools::{Policy, Value};
+
+use super::Case;
+use crate::explain::claims;
+use crate::explain::code::Code;
+use crate::explain::related::Key;
+use crate::explain::report::Finding;
+use crate::explain::snapshot::Snapshot;
+
+/// The Services that use each cluster IP.
+pub(super) type Holders<'a> = HashMap<Value, Vec<&'a Key>>;
+
+pub(super) fn holders(snapshot: &Snapshot) -> Holders<'_> {
+    let mut holders = Holders::default();
+    for (key, service) in snapshot.accepted_services() {
+        for value in claims::values(service).into_iter().filter(|value| matches!(value, Value::Address(_))) {
+            holders.entry(value).or_default().push(key);
+        }
+    }
+    holders
+}
+
+pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+    if case.snapshot.related.rejected.contains(case.key) || case.service.external_name {
+        return;
+    }
+    if case.object.metadata.uid.is_some() && service_api::service::cluster_ip(case.spec()).is_empty() {
+        found.push(Code::NoClusterIP.problem("The Service has not been allocated a cluster IP."));
+    }
+    let own = format!("services/{}/{}", case.key.0, case.key.1);
+    for address in case.explanation.addresses.iter().filter(|address| address.role == "ClusterIP") {
+        let Ok(ip) = address.address.parse() else { continue };
+        let mut holders = case.lookup.holders.get(&Value::Address(ip)).into_iter().flatten();
+        if let Some(record) = address.origin.ledger.as_ref().filter(|record| record.holder != own) {
+            found.push(
+                Code::AddressOfAnother.problem(format!("Cluster IP {ip} is allocated to {}.", record.holder)),
+            );
+        } else if let Some((namespace, name)) = holders.find(|other| **other != case.key) {
+            found.push(
+                Code::AddressOfAnother
+                    .problem(format!("Cluster IP {ip} is also used by Service {namespace}/{name}.")),
+            );
+        }
+        if address.origin.range.is_none() && case.snapshot.knows_all_cidrs() {
+            found.push(Code::OutOfRange.warning(format!("Cluster IP {ip} is not in any ServiceCIDR.")));
+        }
+    }
+    for port in &case.explanation.ports {
+        let record = port.origin.as_ref().and_then(|origin| origin.ledger.as_ref());
+        if let (Some(number), Some(record)) = (port.node_port, record.filter(|record| record.holder != own)) {
+            found.push(
+                Code::NodePortOfAnother
+                    .problem(format!("Node port {number} is allocated to {}.", record.holder)),
+            );
+        }
+    }
+    violations(case, found);
+}
+
+fn violations(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+    let origins = &case.lookup.origins;
+    let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
+    let labels = case.snapshot.labels_for_pools(&case.key.0);
+    for violation in policy.violations(case.object, labels.as_ref()) {
+        // The codes are the reasons of the audit's Events.
+        let code = Code::named(violation.reason()).unwrap_or(Code::OutsidePool);
+        let message = format!("{violation}.");
+        found.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
+    }
+}

@@ -1,0 +1,145 @@
+//! The findings for a Service. `check`, `explain`, `simulate` and the web UI all get them from here.
+//!
+//! Each child module is a group of rules over one [`Case`]. A rule looks only at its Service and at the indexes in
+//! [`Lookup`], so checking every Service takes linear time.
+
+mod access;
+mod advice;
+mod allocation;
+mod endpoints;
+mod pods;
+mod ports;
+mod selector;
+
+use std::cell::OnceCell;
+
+use foldhash::HashMap;
+use k8s_openapi::api::core::v1 as core;
+
+use super::origin::Origins;
+use super::related::{Key, ObjectId};
+use super::report::{Finding, ServiceExplanation, Unknown};
+use super::snapshot::Snapshot;
+use crate::cache::{NamedPort, Pod, Service};
+use crate::text::Labels;
+
+/// Indexes over a snapshot that all its Services share.
+pub(crate) struct Lookup<'a> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) origins: Origins<'a>,
+    pub(super) gaps: Vec<Unknown>,
+    access: access::AccessIndex<'a>,
+    holders: allocation::Holders<'a>,
+    labels: OnceCell<selector::LabelIndex<'a>>,
+    now: i64,
+    /// Whether to include best-practice notes.
+    advice: bool,
+}
+
+impl<'a> Lookup<'a> {
+    pub(crate) fn new(snapshot: &'a Snapshot, now: i64, advice: bool) -> Self {
+        Self {
+            snapshot,
+            origins: Origins::new(snapshot),
+            access: access::AccessIndex::new(&snapshot.related),
+            holders: allocation::holders(snapshot),
+            labels: OnceCell::new(),
+            gaps: snapshot.other_unknowns(),
+            now,
+            advice,
+        }
+    }
+}
+
+/// Selected pods that declare the same ports.
+struct Backends<'a> {
+    example: &'a Pod,
+    ports: &'a [NamedPort],
+    count: usize,
+}
+
+/// One Service and the evidence about it.
+struct Case<'a, 's> {
+    lookup: &'a Lookup<'s>,
+    snapshot: &'s Snapshot,
+    key: &'a Key,
+    service: &'a Service,
+    object: &'a core::Service,
+    explanation: &'a ServiceExplanation,
+    /// The selected pods that have not finished, by name.
+    pods: Vec<&'s Pod>,
+    backends: Vec<Backends<'s>>,
+    pods_known: bool,
+}
+
+impl<'s> Case<'_, 's> {
+    fn spec(&self) -> &core::ServiceSpec {
+        service_api::service::spec_of(self.object)
+    }
+
+    /// Whether the Service exists only as a manifest.
+    fn is_new(&self) -> bool {
+        self.snapshot.related.created.contains(self.key)
+    }
+
+    /// Whether manifests change the Service or its pods, so that its status and slices describe an earlier state.
+    fn is_changed(&self) -> bool {
+        self.snapshot.related.changed.contains(self.key)
+    }
+
+    fn labels_of(&self, pod: &Pod) -> Option<&'s Labels> {
+        Some(self.snapshot.index.namespace(&self.service.namespace)?.pods.get(&pod.name)?.1)
+    }
+
+    /// `pod web-1`, or the manifest that the pod is predicted from.
+    fn name_of(&self, pod: &Pod) -> String {
+        self.snapshot.describe_pod(&self.service.namespace, pod)
+    }
+}
+
+/// All findings for an otherwise complete explanation, silenced ones included, with the root cause first.
+pub(super) fn of_service(
+    lookup: &Lookup<'_>,
+    key: &Key,
+    service: &Service,
+    object: &core::Service,
+    explanation: &ServiceExplanation,
+) -> Vec<Finding> {
+    let snapshot = lookup.snapshot;
+    let mut pods = super::legacy::pods_by_name(snapshot, service);
+    pods.retain(|pod| !pod.finished);
+    let backends = group_by_ports(snapshot, service, &pods);
+    let pods_known = snapshot.knows_pods_of(service);
+    let case = Case { lookup, snapshot, key, service, object, explanation, pods, backends, pods_known };
+
+    let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
+    let mut found: Vec<Finding> = of_manifest.map(|(finding, _)| finding.clone()).collect();
+    if service.has_slices() && pods_known {
+        found.extend(selector::check(&case));
+        pods::check(&case, &mut found);
+        ports::check(&case, &mut found);
+    }
+    endpoints::check(&case, &mut found);
+    access::check(&case, &mut found);
+    allocation::check(&case, &mut found);
+    if lookup.advice {
+        advice::check(&case, &mut found);
+    }
+    found.sort_by_cached_key(Finding::rank);
+    found.dedup();
+    found
+}
+
+fn group_by_ports<'s>(snapshot: &'s Snapshot, service: &Service, pods: &[&'s Pod]) -> Vec<Backends<'s>> {
+    let mut groups: Vec<Backends<'s>> = Vec::new();
+    let mut places: HashMap<&[NamedPort], usize> = HashMap::default();
+    for pod in pods.iter().copied().filter(|pod| !pod.terminating) {
+        let ports = snapshot.ports_of(&service.namespace, pod);
+        let place = *places.entry(ports).or_insert(groups.len());
+        match groups.get_mut(place) {
+            Some(group) => group.count += 1,
+            None => groups.push(Backends { example: pod, ports, count: 1 }),
+        }
+    }
+    groups
+}

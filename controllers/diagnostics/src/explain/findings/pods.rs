@@ -1,0 +1,75 @@
+//! Selected pods that are not ready endpoints, or have no DNS record.
+
+use super::Case;
+use crate::explain::code::Code;
+use crate::explain::reason::Reason;
+use crate::explain::related::ObjectId;
+use crate::explain::report::{Finding, PodState, PodVerdict};
+use crate::words::{counted, listed};
+
+pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+    let pods = &case.explanation.pods;
+    found.extend(readiness(case));
+    let lost: Vec<&String> =
+        pods.iter().filter(|pod| pod.reason == Reason::NodeUnknown).map(|pod| &pod.name).collect();
+    if !lost.is_empty() {
+        found.push(
+            Code::NodeUnknown
+                .warning(format!("Pods are bound to nodes that do not exist: {}.", listed(lost))),
+        );
+    }
+    for family in &case.explanation.service.families {
+        let mut verdicts = pods.iter().flat_map(|pod| &pod.families);
+        if case.explanation.counts.ready > 0
+            && !verdicts.any(|of| of.family == *family && of.state == PodState::Ready)
+        {
+            found.push(Code::NoEndpointsOfFamily.warning(format!("No ready pod has an {family} address.")));
+        }
+    }
+    found.extend(host_names(case));
+}
+
+fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
+    let (pods, counts) = (&case.explanation.pods, &case.explanation.counts);
+    let is_failing = |pod: &&PodVerdict| {
+        pod.state != PodState::Ready && !matches!(pod.reason, Reason::Terminating | Reason::TerminalPhase)
+    };
+    let failing = pods.iter().find(is_failing);
+    if counts.ready > 0 {
+        let (pod, count) = (failing?, pods.iter().filter(is_failing).count());
+        let (all, cause) = (counted(counts.selected, "pod"), cause(case, pod));
+        let verb = if count == 1 { "is" } else { "are" };
+        return Some(
+            Code::PodsNotReady.warning(format!("{count} of {all} {verb} not ready. {}: {cause}.", pod.name)),
+        );
+    }
+    let pod = failing.or(pods.first())?;
+    Some(Code::NoReadyEndpoint.problem(match counts.selected {
+        1 => format!("The only pod, {}, is not ready: {}.", pod.name, cause(case, pod)),
+        all => format!("None of the {all} pods is ready. {}: {}.", pod.name, cause(case, pod)),
+    }))
+}
+
+/// The pod's own reason, and its latest warning Event: only an Event says why a probe or a mount fails.
+fn cause(case: &Case<'_, '_>, pod: &PodVerdict) -> String {
+    let id = ObjectId { kind: "Pod".to_owned(), key: (case.key.0.clone(), pod.name.clone()) };
+    let own = pod.message.trim_end_matches('.');
+    match case.snapshot.warnings.get(&id).filter(|event| !pod.message.contains(&event.message)) {
+        Some(event) => format!("{own}; last warning: {}", event.message.trim_end().trim_end_matches('.')),
+        None => own.to_owned(),
+    }
+}
+
+fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
+    let service = &case.service.name;
+    let mut named = case.pods.iter().filter(|pod| pod.hostname.is_some() || pod.subdomain.is_some());
+    let pod = named.find(|pod| pod.hostname.is_none() || pod.subdomain.as_ref() != Some(service))?;
+    let why = match &pod.subdomain {
+        Some(subdomain) if subdomain == service => "it sets no hostname".to_owned(),
+        Some(subdomain) => format!("its subdomain is {subdomain}, not {service}"),
+        None => "it sets no subdomain".to_owned(),
+    };
+    let message =
+        format!("The host name of {} is not published under this Service: {why}.", case.name_of(pod));
+    case.explanation.service.headless.then(|| Code::HostnameNotPublished.note(message))
+}

@@ -1,0 +1,102 @@
+//! Target ports compared with the ports that the selected pods declare.
+//!
+//! A missing named port is a problem, because no endpoint gets the port. A missing number is a warning, because a
+//! container may listen on a port that it does not declare.
+
+use super::{Backends, Case};
+use crate::cache::{NamedPort, ServicePort, TargetPort};
+use crate::explain::code::Code;
+use crate::explain::details::spelt;
+use crate::explain::report::Finding;
+use crate::target_ports;
+use crate::words::{counted, listed};
+
+pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+    for (port, spec) in case.service.ports.iter().zip(service_api::service::ports(case.spec())) {
+        found.extend(mismatch(case, port, spec.port));
+        found.extend(shadowed(case, port));
+        found.extend(on_loopback(case, port));
+        let mut targets = case.backends.iter().filter_map(|group| target_ports::number(port, group.ports));
+        if case.explanation.service.headless
+            && let Some(target) = targets.find(|target| *target != spec.port)
+        {
+            found.push(Code::HeadlessPortMapping.note(format!(
+                "A headless Service does not translate port {} to {target}: clients connect to the pods directly.",
+                spec.port
+            )));
+        }
+    }
+}
+
+fn is_target(port: &ServicePort, declared: &NamedPort) -> bool {
+    match &port.target {
+        TargetPort::Number(number) => declared.number == *number,
+        TargetPort::Name(name) => declared.name == *name,
+    }
+}
+
+fn serves(port: &ServicePort, declared: &NamedPort) -> bool {
+    is_target(port, declared) && declared.protocol == port.protocol
+}
+
+fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
+    let (having, lacking): (Vec<&Backends<'_>>, Vec<_>) =
+        case.backends.iter().partition(|group| group.ports.iter().any(|declared| serves(port, declared)));
+    let group = lacking.iter().find(|group| !group.ports.is_empty()).or(lacking.first())?;
+    let (pod, protocol) = (case.name_of(group.example), port.protocol.name());
+    let describe = |port: &NamedPort| spelt(&port.name, &port.number.to_string(), port.protocol.name());
+    let declared = match group.ports {
+        [] => "no ports".to_owned(),
+        ports => format!("only {}", listed(ports.iter().map(describe))),
+    };
+    let count = |groups: &[&Backends<'_>]| groups.iter().map(|group| group.count).sum::<usize>();
+    let share = format!("{} of {}", count(&lacking), counted(count(&lacking) + count(&having), "pod"));
+    let other_protocol = group.ports.iter().find(|declared| is_target(port, declared));
+    Some(match (&port.target, having.is_empty(), other_protocol) {
+        (TargetPort::Name(name), true, _) => Code::NamedPortMissing.problem(format!(
+            "Port {number} targets the {protocol} port named \"{name}\", but {pod} declares {declared}."
+        )),
+        (TargetPort::Name(name), false, _) => Code::NamedPortMissing.warning(format!(
+            "Port {number} targets the {protocol} port named \"{name}\", which is missing on {share}: {pod} declares {declared}."
+        )),
+        (TargetPort::Number(target), false, _) => Code::MixedBackends.warning(format!(
+            "Port {number} also sends traffic to pods that do not declare {target}/{protocol} ({share}): {pod} declares {declared}."
+        )),
+        (TargetPort::Number(target), true, Some(other)) => Code::ProtocolMismatch.warning(format!(
+            "Port {number} is {protocol}, but {pod} declares its target port {target} as {}.",
+            other.protocol.name()
+        )),
+        (TargetPort::Number(_), true, None) if group.ports.is_empty() => return None,
+        (TargetPort::Number(target), true, None) => Code::TargetPortNotDeclared
+            .warning(format!("Port {number} targets {target}/{protocol}, but {pod} declares {declared}.")),
+    })
+}
+
+/// A name that two containers of one pod give to different ports.
+fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
+    case.backends.iter().find_map(|group| {
+        let mut matching = group.ports.iter().filter(|declared| serves(port, declared));
+        let first = matching.next()?;
+        let second = matching.find(|other| other.number != first.number)?;
+        Some(Code::DuplicatePortName.warning(format!(
+            "Ports {} and {} of {} are both named \"{}\". Only the first receives traffic.",
+            first.number,
+            second.number,
+            case.name_of(group.example),
+            first.name
+        )))
+    })
+}
+
+fn on_loopback(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
+    case.backends.iter().find_map(|group| {
+        let target = target_ports::number(port, group.ports)?;
+        let mut listeners = case.snapshot.loopback_of(&case.service.namespace, group.example).iter();
+        let setting = &listeners.find(|listener| listener.port.is_none_or(|port| port == target))?.setting;
+        let pod = case.name_of(group.example);
+        Some(
+            Code::ListensOnLoopback
+                .warning(format!("Traffic arrives at the pod's IP address, but {pod} sets {setting}.")),
+        )
+    })
+}

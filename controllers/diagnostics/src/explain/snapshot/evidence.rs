@@ -1,0 +1,168 @@
+//! What a snapshot can and cannot tell. Unknown is not empty: a conclusion needs the objects that support it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1 as core;
+use service_allocators::pools::Value;
+use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
+
+use super::Snapshot;
+use crate::cache::{NamedPort, Pod, Service, SliceKeeper};
+use crate::explain::claims;
+use crate::explain::code::IGNORE_ANNOTATION;
+use crate::explain::kind::Kind;
+use crate::explain::loopback::Loopback;
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::report::Unknown;
+use crate::text::Text;
+
+/// The name of the ServiceCIDR, and of the NodePortRange, that stands for the API server's own range.
+const DEFAULT_RANGE: &str = "kubernetes";
+
+/// Whether a pod's addresses were replaced by a placeholder, as in support bundles.
+pub(crate) fn is_redacted(pod: &Pod) -> bool {
+    pod.ips.iter().any(|ip| ip.is_ipv6().is_none())
+}
+
+impl Snapshot {
+    /// The reason to give [`Self::miss`] for a kind that the cluster does not have.
+    pub const NOT_SERVED: &'static str = "the server does not have this kind";
+
+    pub(crate) fn selected_pods<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Arc<Pod>> {
+        let space = self.index.namespace(&service.namespace);
+        space.into_iter().flat_map(|space| space.pods.pods_of(&service.name))
+    }
+
+    /// Whether the pods that a Service selects would be in the snapshot if it had any.
+    pub(crate) fn knows_pods_of(&self, service: &Service) -> bool {
+        if self.selected_pods(service).next().is_some() {
+            return true;
+        }
+        if self.related.changed.contains(&(service.namespace.to_string(), service.name.to_string())) {
+            return self.knows(Kind::Pod) || self.related.has_templates;
+        }
+        // A dump may have the pods of some namespaces only.
+        let omitted = self.index.namespace(&service.namespace).is_some_and(|space| {
+            let slices = space.slices_of(SliceKeeper::Slices, &service.name);
+            let has_endpoints = slices.iter().any(|slice| !slice.endpoints.is_empty())
+                || space.endpoints.get(&service.name).is_some_and(|object| object.ready > 0);
+            has_endpoints && space.pods.names().next().is_none()
+        });
+        self.knows(Kind::Pod) && (self.of_server || !omitted)
+    }
+
+    /// Whether the endpoints that a Service should have can be computed.
+    pub(crate) fn can_plan(&self, service: &Service) -> bool {
+        self.knows_pods_of(service) && !self.selected_pods(service).any(|pod| is_redacted(pod))
+    }
+
+    pub(crate) fn knows_nodes(&self) -> bool {
+        self.knows(Kind::Node) && !self.related.predicted_nodes
+    }
+
+    pub(crate) fn knows_all_cidrs(&self) -> bool {
+        self.families().is_some()
+    }
+
+    /// The cluster's IP families, from its default ServiceCIDR.
+    pub(crate) fn families(&self) -> Option<ClusterFamilies> {
+        let cidr = self.cidrs.iter().find(|cidr| cidr.metadata.name.as_deref() == Some(DEFAULT_RANGE))?;
+        let nets = cidr.spec.as_ref()?.cidrs.as_ref()?;
+        let primary = Family::of(nets.first()?.parse::<ipnet::IpNet>().ok()?.addr());
+        Some(if nets.len() > 1 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) })
+    }
+
+    /// The API server's node port range, unless a NodePortRange stands for it.
+    ///
+    /// The API does not publish the range. Without the user's word it is the default, widened to the ports in use.
+    pub(crate) fn server_port_range(&self) -> Option<NodePortRange> {
+        if self.port_ranges.iter().any(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE)) {
+            return None;
+        }
+        self.related.node_ports.or_else(|| {
+            let default = NodePortRange::default();
+            let (mut first, mut last) = (default.first(), default.last());
+            for value in self.accepted_services().flat_map(|(_, service)| claims::values(service)) {
+                if let Value::Port(port) = value {
+                    (first, last) = (first.min(port), last.max(port));
+                }
+            }
+            NodePortRange::new(first, last)
+        })
+    }
+
+    /// All node port ranges, with no port taken.
+    pub(crate) fn port_ledger(&self) -> PortLedger {
+        PortLedger::effective(
+            self.server_port_range().unwrap_or_default(),
+            &self.port_ranges,
+            PortSharing::WithinService,
+        )
+    }
+
+    /// The labels of a namespace. `None` if they are unknown and a pool selects by them.
+    pub(crate) fn labels_for_pools(&self, namespace: &str) -> Option<BTreeMap<String, String>> {
+        let needed = || self.pools.iter().any(|pool| pool.spec.namespace_selector.is_some());
+        self.related.namespace_labels.get(namespace).cloned().or_else(|| (!needed()).then(BTreeMap::new))
+    }
+
+    /// All Services but the manifests that would be rejected.
+    pub(crate) fn accepted_services(&self) -> impl Iterator<Item = (&Key, &core::Service)> {
+        self.services.iter().filter(|(key, _)| !self.related.rejected.contains(*key))
+    }
+
+    /// Every port that a pod declares. An unnamed port has an empty name.
+    pub(crate) fn ports_of<'a>(&'a self, namespace: &Text, pod: &'a Pod) -> &'a [NamedPort] {
+        self.related.ports.get(&(Arc::clone(namespace), Arc::clone(&pod.name))).unwrap_or(&pod.named_ports)
+    }
+
+    pub(crate) fn loopback_of(&self, namespace: &Text, pod: &Pod) -> &[Loopback] {
+        self.related
+            .loopback
+            .get(&(Arc::clone(namespace), Arc::clone(&pod.name)))
+            .map_or(&[], |listeners| listeners)
+    }
+
+    /// `pod web-1`, or the manifest that the pod is predicted from.
+    pub(crate) fn describe_pod(&self, namespace: &Text, pod: &Pod) -> String {
+        let manifest = self.related.predicted_pods.get(&(Arc::clone(namespace), Arc::clone(&pod.name)));
+        manifest.map_or_else(|| format!("pod {}", pod.name), ToString::to_string)
+    }
+
+    /// The value of an object's [`IGNORE_ANNOTATION`].
+    pub(crate) fn ignored_by(&self, id: &ObjectId) -> &str {
+        let stored = || self.services.get(&id.key)?.metadata.annotations.as_ref()?.get(IGNORE_ANNOTATION);
+        self.related.sources.get(id).map(|source| &source.ignored).or_else(stored).map_or("", String::as_str)
+    }
+
+    /// Gaps in the input other than a missing [`Kind`].
+    pub(crate) fn other_unknowns(&self) -> Vec<Unknown> {
+        let unreadable = self.related.unreadable.iter();
+        let mut unknown: Vec<Unknown> = unreadable
+            .map(|(kind, why)| Unknown {
+                kind,
+                why: why.clone(),
+                means: "findings that need this kind are skipped",
+            })
+            .collect();
+        if self.has_redacted_pods {
+            let why = "pod addresses are redacted".to_owned();
+            unknown.push(Unknown {
+                kind: "podIP",
+                why,
+                means: "their IP families and published endpoints are not checked",
+            });
+        }
+        if !self.pools.is_empty()
+            && self
+                .services
+                .keys()
+                .any(|key| self.subject.is_in(&key.0) && self.labels_for_pools(&key.0).is_none())
+        {
+            let why = "some namespaces' labels are unknown".to_owned();
+            unknown.push(Unknown { kind: "Namespace", why, means: "pool membership is not checked there" });
+        }
+        unknown
+    }
+}

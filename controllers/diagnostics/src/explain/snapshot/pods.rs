@@ -1,0 +1,154 @@
+//! How pods enter a snapshot.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use service_api::labels::Requirement;
+
+use super::evidence::is_redacted;
+use super::{Snapshot, Subject, read};
+use crate::cache::{NamedPort, Pod};
+use crate::explain::details::PodDetail;
+use crate::explain::kind::Kind;
+use crate::explain::loopback;
+use crate::explain::wire::PodDetailWire;
+use crate::index::PodFact;
+use crate::index::slice_set::SliceSet;
+use crate::keys;
+use crate::objects::{
+    ContainerPortWire, MetaWire, NodeStatusWire, NodeWire, Pairs, PodSpecWire, PodWire, partial,
+};
+use crate::text::Text;
+
+fn container_ports(spec: &PodSpecWire) -> impl Iterator<Item = &ContainerPortWire> {
+    let sidecars =
+        spec.init_containers.iter().filter(|init| init.restart_policy.as_deref() == Some("Always"));
+    spec.containers.iter().chain(sidecars).flat_map(|container| &container.ports)
+}
+
+/// The ports of a pod's containers, then of its sidecars.
+pub(crate) fn declared_ports(spec: &PodSpecWire) -> Vec<NamedPort> {
+    let declared = |port: &ContainerPortWire| NamedPort {
+        name: port.name.as_str().into(),
+        protocol: port.protocol.as_deref().into(),
+        number: port.container_port,
+    };
+    container_ports(spec).map(declared).collect()
+}
+
+impl Snapshot {
+    /// Keeps pods out of the index until [`Self::settle`]. The index scans its pods for every new Service and Node, so
+    /// a dump that lists pods first would take quadratic time.
+    pub(crate) fn defer_pods(&mut self) {
+        self.deferred.get_or_insert_default();
+    }
+
+    /// Adds a pod that `manifest` is expected to start.
+    pub(crate) fn predict_pod(&mut self, wire: &PodWire, manifest: &Text) {
+        if let Some(fact) = self.index.apply_pod(wire) {
+            self.mark_changed(&fact);
+            self.keep_ports(wire, &fact.namespace, &fact.name);
+            self.related.predicted_pods.insert((fact.namespace, fact.name), Arc::clone(manifest));
+        }
+    }
+
+    /// Marks the Services that select a pod as changed by manifests.
+    pub(crate) fn mark_changed(&mut self, fact: &PodFact) {
+        let services = fact.change.services.iter();
+        self.related.changed.extend(services.map(|(name, _)| (fact.namespace.to_string(), name.to_string())));
+    }
+
+    /// The index has the named ports, so only pods with an unnamed one need an entry.
+    fn keep_ports(&mut self, wire: &PodWire, namespace: &Text, name: &Text) {
+        let key = (Arc::clone(namespace), Arc::clone(name));
+        if container_ports(&wire.spec).any(|port| port.name.is_empty()) {
+            self.related.ports.insert(key, declared_ports(&wire.spec).into());
+        } else {
+            self.related.ports.remove(&key);
+        }
+    }
+
+    fn put_pod(&mut self, wire: &PodWire) {
+        let (pod, labels) = Pod::read(wire, &mut self.index.shared);
+        let namespace = self.index.shared.texts.text(&wire.metadata.namespace);
+        self.has_redacted_pods |= is_redacted(&pod);
+        self.keep_ports(wire, &namespace, &pod.name);
+        if let Some(deferred) = &mut self.deferred {
+            deferred.push((namespace, pod, labels));
+        } else {
+            self.index.namespaces.entry(namespace).or_default().pods.apply(pod, &labels);
+        }
+    }
+
+    pub(super) fn add_pod(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
+        // Of other namespaces the labels are enough, and those stand at the beginning of a large object.
+        let (wire, is_in) = partial::pod_if(json, |metadata| self.subject.is_in(&metadata.namespace))?;
+        if !is_in {
+            if self.subject.is_of_services() {
+                self.put_pod(&wire);
+            }
+            return Ok(());
+        }
+        self.put_pod(&wire);
+        if loopback::is_mentioned(json) {
+            let key = self.index.names(&wire.metadata.namespace, &wire.metadata.name);
+            self.related
+                .loopback
+                .insert(key, loopback::listeners(&read::<serde_json::Value>(json)?["spec"]).into());
+        }
+        let ready = wire.status.conditions.iter().any(|c| c.r#type == "Ready" && c.status == "True");
+        let asked = match &self.subject {
+            Subject::Pod { name, .. } => *name == wire.metadata.name,
+            Subject::Selected { kind: Kind::Pod, selector, .. } => {
+                let value = |key: &str| wire.metadata.labels.0.iter().find(|(own, _)| own == key);
+                let meets = |requirement: &Requirement| {
+                    requirement.holds(value(&requirement.key).map(|(_, value)| value.as_str()))
+                };
+                selector.requirements.iter().all(meets)
+            }
+            _ => false,
+        };
+        if !ready || asked {
+            let detail: PodDetailWire = read(json)?;
+            let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
+            if asked {
+                self.remember((&key.0, &key.1), "Pod", &key.1, json)?;
+            }
+            self.pods.insert(key, PodDetail::from(detail));
+        }
+        Ok(())
+    }
+
+    /// Call once all objects are added. If Nodes are unknown, those that pods and slices name are assumed to exist.
+    pub fn settle(&mut self) {
+        if !self.knows(Kind::Node) {
+            self.assume_nodes();
+        }
+        for (namespace, pod, labels) in self.deferred.take().into_iter().flatten() {
+            self.index.namespaces.entry(namespace).or_default().pods.apply(pod, &labels);
+        }
+    }
+
+    fn assume_nodes(&mut self) {
+        let mut nodes: BTreeMap<String, Option<String>> = BTreeMap::new();
+        let deferred = self.deferred.iter().flatten();
+        nodes.extend(deferred.filter_map(|(_, pod, _)| Some((pod.node.as_deref()?.to_owned(), None))));
+        for space in self.index.namespaces.values() {
+            for (_, set) in space.pods.by_labels() {
+                nodes.extend(set.filter_map(|pod| Some((pod.node.as_deref()?.to_owned(), None))));
+            }
+        }
+        for space in self.index.namespaces.values() {
+            for slice in space.slices.values().flat_map(SliceSet::slices) {
+                let placed =
+                    slice.endpoints.iter().filter_map(|e| Some((e.node.as_deref()?, e.zone.as_deref()?)));
+                nodes.extend(placed.map(|(node, zone)| (node.to_owned(), Some(zone.to_owned()))));
+            }
+        }
+        for (name, zone) in nodes {
+            let labels = Pairs(zone.map(|zone| (keys::ZONE.to_owned(), zone)).into_iter().collect());
+            let metadata = MetaWire { name, labels, ..MetaWire::default() };
+            self.index.apply_node(&NodeWire { metadata, status: NodeStatusWire::default() });
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! Admits a Service as the API server and the webhook would: defaults, allocation and validation.
+
+use foldhash::{HashMap, HashSet};
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Service;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use service_allocators::pools::{Chooser, Pools, Value};
+use service_allocators::{ClusterFamilies, Family, LiveLedger, PlanOptions, RangeState};
+use service_api::errors::aggregate;
+use service_api::service::{self, spec_of};
+
+use crate::explain::code::Code;
+use crate::explain::related::Key;
+use crate::explain::report::Finding;
+use crate::explain::{Snapshot, claims};
+use crate::words::listed;
+
+/// The ranges assumed for a cluster whose ServiceCIDRs are unknown. The first is kubeadm's default.
+pub(crate) const ASSUMED_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/112"];
+/// How often a random choice is repeated if it hits a value that another manifest asks for.
+const ATTEMPTS: usize = 32;
+
+pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
+    Code::Rejected.problem(format!("The {kind} would be rejected: {why}"))
+}
+
+/// The allocation state of a cluster while manifests are applied to it.
+pub(crate) struct Admission {
+    live: LiveLedger,
+    families: Option<ClusterFamilies>,
+    holders: HashMap<Value, Key>,
+    requested: HashSet<Value>,
+    /// Seeded, so that the output is reproducible.
+    random: StdRng,
+    now: i64,
+}
+
+impl Admission {
+    /// Prepares to admit `manifests`.
+    pub(crate) fn new<'a>(
+        snapshot: &Snapshot,
+        manifests: impl IntoIterator<Item = &'a Service>,
+        now: i64,
+    ) -> Self {
+        let mut live = LiveLedger::new(ClusterFamilies::single(Family::V4), snapshot.port_ledger());
+        for cidr in &snapshot.cidrs {
+            // An invalid ServiceCIDR provides no addresses.
+            let _ = live.set_cidr(cidr);
+        }
+        if !snapshot.knows_all_cidrs() {
+            let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
+            let _ = live.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
+        }
+        for pool in &snapshot.pools {
+            live.set_pool(pool);
+        }
+        for address in snapshot.addresses.keys() {
+            live.set_address(&address.to_string(), now);
+        }
+        let mut holders = HashMap::default();
+        for (key, service) in snapshot.accepted_services() {
+            hold(&mut live, None, service, now);
+            holders.extend(claims::values(service).into_iter().map(|value| (value, key.clone())));
+        }
+        let requested = manifests.into_iter().flat_map(claims::values).collect();
+        Self {
+            live,
+            families: snapshot.families(),
+            holders,
+            requested,
+            random: StdRng::seed_from_u64(0),
+            now,
+        }
+    }
+
+    /// Returns the Service as it would be stored, or why it would be rejected.
+    pub(crate) fn admit(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &Key,
+        mut new: Service,
+    ) -> Result<Service, String> {
+        let mut old =
+            snapshot.services.get(key).filter(|_| !snapshot.related.rejected.contains(key)).cloned();
+        let uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
+        service::default(&mut new);
+        if let Some(old) = &mut old {
+            service::default(old);
+            // An update needs both, and a Service that came from a manifest has neither.
+            for metadata in [&mut old.metadata, &mut new.metadata] {
+                (metadata.uid, metadata.resource_version) = (Some("1".to_owned()), Some("1".to_owned()));
+            }
+            service::prepare_update(&mut new, old);
+        } else {
+            service::prepare_create(&mut new);
+        }
+        self.assume_ranges(&new, old.as_ref());
+        let mut planned = self
+            .allocate(snapshot, key, old.as_ref(), &new)
+            .map_err(|why| self.with_holders(why, key, &new))?;
+        let errors = match &old {
+            Some(old) => service::validate_update(&planned, old),
+            None => service::validate_create(&planned),
+        };
+        if !errors.is_empty() {
+            return Err(aggregate(&errors));
+        }
+        hold(&mut self.live, old.as_ref(), &planned, self.now);
+        self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));
+        planned.metadata.uid = uid;
+        Ok(planned)
+    }
+
+    /// An unknown cluster is assumed to have the families and addresses that the Service asks for.
+    fn assume_ranges(&mut self, new: &Service, old: Option<&Service>) {
+        let ledger = &mut self.live.ledger;
+        if let Some(families) = self.families {
+            ledger.families = families;
+            return;
+        }
+        let dual = needs_ipv6(new) || old.is_some_and(needs_ipv6);
+        ledger.families =
+            if dual { ClusterFamilies::dual(Family::V4) } else { ClusterFamilies::single(Family::V4) };
+        for value in claims::values(new) {
+            if let Value::Address(ip) = value
+                && !ledger.addresses.is_usable(ip)
+                && let Ok(net) = IpNet::new(ip, if ip.is_ipv4() { 12 } else { 108 })
+            {
+                let _ =
+                    ledger.addresses.set_range(&net.trunc().to_string(), &[net.trunc()], RangeState::Ready);
+            }
+        }
+    }
+
+    fn allocate(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &Key,
+        old: Option<&Service>,
+        new: &Service,
+    ) -> Result<Service, String> {
+        let (no_pools, labels) = (Pools::default(), snapshot.labels_for_pools(&key.0));
+        let pools = if labels.is_some() { &self.live.pools } else { &no_pools };
+        let labels = labels.unwrap_or_default();
+        let (ledger, own, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
+        for _ in 0..ATTEMPTS {
+            planned.clone_from(new);
+            let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random);
+            let plan = match old {
+                Some(old) => ledger.plan_update_from(old, &mut planned, &mut source, PlanOptions::default()),
+                None => ledger.plan_create_from(&mut planned, &mut source, PlanOptions::default()),
+            };
+            plan.map(drop).map_err(|error| error.to_string())?;
+            if !claims::values(&planned).difference(&own).any(|chosen| self.requested.contains(chosen)) {
+                break;
+            }
+        }
+        Ok(planned)
+    }
+
+    /// Adds what the API server's message leaves out: who has the value.
+    fn with_holders(&self, why: String, key: &Key, new: &Service) -> String {
+        let taken = listed(claims::values(new).iter().filter_map(|value| {
+            let (namespace, name) = self.holders.get(value).filter(|holder| *holder != key)?;
+            Some(format!("Service {namespace}/{name} uses {value}"))
+        }));
+        if taken.is_empty() { why } else { format!("{why} ({taken})") }
+    }
+}
+
+pub(super) fn needs_ipv6(object: &Service) -> bool {
+    let spec = spec_of(object);
+    service::policy(spec) == "RequireDualStack"
+        || service::families(spec).iter().any(|family| family == "IPv6")
+        || service::cluster_ips(spec).iter().any(|ip| ip.contains(':'))
+}
+
+/// Records the node ports and cluster IPs of a stored Service.
+fn hold(live: &mut LiveLedger, old: Option<&Service>, new: &Service, now: i64) {
+    live.set_service(old, Some(new), now);
+    for address in old.into_iter().flat_map(|old| service::cluster_ips(spec_of(old))) {
+        live.remove_address(address, || None, now);
+    }
+    for value in claims::values(new) {
+        if let Value::Address(address) = value {
+            live.set_address(&address.to_string(), now);
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! Applies a batch of manifests to a snapshot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use serde::Deserialize as _;
+use serde_json::Value;
+use service_allocators::pools;
+
+use super::admission::{ASSUMED_CIDRS, Admission, needs_ipv6, rejection};
+use super::workload::{MAX_PODS, Workload, node, place};
+use crate::cache::{Pod, label};
+use crate::explain::code::Code;
+use crate::explain::related::{Key, ObjectId, selects};
+use crate::explain::{Kind, Snapshot, claims};
+use crate::objects::{MetaWire, NodeWire, PodWire, partial};
+use crate::text::{Labels, Text};
+use crate::words::{counted, listed};
+use crate::{keys, target_ports};
+
+/// One node is simulated in each of these zones if the input has no nodes.
+const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
+
+#[derive(Debug, Default)]
+pub(crate) struct Manifests {
+    /// In the order of the input, which decides who wins a conflict.
+    pub services: Vec<(Key, Service)>,
+    pub workloads: BTreeMap<ObjectId, Workload>,
+    /// Objects that are stored as they are, in JSON.
+    pub objects: Vec<(Kind, Vec<u8>)>,
+}
+
+/// What applying a batch did, for `simulate`.
+#[derive(Debug, Default)]
+pub(crate) struct Applied {
+    pub allocated: Vec<(Key, pools::Value)>,
+    pub notes: Vec<String>,
+}
+
+impl Manifests {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.services.is_empty() && self.workloads.is_empty() && self.objects.is_empty()
+    }
+
+    /// Applies the batch. `started` is called with each simulated pod.
+    pub(crate) fn apply(self, snapshot: &mut Snapshot, now: i64, started: &mut dyn FnMut(Value)) -> Applied {
+        let mut applied = Applied::default();
+        if self.is_empty() {
+            return applied;
+        }
+        let serving: Vec<(Key, usize)> =
+            snapshot.services.keys().map(|key| (key.clone(), ready_pods(snapshot, key))).collect();
+        for (kind, json) in &self.objects {
+            if let Err(error) = store(snapshot, *kind, json) {
+                applied.notes.push(format!("{}: {error}", kind.name()));
+            }
+        }
+        admit(snapshot, self.services, now, &mut applied);
+        start(snapshot, &self.workloads, &mut applied.notes, started);
+        for (key, before) in serving {
+            let has_selector =
+                snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.has_slices());
+            if before > 0 && ready_pods(snapshot, &key) == 0 {
+                let message = format!(
+                    "The change removes every endpoint: the Service has {} now and would have none.",
+                    counted(before, "ready pod")
+                );
+                let code = Code::RemovesAllEndpoints;
+                let finding = if has_selector { code.problem(message) } else { code.warning(message) };
+                snapshot.related.report(ObjectId::service(&key), finding);
+            }
+        }
+        applied
+    }
+}
+
+fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
+    let metadata: MetaWire = partial::metadata(json)?;
+    // The index ignores an object that is not newer than the one it has, and a manifest has no version.
+    if kind == Kind::Endpoints {
+        snapshot.index.endpoints_gone(&metadata.namespace, &metadata.name);
+        snapshot.related.changed.insert((metadata.namespace, metadata.name));
+    } else if kind == Kind::EndpointSlice && crate::cache::keeper(&metadata).is_none() {
+        let service = label(&metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned();
+        snapshot.related.changed.insert((metadata.namespace, service));
+    }
+    snapshot.add(kind, json)
+}
+
+/// The ready pods that serve at least one port of a Service.
+fn ready_pods(snapshot: &Snapshot, (namespace, name): &Key) -> usize {
+    let Some(service) = snapshot.index.service(namespace, name) else { return 0 };
+    let has_port = |pod: &Pod| {
+        service.ports.is_empty()
+            || service.ports.iter().any(|port| target_ports::number(port, &pod.named_ports).is_some())
+    };
+    let is_ready =
+        |pod: &Pod| pod.is_listed() && (service.publish_not_ready || (pod.ready && !pod.terminating));
+    snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).count()
+}
+
+fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, applied: &mut Applied) {
+    if services.is_empty() {
+        return;
+    }
+    if !snapshot.knows_all_cidrs() {
+        applied.notes.push(format!("the cluster's ServiceCIDR is unknown; assuming {}", ASSUMED_CIDRS[0]));
+    }
+    let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service), now);
+    let mut seen = BTreeSet::new();
+    for (key, mut manifest) in services {
+        let id = ObjectId::service(&key);
+        if !seen.insert(key.clone()) {
+            let finding = Code::DuplicateService
+                .warning("The Service is defined more than once. The last definition wins.");
+            snapshot.related.report(id.clone(), finding);
+        }
+        manifest.metadata.name = Some(key.1.clone());
+        let before = snapshot.services.get(&key).map(claims::values);
+        if before.is_none() {
+            snapshot.related.created.insert(key.clone());
+        }
+        let stored = match admission.admit(snapshot, &key, manifest.clone()) {
+            Ok(service) => {
+                let requested = claims::values(&manifest);
+                for value in claims::values(&service).difference(&before.unwrap_or_default()) {
+                    applied.allocated.push((key.clone(), *value));
+                    snapshot.related.example_values.extend((!requested.contains(value)).then_some(*value));
+                }
+                snapshot.related.rejected.remove(&key);
+                service
+            }
+            Err(why) => {
+                applied.notes.push(format!("Service {}/{} would be rejected: {why}", key.0, key.1));
+                snapshot.related.report(id, rejection("Service", &why));
+                if before.is_some() {
+                    continue;
+                }
+                // Kept, so that its other mistakes are reported in the same run.
+                snapshot.related.rejected.insert(key.clone());
+                service_api::service::default(&mut manifest);
+                manifest
+                    .spec
+                    .get_or_insert_default()
+                    .ip_families
+                    .get_or_insert_with(|| vec!["IPv4".to_owned()]);
+                manifest
+            }
+        };
+        if let Err(error) = serde_json::to_vec(&stored).and_then(|json| snapshot.add(Kind::Service, &json)) {
+            applied.notes.push(format!("Service {}/{}: {error}", key.0, key.1));
+        }
+        snapshot.related.changed.insert(key);
+    }
+}
+
+/// Why the API server would reject a workload's selector.
+fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<&'static str> {
+    let selector = workload.selector.as_ref()?;
+    if !selects(selector, &workload.labels) {
+        return Some("spec.template.metadata.labels: `selector` does not match template `labels`");
+    }
+    let stored = snapshot.related.templates.get(id)?.selector.as_ref()?;
+    (stored != selector).then_some("spec.selector: field is immutable")
+}
+
+/// The pods that a workload already has: those with its labels and a name that it would generate.
+fn running<'a>(
+    snapshot: &'a Snapshot,
+    id: &ObjectId,
+    workload: &Workload,
+) -> Vec<(&'a Arc<Pod>, &'a Labels)> {
+    /// Longer names are truncated in the names of pods.
+    const LONG_NAME: usize = 47;
+    let Some(space) = snapshot.index.namespace(&id.key.0) else { return Vec::new() };
+    let name = id.key.1.as_str();
+    if id.kind == "Pod" {
+        return space.pods.get(name).into_iter().collect();
+    }
+    let suffixes = if matches!(id.kind.as_str(), "StatefulSet" | "DaemonSet" | "ReplicaSet") { 1 } else { 2 };
+    let is_named = |pod: &str| match name.get(..LONG_NAME) {
+        Some(prefix) => pod.starts_with(prefix),
+        None => pod
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with('-') && rest.matches('-').count() <= suffixes),
+    };
+    let matches = |labels: &Labels| match &workload.selector {
+        Some(selector) => selects(selector, labels),
+        None => labels.contain_all(&workload.labels),
+    };
+    let sets = space.pods.by_labels().filter(|(labels, _)| matches(labels));
+    let pods = sets.flat_map(|(labels, pods)| pods.map(move |pod| (pod, labels)));
+    pods.filter(|(pod, _)| !pod.finished && is_named(&pod.name)).collect()
+}
+
+/// The pods to delete and the number to start (`None` for one per node), unless the workload's pods stay as they are.
+fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(Vec<Text>, Option<usize>)> {
+    let pods = running(snapshot, id, workload);
+    if pods.is_empty() {
+        return Some((Vec::new(), workload.replicas));
+    }
+    let replicas = if workload.autoscaled { Some(pods.len()) } else { workload.replicas };
+    let namespace = Text::from(id.key.0.as_str());
+    let same_template = snapshot.related.templates.get(id).is_none_or(|old| old.labels == workload.labels);
+    let is_current = |(pod, labels): &(&Arc<Pod>, &Labels)| {
+        pod.ready
+            && labels.contain_all(&workload.labels)
+            && snapshot.ports_of(&namespace, pod) == workload.ports
+            && *snapshot.loopback_of(&namespace, pod) == *workload.loopback
+    };
+    let unchanged = same_template && replicas == Some(pods.len()) && pods.iter().all(is_current);
+    (workload.rolls_out && !unchanged)
+        .then(|| (pods.iter().map(|(pod, _)| Arc::clone(&pod.name)).collect(), replicas))
+}
+
+fn start(
+    snapshot: &mut Snapshot,
+    workloads: &BTreeMap<ObjectId, Workload>,
+    notes: &mut Vec<String>,
+    started: &mut dyn FnMut(Value),
+) {
+    let mut rollouts = Vec::new();
+    for (id, workload) in workloads {
+        if let Some(why) = selector_error(snapshot, id, workload) {
+            snapshot.related.report(id.clone(), rejection(&id.kind, why));
+            if snapshot.related.templates.contains_key(id) {
+                continue;
+            }
+        }
+        rollouts.extend(rollout(snapshot, id, workload).map(|rollout| (id, workload, rollout)));
+        snapshot.related.templates.insert(id.clone(), workload.template(false));
+        snapshot.related.has_templates = true;
+    }
+    if rollouts.is_empty() {
+        return;
+    }
+    let nodes = nodes(snapshot, notes);
+    let families: &[bool] = if snapshot.services.values().any(needs_ipv6)
+        || snapshot.families().is_some_and(service_allocators::ClusterFamilies::is_dual)
+    {
+        &[false, true]
+    } else {
+        &[false]
+    };
+    let first = snapshot.related.predicted_pods.len();
+    let mut number = first;
+    for (id, workload, (old, replicas)) in &rollouts {
+        let (namespace, description) = snapshot.index.names(&id.key.0, &format!("{} {}", id.kind, id.key.1));
+        for name in old {
+            let fact = snapshot.index.delete_pod(&namespace, name);
+            snapshot.mark_changed(&fact);
+        }
+        // DaemonSets and stored workloads were not counted when they were read.
+        let wanted = replicas.unwrap_or(nodes.len());
+        let count = wanted.min(MAX_PODS.saturating_sub(number).max(1));
+        if count < wanted {
+            notes.push(format!(
+                "{description} gets {count} of {wanted} pods: the limit is {MAX_PODS} simulated pods"
+            ));
+        }
+        for ordinal in 0..count {
+            let mut name =
+                if id.kind == "Pod" { id.key.1.clone() } else { format!("{}-{ordinal}", id.key.1) };
+            if snapshot.index.namespace(&namespace).is_some_and(|space| space.pods.get(&name).is_some()) {
+                name = format!("{name}-sim{number}");
+            }
+            let mut pod = workload.pod(id, &name, ordinal);
+            place(&mut pod, &name, &nodes[number % nodes.len()], number, families);
+            if let Ok(wire) = PodWire::deserialize(&pod) {
+                snapshot.predict_pod(&wire, &description);
+            }
+            snapshot
+                .related
+                .loopback
+                .insert((Arc::clone(&namespace), name.into()), Arc::clone(&workload.loopback));
+            started(pod);
+            number += 1;
+        }
+    }
+    let names = listed(rollouts.iter().map(|(id, ..)| &id.key.1));
+    notes.push(format!("simulating {} for {names}", counted(number - first, "ready pod")));
+}
+
+/// The names of all nodes, of which there is at least one afterwards.
+fn nodes(snapshot: &mut Snapshot, notes: &mut Vec<String>) -> Vec<Text> {
+    if snapshot.index.nodes.is_empty() {
+        notes.push(format!("the input has no Nodes; simulating {0} in {0} zones", ZONES.len()));
+        snapshot.related.predicted_nodes = true;
+        for (number, zone) in (1..).zip(ZONES) {
+            let wire = NodeWire::deserialize(&node(&format!("node-{number}"), zone, 4000));
+            snapshot.index.apply_node(&wire.unwrap_or_default());
+        }
+    }
+    let mut names: Vec<Text> = snapshot.index.nodes.keys().cloned().collect();
+    names.sort();
+    names
+}

@@ -1,0 +1,378 @@
+//! Builds a [`Snapshot`] from any mix of stored objects and manifests.
+//!
+//! A stored object comes from a cluster and is taken as it is. A manifest is applied as an API server would apply it:
+//! it gets a namespace and defaults, is validated and allocated, and a workload gets ready pods.
+
+pub(crate) mod admission;
+pub(crate) mod apply;
+mod references;
+pub(crate) mod strict;
+pub(crate) mod workload;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{Endpoints, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use serde::Deserialize;
+use serde::de::Error as _;
+use serde_json::{Error, Value};
+use service_allocators::NodePortRange;
+use service_api::errors::aggregate;
+
+use self::apply::Manifests;
+pub use self::workload::MAX_PODS;
+use self::workload::Workload;
+use crate::explain::code::{Code, IGNORE_ANNOTATION};
+use crate::explain::related::{ObjectId, Source};
+use crate::explain::{Kind, Snapshot, Subject};
+use crate::objects::{MetaWire, partial};
+
+/// An object in JSON, and where it was read.
+#[derive(Clone, Copy)]
+pub struct Object<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) kind: &'a str,
+    pub(crate) json: &'a [u8],
+    file: &'a str,
+    line: usize,
+    line_of: &'a dyn Fn(&str) -> usize,
+}
+
+impl<'a> Object<'a> {
+    /// An object of a kind in an API group, which is empty for the core group.
+    #[must_use]
+    pub fn new(group: &'a str, kind: &'a str, json: &'a [u8]) -> Self {
+        Self { group, kind, json, file: "", line: 0, line_of: &|_| 0 }
+    }
+
+    /// Adds the object's file and first line. `line_of` gives the line of a field, such as `spec.ports[0].port`.
+    #[must_use]
+    pub fn at(self, file: &'a str, line: usize, line_of: &'a dyn Fn(&str) -> usize) -> Self {
+        Self { file, line, line_of, ..self }
+    }
+}
+
+/// The metadata that only an API server sets.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Stamp {
+    namespace: Option<String>,
+    uid: Option<String>,
+    resource_version: Option<String>,
+}
+
+/// Collects objects in any order.
+#[derive(Debug)]
+pub struct Input {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) manifests: Manifests,
+    pub(crate) changes: Manifests,
+    /// Workloads of a cluster, which `simulate` starts if the input has no pods.
+    pub(crate) stored_workloads: BTreeMap<ObjectId, Workload>,
+    pub(crate) namespace: String,
+    replicas: usize,
+    manifest_kinds: BTreeSet<Kind>,
+}
+
+impl Input {
+    /// Fills `snapshot`. Objects without a namespace are put in `namespace`.
+    #[must_use]
+    pub fn new(mut snapshot: Snapshot, namespace: &str) -> Self {
+        snapshot.defer_pods();
+        Self {
+            snapshot,
+            manifests: Manifests::default(),
+            changes: Manifests::default(),
+            stored_workloads: BTreeMap::new(),
+            namespace: namespace.to_owned(),
+            replicas: 0,
+            manifest_kinds: BTreeSet::new(),
+        }
+    }
+
+    /// The stored objects read so far.
+    pub fn snapshot(&mut self) -> &mut Snapshot {
+        &mut self.snapshot
+    }
+
+    /// Whether a manifest of this kind was added.
+    #[must_use]
+    pub fn has_manifest(&self, kind: Kind) -> bool {
+        self.manifest_kinds.contains(&kind)
+    }
+
+    /// The valid namespace names in the manifests added so far.
+    #[must_use]
+    pub fn namespaces(&self) -> BTreeSet<String> {
+        let names = self.snapshot.related.sources.keys().map(|id| &id.key.0);
+        names
+            .filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'))
+            .cloned()
+            .collect()
+    }
+
+    /// Sets the API server's `--service-node-port-range`.
+    pub fn set_node_port_range(&mut self, range: Option<NodePortRange>) {
+        self.snapshot.related.node_ports = range;
+    }
+
+    /// Records that a kind outside [`Kind`], such as NetworkPolicy, could not be listed.
+    pub fn miss_related(&mut self, kind: &'static str, why: String) {
+        self.snapshot.related.unreadable.push((kind, why));
+    }
+
+    /// Adds a stored object or a manifest, and tells them apart by their content. Unrelated kinds are ignored.
+    ///
+    /// # Errors
+    /// If a field has the wrong type, or the manifests ask for more than [`MAX_PODS`] pods.
+    pub fn add(&mut self, object: Object<'_>) -> Result<(), Error> {
+        self.read(object, false)
+    }
+
+    /// Adds a manifest to apply on top of all other objects.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    pub fn add_change(&mut self, object: Object<'_>) -> Result<(), Error> {
+        self.read(object, true)
+    }
+
+    /// Applies the manifests at time `now`, in seconds since 1970.
+    #[must_use]
+    pub fn finish(mut self, now: i64) -> Snapshot {
+        self.snapshot.settle();
+        self.manifests.apply(&mut self.snapshot, now, &mut |_| {});
+        self.changes.apply(&mut self.snapshot, now, &mut |_| {});
+        self.snapshot
+    }
+
+    fn batch(&mut self, change: bool) -> &mut Manifests {
+        if change { &mut self.changes } else { &mut self.manifests }
+    }
+
+    fn read(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+        let Some(kind) = Kind::named(object.group, object.kind) else {
+            return self.read_related(object, change);
+        };
+        let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
+        if change && !namespaced {
+            Snapshot::new(Subject::All).add(kind, object.json)?;
+            self.changes.objects.push((kind, object.json.to_vec()));
+            return Ok(());
+        }
+        if !namespaced || (!change && self.snapshot.of_server && object.file.is_empty()) {
+            return self.snapshot.add(kind, object.json);
+        }
+        let stamp: Stamp = partial::metadata(object.json)?;
+        let placed = stamp.namespace.is_some_and(|namespace| !namespace.is_empty());
+        if !change && placed && stamp.uid.is_some_and(|uid| !uid.is_empty()) {
+            if kind == Kind::Service {
+                self.locate(
+                    object,
+                    &serde_json::json!({"metadata": partial::metadata::<Value>(object.json)?}),
+                );
+            }
+            return self.snapshot.add(kind, object.json);
+        }
+        let mut value: Value = serde_json::from_slice(object.json)?;
+        strict::drop_nulls(&mut value);
+        let id = self.locate(object, &value);
+        // Dumps that were edited or written by hand have no uid.
+        let stored = match kind {
+            Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
+            Kind::Service => {
+                value["spec"]["clusterIP"].is_string()
+                    && (stamp.resource_version.is_some() || value["status"].is_object())
+            }
+            _ => stamp.resource_version.is_some(),
+        };
+        if let Some(fields) = value.as_object_mut()
+            && let Some(metadata) =
+                fields.entry("metadata").or_insert_with(|| serde_json::json!({})).as_object_mut()
+        {
+            metadata.insert("namespace".to_owned(), id.key.0.as_str().into());
+        }
+        let read = if stored && (!change || kind == Kind::Pod) {
+            self.read_stored(kind, &value, change)
+        } else {
+            self.read_manifest(kind, object, id, &value, change)
+        };
+        // Only an error from the original text has a position in the file.
+        read.or_else(|error| Snapshot::new(Subject::All).add(kind, object.json).and(Err(error)))
+    }
+
+    fn read_stored(&mut self, kind: Kind, value: &Value, change: bool) -> Result<(), Error> {
+        let json = serde_json::to_vec(value)?;
+        if !change {
+            return self.snapshot.add(kind, &json);
+        }
+        Snapshot::new(Subject::All).add(kind, &json)?;
+        self.changes.objects.push((kind, json));
+        Ok(())
+    }
+
+    fn read_manifest(
+        &mut self,
+        kind: Kind,
+        object: Object<'_>,
+        id: ObjectId,
+        value: &Value,
+        change: bool,
+    ) -> Result<(), Error> {
+        let json = serde_json::to_vec(value)?;
+        self.manifest_kinds.insert(kind);
+        let (known, errors) = match kind {
+            Kind::Pod => return self.read_workload(object, id, value, change),
+            Kind::Service => {
+                let service: Service = serde_json::from_slice(&json)?;
+                self.unknown_fields(
+                    object,
+                    &id,
+                    strict::unknown_fields(value, &serde_json::to_value(&service)?),
+                );
+                if let Some(source) = self.snapshot.related.sources.get_mut(&id) {
+                    source.fields =
+                        ["spec.selector", "spec.ports"].map(|field| (field, (object.line_of)(field))).into();
+                }
+                self.batch(change).services.push((id.key, service));
+                return Ok(());
+            }
+            Kind::Endpoints => {
+                let mut endpoints: Endpoints = serde_json::from_slice(&json)?;
+                let known = serde_json::to_value(&endpoints)?;
+                service_api::endpoints::default(&mut endpoints);
+                (known, service_api::endpoints::validate_create(&endpoints))
+            }
+            _ => {
+                let mut slice: EndpointSlice = serde_json::from_slice(&json)?;
+                let known = serde_json::to_value(&slice)?;
+                service_api::endpointslice::default(&mut slice);
+                (known, service_api::endpointslice::validate_create(&slice))
+            }
+        };
+        self.unknown_fields(object, &id, strict::unknown_fields(value, &known));
+        if !errors.is_empty() {
+            self.snapshot.related.report(id, admission::rejection(object.kind, &aggregate(&errors)));
+        }
+        self.batch(change).objects.push((kind, json));
+        Ok(())
+    }
+
+    fn read_related(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+        let Object { group, kind, json, .. } = object;
+        if (group, kind) == ("", "Namespace") {
+            let metadata: MetaWire = serde_json::from_value(strict::parse(json)?["metadata"].clone())?;
+            let labels = self.snapshot.related.namespace_labels.entry(metadata.name.clone()).or_default();
+            for (key, value) in metadata.labels.0 {
+                if !object.file.is_empty() || !labels.contains_key(&key) {
+                    labels.insert(key, value);
+                }
+            }
+            labels.insert("kubernetes.io/metadata.name".to_owned(), metadata.name);
+            return Ok(());
+        }
+        let misspelled = strict::misspelled_kind(group, kind);
+        let networking =
+            matches!((group, kind), ("networking.k8s.io" | "extensions", "Ingress" | "NetworkPolicy"));
+        if misspelled.is_none()
+            && !networking
+            && strict::is_built_in(group)
+            && !workload::KINDS.contains(&kind)
+        {
+            return Ok(());
+        }
+        let value = strict::parse(json)?;
+        let id = self.identify(kind, &value);
+        if let Some(message) = misspelled {
+            self.locate(object, &value);
+            self.snapshot.related.report(id, Code::UnknownKind.problem(message));
+        } else if networking {
+            if !self.is_overridden(object, &id) {
+                self.locate(object, &value);
+                references::read(&mut self.snapshot.related, id, &value, json)?;
+            }
+        } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
+            self.read_workload(object, id, &value, change)?;
+        } else if workload::may_create_pods(&value) {
+            self.snapshot.related.operated.entry(id.key.0).or_insert(format!("{kind} {}", id.key.1));
+        }
+        Ok(())
+    }
+
+    fn read_workload(
+        &mut self,
+        object: Object<'_>,
+        id: ObjectId,
+        value: &Value,
+        change: bool,
+    ) -> Result<(), Error> {
+        let Some(workload) = Workload::read(&id.kind, value, change || self.snapshot.of_server)? else {
+            return Ok(());
+        };
+        self.locate(object, value);
+        if let Some(service) = workload.service_name() {
+            references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
+        }
+        if !change
+            && (value["metadata"]["uid"].is_string() || value["status"]["observedGeneration"].is_number())
+        {
+            self.snapshot.related.templates.insert(id.clone(), workload.template(true));
+            self.stored_workloads.insert(id, workload);
+            return Ok(());
+        }
+        self.replicas = self.replicas.saturating_add(workload.replicas.unwrap_or(1));
+        if self.replicas > MAX_PODS {
+            return Err(Error::custom(format!(
+                "spec.replicas: the manifests exceed the limit of {MAX_PODS} simulated pods"
+            )));
+        }
+        self.unknown_fields(
+            object,
+            &id,
+            strict::unknown_port_fields(value, workload::template_path(&id.kind)),
+        );
+        self.batch(change).workloads.insert(id, workload);
+        Ok(())
+    }
+
+    fn identify(&self, kind: &str, value: &Value) -> ObjectId {
+        let text = |field: &str| value["metadata"][field].as_str().filter(|text| !text.is_empty());
+        let name =
+            text("name").map(ToOwned::to_owned).or_else(|| Some(format!("{}sim", text("generateName")?)));
+        let namespace = text("namespace").unwrap_or(&self.namespace).to_owned();
+        ObjectId { kind: kind.to_owned(), key: (namespace, name.unwrap_or_default()) }
+    }
+
+    /// Whether the object comes from a server and a file has already replaced it.
+    fn is_overridden(&self, object: Object<'_>, id: &ObjectId) -> bool {
+        object.file.is_empty()
+            && self.snapshot.related.sources.get(id).is_some_and(|source| !source.file.is_empty())
+    }
+
+    /// Records where the object was read.
+    fn locate(&mut self, object: Object<'_>, value: &Value) -> ObjectId {
+        let id = self.identify(object.kind, value);
+        let source = Source {
+            file: self.snapshot.index.shared.texts.text(object.file),
+            line: object.line,
+            fields: Vec::new(),
+            ignored: value["metadata"]["annotations"][IGNORE_ANNOTATION]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
+        };
+        if !self.is_overridden(object, &id) {
+            self.snapshot.related.sources.insert(id.clone(), source);
+        }
+        id
+    }
+
+    fn unknown_fields(&mut self, object: Object<'_>, id: &ObjectId, paths: Vec<String>) {
+        for path in paths.into_iter().take(strict::MAX_UNKNOWN_FIELDS) {
+            let finding =
+                Code::UnknownField.problem(format!("kubectl apply would fail: unknown field \"{path}\"."));
+            let findings = self.snapshot.related.findings.entry(id.clone()).or_default();
+            findings.push((finding, Some((object.line_of)(&path))));
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! The mistakes in a manifest that `kubectl apply` rejects before validation: unknown kinds and unknown fields.
+
+use serde_json::{Error, Value};
+
+/// The most unknown fields reported for one object.
+pub(super) const MAX_UNKNOWN_FIELDS: usize = 20;
+
+/// The kinds that findings depend on, with their `apiVersion`.
+const KINDS: [(&str, &str); 10] = [
+    ("Service", "v1"),
+    ("Pod", "v1"),
+    ("Endpoints", "v1"),
+    ("EndpointSlice", "discovery.k8s.io/v1"),
+    ("Deployment", "apps/v1"),
+    ("StatefulSet", "apps/v1"),
+    ("DaemonSet", "apps/v1"),
+    ("ReplicaSet", "apps/v1"),
+    ("Ingress", "networking.k8s.io/v1"),
+    ("NetworkPolicy", "networking.k8s.io/v1"),
+];
+
+/// Whether Kubernetes reserves the API group.
+pub(super) fn is_built_in(group: &str) -> bool {
+    !group.contains('.') || group.ends_with(".k8s.io")
+}
+
+/// A message if the kind or its group is a near miss of one in [`KINDS`].
+pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
+    let is_near = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase()) <= 1;
+    let (name, version) = KINDS.into_iter().find(|(name, _)| is_built_in(group) && is_near(name))?;
+    // Old clusters served workloads and Ingresses from `extensions`.
+    let right_group = group == version.split_once('/').map_or("", |(group, _)| group)
+        || (group == "extensions" && version != "v1");
+    (name != kind || !right_group).then(|| {
+        let group = if group.is_empty() { "core" } else { group };
+        format!("The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {version}?")
+    })
+}
+
+/// Parses an object without its null fields.
+pub(super) fn parse(json: &[u8]) -> Result<Value, Error> {
+    let mut value = serde_json::from_slice(json)?;
+    drop_nulls(&mut value);
+    Ok(value)
+}
+
+/// Removes null fields, which templates often render and the API server treats as unset.
+pub(crate) fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
+}
+
+/// The paths in `written` that were lost in `known`, its round trip through the API type.
+pub(crate) fn unknown_fields(written: &Value, known: &Value) -> Vec<String> {
+    fn walk(path: &str, written: &Value, known: &Value, found: &mut Vec<String>) {
+        for (name, field) in written.as_object().into_iter().flatten() {
+            let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+            match known.get(name) {
+                Some(known) => walk(&path, field, known, found),
+                None => found.push(path),
+            }
+        }
+        for (index, item) in written.as_array().into_iter().flatten().enumerate() {
+            walk(&format!("{path}[{index}]"), item, &known[index], found);
+        }
+    }
+    let mut found = Vec::new();
+    walk("", written, known, &mut found);
+    found
+}
+
+/// The unknown fields in the container ports of the pod template at `template`.
+pub(super) fn unknown_port_fields(object: &Value, template: &[&str]) -> Vec<String> {
+    const FIELDS: [&str; 5] = ["name", "containerPort", "protocol", "hostPort", "hostIP"];
+    let path = [template, &["spec", "containers"]].concat();
+    let containers = path.iter().fold(object, |value, name| &value[name]);
+    let mut found = Vec::new();
+    for (index, container) in containers.as_array().into_iter().flatten().enumerate() {
+        for (place, port) in container["ports"].as_array().into_iter().flatten().enumerate() {
+            let unknown =
+                port.as_object().into_iter().flatten().filter(|(name, _)| !FIELDS.contains(&name.as_str()));
+            found.extend(
+                unknown.map(|(name, _)| format!("{}[{index}].ports[{place}].{name}", path.join("."))),
+            );
+        }
+    }
+    found
+}

@@ -1,0 +1,178 @@
+//! Workloads, and the pods and nodes that are simulated for them.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::{Error, Value, json};
+use service_api::labels::Selector;
+
+use crate::cache::NamedPort;
+use crate::explain::loopback::{self, Loopback};
+use crate::explain::related::{ObjectId, Template};
+use crate::explain::snapshot::declared_ports;
+use crate::keys;
+use crate::objects::PodSpecWire;
+use crate::text::{Labels, Text};
+
+/// The most pods that are simulated for all manifests together.
+pub const MAX_PODS: usize = 100_000;
+
+/// The built-in kinds with a pod template.
+pub(super) const KINDS: [&str; 7] =
+    ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job", "CronJob"];
+
+/// What Services depend on in a workload or a Pod manifest.
+#[derive(Debug)]
+pub(crate) struct Workload {
+    /// `None` for one pod on each node.
+    pub replicas: Option<usize>,
+    pub labels: Labels,
+    pub selector: Option<Selector>,
+    pub ports: Vec<NamedPort>,
+    pub loopback: Arc<[Loopback]>,
+    /// Whether it replaces the pods that it already has.
+    pub rolls_out: bool,
+    /// Whether the manifest leaves the number of replicas to the cluster.
+    pub autoscaled: bool,
+    hostname: String,
+    subdomain: String,
+    service_name: Option<String>,
+    failure: Option<String>,
+}
+
+pub(super) fn template_path(kind: &str) -> &'static [&'static str] {
+    match kind {
+        "Pod" => &[],
+        "CronJob" => &["spec", "jobTemplate", "spec", "template"],
+        _ => &["spec", "template"],
+    }
+}
+
+/// Whether a custom resource is shaped like a Deployment, as an Argo Rollout or a DeploymentConfig is.
+pub(super) fn is_custom_workload(object: &Value) -> bool {
+    object["spec"]["selector"].is_object() && object["spec"]["template"]["spec"]["containers"].is_array()
+}
+
+/// Whether a custom resource looks like one that an operator creates pods from.
+pub(super) fn may_create_pods(object: &Value) -> bool {
+    let fields = ["replicas", "instances", "size", "image", "version", "template", "podTemplate", "chart"];
+    fields.iter().any(|field| object["spec"].get(field).is_some())
+}
+
+fn field<T: DeserializeOwned + Default>(object: &Value, path: &[&str]) -> Result<T, Error> {
+    let value = path.iter().fold(object, |value, name| &value[name]);
+    if value.is_null() {
+        return Ok(T::default());
+    }
+    T::deserialize(value).map_err(|error| Error::custom(format!("{}: {error}", path.join("."))))
+}
+
+impl Workload {
+    /// Reads a workload. Returns `None` for one that another workload manages, a stored Job, or a Helm hook.
+    pub(super) fn read(kind: &str, object: &Value, rolls_out: bool) -> Result<Option<Self>, Error> {
+        let (metadata, is_job) = (&object["metadata"], matches!(kind, "Job" | "CronJob"));
+        let managed = matches!(kind, "ReplicaSet" | "ReplicationController")
+            && metadata["ownerReferences"][0].is_object();
+        let is_hook = (is_job || kind == "Pod") && metadata["annotations"]["helm.sh/hook"].is_string();
+        if managed || is_hook || (is_job && metadata["uid"].is_string()) {
+            return Ok(None);
+        }
+        let template = template_path(kind);
+        let labels: BTreeMap<String, String> = field(object, &[template, &["metadata", "labels"]].concat())?;
+        let pod: PodSpecWire = field(object, &[template, &["spec"]].concat())?;
+        let replicas: Option<usize> = field(object, &["spec", "replicas"])?;
+        let selector: LabelSelector = field(object, &["spec", "selector"])?;
+        let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+        let failure = conditions
+            .find(|condition| condition["type"] == "ReplicaFailure" && condition["status"] == "True");
+        let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(ToOwned::to_owned);
+        Ok(Some(Self {
+            replicas: (kind != "DaemonSet").then_some(replicas.unwrap_or(1)),
+            labels: labels.into_iter().map(|(key, value)| (Text::from(key), Text::from(value))).collect(),
+            selector: Selector::from_label_selector(&selector).ok().filter(|selector| !selector.is_empty()),
+            ports: declared_ports(&pod),
+            loopback: loopback::listeners(&template.iter().fold(object, |value, name| &value[name])["spec"])
+                .into(),
+            rolls_out,
+            autoscaled: replicas.is_none(),
+            hostname: pod.hostname,
+            subdomain: pod.subdomain,
+            service_name: text(&object["spec"]["serviceName"]),
+            failure: failure.and_then(|condition| text(&condition["message"])),
+        }))
+    }
+
+    pub(super) fn service_name(&self) -> Option<&str> {
+        self.service_name.as_deref()
+    }
+
+    pub(super) fn template(&self, stored: bool) -> Template {
+        Template {
+            labels: self.labels.clone(),
+            selector: self.selector.clone(),
+            replicas: self.replicas,
+            failure: self.failure.clone(),
+            stored,
+        }
+    }
+
+    /// A replica that is not scheduled yet.
+    pub(super) fn pod(&self, id: &ObjectId, name: &str, ordinal: usize) -> Value {
+        let port = |port: &NamedPort| json!({"name": port.name, "containerPort": port.number, "protocol": port.protocol});
+        let ports: Vec<Value> = self.ports.iter().map(port).collect();
+        let mut pod = json!({
+            "metadata": {"namespace": id.key.0, "labels": self.labels},
+            "spec": {"hostname": self.hostname, "subdomain": self.subdomain, "containers": [{"ports": ports}]},
+        });
+        if id.kind != "Pod" {
+            pod["metadata"]["ownerReferences"] =
+                json!([{"kind": id.kind, "name": id.key.1, "controller": true}]);
+        }
+        if id.kind == "StatefulSet" {
+            pod["spec"]["hostname"] = name.into();
+            pod["spec"]["subdomain"] = self.service_name().unwrap_or_default().into();
+            pod["metadata"]["labels"]["statefulset.kubernetes.io/pod-name"] = name.into();
+            pod["metadata"]["labels"]["apps.kubernetes.io/pod-index"] = ordinal.to_string().into();
+        } else if id.kind == "Job" {
+            for label in ["job-name", "batch.kubernetes.io/job-name"] {
+                pod["metadata"]["labels"][label] = id.key.1.as_str().into();
+            }
+        }
+        pod
+    }
+}
+
+/// Makes a pod ready on a node, with one address per family (true is IPv6) that is derived from `number`.
+pub(crate) fn place(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
+    let number = u32::try_from(number).unwrap_or(u32::MAX) & 0x3f_ffff;
+    let address = |v6: &bool| {
+        if *v6 {
+            Ipv6Addr::from((0xfd00_u128 << 112) | (0x51_u128 << 96) | u128::from(number + 1)).to_string()
+        } else {
+            // 100.64.0.0/10 is for such networks (RFC 6598), and pods are rarely there.
+            Ipv4Addr::from(0x6440_0000_u32 | (number + 1)).to_string()
+        }
+    };
+    let ips: Vec<Value> = families.iter().map(|v6| json!({"ip": address(v6)})).collect();
+    pod["metadata"]["name"] = name.into();
+    pod["metadata"]["uid"] = format!("sim-pod-{name}-{number}").into();
+    pod["spec"]["nodeName"] = node.into();
+    pod["status"] = json!({
+        "phase": "Running", "podIP": ips.first().map(|ip| ip["ip"].clone()), "podIPs": ips,
+        "conditions": [{"type": "Ready", "status": "True"}, {"type": "ContainersReady", "status": "True"}],
+    });
+    if let Some(meta) = pod["metadata"].as_object_mut() {
+        meta.remove("deletionTimestamp");
+    }
+}
+
+/// A node that is ready.
+pub(crate) fn node(name: &str, zone: &str, milli_cpu: i64) -> Value {
+    json!({
+        "metadata": {"name": name, "labels": {keys::ZONE: zone}},
+        "status": {"allocatable": {"cpu": format!("{milli_cpu}m")}, "conditions": [{"type": "Ready", "status": "True"}]},
+    })
+}

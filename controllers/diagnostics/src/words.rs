@@ -1,0 +1,26 @@
+//! Counts and lists in messages.
+
+/// The most items that a message names.
+const NAMED: usize = 8;
+
+/// `1 pod`, `2 pods`, `3 addresses`.
+#[must_use]
+pub fn counted(count: usize, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ if noun.ends_with('s') => format!("{count} {noun}es"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
+/// The distinct items in sorted order, shortened if there are many.
+pub(crate) fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    items.sort();
+    items.dedup();
+    if items.len() > NAMED {
+        format!("{} and {} more", items[..NAMED].join(", "), items.len() - NAMED)
+    } else {
+        items.join(", ")
+    }
+}
