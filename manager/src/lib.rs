@@ -68,10 +68,15 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let mut command = called_as.command();
     let parsed = command.try_get_matches_from_mut(arguments);
-    let parsed = parsed.and_then(|matches| args::Action::from_arg_matches(&matches));
+    let parsed = parsed.and_then(|matches| {
+        Ok((args::Action::from_arg_matches(&matches)?, args::AddedFlags::read(&matches)?))
+    });
     match parsed.map_err(|error| error.format(&mut command)) {
-        Ok(args::Action::Library(command)) => run(args::Cli { command: *command }),
-        Ok(args::Action::InstallCrds(place)) => run_to_completion(cmd::install_crds::run(&place)),
+        Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
+        Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
+        Ok((args::Action::InstallCrds(place), _)) => {
+            run_to_completion(async { cmd::install_crds::run(&place).await.map(|()| true) }, FAILED)
+        }
         Err(error) if !error.use_stderr() => {
             // Help and version; a closed pipe is no reason to complain.
             let _ = error.print();
@@ -98,18 +103,24 @@ fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) ->
     }
 }
 
-/// Runs a short command that has no log.
-fn run_to_completion<E: std::fmt::Display>(command: impl Future<Output = Result<(), E>>) -> ExitCode {
+/// Runs a short command that returns whether it succeeded, and exits with `on_error` if it cannot tell.
+fn run_to_completion<E: std::fmt::Display>(
+    command: impl Future<Output = Result<bool, E>>,
+    on_error: u8,
+) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return complain(&format!("cannot start threads: {error}"), FAILED),
+        Err(error) => return complain(&format!("cannot start threads: {error}"), on_error),
     };
     let result = runtime.block_on(command);
     runtime.shutdown_timeout(LAST);
-    result.map_or_else(|error| complain(&error.to_string(), FAILED), |()| ExitCode::SUCCESS)
+    result.map_or_else(
+        |error| complain(&error.to_string(), on_error),
+        |passed| ExitCode::from(u8::from(!passed)),
+    )
 }
 
-fn run(cli: args::Cli) -> ExitCode {
+fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
     let runtime = match runtime(&cli.command) {
         Ok(runtime) => runtime,
         Err(error) => return complain(&format!("cannot start threads: {error}"), FAILED),
@@ -117,7 +128,7 @@ fn run(cli: args::Cli) -> ExitCode {
     let compares = matches!(cli.command, args::Command::Diff(_));
     let for_programs =
         cli.command.logging().is_some_and(|logging| logging.log_format != args::LogFormat::Text);
-    let ended = runtime.block_on(cmd::run(cli.command));
+    let ended = runtime.block_on(cmd::run_with(cli.command, flags));
     runtime.shutdown_timeout(LAST);
     // As diff(1): 1 is a difference, 2 is trouble.
     let failed = match &ended {

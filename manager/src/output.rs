@@ -2,6 +2,8 @@
 //!
 //! Owns the two forms for programs; the text is each command's own.
 
+use std::io::{self, Write as _};
+
 use serde::Serialize;
 
 use crate::args::ExplainFormat;
@@ -21,5 +23,13 @@ pub(crate) fn printed<T: Serialize>(
             let value = serde_json::to_value(found).unwrap_or_default();
             serde_saphyr::to_string(&value).unwrap_or_default()
         }
+    }
+}
+
+/// Writes to standard output. A reader that closes the pipe early is not an error.
+pub(crate) fn to_stdout(text: &str) -> io::Result<()> {
+    match io::stdout().lock().write_all(text.as_bytes()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written,
     }
 }

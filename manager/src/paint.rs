@@ -4,6 +4,9 @@
 
 use std::io::IsTerminal as _;
 
+use service_client::source::printable;
+use service_controllers::explain::report::Severity;
+
 use crate::args::ColorMode;
 
 /// How a piece of text looks.
@@ -21,6 +24,16 @@ pub(crate) enum Look {
     Red,
     /// Beside the point.
     Faint,
+}
+
+impl From<Severity> for Look {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Problem => Self::Red,
+            Severity::Warning => Self::Yellow,
+            Severity::Note => Self::Plain,
+        }
+    }
 }
 
 /// Whether text is painted.
@@ -44,17 +57,18 @@ impl Paint {
         Self(false)
     }
 
-    /// A piece of text in a look.
+    /// Styles one line of text, and escapes its control characters.
     pub(crate) fn text(self, look: Look, text: &str) -> String {
+        let text = printable(text);
         let code = match look {
             Look::Bold => "1",
             Look::Green => "32",
             Look::Yellow => "33",
             Look::Red => "31",
             Look::Faint => "2",
-            Look::Plain => return text.to_owned(),
+            Look::Plain => return text.into_owned(),
         };
-        if self.0 && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
+        if self.0 && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.into_owned() }
     }
 
     /// Rows in columns that are as wide as their widest cell, indented; the last one is not padded.
@@ -62,7 +76,7 @@ impl Paint {
         let columns = rows.iter().map(Vec::len).max().unwrap_or_default();
         let width = |column: usize| {
             let cells = rows.iter().filter_map(|row| row.get(column));
-            cells.map(|(_, text)| text.chars().count()).max().unwrap_or_default()
+            cells.map(|(_, text)| printable(text).chars().count()).max().unwrap_or_default()
         };
         let widths: Vec<usize> = (0..columns).map(width).collect();
         let mut out = String::new();
@@ -72,7 +86,7 @@ impl Paint {
                 out += " ";
                 out += &self.text(*look, text);
                 if column + 1 < row.len() {
-                    out += &" ".repeat(widths[column] - text.chars().count() + 1);
+                    out += &" ".repeat(widths[column] - printable(text).chars().count() + 1);
                 }
             }
             out.truncate(out.trim_end().len());

@@ -60,7 +60,7 @@ pub(crate) async fn reconciles(State(shared): State<Shared>, Query(asked): Query
 /// News, as it comes: `changes` of rows, `anew` when all have to be read anew, and lines of the log as `reconciles`.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
     let Some(look) = shared.live.look() else {
-        return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many look at once: close the page elsewhere");
+        return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
     };
     let news =
         News { pushes: look.run.follow(), lines: shared.reconciles.follow(), _look: look, begun: false };
@@ -127,7 +127,7 @@ pub(crate) async fn service(
     Path((namespace, name)): Path<(String, String)>,
 ) -> Response {
     if !is_name(&namespace) || !is_name(&name) {
-        return refuse(StatusCode::BAD_REQUEST, "this is no name of an object");
+        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let objects: Api<DynamicObject> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Services.resource());
@@ -150,11 +150,11 @@ pub(crate) async fn object(
     Path((resource, name)): Path<(String, String)>,
 ) -> Response {
     let Some(resource) = resource_of(&resource) else {
-        return refuse(StatusCode::NOT_FOUND, "the page shows no objects of this kind");
+        return refuse(StatusCode::NOT_FOUND, "the web UI does not show this kind");
     };
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
     if !is_name(name) || !(namespace.is_empty() || is_name(namespace)) {
-        return refuse(StatusCode::BAD_REQUEST, "this is no name of an object");
+        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let client = shared.client.clone();
     let objects: Api<DynamicObject> = if namespace.is_empty() {
@@ -167,7 +167,7 @@ pub(crate) async fn object(
             object.managed_fields_mut().clear();
             Json(view::bare(serde_json::to_value(object).unwrap_or_default())).into_response()
         }
-        Ok(None) => refuse(StatusCode::NOT_FOUND, "there is no such object"),
+        Ok(None) => refuse(StatusCode::NOT_FOUND, "object not found"),
         Err(error) => failed(&error),
     }
 }
@@ -178,15 +178,28 @@ pub(crate) async fn explain(
     Path((kind, name)): Path<(String, String)>,
 ) -> Response {
     let Some(explainer) = &shared.explainer else {
-        return refuse(StatusCode::NOT_FOUND, "there is nothing here that explains objects");
+        return refuse(StatusCode::NOT_FOUND, "explanations are not available");
     };
     if !kind.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-') || !name.split('/').all(is_name) {
-        return refuse(StatusCode::BAD_REQUEST, "this is no name of an object");
+        return refuse(StatusCode::BAD_REQUEST, "invalid object name");
     }
     let (namespace, name) = name.split_once('/').unwrap_or(("", &name));
     match explainer.explain(&kind, namespace, name).await {
         Ok(explained) => Json(explained).into_response(),
         Err(refused) => refuse(refused.status, &refused.message),
+    }
+}
+
+/// The findings for all Services.
+pub(crate) async fn findings(State(shared): State<Shared>) -> Response {
+    let Some(explainer) = shared.explainer.clone() else {
+        return refuse(StatusCode::NOT_FOUND, "findings are not available");
+    };
+    // A task of its own, so that a viewer who disconnects does not cancel the check and its pause.
+    match tokio::spawn(async move { shared.findings.fresh(explainer.check()).await }).await {
+        Ok(Ok(report)) => ([(header::CONTENT_TYPE, JSON)], report).into_response(),
+        Ok(Err(refused)) => refuse(refused.status, &refused.message),
+        Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 
@@ -206,14 +219,14 @@ fn is_name(text: &str) -> bool {
         && !text.starts_with('.')
 }
 
-/// An answer for a request that the API server did not answer as hoped.
+/// An answer for a request that the API request failed as hoped.
 fn failed(error: &kube::Error) -> Response {
     match error {
         kube::Error::Api(status) => {
             let code = StatusCode::from_u16(status.code).unwrap_or(StatusCode::BAD_GATEWAY);
             refuse(code, &status.message)
         }
-        error => refuse(StatusCode::BAD_GATEWAY, &format!("the API server did not answer: {error}")),
+        error => refuse(StatusCode::BAD_GATEWAY, &format!("the API request failed: {error}")),
     }
 }
 

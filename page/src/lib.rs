@@ -13,6 +13,7 @@
 mod access;
 mod answers;
 mod assets;
+mod findings;
 mod follow;
 mod kinds;
 mod live;
@@ -69,6 +70,13 @@ pub trait Explainer: Send + Sync + 'static {
         namespace: &'a str,
         name: &'a str,
     ) -> Later<'a, Result<Value, Refused>>;
+
+    /// The findings for all Services, as `check -A -o json` prints them. Not supported by default.
+    fn check(&self) -> Later<'_, Result<Value, Refused>> {
+        let refused =
+            Refused { status: StatusCode::NOT_FOUND, message: "findings are not available".to_owned() };
+        Box::pin(std::future::ready(Err(refused)))
+    }
 }
 
 /// What a page is to be.
@@ -103,6 +111,7 @@ struct Inner {
     reconciles: Reconciles,
     sessions: Mutex<Sessions>,
     live: Arc<Live>,
+    findings: findings::Findings,
     /// What the browser is told of the page, as members of a JSON object.
     about: String,
     hosts: Vec<String>,
@@ -143,8 +152,18 @@ impl Page {
         let sessions = Mutex::default();
         let about = about(&settings, explainer.is_some());
         let Settings { hosts, shutdown, .. } = settings;
-        let inner =
-            Inner { client, authority, explainer, reconciles, sessions, live, about, hosts, shutdown };
+        let inner = Inner {
+            client,
+            authority,
+            explainer,
+            reconciles,
+            sessions,
+            live,
+            findings: findings::Findings::default(),
+            about,
+            hosts,
+            shutdown,
+        };
         Self { shared: Shared(Arc::new(inner)) }
     }
 

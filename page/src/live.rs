@@ -81,7 +81,7 @@ impl Live {
     }
 
     async fn work(self: Arc<Self>, run: Arc<Run>) {
-        tracing::debug!("somebody looks at the page: its watches begin");
+        tracing::debug!("web UI opened; starting its watches");
         let watches = follow::all(&self.client, &run);
         loop {
             let end = self.end().unwrap_or_else(|| Instant::now() + self.linger);
@@ -97,7 +97,7 @@ impl Live {
             }
         }
         drop(watches);
-        tracing::debug!("nobody looks at the page any more: its watches end");
+        tracing::debug!("web UI has no viewers; stopping its watches");
     }
 }
 

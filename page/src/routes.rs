@@ -40,6 +40,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/service/{namespace}/{name}", get(answers::service))
         .route("/page/object/{resource}/{*name}", get(answers::object))
         .route("/page/explain/{kind}/{*name}", get(answers::explain))
+        .route("/page/findings", get(answers::findings))
         .route("/page/link", get(link))
         .route_layer(middleware::from_fn_with_state(shared.clone(), guard));
     Router::new()
@@ -52,7 +53,7 @@ pub(crate) fn router(shared: Shared) -> Router {
         .route("/page/session", get(session))
         .route("/page/session/end", get(end))
         .merge(looked_at)
-        .fallback(|| async { refuse(StatusCode::NOT_FOUND, "there is nothing at this path") })
+        .fallback(|| async { refuse(StatusCode::NOT_FOUND, "not found") })
         .layer(middleware::from_fn_with_state(shared.clone(), proper))
         .with_state(shared)
 }
@@ -111,7 +112,7 @@ async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> 
             None => {
                 return refuse(
                     StatusCode::UNAUTHORIZED,
-                    "this link was followed before, or is too old: ask for a new one",
+                    "this link was already used or has expired: request a new one",
                 );
             }
         },
@@ -122,7 +123,7 @@ async fn session(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> 
             shared.sessions.lock().begin(token, Instant::now())
         }
         (None, None) => {
-            return refuse(StatusCode::UNAUTHORIZED, "neither the key of a link nor a token is shown");
+            return refuse(StatusCode::UNAUTHORIZED, "a link key or a bearer token is required");
         }
     };
     cookie(&uri, &headers, Some(&session))
@@ -150,14 +151,14 @@ fn cookie(uri: &Uri, headers: &HeaderMap, session: Option<&str>) -> Response {
 /// A link for who may look already: to open the page in a browser that has no session.
 async fn link(State(shared): State<Shared>, uri: Uri, headers: HeaderMap) -> Response {
     let (Some(token), Some(host)) = (token(&shared, &uri, &headers), request::host(&uri, &headers)) else {
-        return refuse(StatusCode::BAD_REQUEST, "a link stands for a token, and none is shown");
+        return refuse(StatusCode::BAD_REQUEST, "a bearer token is required to create a link");
     };
     format!("{}\n", shared.link(&format!("https://{host}"), &token)).into_response()
 }
 
 fn file(name: &str, headers: &HeaderMap) -> Response {
     let Some(asset) = assets::find(name).filter(|asset| asset.name == name) else {
-        return refuse(StatusCode::NOT_FOUND, "there is nothing at this path");
+        return refuse(StatusCode::NOT_FOUND, "not found");
     };
     let tag = asset.tag();
     let known = headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());

@@ -25,6 +25,15 @@ Examples:
   # Compare only EndpointSlices, with up to 500 endpoints each
   service-controller-manager diff --controllers endpointslice-controller --max-endpoints-per-slice 500";
 
+pub(super) const CHECK: &str = "\
+Examples:
+  # Check a chart before installing it
+  helm template . | service-controller-manager check -f -
+  # Check every Service of the cluster
+  service-controller-manager check -A
+  # Check manifests against the cluster, and fail on warnings too
+  service-controller-manager check -f deploy/ --from-server --fail-on warning";
+
 pub(super) const EXPLAIN: &str = "\
 Examples:
   # Show why a Service's pods are or are not endpoints

@@ -11,33 +11,39 @@ use super::{LoggingArgs, PlaceArgs, selector};
 /// Flags of `explain`.
 #[derive(Debug, Clone, PartialEq, Args)]
 pub struct ExplainArgs {
-    /// What is asked about: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
-    /// `node-port 30080` or `servicecidr kubernetes`; also as `svc/hello`, with kubectl's short names.
+    /// The object to explain: `service demo/hello`, `pod demo/hello-1`, `endpointslice demo/hello-x7k2p`, `ip 10.96.0.10`,
+    /// `node-port 30080` or `servicecidr kubernetes`. `svc/hello` works too. `services` with -n, -l or -A explains several.
     #[arg(value_name = "KIND NAME", required = true, num_args = 1..=2)]
     pub target: Vec<String>,
-    /// The namespace of a name without one; without it that of the context, or `default`.
+    /// Namespace of the object, and of manifests that have none. Defaults to the context's namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
-    /// All Services or pods of the namespace with these labels in the place of a name, as kubectl has it: `app=web,tier!=db`.
+    /// Explain all Services or pods that match this label selector, such as `app=web,tier!=db`.
     #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = selector)]
     pub selector: Option<Selector>,
     /// The API server.
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Objects in files or directories instead of those of a server, as `kubectl get ... -A -o yaml` writes them, YAML or
-    /// JSON; `-` is the standard input.
-    #[arg(long, env = "SCM_DUMP", value_name = "FILE[,FILE]", value_delimiter = ',')]
+    /// Read manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
+    #[arg(
+        short = 'f',
+        long,
+        visible_alias = "filename",
+        env = "SCM_DUMP",
+        value_name = "FILE[,FILE]",
+        value_delimiter = ','
+    )]
     pub dump: Vec<PathBuf>,
-    /// Text for people, or JSON or YAML for programs.
+    /// Output format.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
     pub output: ExplainFormat,
-    /// How many of a long list are shown as text; JSON and YAML have all.
+    /// Maximum rows per table in text output.
     #[arg(long, env = "SCM_SHOW", value_name = "N", default_value = "20")]
     pub show: NonZeroUsize,
-    /// At most so many endpoints are put into one slice by the controllers of the cluster.
+    /// The cluster's maximum number of endpoints per EndpointSlice.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
     pub max_endpoints_per_slice: NonZeroUsize,
-    /// When the text has colours; `auto` is on terminals, unless `NO_COLOR` is set.
+    /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
     pub color: ColorMode,
     /// The log.
@@ -48,11 +54,11 @@ pub struct ExplainArgs {
 /// How an explanation is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum ExplainFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// JSON.
     Json,
-    /// For programs, and for people who compare.
+    /// YAML.
     Yaml,
 }
 
@@ -71,25 +77,25 @@ pub enum ColorMode {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubjectError {
     /// An unknown kind.
-    #[error("{0:?} cannot be explained: service, pod, endpointslice, ip, node-port and servicecidr can")]
+    #[error("unknown kind {0:?}: expected service, pod, endpointslice, ip, node-port or servicecidr")]
     Kind(String),
     /// A kind alone.
-    #[error("{0} which? Give its name, as in `explain {0} {1}`")]
+    #[error("a name is required, as in `explain {0} {1}`")]
     NoName(String, &'static str),
     /// No address.
-    #[error("{0:?} is no IP address")]
+    #[error("{0:?} is not a valid IP address")]
     Address(String),
     /// No port.
-    #[error("{0:?} is no port from 1 to 65535")]
+    #[error("{0:?} is not a port from 1 to 65535")]
     Port(String),
     /// A name, and labels in its place.
     #[error("name cannot be provided when a selector is specified")]
     NameAndSelector,
     /// Labels of what is not selected by labels.
-    #[error("{0} are not selected by labels here: services and pods are")]
+    #[error("--selector works for services and pods, not {0}")]
     Unlabelled(String),
     /// Two namespaces.
-    #[error("the name says namespace {0:?}, and --namespace {1:?}")]
+    #[error("namespace {0:?} in the name conflicts with --namespace {1:?}")]
     Namespaces(String, String),
 }
 
@@ -98,8 +104,16 @@ impl ExplainArgs {
     pub fn subject(&self, default_namespace: &str) -> Result<Subject, SubjectError> {
         match &self.selector {
             Some(selector) => self.selected(selector, default_namespace),
+            None if self.all_services() && self.namespace.is_some() => {
+                self.selected(&Selector::default(), default_namespace)
+            }
             None => self.named(default_namespace),
         }
+    }
+
+    /// Whether the target is Services without a name.
+    pub(crate) fn all_services(&self) -> bool {
+        matches!(self.target.as_slice(), [kind] if ["service", "services", "svc"].contains(&kind.to_lowercase().as_str()))
     }
 
     fn selected(&self, selector: &Selector, default_namespace: &str) -> Result<Subject, SubjectError> {
@@ -216,14 +230,14 @@ mod tests {
     }
 
     #[rstest]
-    #[case(&["deployment", "x"], "cannot be explained: service, pod")]
-    #[case(&["service"], "service which? Give its name, as in `explain service demo/hello`")]
-    #[case(&["ip", "10.0.0"], "is no IP address")]
-    #[case(&["node-port", "0"], "is no port from 1 to 65535")]
-    #[case(&["svc", "demo/hello", "-n", "other"], "and --namespace \"other\"")]
+    #[case(&["deployment", "x"], "expected service, pod")]
+    #[case(&["service"], "a name is required, as in `explain service demo/hello`")]
+    #[case(&["ip", "10.0.0"], "is not a valid IP address")]
+    #[case(&["node-port", "0"], "is not a port from 1 to 65535")]
+    #[case(&["svc", "demo/hello", "-n", "other"], "conflicts with --namespace \"other\"")]
     #[case(&["svc", "hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
     #[case(&["svc/hello", "-l", "app=web"], "name cannot be provided when a selector is specified")]
-    #[case(&["ip", "-l", "app=web"], "ip are not selected by labels here: services and pods are")]
+    #[case(&["ip", "-l", "app=web"], "works for services and pods, not ip")]
     fn what_is_not_is_said(#[case] arguments: &[&str], #[case] message: &str) {
         let said = subject(arguments).unwrap_err().to_string();
         assert!(said.contains(message), "{said}");

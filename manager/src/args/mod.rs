@@ -1,5 +1,6 @@
 //! The command line: what can be said, and the one-line errors for what cannot. Values are checked here, at the edge.
 
+mod check;
 mod complaint;
 mod controllers;
 mod examples;
@@ -19,6 +20,7 @@ mod simulate;
 mod survey;
 mod webhook;
 
+pub(crate) use check::{AddedFlags, CheckArgs, ExplainFlags, SimulateFlags};
 pub use complaint::one_line;
 pub use controllers::{Controller, ControllerSelection, ControllersArg, SelectionError};
 pub use duration::{DurationError, GoDuration};
@@ -66,11 +68,10 @@ pub enum Command {
     /// comparison failed.
     #[command(after_help = examples::DIFF)]
     Diff(DiffArgs),
-    /// Explain why pods are endpoints of a Service or are not, and where addresses and ports come from.
+    /// Explain why a Service works or fails, or who uses a cluster IP or node port.
     #[command(after_help = examples::EXPLAIN)]
     Explain(ExplainArgs),
-    /// Print what the controllers would write for manifests, a dump or a cluster, and the effect and cost of a
-    /// proposed change.
+    /// Predict what the controllers would write for manifests or a change, and what it would cost. Nothing is written.
     #[command(after_help = examples::SIMULATE)]
     Simulate(SimulateArgs),
     /// Program this node's packet rules from Services and EndpointSlices, as kube-proxy does.

@@ -4,11 +4,12 @@
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use super::{Cli, Command, PlaceArgs, examples};
+use super::{AddedFlags, CheckArgs, Cli, Command, PlaceArgs, examples};
 
 #[derive(Debug, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
 #[command(about = Cli::command().get_about().cloned().unwrap_or_default())]
+#[command(mut_subcommands = AddedFlags::declare)]
 pub(crate) struct Program {
     #[command(subcommand)]
     pub(crate) action: Action,
@@ -16,6 +17,10 @@ pub(crate) struct Program {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
+    /// Find problems with Services in manifests, a dump or a cluster. Exits with 0 if there are none, 1 if there are, and 2 if
+    /// it could not check.
+    #[command(after_help = examples::CHECK)]
+    Check(Box<CheckArgs>),
     #[command(flatten)]
     Library(Box<Command>),
     /// Create or update the CustomResourceDefinitions, and wait until they are established.

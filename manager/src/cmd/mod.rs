@@ -1,5 +1,6 @@
 //! What each subcommand does, from checked flags to the end of the process.
 
+pub(crate) mod check;
 mod controllers;
 mod explain;
 pub(crate) mod install_crds;
@@ -28,7 +29,7 @@ use service_page::Reconciles;
 use crate::otlp::TracingError;
 use crate::{
     admin::{BindError, CertificateError},
-    args::{Command, LabError, LeaseError},
+    args::{AddedFlags, Command, LabError, LeaseError},
     cluster::ClusterError,
     objects::dump::DumpError,
     trace::{self, TraceError},
@@ -134,6 +135,10 @@ fn start_hint(error: &BuildError) -> String {
 
 /// Runs a command to its end.
 pub async fn run(command: Command) -> Result<(), CommandError> {
+    run_with(command, AddedFlags::default()).await
+}
+
+pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), CommandError> {
     match command {
         Command::Lab(args) => {
             let reconciles = Reconciles::default();
@@ -159,11 +164,11 @@ pub async fn run(command: Command) -> Result<(), CommandError> {
         }
         Command::Explain(args) => {
             trace::start(&args.logging, true, None)?;
-            explain::run(args).await
+            explain::run(args, flags.explain).await
         }
         Command::Simulate(args) => {
             trace::start(&args.logging, true, None)?;
-            simulate::run(args).await
+            simulate::run(args, flags.simulate).await
         }
         Command::Ranges(args) => {
             trace::start(&args.logging, true, None)?;

@@ -11,13 +11,13 @@ const COOKIE_PREFIX: &str = "__Secure-page-";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Improper {
     /// Something other than looking.
-    #[error("the page can only be looked at: GET is the method")]
+    #[error("the web UI is read-only: use GET")]
     Method,
     /// It was sent to a name that anybody could have pointed here.
-    #[error("the page is reached by an address, as localhost, or by a name that `run --page-hosts` lists")]
+    #[error("unknown host: use an IP address, localhost, or a name listed in `run --page-hosts`")]
     Host,
     /// A page of another origin sends it.
-    #[error("a page of another origin asks for this")]
+    #[error("cross-origin requests are not allowed")]
     Origin,
 }
 

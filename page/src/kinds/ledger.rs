@@ -96,7 +96,7 @@ fn conditions(status: Option<&Status>) -> &[Condition] {
     status.map(|status| &*status.conditions).unwrap_or_default()
 }
 
-/// One range of addresses: `size` counts all of them, those too that are never given away, `usable` does not; both are
+/// One range of addresses: `size` counts all of them, those too that are never allocated, `usable` does not; both are
 /// texts, since the browser's numbers end at 2^53.
 #[derive(Serialize)]
 struct RangeRow {

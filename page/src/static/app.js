@@ -77,7 +77,7 @@ function mark(view) {
 }
 
 function tellState() {
-  const words = { connecting: "connecting…", live: "live", lost: "connection lost, trying again…" };
+  const words = { connecting: "connecting…", live: "live", lost: "connection lost, retrying…" };
   state.className = store.state;
   state.textContent = words[store.state];
 }
@@ -111,11 +111,11 @@ function signIn(why) {
       said.textContent = error.message;
     }
   };
-  set(main, h("div", { class: "card sign-in" }, h("h1", { tabindex: "-1" }, "Who looks?"),
-    h("p", null, "This page shows the Services of a cluster to those who may see them. Open it by the link that ", h("code", null, "lab"), " prints when it starts: it works once. Whoever has a kubeconfig of the lab gets another by ",
+  set(main, h("div", { class: "card sign-in" }, h("h1", { tabindex: "-1" }, "Sign in"),
+    h("p", null, "Open the single-use link that ", h("code", null, "lab"), " prints when it starts. To get another, run ",
       h("code", null, "kubectl get --raw /page/link"), "."),
-    h("p", null, "Or show a bearer token. It goes to this server alone, and the browser does not keep it."),
-    h("form", { class: "find wide", onsubmit: enter }, h("label", { for: "token" }, "Token"), input, h("button", { type: "submit" }, "Look")), said));
+    h("p", null, "Or enter a bearer token. It is sent only to this server and is not stored in the browser."),
+    h("form", { class: "find wide", onsubmit: enter }, h("label", { for: "token" }, "Token"), input, h("button", { type: "submit" }, "Sign in")), said));
   state.textContent = "";
   main.querySelector("h1").focus();
 }
@@ -130,7 +130,7 @@ async function redeem() {
 }
 
 async function begin() {
-  set(main, h("p", { class: "muted" }, "Reading…"));
+  set(main, h("p", { class: "muted" }, "Loading…"));
   try {
     await ask("reconciles?after=9007199254740991");
   } catch (error) {

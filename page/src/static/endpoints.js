@@ -3,6 +3,7 @@
 import { Cells } from "./cells.js";
 import { calmly, category, count, h, number, s, set } from "./dom.js";
 import { explainButton } from "./explain.js";
+import { finding, findingTag } from "./explained.js";
 import { List } from "./list.js";
 import { hintFlows, portsText, serviceProblem } from "./model.js";
 import { CONDITIONS, addressLinks, typeOf } from "./services.js";
@@ -32,7 +33,7 @@ export class ServiceView {
     this.flow = h("section", { class: "card", "aria-label": "Zones and hints" });
     this.grid = h("section", { class: "card", "aria-label": "Slices" });
     this.words = h("input", { type: "search", id: "filter-endpoints", autocomplete: "off", spellcheck: "false", placeholder: "address, pod, node, zone, condition", oninput: () => this.#table() });
-    this.list = new List(this.#columns(), { label: "Endpoints", empty: "There is no such endpoint.", height: 40, narrow: 104, class: "endpoints-list" });
+    this.list = new List(this.#columns(), { label: "Endpoints", empty: "No matching endpoints.", height: 40, narrow: 104, class: "endpoints-list" });
     const table = h("section", { class: "card", "aria-label": "Endpoints" }, h("div", { class: "head" }, h("h2", null, "Endpoints"), h("div", { class: "find" }, h("label", { for: this.words.id }, "Filter"), this.words)), this.list.element);
     this.status = h("p", { class: "muted", role: "status" });
     this.element = h("div", null, h("p", { class: "up" }, h("a", { href: "#/services" }, "All Services")), this.title, this.status, this.facts, this.flow, this.grid, table);
@@ -46,6 +47,7 @@ export class ServiceView {
 
   /** Whether this Service, one of its slices, or a node changed. */
   concerns(kinds) {
+    if (kinds.has("findings")) return JSON.stringify(this.store.findings(this.key)) !== this.drawnFindings;
     if (kinds.has("nodes")) return true;
     if (!kinds.has("services") && !kinds.has("endpointslices")) return false;
     return this.#stamp() !== this.stamp;
@@ -66,11 +68,11 @@ export class ServiceView {
   async #read() {
     const { key } = this;
     this.stamp = this.#stamp();
-    if (this.slices.length === 0) this.status.textContent = "Reading…";
+    if (this.slices.length === 0) this.status.textContent = "Loading…";
     try {
       const view = await ask(`service/${encodeURIComponent(this.ns)}/${encodeURIComponent(this.name)}`);
       if (this.key !== key) return;
-      this.status.textContent = view.object ? "" : "There is no such Service.";
+      this.status.textContent = view.object ? "" : "Service not found.";
       this.slices = view.slices;
       this.object = view.object;
       this.#render();
@@ -91,21 +93,23 @@ export class ServiceView {
   #drawFacts() {
     const service = this.store.rows.services.get(this.key);
     if (!service) {
-      set(this.facts, h("p", { class: "muted" }, "The Service is not there."));
+      set(this.facts, h("p", { class: "muted" }, "Service not found."));
       return;
     }
     const counts = CONDITIONS.map(({ name }) => this.endpoints.filter((endpoint) => endpoint.condition === name).length);
-    const problem = serviceProblem(service, { counts });
+    const findings = this.store.findings(this.key);
+    this.drawnFindings = JSON.stringify(findings);
+    const problem = this.store.checked ? null : serviceProblem(service, { counts });
     const fact = (name, value) => (value ? h("div", null, h("dt", null, name), h("dd", null, value)) : null);
     const nodes = (service.ports ?? []).filter((port) => port.node).map((port) => port.node);
     if (service.health) nodes.push(service.health);
-    const selector = service.selector ? Object.entries(service.selector).map(([name, value]) => h("code", null, `${name}=${value} `)) : "none: its endpoints are not the controller's";
-    set(this.facts, h("h2", { class: "visually-hidden" }, "The Service"), problem && h("p", { class: "problem" }, `This Service ${problem}.`), h("dl", { class: "facts" },
+    const selector = service.selector ? Object.entries(service.selector).map(([name, value]) => h("code", null, `${name}=${value} `)) : "none (endpoints are managed separately)";
+    set(this.facts, h("h2", { class: "visually-hidden" }, "The Service"), problem && h("p", null, findingTag(problem)), findings.map((found) => h("p", null, finding(found))), h("dl", { class: "facts" },
       fact("Type", typeOf(service)), fact("Cluster IPs", addressLinks(service).length ? h("span", { class: "mono" }, addressLinks(service)) : null),
       fact("Ports", portsText(service)), fact("Node ports", nodes.length ? nodes.map((port, at) => [at ? ", " : "", h("a", { class: "mono", href: `#/find/port/${port}` }, String(port))]) : null),
       fact("Selector", service.type === "ExternalName" ? null : selector), fact("External name", service.externalName), fact("Load balancer", service.ingress?.join(", ")),
       fact("External traffic", service.external && `${service.external}: a node without a ready endpoint drops it`), fact("Internal traffic", service.internal && `${service.internal}: a node without an endpoint drops it`),
-      fact("Traffic distribution", service.distribution), fact("Affinity", service.affinity), fact("Publishes", service.notReadyToo && "endpoints that are not ready, too")));
+      fact("Traffic distribution", service.distribution), fact("Affinity", service.affinity), fact("Publishes", service.notReadyToo && "not-ready addresses")));
   }
 
   #drawFlow() {
@@ -115,7 +119,7 @@ export class ServiceView {
     const flows = hintFlows(this.endpoints);
     const hinted = this.endpoints.filter((endpoint) => endpoint.zones?.length).length;
     const toNodes = this.endpoints.filter((endpoint) => endpoint.nodes?.length).length;
-    const said = hinted === 0 ? "No endpoint has a hint for a zone: traffic of every zone goes to all ready endpoints." : `${number(hinted)} of ${count(this.endpoints.length, "endpoint")} have hints: each arrow is how many endpoints of a zone get the traffic of another.`;
+    const said = hinted === 0 ? "No zone hints: traffic from every zone goes to all ready endpoints." : `${number(hinted)} of ${count(this.endpoints.length, "endpoint")} have hints. Each arrow shows how many endpoints receive a zone's traffic.`;
     set(this.flow, h("h2", null, "Zones and hints"), h("p", { class: "muted" }, said, toNodes ? ` ${number(toNodes)} have hints for nodes.` : ""), flows.length > 0
       ? h("div", { class: "beside" }, flowPicture(zones, flows, this.endpoints), flowTable(flows, this.zones))
       : h("p", { class: "tags" }, zones.map((zone) => [zoneTag(zone), h("span", { class: "muted" }, readyIn(zone, this.endpoints))])));
@@ -134,7 +138,7 @@ export class ServiceView {
   #sliceCard(slice, cursor) {
     const said = h("p", { class: "muted said" });
     const grid = new Cells({
-      label: `Endpoints of slice ${slice.name}`, hint: "Arrow keys choose an endpoint, Enter finds it in the table.",
+      label: `Endpoints of slice ${slice.name}`, hint: "Arrow keys select an endpoint, Enter finds it in the table.",
       cells: () => slice.endpoints.length, columns: (width) => Math.max(1, Math.floor(width / 26)), size: () => 26,
       paint: (context, cell, x, y, side, colours) => paintEndpoint(context, slice.endpoints[cell], this.zones, x, y, side, colours),
       describe: (cell) => describe(slice.endpoints[cell]), chosen: (cell) => { said.textContent = slice.endpoints[cell] ? describe(slice.endpoints[cell]) : "no endpoints"; },
@@ -172,7 +176,7 @@ export class ServiceView {
 
 function describe(endpoint) {
   const hints = [...(endpoint.zones ?? []), ...(endpoint.nodes ?? [])];
-  return [endpoint.address, LABELS[endpoint.condition], endpoint.target, endpoint.zone && `zone ${endpoint.zone}`, hints.length && `for traffic of ${hints.join(", ")}`].filter(Boolean).join(", ");
+  return [endpoint.address, LABELS[endpoint.condition], endpoint.target, endpoint.zone && `zone ${endpoint.zone}`, hints.length && `for traffic from ${hints.join(", ")}`].filter(Boolean).join(", ");
 }
 
 /** The colour is the zone, the filling is the condition, the letter says the zone again. */
@@ -220,10 +224,10 @@ function flowPicture(zones, flows, endpoints) {
   const height = top + zones.length * row;
   const y = (name) => top + zones.findIndex((zone) => zone.name === name) * row + 18;
   const most = Math.max(1, ...flows.map((flow) => flow.count));
-  const words = flows.map((flow) => `traffic of ${flow.to} to ${count(flow.count, "endpoint")} in ${flow.from || "no zone"}`).join("; ");
+  const words = flows.map((flow) => `traffic from ${flow.to} to ${count(flow.count, "endpoint")} in ${flow.from || "no zone"}`).join("; ");
   const picture = s("svg", { viewBox: `0 0 ${width} ${height}`, class: "flow", role: "img", "aria-label": words || "no hints" },
     s("defs", null, s("marker", { id: "arrow", viewBox: "0 0 8 8", refX: "7", refY: "4", markerWidth: "9", markerHeight: "9", markerUnits: "userSpaceOnUse", orient: "auto" }, s("path", { d: "M0 0 L8 4 L0 8 z" }))),
-    s("text", { x: 0, y: 12, class: "flow-head" }, "traffic of zone"), s("text", { x: width, y: 12, class: "flow-head end" }, "endpoints in zone"));
+    s("text", { x: 0, y: 12, class: "flow-head" }, "traffic from zone"), s("text", { x: width, y: 12, class: "flow-head end" }, "endpoints in zone"));
   // Arrows of one zone begin and end beside each other, in the order of the zones at their other ends.
   const order = (name) => zones.findIndex((zone) => zone.name === name);
   const placed = (mine, other, flow) => {
@@ -235,7 +239,7 @@ function flowPicture(zones, flows, endpoints) {
     const [from, to] = [placed("to", "from", flow), placed("from", "to", flow)];
     const zone = zones.find((one) => one.name === flow.from);
     picture.append(s("path", { d: `M224 ${from} C 310 ${from}, 340 ${to}, 444 ${to}`, class: `flow-arrow ${zone.colour}${flow.from === flow.to ? "" : " across"}`, "stroke-width": 1.5 + (5 * flow.count) / most, "marker-end": "url(#arrow)" },
-      s("title", null, `traffic of ${flow.to} to ${count(flow.count, "endpoint")} in ${flow.from}`)),
+      s("title", null, `traffic from ${flow.to} to ${count(flow.count, "endpoint")} in ${flow.from}`)),
     s("text", { x: 220, y: from + 4, class: "flow-count" }, number(flow.count)));
   }
   for (const zone of zones) {
@@ -258,6 +262,6 @@ function flowTable(flows, zones) {
   if (flows.length === 0) return null;
   const sorted = [...flows].sort((a, b) => (a.to + a.from < b.to + b.from ? -1 : 1));
   return h("details", { open: flows.length <= 9 }, h("summary", null, "The hints as a table"), h("table", null,
-    h("thead", null, h("tr", null, h("th", { scope: "col" }, "Traffic of"), h("th", { scope: "col" }, "goes to endpoints in"), h("th", { scope: "col" }, "Endpoints"))),
+    h("thead", null, h("tr", null, h("th", { scope: "col" }, "Traffic from"), h("th", { scope: "col" }, "goes to endpoints in"), h("th", { scope: "col" }, "Endpoints"))),
     h("tbody", null, sorted.map((flow) => h("tr", null, h("td", null, zoneTag(zones.get(flow.to))), h("td", null, flow.from ? zoneTag(zones.get(flow.from)) : "no zone"), h("td", null, number(flow.count)))))));
 }

@@ -52,13 +52,13 @@ class Drawer {
     this.told = told;
     set(this.title, `${NAMES[kind] ?? kind} `, h("span", { class: "mono" }, ns ? `${ns}/${name}` : name));
     set(this.content);
-    this.status.textContent = "Asking…";
+    this.status.textContent = "Loading…";
     if (!this.dialog.open) this.dialog.showModal();
     this.title.focus();
     try {
       const explained = await this.#explanation(kind, path);
       if (this.told !== told) return;
-      this.status.textContent = explained.why ? "" : "The object as it is:";
+      this.status.textContent = explained.why ? "" : "Stored object:";
       set(this.content, explained.why ? explanation(explained.why, tree) : tree(explained.object));
     } catch (error) {
       if (this.told === told) this.status.textContent = error.message;

@@ -13,9 +13,9 @@ export function explanation(value, tree) {
     value.message && h("p", { class: "lead" }, value.message),
     value.origin?.message && h("p", null, value.origin.message),
     value.frees && h("p", null, value.frees),
-    section("Worth knowing", value.findings, finding),
+    section("Findings", value.findings, finding),
     section("Pods", pods(value), podLine, value.counts && countsText(value.counts)),
-    section("Nearly selected", value.nearMisses, (miss) => [miss.message, ` (${miss.pods.first.join(", ")}${miss.pods.count > miss.pods.first.length ? ", …" : ""})`]),
+    section("Near misses", value.nearMisses, (miss) => [miss.message, ` (${miss.pods.first.join(", ")}${miss.pods.count > miss.pods.first.length ? ", …" : ""})`]),
     section("Addresses", objects(value.addresses), (one) => [h("strong", { class: "mono" }, one.address), ` ${one.origin.message}`]),
     section("Ports", objects(value.ports), portLine),
     section("Slices", objects(value.slices), sliceLine),
@@ -24,7 +24,7 @@ export function explanation(value, tree) {
     section("Traffic policies", value.trafficPolicies, (one) => one.message),
     section("Changes", value.changes, textOf),
     section("Events", value.events, textOf),
-    section("Cannot be known", value.unknown, textOf),
+    section("Unknown", value.unknown, textOf),
     Object.keys(rest).length > 0 && h("details", { open: !value.findings }, h("summary", null, "Facts"), tree(rest)),
   ].filter(Boolean);
 }
@@ -51,12 +51,18 @@ function section(title, list, line, note) {
     list.length > shown.length && h("p", { class: "muted" }, `and ${number(list.length - shown.length)} more`));
 }
 
-function finding({ severity, message }) {
-  return [h("span", { class: `tag ${severity === "Problem" ? "bad" : severity === "Warning" ? "warn" : ""}` }, severity), " ", message];
+/** A finding's code, colored by its severity. */
+export function findingTag({ severity, code, reason, message }) {
+  return h("span", { class: `tag ${{ Problem: "bad", Warning: "warn" }[severity] ?? ""}`, title: `${severity}: ${message}` }, h("span", { class: "visually-hidden" }, `${severity} `), code ?? reason ?? message);
+}
+
+/** A finding with its cause and fix. */
+export function finding(found) {
+  return [findingTag(found), " ", found.message, found.fix ? h("span", { class: "muted" }, ` Fix: ${found.fix}`) : ""];
 }
 
 function countsText({ selected, ready, notReady, leftOut }) {
-  return `${count(selected, "pod")} selected: ${number(ready)} ready, ${number(notReady)} not ready, ${number(leftOut)} left out`;
+  return `${count(selected, "pod")} selected: ${number(ready)} ready, ${number(notReady)} not ready, ${number(leftOut)} excluded`;
 }
 
 function podLine({ name, state, message, zone, families }) {
@@ -67,7 +73,7 @@ function podLine({ name, state, message, zone, families }) {
 }
 
 function portLine(port) {
-  const name = `${port.name ? `${port.name} ` : ""}${port.port}/${port.protocol}`;
+  const name = `${port.name ? `${port.name} ` : ""}${port.port}/${port.protocol}${port.targetPort ? ` -> ${port.targetPort}` : ""}`;
   const node = port.nodePort ? ` node port ${port.nodePort}` : "";
   return [h("strong", { class: "mono" }, name), node, port.origin?.message ? ` ${port.origin.message}` : ""];
 }

@@ -13,7 +13,7 @@ export class RangeMap {
     this.moved = moved;
     this.space = null;
     this.cells = new Cells({
-      label: "Map", hint: "Arrow keys choose a cell, Enter opens it, Escape goes back up, n and p go to the next and previous taken cell.",
+      label: "Map", hint: "Arrow keys select a cell, Enter opens it, Escape goes back up, n and p go to the next and previous allocated cell.",
       cells: () => this.view?.cells ?? 0,
       columns: (width) => this.#columns(width),
       size: (width, columns) => Math.max(5, Math.min(width / columns, 34)),
@@ -26,7 +26,7 @@ export class RangeMap {
       next: (cell, step) => this.#next(cell, step),
     });
     this.path = h("nav", { class: "path", "aria-label": "Part of the range" });
-    this.panel = h("section", { class: "panel", "aria-label": "Chosen cell" });
+    this.panel = h("section", { class: "panel", "aria-label": "Selected cell" });
     this.element = h("div", { class: "map" }, h("div", { class: "map-main" }, this.path, this.cells.element), this.panel);
   }
 
@@ -158,11 +158,11 @@ export class RangeMap {
     const taken = this.bins.counts[cell];
     if (to - from === 1n) {
       const holder = taken ? this.space.holders[this.bins.start[cell]] : null;
-      const what = holder ? ownersText(holder) : this.space.isUsable(from) ? "free" : "never given away";
+      const what = holder ? ownersText(holder) : this.space.isUsable(from) ? "free" : "never allocated";
       return `${this.space.nameOf(from)}: ${what}${where ? ` (${where})` : ""}`;
     }
     const some = taken ? `, first ${ownersText(this.space.holders[this.bins.start[cell]])}` : "";
-    return `${this.space.nameOf(from)} to ${this.space.nameOf(to - 1n)}: ${number(taken)} of ${number(to - from)} taken${some}${where ? ` (${where})` : ""}`;
+    return `${this.space.nameOf(from)} to ${this.space.nameOf(to - 1n)}: ${number(taken)} of ${number(to - from)} allocated${some}${where ? ` (${where})` : ""}`;
   }
 
   #notes(from, to) {
@@ -171,8 +171,8 @@ export class RangeMap {
     if (from < band.to && to > band.from) notes.push("lower band");
     for (const part of parts) if (from < part.to && to > part.from && !notes.includes(`pool ${part.name}`)) notes.push(`pool ${part.name}`);
     const kept = keptBetween(this.space, from, to);
-    if (to - from === 1n) for (const one of kept) notes.push(`kept for ${one.ns}/${one.name}`);
-    else if (kept.length > 0) notes.push(`${number(kept.length)} kept for single Services`);
+    if (to - from === 1n) for (const one of kept) notes.push(`reserved for ${one.ns}/${one.name}`);
+    else if (kept.length > 0) notes.push(`${number(kept.length)} reserved`);
     return notes;
   }
 
@@ -207,9 +207,9 @@ export class RangeMap {
     set(this.panel,
       h("h3", null, title),
       notes.length > 0 && h("p", { class: "tags" }, notes.map((note) => h("span", { class: "tag" }, note))),
-      !single && h("p", null, `${number(this.bins.counts[cell])} of ${number(to - from)} taken`),
+      !single && h("p", null, `${number(this.bins.counts[cell])} of ${number(to - from)} allocated`),
       !single && h("button", { type: "button", onclick: () => this.#open(cell) }, "Open this block"),
-      single && holders.length === 0 && h("p", { class: "muted" }, space.isUsable(from) ? "Free." : "Never given away."),
+      single && holders.length === 0 && h("p", { class: "muted" }, space.isUsable(from) ? "Free." : "Never allocated."),
       h("ul", { class: "holders" }, holders.map((holder) => holderItem(holder, space, single))),
       keptList(keptBetween(space, from, to), space),
       more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`));
@@ -224,7 +224,7 @@ function keptList(kept, space) {
     h("span", { class: "mono" }, space.nameOf(one.at)), " for ", objectLink("services", one.ns, one.name),
     h("span", { class: "muted" }, ` by pool ${one.pool}${until(one)}`))));
   const more = kept.length - items.length;
-  return [h("h4", null, "Kept"), h("ul", { class: "holders" }, items), more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`)];
+  return [h("h4", null, "Reserved"), h("ul", { class: "holders" }, items), more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`)];
 }
 
 function ownersText(holder) {
@@ -242,7 +242,7 @@ export function holderItem(holder, space, single) {
     owners.map((owner) => [objectLink(owner.of ? null : "services", owner.ns, owner.name), " "]),
     holder.detail && [h("span", { class: "muted" }, holder.detail), " "],
     holder.problem && h("p", { class: "problem" }, PROBLEMS[holder.problem]),
-    single && holder.created && h("p", { class: "muted" }, `taken ${age(holder.created)} ago`)),
+    single && holder.created && h("p", { class: "muted" }, `allocated ${age(holder.created)} ago`)),
   explainButton(kind, "", String(holder.value)));
 }
 
@@ -251,11 +251,11 @@ export function legend(space) {
   const parts = [...new Map(space.parts.map((part) => [part.name, part])).values()];
   const swatch = (name, ...text) => h("li", null, h("span", { class: `swatch ${name}`, "aria-hidden": "true" }), text);
   return h("ul", { class: "legend", "aria-label": "Colours of the map" },
-    swatch("density-0", "free"), h("li", null, [1, 2, 3, 4, 5].map((n) => h("span", { class: `swatch density-${n}`, "aria-hidden": "true" })), "taken: few to all"),
+    swatch("density-0", "free"), h("li", null, [1, 2, 3, 4, 5].map((n) => h("span", { class: `swatch density-${n}`, "aria-hidden": "true" })), "allocated: few to all"),
     space.band.to > space.band.from && swatch("band", "lower band: chosen automatically only when the rest is full"),
     parts.map((part) => swatch(category(part.n).colour, `pool ${part.name}`)),
-    space.kept.length > 0 && swatch("kept", "kept by a pool for one Service"),
-    swatch("problem-corner", "something is wrong"));
+    space.kept.length > 0 && swatch("kept", "reserved for a Service"),
+    swatch("problem-corner", "problem"));
 }
 
 /** A bar of how full a range is, and the numbers beside it. */
@@ -267,5 +267,5 @@ export function fillBar(space) {
   bar.firstChild.style.width = `max(${percent}%, ${use.taken > 0 ? 3 : 0}px)`;
   bar.classList.toggle("full", percent >= 90);
   const band = use.band > 0n ? `; lower band ${number(use.lower)} of ${number(use.band)}` : "";
-  return h("div", { class: "fill" }, bar, h("p", null, h("strong", null, number(use.taken)), ` of ${number(space.usable)} taken`, h("span", { class: "muted" }, band)));
+  return h("div", { class: "fill" }, bar, h("p", null, h("strong", null, number(use.taken)), ` of ${number(space.usable)} allocated`, h("span", { class: "muted" }, band)));
 }

@@ -69,10 +69,10 @@ export const keyOf = {
 
 /** What is wrong with a value, in words. */
 export const PROBLEMS = {
-  unowned: "no Service has it: it is recorded, and free in truth",
-  unrecorded: "a Service has it, and no object records it",
-  clash: "more than one Service has it, or another than the one recorded",
-  outside: "it lies outside of every range",
+  unowned: "leaked: allocated, but no Service uses it",
+  unrecorded: "used by a Service without an allocation record",
+  clash: "conflict: claimed by more than one Service",
+  outside: "outside every range",
 };
 
 /** The order of numbers: those that a double holds exactly are compared as such, which is ten times as fast. */
@@ -164,7 +164,7 @@ function reservations(pools, valueOf, size) {
   return kept.sort(byAt);
 }
 
-/** What is kept for single Services between two offsets of a space. */
+/** What is reserved between two offsets of a space. */
 export function keptBetween(space, from, to) {
   return space.kept.slice(lowerBound(space.kept, from), lowerBound(space.kept, to));
 }
@@ -292,18 +292,18 @@ export function endpointCounts(slices) {
   return all;
 }
 
-/** What a person should look at about a Service; null if nothing. */
+/** What the watched rows alone show to be wrong. It stands in until the server's findings arrive. */
 export function serviceProblem(service, endpoints) {
-  if (service.deleting) return "is being deleted";
-  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return "has no cluster IP yet";
-  if (!service.selector) return null;
-  if (!endpoints || endpoints.counts.every((n) => n === 0)) return "has no endpoints";
-  return endpoints.counts[0] === 0 ? "has no ready endpoint" : null;
+  if (service.deleting) return { severity: "Warning", message: "Terminating" };
+  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return { severity: "Problem", message: "No cluster IP" };
+  if (!service.selector || service.type === "ExternalName") return null;
+  if (!endpoints || endpoints.counts.every((n) => n === 0)) return { severity: "Problem", message: "No endpoints" };
+  return endpoints.counts[0] === 0 ? { severity: "Problem", message: "No ready endpoints" } : null;
 }
 
 /** A Service's ports in one line. */
 export function portsText(service) {
-  return (service.ports ?? []).map((port) => `${port.port}${port.node ? `:${port.node}` : ""}/${port.protocol}`).join(", ");
+  return (service.ports ?? []).map((port) => `${port.port}${port.node ? `:${port.node}` : ""}${port.protocol === "TCP" ? "" : `/${port.protocol}`} -> ${port.target ?? port.port}`).join(", ");
 }
 
 /** Services whose name, type, addresses or ports have all words of a search. */

@@ -13,14 +13,14 @@ const SUBJECTS = {
   addresses: {
     title: "Addresses", kind: "ipaddresses", noun: "address", nouns: "addresses", find: "Find an address",
     kinds: ["services", "ipaddresses", "servicecidrs", "servicepools"],
-    none: "There is no ServiceCIDR.",
+    none: "No ServiceCIDRs.",
     holders: (store) => store.derive("addressHolders", ["services", "ipaddresses"], (rows) => addressHolders(rows, store.has("ipaddresses"))),
     spaces: (store, holders, pools) => [...store.rows.servicecidrs.values()].flatMap((cidr) => cidr.ranges.map((range) => addressSpace(cidr.name, range, cidr, holders, pools))),
   },
   ports: {
     title: "Node ports", kind: "nodeports", noun: "port", nouns: "ports", find: "Find a port",
     kinds: ["services", "nodeports", "nodeportranges", "servicepools"],
-    none: "There is no range of node ports.",
+    none: "No node port ranges.",
     holders: (store) => store.derive("portHolders", ["services", "nodeports"], (rows) => portHolders(rows, store.has("nodeports"))),
     spaces: (store, holders, pools) => {
       const ranges = [...store.rows.nodeportranges.values()].sort((a, b) => a.first - b.first);
@@ -55,11 +55,11 @@ export class RangesView {
     this.cards = h("ul", { class: "cards", "aria-label": "Ranges" });
     this.legend = h("div");
     this.summary = h("p", { class: "muted" });
-    this.list = new List(this.#columns(), { label: `${this.subject.title} that are taken`, empty: "Nothing is taken.", height: 40, narrow: 78, class: "holders-list" });
+    this.list = new List(this.#columns(), { label: `${this.subject.title} in use`, empty: "No allocations.", height: 40, narrow: 78, class: "holders-list" });
     this.title = h("h2", null, "Map");
     this.tools = this.#tools();
     this.mapPart = h("section", { class: "card", "aria-label": "Map" }, h("div", { class: "head" }, this.title, this.tools), this.map.element, this.legend);
-    this.tablePart = h("section", { class: "card", "aria-label": "Table" }, h("div", { class: "head" }, h("h2", null, "All that is taken"), this.#filter()), this.list.element);
+    this.tablePart = h("section", { class: "card", "aria-label": "Table" }, h("div", { class: "head" }, h("h2", null, "Allocations"), this.#filter()), this.list.element);
     this.element = h("div", null, h("h1", { tabindex: "-1" }, this.subject.title), this.summary, this.cards, this.mapPart, this.tablePart);
     this.update = calmly(200, () => this.#render());
     this.words = "";
@@ -87,7 +87,7 @@ export class RangesView {
       event.preventDefault();
       const text = input.value.trim();
       const place = locate(this.store, this.name, text);
-      found.textContent = place || !text ? "" : `${text} is in none of the ranges`;
+      found.textContent = place || !text ? "" : `${text} is not in any range`;
       if (place) this.#go({ range: place.space.id, at: place.at });
     };
     return h("form", { class: "find", onsubmit: find }, h("label", { for: input.id }, this.subject.find), input, h("button", { type: "submit" }, "Find"), found);
@@ -99,7 +99,7 @@ export class RangesView {
       this.update();
     } });
     this.wrongOnly = h("input", { type: "checkbox", id: `wrong-${this.name}`, onchange: () => this.update() });
-    return h("div", { class: "find" }, h("label", { for: input.id }, "Filter"), input, this.wrongOnly, h("label", { for: this.wrongOnly.id }, "only what is wrong"));
+    return h("div", { class: "find" }, h("label", { for: input.id }, "Filter"), input, this.wrongOnly, h("label", { for: this.wrongOnly.id }, "problems only"));
   }
 
   #columns() {
@@ -109,7 +109,7 @@ export class RangesView {
         ? h("button", { type: "button", class: "link", "aria-label": `Show ${value} on the map`, onclick: () => this.#go({ range: space.id, at: offset }, true) }, String(value)) : String(value)] },
       { label: "Held by", sort: (row) => owners(row).map((owner) => `${owner.ns}/${owner.name}`)[0], cell: (row) => owners(row).map((owner) => [objectLink(owner.of ? null : "services", owner.ns, owner.name), " "]) },
       { label: "Range", cell: ({ space, detail }) => [space?.title ?? "none", detail ? h("span", { class: "muted" }, ` ${detail}`) : ""] },
-      { label: "State", sort: (row) => row.problem ?? "", cell: (row) => (row.problem ? h("span", { class: "problem" }, PROBLEMS[row.problem]) : h("span", { class: "muted" }, "in order")) },
+      { label: "State", sort: (row) => row.problem ?? "", cell: (row) => (row.problem ? h("span", { class: "problem" }, PROBLEMS[row.problem]) : h("span", { class: "muted" }, "OK")) },
       { label: "Why", class: "narrow", cell: ({ value }) => explainButton(this.subject.kind, "", String(value)) },
     ];
   }
@@ -136,14 +136,14 @@ export class RangesView {
 
   #sum(holders) {
     const wrong = holders.filter((holder) => holder.problem).length;
-    const reading = this.store.reading ? "Still reading. " : "";
-    set(this.summary, reading, `${count(holders.length, this.subject.noun, this.subject.nouns)} taken in ${count(this.spaces.length, "range")}`,
-      wrong > 0 ? h("span", { class: "problem" }, `; something is wrong with ${number(wrong)}`) : "; all in order", ".");
+    const reading = this.store.reading ? "Loading… " : "";
+    set(this.summary, reading, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
+      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "problem")}`) : "; no problems", ".");
   }
 
   #drawCards() {
     if (this.spaces.length === 0) {
-      set(this.cards, h("li", { class: "nothing" }, this.store.reading ? "Reading…" : this.subject.none));
+      set(this.cards, h("li", { class: "nothing" }, this.store.reading ? "Loading…" : this.subject.none));
       return;
     }
     const focused = [...this.cards.querySelectorAll("a,button")].indexOf(document.activeElement);
@@ -152,7 +152,7 @@ export class RangesView {
         h("a", { href: `#/${this.name}?${new URLSearchParams({ range: space.id })}`, class: "mono range", "aria-current": space === this.space ? "true" : null }, space.title),
         space.kind && explainButton(space.kind, "", space.object)),
       h("p", { class: "tags" }, h("span", { class: `tag ${space.state.word === "ready" ? "good" : "bad"}` }, space.state.word),
-        space.role && space.role !== "Dynamic" && h("span", { class: "tag" }, space.role), h("span", { class: "muted" }, space.object ?? "of the command line")),
+        space.role && space.role !== "Dynamic" && h("span", { class: "tag" }, space.role), h("span", { class: "muted" }, space.object ?? "from a flag")),
       space.state.why && h("p", { class: "problem" }, space.state.why),
       fillBar(space))));
     if (focused >= 0) this.cards.querySelectorAll("a,button")[focused]?.focus();

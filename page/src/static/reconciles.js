@@ -28,8 +28,8 @@ export class ReconcilesView {
     this.controller = h("select", { id: "controller-lines", onchange: () => this.#render() });
     this.pause = h("button", { type: "button", "aria-pressed": "false", onclick: () => this.#pause() }, "Pause");
     this.summary = h("p", { class: "muted" });
-    this.details = h("section", { class: "card", hidden: true, "aria-label": "Chosen line" });
-    this.list = new List(this.#columns(), { label: "Reconciles, newest first", empty: "The controllers have written nothing that is like this.", height: 40, narrow: 104, class: "lines-list" });
+    this.details = h("section", { class: "card", hidden: true, "aria-label": "Selected line" });
+    this.list = new List(this.#columns(), { label: "Reconciles, newest first", empty: "No matching reconciles.", height: 46, narrow: 140, class: "lines-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Reconciles"), this.summary,
       h("section", { class: "card", "aria-label": "Lines" },
         h("div", { class: "find wide" }, h("label", { for: this.words.id }, "Search"), this.words, h("label", { for: this.controller.id }, "Controller"), this.controller, this.pause),
@@ -66,8 +66,8 @@ export class ReconcilesView {
     return [
       { label: "Time", class: "mono", cell: ({ line }) => h("button", { type: "button", class: "link", "aria-label": `Details of the line of ${clock.format(line.at)}`, onclick: () => this.#open(line) }, clock.format(line.at)) },
       { label: "Object", class: "wide", cell: ({ object }) => (object ? objectLink(object.kind, object.ns, object.name) : "") },
-      { label: "What", class: "wide", cell: ({ line }) => [line.level === "INFO" ? "" : h("span", { class: "problem" }, `${line.level} `), line.fields.decision ?? line.fields.message ?? ""] },
-      { label: "Trigger", cell: ({ line }) => line.fields.trigger ?? "" },
+      { label: "Decision", class: "wide two-lines", cell: ({ line }) => [line.level === "INFO" ? "" : h("span", { class: "problem" }, `${line.level} `), line.fields.decision ?? line.fields.message ?? ""] },
+      { label: "Trigger", class: "two-lines", cell: ({ line }) => h("span", { title: line.fields.trigger ?? "" }, line.fields.trigger ?? "") },
       { label: "Controller", cell: ({ line }) => h("span", { class: "muted" }, (line.fields.controller ?? "").replace(/-controller$/, "")) },
       { label: "Why", class: "narrow", cell: ({ object }) => (object?.kind ? explainButton(object.kind, object.ns, object.name) : "") },
     ];

@@ -2,6 +2,7 @@
 
 import { calmly, count, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
+import { findingTag } from "./explained.js";
 import { List } from "./list.js";
 import { endpointCounts, portsText, searchText, serviceProblem } from "./model.js";
 
@@ -21,7 +22,7 @@ export function typeOf(service) {
 /** How many endpoints are in which condition, as a bar and in words. */
 export function endpointBar(endpoints) {
   const total = endpoints ? endpoints.counts.reduce((sum, n) => sum + n, 0) : 0;
-  if (total === 0) return h("span", { class: "muted" }, "none");
+  if (total === 0) return h("span", { class: "muted" }, "No endpoints");
   const parts = CONDITIONS.map(({ name }, at) => {
     const part = h("span", { class: `condition-${name}` });
     part.style.flexGrow = endpoints.counts[at];
@@ -39,10 +40,10 @@ export class ServicesView {
     this.type = h("select", { id: "type-services", onchange: () => this.#filtered() }, h("option", { value: "" }, "all"), TYPES.map((type) => h("option", { value: type }, type)));
     this.wrong = h("input", { type: "checkbox", id: "wrong-services", onchange: () => this.#filtered() });
     this.summary = h("p", { class: "muted", role: "status" });
-    this.list = new List(this.#columns(), { label: "Services", empty: "No Service is like this.", height: 44, narrow: 104, class: "services-list" });
+    this.list = new List(this.#columns(), { label: "Services", empty: "No matching Services.", height: 44, narrow: 128, class: "services-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Services"), this.summary,
       h("section", { class: "card", "aria-label": "All Services" },
-        h("div", { class: "find wide" }, h("label", { for: this.words.id }, "Search"), this.words, h("label", { for: this.type.id }, "Type"), this.type, this.wrong, h("label", { for: this.wrong.id }, "only what needs a look")),
+        h("div", { class: "find wide" }, h("label", { for: this.words.id }, "Search"), this.words, h("label", { for: this.type.id }, "Type"), this.type, this.wrong, h("label", { for: this.wrong.id }, "with findings only")),
         this.list.element));
     this.update = calmly(200, () => this.#render());
   }
@@ -52,7 +53,7 @@ export class ServicesView {
   }
 
   concerns(kinds) {
-    return kinds.has("services") || kinds.has("endpointslices");
+    return kinds.has("services") || kinds.has("endpointslices") || kinds.has("findings");
   }
 
   show(route) {
@@ -79,7 +80,8 @@ export class ServicesView {
       { label: "Type", sort: (row) => typeOf(row.service), cell: ({ service }) => typeOf(service) },
       { label: "Cluster IPs", class: "mono", sort: (row) => row.service.ips?.[0] ?? "", cell: ({ service }) => addressLinks(service) },
       { label: "Ports", class: "mono", cell: ({ service }) => portsText(service) || service.externalName || "" },
-      { label: "Endpoints", sort: ready, cell: ({ endpoints, problem }) => [endpointBar(endpoints), problem && h("span", { class: "problem" }, ` ${problem}`)] },
+      { label: "Endpoints", sort: ready, cell: ({ endpoints }) => endpointBar(endpoints) },
+      { label: "Status", sort: ({ problem }) => problem?.severity ?? "~", cell: ({ problem }) => (problem ? findingTag(problem) : "") },
       { label: "Why", class: "narrow", cell: ({ service }) => explainButton("services", service.ns, service.name) },
     ];
   }
@@ -92,7 +94,7 @@ export class ServicesView {
     let wrong = 0;
     for (const [key, service] of this.store.rows.services) {
       const of = endpoints.get(key);
-      const problem = serviceProblem(service, of);
+      const problem = this.store.findings(key)[0] ?? (this.store.checked ? null : serviceProblem(service, of));
       if (problem) wrong += 1;
       if (this.wrong.checked && !problem) continue;
       if (this.type.value && typeOf(service) !== this.type.value) continue;
@@ -101,7 +103,7 @@ export class ServicesView {
     rows.sort((a, b) => (a.key < b.key ? -1 : 1));
     const all = this.store.rows.services.size;
     const shown = rows.length === all ? "" : `${number(rows.length)} shown of `;
-    set(this.summary, this.store.reading ? "Still reading. " : "", `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} need a look`) : "", ".");
+    set(this.summary, this.store.reading ? "Loading… " : "", `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
     this.list.show(rows);
   }
 }

@@ -4,14 +4,16 @@ import { keyOf } from "./model.js";
 
 const KINDS = Object.keys(keyOf);
 const MOST_LINES = 5000;
+/** Findings also depend on kinds that are not watched, so they expire after this many milliseconds. */
+const FINDINGS_LIFETIME = 60000;
 
 /** Asks the server for JSON; throws an error with its words and the status. */
 export async function ask(path, headers) {
   const response = await fetch(path, { headers, cache: "no-store" });
   if (response.status === 204) return null;
-  const body = await response.json().catch(() => ({ error: `the server answered ${response.status}` }));
+  const body = await response.json().catch(() => ({ error: `the server returned ${response.status}` }));
   if (response.ok) return body;
-  throw Object.assign(new Error(body.error ?? `the server answered ${response.status}`), { status: response.status });
+  throw Object.assign(new Error(body.error ?? `the server returned ${response.status}`), { status: response.status });
 }
 
 /** All rows, kept up to date. Says `change` (with the kinds), `lines`, `state` and `signedout`. */
@@ -29,6 +31,12 @@ export class Store extends EventTarget {
   #early = null;
   #derived = new Map();
   #retry = 1000;
+  #findings = new Map();
+  #stale = true;
+  #checking = false;
+  #expiry = null;
+  findingsError = null;
+  checked = false;
 
   /** Begins to follow the server; first reads all. */
   start() {
@@ -51,6 +59,34 @@ export class Store extends EventTarget {
     const value = make(this.rows);
     this.#derived.set(name, { kinds, value });
     return value;
+  }
+
+  /** The problems and warnings of a Service, worst first. Starts a new check if the last one is out of date. */
+  findings(key) {
+    if (this.#stale && !this.#checking && this.about.explains) this.#check();
+    return this.#findings.get(key) ?? [];
+  }
+
+  async #check() {
+    [this.#stale, this.#checking] = [false, true];
+    clearTimeout(this.#expiry);
+    const byService = new Map();
+    try {
+      for (const finding of (await ask("findings")).findings) {
+        const key = `${finding.namespace}/${finding.name}`;
+        if (finding.kind === "Service" && finding.severity !== "Note") byService.set(key, [...(byService.get(key) ?? []), finding]);
+      }
+      this.findingsError = null;
+    } catch (error) {
+      this.findingsError = error.message;
+    }
+    this.checked = this.findingsError === null;
+    [this.#findings, this.#checking] = [byService, false];
+    this.#expiry = setTimeout(() => {
+      this.#stale = true;
+      this.#changed(["findings"]);
+    }, FINDINGS_LIFETIME);
+    this.#changed(["findings"]);
   }
 
   /** Whether the objects of a kind are there to be compared with. */
@@ -132,6 +168,7 @@ export class Store extends EventTarget {
   }
 
   #changed(kinds) {
+    if (!kinds.includes("findings")) this.#stale = true;
     for (const [name, derived] of this.#derived) if (derived.kinds.some((kind) => kinds.includes(kind))) this.#derived.delete(name);
     this.dispatchEvent(new CustomEvent("change", { detail: new Set(kinds) }));
   }

@@ -164,10 +164,10 @@ async fn a_server_and_a_dump_of_it_are_explained_alike() {
     let text = asked(&[], live).await.out;
     for words in [
         &format!("Service {shop}: NodePort, IPv4, selector app=shop,tier=front"),
-        "PODS: 2 selected, 1 ready, 1 not ready, 0 left out",
-        "its readiness gate example.com/lb is not True",
-        "1 pod, OneLabelOff: they have tier=back, and the selector wants tier=front: other",
-        "taken by NodePort 30080",
+        "PODS: 2 selected, 1 ready, 1 not ready, 0 excluded",
+        "readiness gate example.com/lb is not True",
+        "1 pod, OneLabelOff: labeled tier=back instead of tier=front: other",
+        "recorded in NodePort 30080",
     ] {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }
@@ -205,12 +205,7 @@ async fn all_that_labels_select_is_explained() {
         assert!(text.starts_with(&format!("Service {namespace}/shop: NodePort")), "{text}");
         let none = asked(&["svc", "-l", "team=c"], place).await;
         assert_eq!(none.code, Some(1));
-        assert!(
-            none.err.contains("no Service in namespace")
-                && none.err.contains("has labels that the selector selects"),
-            "{}",
-            none.err
-        );
+        assert!(none.err.contains("no matching Services found in namespace"), "{}", none.err);
     }
     beside.stop().await.unwrap();
 }
@@ -224,7 +219,7 @@ async fn what_cannot_be_explained_is_said() {
     let service =
         "apiVersion: v1\nkind: Service\nmetadata: {name: hello, namespace: demo}\nspec: {selector: {a: b}}\n";
     for (text, words) in [
-        (service, "there is no Service demo/helo; is it hello?"),
+        (service, "Service demo/helo not found; did you mean hello?"),
         ("apiVersion: v1\nitems:\n- apiVersion: v1\n  kind: Pod\n", "it ends in the middle of an object"),
         (
             "{\"kind\":\"PodList\",\"apiVersion\":\"v1\",\"items\":[{\"meta",

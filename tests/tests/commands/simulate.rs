@@ -62,13 +62,13 @@ async fn manifests_and_a_drained_node_are_simulated() {
     let text = simulate(MANIFESTS, &arguments).await.unwrap();
     for words in [
         "Create EndpointSlice default/shop-sim",
-        "make it with 4 endpoints",
-        "note: no Node is known: 3 are made up, in as many zones",
-        "note: no Pod is known: 4 ready ones are made up for shop",
+        "create with 4 endpoints",
+        "note: the input has no Nodes; simulating 3 in 3 zones",
+        "note: simulating 4 ready pods for shop",
         "node node-1 drained: its pods terminate: 2 writes (1 EndpointSlice, 1 Endpoints)",
-        "ready is true and should be false; terminating is false and should be true",
+        "ready: true -> false; terminating: false -> true",
         "Service default/shop: spec.trafficDistribution = \"PreferSameZone\": 1 write (1 EndpointSlice)",
-        "its hints should be others",
+        "hints change",
     ] {
         assert!(text.contains(words), "{words:?} is not in\n{text}");
     }
@@ -84,18 +84,10 @@ async fn manifests_and_a_drained_node_are_simulated() {
 #[tokio::test]
 async fn what_cannot_be_simulated_is_said() {
     for (objects, arguments, words) in [
-        ("", &[][..], "give objects with -f FILE"),
-        (
-            "kind: Secret\napiVersion: v1\nmetadata: {name: a}\n",
-            &["-f", "-"],
-            "there is no Service in what was read",
-        ),
-        (
-            "kind: Service\napiVersion: v1\nmetadata: {name: a}\nspec: 7\n",
-            &["-f", "-"],
-            "Service \"a\": ",
-        ),
-        (MANIFESTS, &["-f", "-", "--set", "pod.a=b"], "is no edit"),
+        ("", &[][..], "use -f FILE"),
+        ("kind: Secret\napiVersion: v1\nmetadata: {name: a}\n", &["-f", "-"], "the input has no Services"),
+        ("kind: Service\napiVersion: v1\nmetadata: {name: a}\nspec: 7\n", &["-f", "-"], "Service \"a\": "),
+        (MANIFESTS, &["-f", "-", "--set", "pod.a=b"], "is not a known key"),
     ] {
         let said = simulate(objects, arguments).await.unwrap_err();
         assert!(said.contains(words), "{words:?} is not in {said}");

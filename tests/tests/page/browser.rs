@@ -105,10 +105,10 @@ async fn a_person_looks_at_addresses_and_ports() {
     let [x, y] = [0, 1].map(|n| at[n].as_f64().unwrap_or_default().round());
     #[allow(clippy::cast_possible_truncation)] // a window is some thousand points wide
     looker.browser.point(x as i64, y as i64, false).await.unwrap();
-    looker.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 taken')").await;
+    looker.until("!document.querySelector('.tip').hidden && document.querySelector('.tip').textContent.startsWith('10.96.0.0 to 10.96.1.255: 2 of 512 allocated')").await;
     // An address that is taken while somebody looks.
     looker.create("late", &json!({"clusterIP": "10.96.0.99", "ports": [{"port": 80}]})).await;
-    looker.until("document.querySelector('main p').textContent.startsWith('3 addresses taken')").await;
+    looker.until("document.querySelector('main p').textContent.startsWith('3 addresses allocated')").await;
     looker.browser.look(1400, 1000, true).await.unwrap();
     looker.picture("addresses-dark").await;
     looker.go("#/find/port/30080").await;
@@ -151,7 +151,7 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
     looker.until("document.querySelectorAll('.flow-arrow').length === 3").await;
     looker.until("document.querySelector('.slice').textContent.includes('6 endpoints')").await;
     let said = looker.value("document.querySelector('.flow').getAttribute('aria-label')").await;
-    assert!(said.as_str().unwrap().contains("traffic of a to 2 endpoints in a"), "{said}");
+    assert!(said.as_str().unwrap().contains("traffic from a to 2 endpoints in a"), "{said}");
     looker.picture("service-light").await;
     looker.browser.look(390, 844, true).await.unwrap();
     looker.picture("service-narrow-dark").await;
@@ -171,7 +171,9 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
     looker.picture("reconciles-light").await;
     looker.browser.run("document.querySelector('.lines-list .list-body button').click()").await.unwrap();
     looker
-        .until("document.querySelector('[aria-label=\"Chosen line\"]').textContent.includes('endpointslice')")
+        .until(
+            "document.querySelector('[aria-label=\"Selected line\"]').textContent.includes('endpointslice')",
+        )
         .await;
     looker.end().await;
 }
@@ -191,20 +193,20 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
     looker.open().await;
     looker.go("#/find/address/10.96.4.9").await;
     looker
-        .until(&format!("{PANEL}.includes('kept for default/bank') && {PANEL}.includes('by pool banks')"))
+        .until(&format!("{PANEL}.includes('reserved for default/bank') && {PANEL}.includes('by pool banks')"))
         .await;
-    looker
-        .until("document.querySelector('.legend').textContent.includes('kept by a pool for one Service')")
-        .await;
+    looker.until("document.querySelector('.legend').textContent.includes('reserved for a Service')").await;
     looker.picture("kept-light").await;
     // One that is over is none.
     looker.browser.run("document.querySelector('.cells').focus()").await.unwrap();
     looker.browser.press(&["ArrowRight"]).await.unwrap();
-    looker.until(&format!("{PANEL}.includes('10.96.4.10') && !{PANEL}.includes('kept for')")).await;
+    looker.until(&format!("{PANEL}.includes('10.96.4.10') && !{PANEL}.includes('reserved for')")).await;
     looker.browser.press(&["Escape"]).await.unwrap();
     looker.until("document.querySelector('.cells [aria-live]') && document.querySelectorAll('.path li').length === 1").await;
     looker.go("#/find/port/30111").await;
-    looker.until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('kept for default/bank')")).await;
+    looker
+        .until(&format!("{PANEL}.includes('30111') && {PANEL}.includes('reserved for default/bank')"))
+        .await;
     looker.browser.look(1400, 1000, true).await.unwrap();
     looker.picture("kept-dark").await;
     looker.end().await;
@@ -215,7 +217,7 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
 async fn who_has_no_session_is_asked_for_a_token() {
     let looker = Looker::start(&[]).await;
     looker.browser.open(&format!("{}/page/", looker.lab.server.target.url())).await.unwrap();
-    looker.until("document.querySelector('h1')?.textContent === 'Who looks?'").await;
+    looker.until("document.querySelector('h1')?.textContent === 'Sign in'").await;
     looker.picture("sign-in-light").await;
     looker.browser.run("document.querySelector('#token').focus()").await.unwrap();
     let token = looker.lab.server.target.token.clone().unwrap();
@@ -293,5 +295,28 @@ async fn the_arithmetic_of_the_browser() {
         return m.addressHolders(rows, true).map((holder) => holder.problem); })()";
     let expected = json!([null, "unrecorded", "clash", "unowned", "clash"]);
     assert_eq!(looker.browser.run(&model(wrong)).await.unwrap(), expected);
+    looker.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn a_service_with_ready_pods_and_no_target_port_is_flagged_until_it_is_fixed() {
+    const LIST: &str = "document.querySelector('.services-list .list-body')?.textContent";
+    let looker = Looker::start(&["--nodes=1"]).await;
+    looker
+        .create("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]}))
+        .await;
+    let pod = json!({"metadata": {"name": "web", "labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
+    looker.lab.client.call("POST", "/api/v1/namespaces/default/pods", &pod).await.unwrap();
+    looker.open().await;
+    looker.go("#/services?search=web").await;
+    looker
+        .until(&format!("['1/1', '80 -> http', 'NamedPortMissing'].every((text) => {LIST}?.includes(text))"))
+        .await;
+    let fixed = service("web", &json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}));
+    looker.lab.client.call("PUT", &format!("{SERVICES}/web"), &fixed).await.unwrap();
+    looker
+        .until(&format!("{LIST}.includes('80 -> 80') && !document.querySelector('.services-list .tag')"))
+        .await;
     looker.end().await;
 }

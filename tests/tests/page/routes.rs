@@ -178,7 +178,7 @@ async fn what_happens_is_told_as_it_happens() {
     assert_eq!(why["holding"], "Held", "{why}");
     let (code, why) = lab.client.get("/page/explain/service/default/wed").await.unwrap();
     assert_eq!(code, 404);
-    assert!(why["error"].as_str().unwrap().contains("is it web?"), "{why}");
+    assert!(why["error"].as_str().unwrap().contains("did you mean web?"), "{why}");
 
     lab.client.call("DELETE", &format!("{SERVICES}/web"), &Value::Null).await.unwrap();
     events.until("changes", |told| told["gone"]["services"] == json!(["default/web"])).await;

@@ -7,11 +7,13 @@ use jiff::Timestamp;
 use kube::Client;
 use serde::Serialize;
 use serde_json::Value;
+use service_controllers::check::{Scope, check};
 use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
+use service_controllers::input::Input;
 use service_page::{Explainer, Later, Refused};
 use tokio::{runtime::Handle, sync::Semaphore, task::spawn_blocking};
 
-use super::{ExplainError, load, missing};
+use super::{ExplainError, load, missing, qualified};
 
 /// So many explanations are made at once; others wait.
 const AT_ONCE: usize = 2;
@@ -28,6 +30,32 @@ impl Explains {
     pub(crate) fn new(client: Client, max_endpoints_per_slice: usize) -> Self {
         Self { client, max_endpoints_per_slice, places: Semaphore::new(AT_ONCE) }
     }
+
+    async fn answer(&self, subject: Subject) -> Result<Value, Refused> {
+        let question = Question {
+            max_endpoints_per_slice: self.max_endpoints_per_slice,
+            now: Timestamp::now().as_second(),
+        };
+        let (client, handle) = (self.client.clone(), Handle::current());
+        // It is never closed.
+        let _place = self.places.acquire().await;
+        let explaining = spawn_blocking(move || {
+            let input = if subject == Subject::All {
+                let mut input = Input::new(Snapshot::of_server(subject), "default");
+                handle.block_on(load::whole_cluster(&client, &mut input))?;
+                input
+            } else {
+                handle.block_on(load::from_server(&client, subject))?
+            };
+            found(&input.finish(question.now), &question)
+        });
+        match explaining.await {
+            Ok(explained) => explained.map_err(|error| refused(&error)),
+            Err(error) => {
+                Err(Refused { status: StatusCode::INTERNAL_SERVER_ERROR, message: error.to_string() })
+            }
+        }
+    }
 }
 
 impl Explainer for Explains {
@@ -40,26 +68,14 @@ impl Explainer for Explains {
         Box::pin(async move {
             let subject = subject(kind, namespace, name).ok_or_else(|| Refused {
                 status: StatusCode::BAD_REQUEST,
-                message: format!("{kind} {name:?} is nothing that can be explained"),
+                message: format!("cannot explain {kind} {name:?}"),
             })?;
-            let question = Question {
-                max_endpoints_per_slice: self.max_endpoints_per_slice,
-                now: Timestamp::now().as_second(),
-            };
-            let (client, handle) = (self.client.clone(), Handle::current());
-            // It is never closed.
-            let _place = self.places.acquire().await;
-            let explaining = spawn_blocking(move || {
-                let snapshot = handle.block_on(load::from_server(&client, subject))?;
-                found(&snapshot, &question)
-            });
-            match explaining.await {
-                Ok(explained) => explained.map_err(|error| refused(&error)),
-                Err(error) => {
-                    Err(Refused { status: StatusCode::INTERNAL_SERVER_ERROR, message: error.to_string() })
-                }
-            }
+            self.answer(subject).await
         })
+    }
+
+    fn check(&self) -> Later<'_, Result<Value, Refused>> {
+        Box::pin(self.answer(Subject::All))
     }
 }
 
@@ -93,16 +109,30 @@ fn found(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError
             (json(found), Kind::EndpointSlice, format!("{namespace}/{name}"))
         }
         Subject::Address(ip) => {
-            (json(Some(explain::address(snapshot, *ip))), Kind::IpAddress, ip.to_string())
+            let found = explain::address(snapshot, *ip);
+            (
+                Some(qualified(&found, found.holding.is_certain(&found.unknown))),
+                Kind::IpAddress,
+                ip.to_string(),
+            )
         }
         Subject::NodePort(port) => {
-            (json(Some(explain::node_port(snapshot, *port))), Kind::NodePort, port.to_string())
+            let found = explain::node_port(snapshot, *port);
+            (
+                Some(qualified(&found, found.holding.is_certain(&found.unknown))),
+                Kind::NodePort,
+                port.to_string(),
+            )
         }
         Subject::Cidr(name) => {
             (json(explain::cidr(snapshot, name, question)), Kind::ServiceCidr, name.clone())
         }
-        // The page asks for one thing at a time.
-        Subject::Selected { .. } | Subject::All => (None, Kind::Service, String::new()),
+        Subject::All => (
+            json(snapshot.knows(Kind::Service).then(|| check(snapshot, &Scope::default(), question))),
+            Kind::Service,
+            "list".to_owned(),
+        ),
+        Subject::Selected { .. } => (None, Kind::Service, String::new()),
     };
     value.ok_or_else(|| missing(snapshot, kind, &what, explain::near_names(snapshot, subject)))
 }
@@ -113,7 +143,9 @@ fn json(found: Option<impl Serialize>) -> Option<Value> {
 
 fn refused(error: &ExplainError) -> Refused {
     let status = match error {
-        ExplainError::Subject(_) | ExplainError::Dump(_) => StatusCode::BAD_REQUEST,
+        ExplainError::Subject(_) | ExplainError::AllNamespaces | ExplainError::Dump(_) => {
+            StatusCode::BAD_REQUEST
+        }
         ExplainError::NotFound { .. } | ExplainError::NoneSelected { .. } => StatusCode::NOT_FOUND,
         ExplainError::Unknown { .. } => StatusCode::FORBIDDEN,
         ExplainError::Fetch(_) => StatusCode::BAD_GATEWAY,
@@ -141,6 +173,6 @@ mod tests {
         let near = vec!["demo/hello".to_owned()];
         let said = refused(&ExplainError::NotFound { what: "Service demo/helo".to_owned(), near });
         assert_eq!(said.status, StatusCode::NOT_FOUND);
-        assert_eq!(said.message, "there is no Service demo/helo; is it demo/hello?");
+        assert_eq!(said.message, "Service demo/helo not found; did you mean demo/hello?");
     }
 }

@@ -1,38 +1,93 @@
-//! What an explanation needs to know, from a server or from files.
+//! Loads the objects for `check`, `explain`, `simulate` and the web UI, from files or from a server.
 //!
-//! Owns which requests are made: one for each kind, in the namespace where that is enough.
+//! Each kind is listed once, in one namespace where that is enough. A kind that is forbidden is recorded as unknown.
 
 use std::path::PathBuf;
 
 use futures::future::try_join_all;
 use kube::Client;
 use parking_lot::Mutex;
+use service_client::source::{self, Query};
 use service_controllers::explain::{Kind, Snapshot, Subject};
+use service_controllers::input::{Input, Object};
 
-use crate::objects::dump::{self, DumpError};
+use crate::objects::Item;
+use crate::objects::dump::{self, DumpError, Summary};
 use crate::objects::live::{FetchError, Fetched, Want, fetch};
 use crate::progress::Progress;
 
-/// So many pods of other namespaces are looked at.
+/// The most pods fetched from other namespaces for a selector that matches nothing.
 const ELSEWHERE: usize = 200;
-/// Among so many names is looked for a near one.
+/// The most selectors that are tried in other namespaces.
+const SEARCHES: usize = 20;
+/// The most names searched for a suggestion.
 const NAMES: usize = 5000;
 
-/// The objects of files.
-pub(super) fn from_files(subject: Subject, files: &[PathBuf]) -> Result<Snapshot, DumpError> {
-    let mut snapshot = Snapshot::new(subject);
-    let mut sink = |item: crate::objects::Item<'_>| match Kind::named(item.group, item.kind) {
-        Some(kind) => snapshot.add(kind, item.json),
-        None => Ok(()),
-    };
-    dump::read(files, &mut sink)?;
-    for kind in Kind::ALL.into_iter().filter(|kind| wanted(snapshot.subject(), *kind)).collect::<Vec<_>>() {
-        if !snapshot.knows(kind) {
-            snapshot.miss(kind, format!("the dump has no {}", kind.resource()));
+/// API group, kind and resource.
+type Resource = (&'static str, &'static str, &'static str);
+
+const RELATED: [Resource; 5] = [
+    ("apps", "Deployment", "deployments"),
+    ("apps", "StatefulSet", "statefulsets"),
+    ("apps", "DaemonSet", "daemonsets"),
+    ("networking.k8s.io", "Ingress", "ingresses"),
+    ("networking.k8s.io", "NetworkPolicy", "networkpolicies"),
+];
+
+type Added = Result<(), serde_json::Error>;
+
+/// Where loaded objects go.
+pub(in crate::cmd) trait Target {
+    fn input(&mut self) -> &mut Input;
+    fn put(&mut self, object: Object<'_>) -> Added;
+}
+
+impl Target for Input {
+    fn input(&mut self) -> &mut Input {
+        self
+    }
+
+    fn put(&mut self, object: Object<'_>) -> Added {
+        self.add(object)
+    }
+}
+
+/// Passes each object of the files to `sink`, with its location.
+pub(in crate::cmd) fn read(
+    files: &[PathBuf],
+    sink: &mut dyn FnMut(Object<'_>) -> Added,
+) -> Result<Summary, DumpError> {
+    dump::read_all(files, &mut |item| {
+        sink(
+            Object::new(item.group, item.kind, item.json)
+                .at(item.file, item.line, &|field| item.line_of(field)),
+        )
+    })
+}
+
+/// Reads files that stand for a whole cluster.
+pub(in crate::cmd) fn from_files(
+    snapshot: Snapshot,
+    namespace: &str,
+    files: &[PathBuf],
+) -> Result<Input, DumpError> {
+    let mut input = Input::new(snapshot, namespace);
+    add_files(&mut input, files)?;
+    Ok(input)
+}
+
+pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> Result<(), DumpError> {
+    let summary = read(files, &mut |object| target.put(object))?;
+    let input = target.input();
+    for kind in Kind::ALL {
+        // An empty list says that the cluster has no such objects. A manifest says nothing about the cluster.
+        if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
+            input.snapshot().know(kind);
+        } else if wanted(input.snapshot().subject(), kind) {
+            input.snapshot().miss(kind, format!("the input has no {}", kind.resource()));
         }
     }
-    snapshot.settle();
-    Ok(snapshot)
+    Ok(())
 }
 
 /// Whether objects of a kind say anything about what is asked.
@@ -55,54 +110,166 @@ fn wanted(subject: &Subject, kind: Kind) -> bool {
     }
 }
 
-/// The objects of a server.
-pub(super) async fn from_server(client: &Client, subject: Subject) -> Result<Snapshot, FetchError> {
-    let first = requests(&subject);
-    let snapshot = Mutex::new(Snapshot::of_server(subject));
-    let asker = Asker { client, snapshot: &snapshot, progress: Progress::new("objects listed") };
-    asker.ask(first).await?;
-    let (second, elsewhere) = more(&snapshot.lock());
-    asker.ask(second).await?;
-    // What is not allowed here is not needed: it is about a mistake that may have been made.
-    for want in elsewhere {
-        asker.ask_quietly(&want).await?;
+/// Loads what an explanation of `subject` needs.
+pub(super) async fn from_server(client: &Client, subject: Subject) -> Result<Input, FetchError> {
+    let mut input = Input::new(Snapshot::of_server(subject.clone()), "default");
+    input.snapshot().keep_service_details();
+    let loader = Loader::new(client, &mut input);
+    loader.load(requests(&subject)).await?;
+    if matches!(
+        subject,
+        Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } | Subject::All
+    ) {
+        loader.related(subject.namespace()).await?;
+        let (required, hints) = loader.settled(more);
+        loader.load(required).await?;
+        loader.hints(hints).await;
+        if let Some(namespace) = subject.namespace() {
+            loader.hints(loader.settled(|snapshot| elsewhere(snapshot, namespace))).await;
+        }
     }
-    drop(asker);
-    let mut snapshot = snapshot.into_inner();
-    snapshot.settle();
-    Ok(snapshot)
+    drop(loader);
+    Ok(input)
 }
 
-/// Asks a server, and puts what it answers into a snapshot.
-struct Asker<'a> {
+pub(in crate::cmd) async fn whole_cluster(
+    client: &Client,
+    target: &mut dyn Target,
+) -> Result<(), FetchError> {
+    let loader = Loader::new(client, target);
+    loader.load(requests(&Subject::All)).await?;
+    loader.related(None).await
+}
+
+pub(in crate::cmd) async fn one_namespace(
+    client: &Client,
+    input: &mut Input,
+    namespace: &str,
+) -> Result<(), FetchError> {
+    let loader = Loader::new(client, input);
+    loader.load([cluster_scoped(), namespaced(Some(namespace))].concat()).await?;
+    loader.related(Some(namespace)).await?;
+    loader.hints(loader.settled(|snapshot| elsewhere(snapshot, namespace))).await;
+    Ok(())
+}
+
+/// Loads the namespaces of the manifests in `input`, and all Services, whose node ports they may collide with.
+pub(in crate::cmd) async fn around_manifests(client: &Client, input: &mut Input) -> Result<(), FetchError> {
+    let namespaces = input.namespaces();
+    let loader = Loader::new(client, input);
+    loader.load(cluster_scoped()).await?;
+    if let Fetched::Refused(why) = loader.fetch(&Want::all(Kind::Service, None)).await? {
+        loader.target.lock().input().miss_related("Services of other namespaces", why);
+    }
+    for namespace in &namespaces {
+        loader.load(namespaced(Some(namespace))).await?;
+        loader.related(Some(namespace)).await?;
+    }
+    Ok(())
+}
+
+struct Loader<'a> {
     client: &'a Client,
-    snapshot: &'a Mutex<Snapshot>,
+    target: Mutex<&'a mut dyn Target>,
     progress: Progress,
 }
 
-impl Asker<'_> {
-    async fn ask(&self, wants: Vec<Want>) -> Result<(), FetchError> {
-        let asked = wants.iter().map(|want| async move {
-            let fetched = self.ask_quietly(want).await?;
-            let mut snapshot = self.snapshot.lock();
+impl<'a> Loader<'a> {
+    fn new(client: &'a Client, target: &'a mut dyn Target) -> Self {
+        Self { client, target: Mutex::new(target), progress: Progress::new("objects listed") }
+    }
+
+    fn put(&self, group: &str, kind: &str, item: Item<'_>) -> Added {
+        self.progress.add(1);
+        self.target.lock().put(Object::new(group, kind, item.json))
+    }
+
+    /// Reads the snapshot once its pods are indexed.
+    fn settled<T>(&self, read: impl FnOnce(&Snapshot) -> T) -> T {
+        let mut target = self.target.lock();
+        target.input().snapshot().settle();
+        read(target.input().snapshot())
+    }
+
+    async fn fetch(&self, want: &Want) -> Result<Fetched, FetchError> {
+        fetch(self.client, want, &mut |item| self.put(want.kind.group(), want.kind.name(), item)).await
+    }
+
+    async fn load(&self, wants: Vec<Want>) -> Result<(), FetchError> {
+        let results = try_join_all(wants.iter().map(|want| self.fetch(want))).await?;
+        let mut target = self.target.lock();
+        let snapshot = target.input().snapshot();
+        for (want, fetched) in wants.iter().zip(results) {
             match fetched {
                 Fetched::Whole => snapshot.know(want.kind),
                 Fetched::NotFound if want.is_one() => snapshot.know(want.kind),
-                Fetched::NotFound => snapshot.miss(want.kind, "the server does not have this kind"),
+                Fetched::NotFound => snapshot.miss(want.kind, Snapshot::NOT_SERVED),
                 Fetched::Refused(why) => snapshot.miss(want.kind, why),
             }
-            Ok(())
-        });
-        try_join_all(asked).await.map(|_| ())
+        }
+        Ok(())
     }
 
-    async fn ask_quietly(&self, want: &Want) -> Result<Fetched, FetchError> {
-        let mut sink = |item: crate::objects::Item<'_>| {
-            self.progress.add(1);
-            self.snapshot.lock().add(want.kind, item.json)
-        };
-        fetch(self.client, want, &mut sink).await
+    /// Loads objects that only improve a message.
+    async fn hints(&self, wants: Vec<Want>) {
+        for want in wants {
+            if let Err(error) = self.fetch(&want).await {
+                tracing::debug!(%error, "skipped an optional request");
+            }
+        }
     }
+
+    /// Loads workloads, Ingresses, NetworkPolicies and the Namespace.
+    async fn related(&self, namespace: Option<&str>) -> Result<(), FetchError> {
+        const NAMESPACES: &str = "/api/v1/namespaces";
+        let within = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
+        let lists = RELATED.map(|(group, kind, resource)| {
+            (group, kind, Query::list(format!("/apis/{group}/v1{within}/{resource}")))
+        });
+        let own = namespace.map_or_else(|| Query::list(NAMESPACES), |name| Query::one(NAMESPACES, name));
+        let requests =
+            lists.into_iter().chain([("", "Namespace", own)]).map(|(group, kind, query)| async move {
+                let fetched =
+                    source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item))
+                        .await?;
+                // Namespaces matter only to pools, and the snapshot says when those lack them.
+                if let (Fetched::Refused(why), false) = (fetched, kind == "Namespace") {
+                    self.target.lock().input().miss_related(kind, why);
+                }
+                Ok(())
+            });
+        try_join_all(requests).await.map(drop)
+    }
+}
+
+fn cluster_scoped() -> Vec<Want> {
+    let kinds = [
+        Kind::Node,
+        Kind::ServiceCidr,
+        Kind::IpAddress,
+        Kind::NodePort,
+        Kind::NodePortRange,
+        Kind::ServicePool,
+    ];
+    kinds.map(|kind| Want::all(kind, None)).into()
+}
+
+fn namespaced(namespace: Option<&str>) -> Vec<Want> {
+    let kinds = [Kind::Service, Kind::Pod, Kind::EndpointSlice, Kind::Endpoints];
+    let warnings = Want::all(Kind::Event, namespace).selected("fieldSelector", "type=Warning");
+    kinds.into_iter().map(|kind| Want::all(kind, namespace)).chain([warnings]).collect()
+}
+
+/// Searches other namespaces for the selectors that match nothing in their own.
+fn elsewhere(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
+    let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
+    let names = space.into_iter().flat_map(|space| space.services.keys());
+    let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
+    let selectors: std::collections::BTreeSet<String> =
+        unmatched.filter_map(|name| snapshot.selector_of(namespace, name)).collect();
+    let search =
+        |selector: &String| Want::all(Kind::Pod, None).selected("labelSelector", selector).names(ELSEWHERE);
+    selectors.iter().take(SEARCHES).map(search).collect()
 }
 
 /// What is asked for first, all at once.
@@ -181,16 +348,11 @@ fn requests(subject: &Subject) -> Vec<Want> {
             Want::all(Kind::Service, None),
             Want::all(Kind::Event, None).selected("fieldSelector", &named("ServiceCIDR", name)),
         ],
-        Subject::All => Kind::ALL
-            .into_iter()
-            .filter(|kind| *kind != Kind::Event)
-            .map(|kind| Want::all(kind, None))
-            .collect(),
+        Subject::All => [cluster_scoped(), namespaced(None)].concat(),
     }
 }
 
-/// What is asked for when that is known: the objects that hold the Service's values; and where its selector or its name
-/// might have been meant.
+/// The requests that depend on the Service: its allocation records, then similar names or the warnings for its pods.
 fn more(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
     let Subject::Service { namespace, name } = snapshot.subject() else { return (Vec::new(), Vec::new()) };
     if snapshot.index.service(namespace, name).is_none() {
@@ -201,12 +363,11 @@ fn more(snapshot: &Snapshot) -> (Vec<Want>, Vec<Want>) {
     let mut wants: Vec<Want> =
         addresses.iter().map(|ip| Want::one(Kind::IpAddress, None, &ip.to_string())).collect();
     wants.extend(ports.iter().map(|port| Want::one(Kind::NodePort, None, &port.to_string())));
-    let selector = snapshot.selector_of(namespace, name);
-    let lost = snapshot.index.pods_of(namespace, name) == 0;
-    let elsewhere = selector
-        .filter(|_| lost)
-        .map(|selector| Want::all(Kind::Pod, None).selected("labelSelector", &selector).names(ELSEWHERE));
-    (wants, elsewhere.into_iter().collect())
+    let space = snapshot.index.namespace(namespace);
+    let failing = space.is_some_and(|space| space.pods.pods_of(name).any(|pod| !pod.ready));
+    let warnings = Want::all(Kind::Event, Some(namespace))
+        .selected("fieldSelector", "involvedObject.kind=Pod,type=Warning");
+    (wants, failing.then_some(warnings).into_iter().collect())
 }
 
 #[cfg(test)]
@@ -268,7 +429,7 @@ mod tests {
     #[tokio::test]
     async fn each_kind_is_asked_for_once_and_what_is_refused_is_named() {
         let asked = Asked::default();
-        let snapshot = from_server(&client(&asked), subject("web")).await.unwrap();
+        let snapshot = from_server(&client(&asked), subject("web")).await.unwrap().finish(0);
         let found = service(&snapshot, "demo", "web", &Question::default()).unwrap();
         let pods: Vec<(&str, String)> =
             found.pods.iter().map(|pod| (pod.name.as_str(), pod.reason.to_string())).collect();
@@ -292,7 +453,7 @@ mod tests {
             let asked = Asked::default();
             let selector = service_api::labels::Selector::parse("app=web").unwrap();
             let subject = Subject::Selected { kind, namespace: "demo".into(), selector };
-            let snapshot = from_server(&client(&asked), subject).await.unwrap();
+            let snapshot = from_server(&client(&asked), subject).await.unwrap().finish(0);
             let expected = if kind == Kind::Pod { ["a", "b"].as_slice() } else { &[] };
             assert_eq!(snapshot.selected(), expected);
             let mut asked = asked.lock().clone();
@@ -305,7 +466,7 @@ mod tests {
 
     #[tokio::test]
     async fn of_a_service_that_is_not_there_the_names_are_asked_for() {
-        let snapshot = from_server(&client(&Asked::default()), subject("wbe")).await.unwrap();
+        let snapshot = from_server(&client(&Asked::default()), subject("wbe")).await.unwrap().finish(0);
         assert_eq!(service_controllers::explain::near_names(&snapshot, snapshot.subject()), ["web"]);
     }
 }

@@ -3,21 +3,19 @@
 //! Owns where the objects come from and what is printed. What is said of them is `service_controllers::explain`'s.
 
 mod answer;
-mod load;
+pub(super) mod load;
 mod text;
-
-use std::io::{self, Write as _};
 
 use serde::Serialize;
 use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
 
 pub(crate) use self::answer::Explains;
 use super::CommandError;
-use crate::args::{ExplainArgs, ExplainFormat, SubjectError};
+use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
 use crate::cluster::{self, Watched};
 use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
-use crate::output::printed;
+use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 
 /// Why nothing is explained.
@@ -27,13 +25,16 @@ pub enum ExplainError {
     #[error(transparent)]
     Subject(#[from] SubjectError),
     /// A file is no dump.
-    #[error("--dump {0}")]
+    #[error(transparent)]
     Dump(#[from] DumpError),
     /// A server cannot be asked.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// `-A` with anything but all Services.
+    #[error("--all-namespaces works only for services without a name: `explain services -A`")]
+    AllNamespaces,
     /// It is not there.
-    #[error("there is no {what}{}", suggestion(near))]
+    #[error("{what} not found{}", suggestion(near))]
     NotFound {
         /// What.
         what: String,
@@ -41,7 +42,7 @@ pub enum ExplainError {
         near: Vec<String>,
     },
     /// No labels are as they are asked for.
-    #[error("no {kind} in namespace {namespace} has labels that the selector selects")]
+    #[error("no matching {kind}s found in {namespace}")]
     NoneSelected {
         /// Of what kind.
         kind: &'static str,
@@ -49,7 +50,7 @@ pub enum ExplainError {
         namespace: String,
     },
     /// It cannot be looked at.
-    #[error("{what} cannot be looked at: {why}")]
+    #[error("cannot explain {what}: {why}")]
     Unknown {
         /// What.
         what: String,
@@ -59,27 +60,45 @@ pub enum ExplainError {
 }
 
 fn suggestion(near: &[String]) -> String {
-    if near.is_empty() { String::new() } else { format!("; is it {}?", near.join(" or ")) }
+    if near.is_empty() {
+        String::new()
+    } else {
+        format!("; did you mean {}?", service_client::source::printable(&near.join(" or ")))
+    }
 }
 
 /// Explains and prints.
-pub(super) async fn run(args: ExplainArgs) -> Result<(), CommandError> {
-    let snapshot = if args.dump.is_empty() {
-        // A question that is not understood needs no server.
-        args.subject("default").map_err(ExplainError::from)?;
-        let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
-        let subject = args.subject(client.default_namespace()).map_err(ExplainError::from)?;
-        load::from_server(&client, subject).await.map_err(ExplainError::from)?
-    } else {
-        let subject = args.subject("default").map_err(ExplainError::from)?;
-        load::from_files(subject, &args.dump).map_err(ExplainError::from)?
+pub(super) async fn run(args: ExplainArgs, flags: ExplainFlags) -> Result<(), CommandError> {
+    let subject = |namespace: &str| {
+        if flags.all_namespaces {
+            args.all_services().then_some(Subject::All).ok_or(ExplainError::AllNamespaces)
+        } else {
+            Ok(args.subject(namespace)?)
+        }
     };
-    let text = explained(&args, &snapshot)?;
-    match io::stdout().lock().write_all(text.as_bytes()) {
-        // A reader that has seen enough is no failure.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.map_err(CommandError::Output),
+    // Invalid arguments are reported before any connection is made.
+    let mut offline = Snapshot::new(subject("default")?);
+    let mut input = if args.dump.is_empty() {
+        let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+        load::from_server(&client, subject(client.default_namespace())?).await.map_err(ExplainError::from)?
+    } else {
+        offline.keep_service_details();
+        let namespace =
+            offline.subject().namespace().or(args.namespace.as_deref()).unwrap_or("default").to_owned();
+        load::from_files(offline, &namespace, &args.dump).map_err(ExplainError::from)?
+    };
+    input.set_node_port_range(flags.service_node_port_range);
+    let snapshot = input.finish(jiff::Timestamp::now().as_second());
+    to_stdout(&explained(&args, &snapshot)?).map_err(CommandError::Output)
+}
+
+/// The explanation of an address or port for programs. An uncertain `holding` is printed as `Unknown`.
+fn qualified(found: &impl Serialize, certain: bool) -> serde_json::Value {
+    let mut value = serde_json::to_value(found).unwrap_or_default();
+    if !certain {
+        value["holding"] = "Unknown".into();
     }
+    value
 }
 
 fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainError> {
@@ -110,45 +129,44 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
         }
         Subject::Address(ip) => {
             let found = explain::address(snapshot, *ip);
-            printed(format, &found, || text::address(&found, paint, show))
+            printed(format, &qualified(&found, found.holding.is_certain(&found.unknown)), || {
+                text::address(&found, paint, show)
+            })
         }
         Subject::NodePort(port) => {
             let found = explain::node_port(snapshot, *port);
-            printed(format, &found, || text::node_port(&found, paint, show))
+            printed(format, &qualified(&found, found.holding.is_certain(&found.unknown)), || {
+                text::node_port(&found, paint, show)
+            })
         }
         Subject::Cidr(name) => {
             let found = explain::cidr(snapshot, name, &question)
                 .ok_or_else(|| not_there(Kind::ServiceCidr, name.clone()))?;
             printed(format, &found, || text::cidr(&found, paint, show))
         }
-        Subject::Selected { kind: Kind::Service, namespace, .. } => {
-            let explain = |name: &String| explain::service(snapshot, namespace, name, &question);
-            let found = selected(snapshot, explain)?;
+        Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
+            let found = explain::services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
+            let found = non_empty(snapshot, Kind::Service, found)?;
             list(format, "ServiceExplanationList", &found, &|found| text::service(found, paint, show))
         }
         Subject::Selected { namespace, .. } => {
             let explain = |name: &String| explain::pod(snapshot, namespace, name, &question);
-            let found = selected(snapshot, explain)?;
+            let found =
+                non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
             list(format, "PodExplanationList", &found, &|found| text::pod(found, paint, show))
         }
-        Subject::All => return Err(SubjectError::Kind(args.target.join(" ")).into()),
     })
 }
 
-/// The explanations of all that labels select.
-fn selected<T>(snapshot: &Snapshot, explain: impl Fn(&String) -> Option<T>) -> Result<Vec<T>, ExplainError> {
-    let Subject::Selected { kind, namespace, .. } = snapshot.subject() else { return Ok(Vec::new()) };
-    let found: Vec<T> = snapshot.selected().iter().filter_map(explain).collect();
+fn non_empty<T>(snapshot: &Snapshot, kind: Kind, found: Vec<T>) -> Result<Vec<T>, ExplainError> {
     if !found.is_empty() {
         return Ok(found);
     }
-    let unknown = snapshot.missing().find(|(missing, _)| missing == kind);
-    Err(match unknown {
-        Some((_, why)) => ExplainError::Unknown {
-            what: format!("the {} of namespace {namespace}", kind.resource()),
-            why: why.to_owned(),
-        },
-        None => ExplainError::NoneSelected { kind: kind.name(), namespace: namespace.clone() },
+    let namespace =
+        snapshot.subject().namespace().map_or("any namespace".to_owned(), |name| format!("namespace {name}"));
+    Err(match snapshot.missing().find(|(missing, _)| *missing == kind) {
+        Some((_, why)) => ExplainError::Unknown { what: kind.resource().to_owned(), why: why.to_owned() },
+        None => ExplainError::NoneSelected { kind: kind.name(), namespace },
     })
 }
 

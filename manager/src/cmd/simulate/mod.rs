@@ -4,92 +4,94 @@
 
 mod text;
 
-use std::io::{self, Write as _};
-use std::path::PathBuf;
-
-use parking_lot::Mutex;
-use service_controllers::explain::Kind;
+use serde::Serialize;
+use service_controllers::check::Diagnostic;
+use service_controllers::explain::{Snapshot, Subject};
+use service_controllers::input::{Input, Object};
 use service_controllers::simulate::{Asked, Simulation, Simulator};
 
-use super::CommandError;
-use crate::args::SimulateArgs;
+use super::explain::load::{self, Target};
+use super::{CommandError, check};
+use crate::args::{SimulateArgs, SimulateFlags};
 use crate::cluster::{self, Watched};
-use crate::objects::Item;
-use crate::objects::dump::{self, DumpError};
-use crate::objects::live::{FetchError, Fetched, Want, fetch};
-use crate::output::printed;
+use crate::objects::dump::DumpError;
+use crate::objects::live::FetchError;
+use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
 use crate::progress::Progress;
 
-/// Why nothing is simulated.
+/// Why `simulate` fails.
 #[derive(Debug, thiserror::Error)]
 pub enum SimulateError {
-    /// Nothing to begin with.
-    #[error("give objects with -f FILE, or --from-server for those of a cluster")]
+    /// Neither files nor a server were given.
+    #[error("no input: use -f FILE or --from-server")]
     NoObjects,
-    /// A file without objects.
-    #[error("-f: there is no Service in what was read: give Services, and the pods or workloads behind them")]
+    /// The input has no Services.
+    #[error("nothing to simulate: the input has no Services")]
     NoService,
-    /// A file is no dump.
-    #[error("{flag} {source}")]
-    Dump {
-        /// By which flag it was given.
-        flag: &'static str,
-        /// What is wrong.
-        source: DumpError,
-    },
-    /// A server cannot be asked.
+    /// A file cannot be read.
+    #[error(transparent)]
+    Dump(#[from] DumpError),
+    /// A request failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// A finding has the severity given by `--fail-on`.
+    #[error("the simulation has findings at or above the --fail-on severity")]
+    Findings,
+}
+
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    simulation: &'a Simulation,
+    findings: &'a [Diagnostic],
+}
+
+impl Target for Simulator {
+    fn input(&mut self) -> &mut Input {
+        Self::input(self)
+    }
+
+    fn put(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
+        self.add_object(object)
+    }
 }
 
 /// Simulates and prints.
-pub(super) async fn run(args: SimulateArgs) -> Result<(), CommandError> {
-    if args.filename.is_empty() && !args.from_server {
-        return Err(SimulateError::NoObjects.into());
-    }
-    let mut simulator = Simulator::new(args.set.clone(), args.max_endpoints_per_slice.get());
-    if args.from_server {
-        let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
-        simulator = from_server(&client, simulator).await.map_err(SimulateError::from)?;
-    }
-    read(&args.filename, "-f", &mut |item| simulator.add(item.group, item.kind, item.json))?;
-    read(&args.with, "--with", &mut |item| simulator.add_later(item.group, item.kind, item.json))?;
-    if !simulator.has_services() {
-        return Err(SimulateError::NoService.into());
-    }
-    let asked = Asked { namespace: args.namespace.clone(), selector: args.selector.clone() };
+pub(super) async fn run(args: SimulateArgs, flags: SimulateFlags) -> Result<(), CommandError> {
+    let client = if args.from_server {
+        Some(cluster::connect_as_kubectl(&args.place, Watched::default()).await?)
+    } else {
+        None
+    };
+    let mut simulator = loaded(&args, client.as_ref()).await?;
+    simulator.input().set_node_port_range(flags.service_node_port_range);
+    let asked = Asked { namespace: args.namespace, selector: args.selector };
     let progress = Progress::new("Services planned");
-    let found: Simulation = simulator.run(&asked, &|| progress.add(1));
+    let (simulation, checked) =
+        simulator.run_and_check(&asked, jiff::Timestamp::now().as_second(), &|| progress.add(1));
     drop(progress);
-    let (paint, show) = (Paint::of(args.color), args.show.get());
-    let text = printed(args.output, &found, || text::render(&found, paint, show));
-    match io::stdout().lock().write_all(text.as_bytes()) {
-        // A reader that has seen enough is no failure.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.map_err(CommandError::Output),
-    }
+    let paint = Paint::of(args.color);
+    let text = || {
+        check::text::findings(&checked.findings, paint) + &text::render(&simulation, paint, args.show.get())
+    };
+    let report = Report { simulation: &simulation, findings: &checked.findings };
+    to_stdout(&printed(args.output, &report, text)).map_err(CommandError::Output)?;
+    if flags.fail_on.is_met(&checked) { Err(SimulateError::Findings.into()) } else { Ok(()) }
 }
 
-fn read(
-    files: &[PathBuf],
-    flag: &'static str,
-    sink: &mut dyn FnMut(Item<'_>) -> Result<(), serde_json::Error>,
-) -> Result<(), SimulateError> {
-    dump::read(files, sink).map_err(|source| SimulateError::Dump { flag, source })
-}
-
-async fn from_server(client: &kube::Client, simulator: Simulator) -> Result<Simulator, FetchError> {
-    let (simulator, progress) = (Mutex::new(simulator), Progress::new("objects listed"));
-    for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::Event) {
-        let mut sink = |item: Item<'_>| {
-            progress.add(1);
-            simulator.lock().add(kind.group(), kind.name(), item.json)
-        };
-        let fetched = fetch(client, &Want::all(kind, None), &mut sink).await?;
-        if let Fetched::Whole = fetched {
-            simulator.lock().know(kind);
-        }
+async fn loaded(args: &SimulateArgs, client: Option<&kube::Client>) -> Result<Simulator, SimulateError> {
+    let (snapshot, namespace) = match client {
+        Some(client) => (Snapshot::of_server(Subject::All), client.default_namespace()),
+        None if args.filename.is_empty() => return Err(SimulateError::NoObjects),
+        None => (Snapshot::new(Subject::All), "default"),
+    };
+    let input = Input::new(snapshot, args.namespace.as_deref().unwrap_or(namespace));
+    let mut simulator = Simulator::with_input(input, args.set.clone(), args.max_endpoints_per_slice.get());
+    if let Some(client) = client {
+        load::whole_cluster(client, &mut simulator).await?;
     }
-    Ok(simulator.into_inner())
+    load::add_files(&mut simulator, &args.filename)?;
+    load::read(&args.with, &mut |object| simulator.input().add_change(object))?;
+    if simulator.has_services() { Ok(simulator) } else { Err(SimulateError::NoService) }
 }

@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use service_client::source::printable;
 use service_controllers::simulate::Simulation;
 use service_controllers::simulate::report::{Step, Totals, Write};
 
@@ -19,9 +20,9 @@ pub(super) fn render(found: &Simulation, paint: Paint, show: usize) -> String {
         of_step(&mut out, step, paint, show);
     }
     if !found.unknown.is_empty() {
-        let _ = writeln!(out, "\n{}", paint.text(Look::Bold, "NOT KNOWN"));
+        let _ = writeln!(out, "\n{}", paint.text(Look::Bold, "UNKNOWN"));
         for unknown in &found.unknown {
-            let _ = writeln!(out, "  {}: {}; {}", unknown.kind, unknown.why, unknown.means);
+            let _ = writeln!(out, "  {}: {}; {}", unknown.kind, printable(&unknown.why), unknown.means);
         }
     }
     out
@@ -53,7 +54,12 @@ fn of_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
         (bytes, nodes) => format!(" ({}; {} to each of {nodes} nodes)", size(bytes), size(write.event_bytes)),
     };
     let verb = paint.text(look, write.verb);
-    let _ = writeln!(out, "  {verb} {} {place}{}: {}{cost}", write.kind, write.name, write.message);
+    let _ = writeln!(
+        out,
+        "  {verb} {} {}{cost}",
+        write.kind,
+        printable(&format!("{place}{}: {}", write.name, write.message))
+    );
     for line in write.lines.iter().take(show) {
         let look = match line.as_bytes().first() {
             Some(b'+') => Look::Green,
@@ -73,7 +79,7 @@ fn totals(totals: &Totals) -> String {
     }
     let kinds: Vec<String> = totals.by_kind.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     let nodes = if totals.events_to_nodes == 0 {
-        "nothing for nodes".to_owned()
+        "no events to nodes".to_owned()
     } else {
         format!("{} events to nodes, {}", totals.events_to_nodes, size(totals.bytes_to_nodes))
     };
@@ -117,7 +123,7 @@ mod tests {
             nodes: 3,
         };
         let step = Step {
-            name: "as it is".into(),
+            name: "initial state".into(),
             totals: Totals::of(std::slice::from_ref(&write)),
             writes: vec![write],
             notes: vec!["no Node is known".into()],
@@ -125,7 +131,7 @@ mod tests {
         let mut out = String::new();
         of_step(&mut out, &step, Paint::plain(), 5);
         let expected = "\
-as it is: 1 write (1 EndpointSlice), 700 bytes; 3 events to nodes, 2.1 KiB
+initial state: 1 write (1 EndpointSlice), 700 bytes; 3 events to nodes, 2.1 KiB
   Update EndpointSlice demo/hello-x: 1 endpoint added (700 bytes; 700 bytes to each of 3 nodes)
     + 10.0.0.1 hello-1 on n1, ready
   note: no Node is known

@@ -6,11 +6,14 @@ mod others;
 
 use std::fmt::Write as _;
 
+use service_client::source::printable;
+use service_controllers::explain::Reason;
 use service_controllers::explain::report::{
     AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, Finding, HintFacts, Many, NearMiss,
     PodState, PodVerdict, PortFacts, ServiceExplanation, Severity, SliceFacts, SliceState, Unknown,
     ZoneFacts,
 };
+use service_controllers::words::counted;
 
 use crate::paint::{Look, Paint};
 
@@ -66,18 +69,18 @@ impl Page {
     fn title(&mut self, what: &str, said: &str) {
         let what = self.paint.text(Look::Bold, what);
         let colon = if said.is_empty() { "" } else { ": " };
-        let _ = writeln!(self.out, "{what}{colon}{said}");
+        let _ = writeln!(self.out, "{what}{colon}{}", printable(said));
     }
 
     fn findings(&mut self, findings: &[Finding]) {
         for finding in findings {
-            let look = match finding.severity {
-                Severity::Problem => Look::Red,
-                Severity::Warning => Look::Yellow,
-                Severity::Note => Look::Plain,
-            };
-            let text = format!("{:?} {}: {}", finding.severity, finding.reason, finding.message);
-            self.line(look, &text);
+            self.line(
+                finding.severity.into(),
+                &format!("{} {}: {}", finding.severity, finding.reason, finding.message),
+            );
+            if let Some(fix) = finding.fix() {
+                self.line(Look::Plain, &format!("  Fix: {fix}"));
+            }
         }
     }
 
@@ -115,7 +118,7 @@ impl Page {
             service.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let mut said = vec![service.r#type.clone()];
         said.extend(service.headless.then(|| "headless".to_owned()));
-        said.push(service.families.join(" and "));
+        said.extend(service.external_name.is_none().then(|| service.families.join(" and ")));
         said.push(if selector.is_empty() {
             "no selector".to_owned()
         } else {
@@ -124,6 +127,8 @@ impl Page {
         said.extend(service.publish_not_ready_addresses.then(|| "publishNotReadyAddresses".to_owned()));
         said.extend((service.hinting != "Off").then(|| format!("hints by {}", service.hinting)));
         self.title(&format!("Service {}/{}", service.namespace, service.name), &said.join(", "));
+        let (look, verdict) = verdict(found);
+        self.line(look, &format!("Verdict: {verdict}"));
         self.findings(&found.findings);
     }
 
@@ -157,7 +162,7 @@ impl Page {
             return;
         }
         self.heading(&format!(
-            "PODS: {} selected, {} ready, {} not ready, {} left out",
+            "PODS: {} selected, {} ready, {} not ready, {} excluded",
             counts.selected, counts.ready, counts.not_ready, counts.left_out
         ));
         let mut pods: Vec<&PodVerdict> = found.pods.iter().collect();
@@ -169,7 +174,10 @@ impl Page {
                 !pod.families.iter().any(|f| f.pending.is_some()),
             )
         });
-        let rows: Vec<Row> = pods.iter().take(self.show).map(|pod| pod_row(pod)).collect();
+        let rows: Vec<Row> = with_header(
+            "NAME STATE REASON SLICE NODE DETAILS",
+            pods.iter().take(self.show).map(|pod| pod_row(pod)),
+        );
         self.table(&rows);
         self.more(pods.len());
     }
@@ -178,10 +186,9 @@ impl Page {
         if near.is_empty() {
             return;
         }
-        self.heading("ALMOST MATCH");
+        self.heading("NEAR MISSES");
         for miss in near {
-            let count = miss.pods.count;
-            let pods = if count == 1 { "1 pod".to_owned() } else { format!("{count} pods") };
+            let pods = counted(miss.pods.count, "pod");
             self.line(
                 Look::Yellow,
                 &format!("{pods}, {}: {}{}", miss.reason, miss.message, named(&miss.pods)),
@@ -196,7 +203,8 @@ impl Page {
         self.heading(&format!("SLICES: {}", slices.len()));
         let mut shown: Vec<&SliceFacts> = slices.iter().collect();
         shown.sort_by_key(|slice| slice.state == SliceState::Right);
-        let rows: Vec<Row> = shown.iter().take(self.show).map(|slice| slice_row(slice)).collect();
+        let rows: Vec<Row> =
+            with_header(SLICE_COLUMNS, shown.iter().take(self.show).map(|slice| slice_row(slice)));
         self.table(&rows);
         self.more(slices.len());
     }
@@ -207,7 +215,7 @@ impl Page {
             let look = if facts.given { Look::Green } else { Look::Yellow };
             self.line(look, &format!("{}: {}", facts.reason, facts.message));
             let row = |zone: &ZoneFacts| {
-                let name = if zone.zone.is_empty() { "in no zone" } else { &zone.zone };
+                let name = if zone.zone.is_empty() { "<no zone>" } else { &zone.zone };
                 let share = zone.cpu_share.map(|share| format!("{:.0}% of the CPU", share * 100.0));
                 let least = zone.at_least.map(|least| format!("at least {least} endpoints"));
                 vec![
@@ -226,17 +234,17 @@ impl Page {
         let Some(facts) = facts.filter(|facts| facts.exists || facts.state != "None") else { return };
         self.heading("ENDPOINTS OBJECT");
         let look = if facts.state.starts_with("To") { Look::Yellow } else { Look::Plain };
-        self.line(look, &format!("{}: {}", facts.state, facts.message));
+        self.line(look, &facts.message);
         if facts.only_in_slices.count > 0 {
             let named = named(&facts.only_in_slices);
             self.line(
                 Look::Plain,
-                &format!("{} addresses are in slices alone{named}", facts.only_in_slices.count),
+                &format!("{} only in EndpointSlices{named}", counted(facts.only_in_slices.count, "address")),
             );
         }
         if facts.only_in_endpoints.count > 0 {
             let (count, named) = (facts.only_in_endpoints.count, named(&facts.only_in_endpoints));
-            self.line(Look::Plain, &format!("{count} addresses are in it alone{named}"));
+            self.line(Look::Plain, &format!("{} only in Endpoints{named}", counted(count, "address")));
         }
     }
 
@@ -265,13 +273,37 @@ impl Page {
             self.table(&rows);
         }
         if !unknown.is_empty() {
-            self.heading("NOT KNOWN");
+            self.heading("UNKNOWN");
             for unknown in unknown {
                 self.line(Look::Faint, &format!("{}: {}; {}", unknown.kind, unknown.why, unknown.means));
             }
         }
     }
 }
+
+fn verdict(found: &ServiceExplanation) -> (Look, String) {
+    let lacks_pods =
+        found.pods.is_empty() && !found.service.selector.is_empty() && found.service.external_name.is_none();
+    let lacks_endpoints = found.service.selector.is_empty()
+        && found.service.external_name.is_none()
+        && found.slices.is_empty()
+        && found.endpoints.is_none();
+    match found.findings.first().map(|finding| (finding.severity, finding.reason)) {
+        Some((Severity::Problem, code)) => (Look::Red, format!("broken ({code})")),
+        Some((Severity::Warning, code)) => (Look::Yellow, format!("needs attention ({code})")),
+        _ if lacks_pods || lacks_endpoints => (Look::Yellow, "unknown; the Service's backends are not in the input".to_owned()),
+        _ => (Look::Green, "no problems found. Not visible in objects: the address the application listens on, DNS, kube-proxy and firewalls.".to_owned()),
+    }
+}
+
+/// `rows` below a header, whose column names are separated by spaces.
+fn with_header(names: &str, rows: impl IntoIterator<Item = Row>) -> Vec<Row> {
+    std::iter::once(names.split(' ').map(|name| (Look::Faint, name.to_owned())).collect())
+        .chain(rows)
+        .collect()
+}
+
+const SLICE_COLUMNS: &str = "NAME FAMILY STATE READY PORTS DETAILS";
 
 fn pod_row(pod: &PodVerdict) -> Row {
     let look = match pod.state {
@@ -293,7 +325,7 @@ fn pod_row(pod: &PodVerdict) -> Row {
     vec![
         plain(&pod.name),
         (look, format!("{:?}", pod.state)),
-        plain(pod.reason.to_string()),
+        plain(if pod.reason == Reason::Ready { "-".to_owned() } else { pod.reason.to_string() }),
         plain(places.join(" ")),
         plain(pod.zone.as_ref().map_or_else(
             || pod.node.clone().unwrap_or_default(),
@@ -314,25 +346,27 @@ fn place(family: &FamilyVerdict) -> Option<String> {
 }
 
 fn slice_row(slice: &SliceFacts) -> Row {
-    let look = match slice.state {
-        SliceState::Right => Look::Green,
-        SliceState::NotOurs => Look::Plain,
-        SliceState::ToUpdate | SliceState::ToCreate | SliceState::ToDelete => Look::Yellow,
+    let (look, state) = match slice.state {
+        SliceState::Right => (Look::Green, "UpToDate"),
+        SliceState::NotOurs => (Look::Plain, "Unmanaged"),
+        SliceState::ToUpdate => (Look::Yellow, "ToUpdate"),
+        SliceState::ToCreate => (Look::Yellow, "ToCreate"),
+        SliceState::ToDelete => (Look::Yellow, "ToDelete"),
     };
-    let full = slice.capacity.map_or_else(String::new, |capacity| format!("/{capacity}"));
+    let full = slice.capacity.map_or_else(String::new, |capacity| format!(" (max {capacity})"));
     let by = match slice.state {
         SliceState::NotOurs => {
-            slice.managed_by.as_ref().map_or("by hand".to_owned(), |by| format!("by {by}"))
+            slice.managed_by.as_ref().map_or("managed manually".to_owned(), |by| format!("managed by {by}"))
         }
         _ => slice.change.clone().unwrap_or_default(),
     };
-    let since = slice.trigger_time.as_ref().map(|time| format!("for a change at {time}"));
+    let since = slice.trigger_time.as_ref().map(|time| format!("triggered at {time}"));
     let said: Vec<String> = [Some(by).filter(|by| !by.is_empty()), since].into_iter().flatten().collect();
     vec![
         plain(&slice.name),
         plain(&slice.family),
-        (look, format!("{:?}", slice.state)),
-        plain(format!("{}{full} endpoints, {} ready", slice.endpoints, slice.ready)),
+        (look, state.to_owned()),
+        plain(format!("{}/{}{full}", slice.ready, slice.endpoints)),
         plain(if slice.ports.is_empty() { "no ports".to_owned() } else { slice.ports.join(" ") }),
         plain(said.join("; ")),
     ]
@@ -367,20 +401,22 @@ mod tests {
         let found = explain::service(&snapshot, "demo", "web", &Question::default()).unwrap();
         let expected = "\
 Service demo/web: ClusterIP, IPv4, selector app=web,tier=x
-  Problem NoPods: its selector matches no pod; 1 almost match: they have tier=y, and the selector wants tier=x
-  Note SlicesUnknown: its slices are not known: what is said is what should be
+  Verdict: broken (NoPods)
+  Problem NoPods: The selector app=web,tier=x matches no pods. The closest is pod p, which has tier=y instead of tier=x.
+    Fix: Make spec.selector match the labels of running pods in the Service's namespace (in a workload, spec.template.metadata.labels).
+  Note SlicesUnknown: The input has no EndpointSlices; showing the expected state.
 
 ADDRESSES
-  ClusterIP  10.96.0.9  the ranges are not known
+  ClusterIP  10.96.0.9  range unknown
 
 PORTS
   -  80/TCP
 
-ALMOST MATCH
-  1 pod, OneLabelOff: they have tier=y, and the selector wants tier=x: p
+NEAR MISSES
+  1 pod, OneLabelOff: labeled tier=y instead of tier=x: p
 
-NOT KNOWN
-  managedFields: the objects come without them; kubectl prints them with --show-managed-fields; who changed what is not known
+UNKNOWN
+  managedFields: the dump was made without --show-managed-fields; the change history is incomplete
 ";
         assert_eq!(service(&found, Paint::plain(), 20), expected);
     }

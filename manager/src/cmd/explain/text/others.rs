@@ -2,11 +2,12 @@
 //!
 //! Owns the order on the page.
 
+use service_controllers::explain::report::Unknown;
 use service_controllers::explain::report::others::{
     AddressExplanation, CidrExplanation, Holding, NodePortExplanation, PodExplanation, SliceExplanation,
 };
 
-use super::{Page, Row, named, plain, pod_row, slice_row};
+use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_header};
 use crate::paint::{Look, Paint};
 
 /// The page of a pod.
@@ -14,10 +15,10 @@ pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -
     let mut page = Page::new(paint, show);
     let pod = &found.pod;
     let mut said: Vec<String> = Vec::new();
-    said.push(pod.node.as_ref().map_or("on no node".to_owned(), |node| format!("on {node}")));
+    said.push(pod.node.as_ref().map_or("not scheduled".to_owned(), |node| format!("on {node}")));
     said.push(if pod.addresses.is_empty() { "no address".to_owned() } else { pod.addresses.join(" ") });
     said.push(if pod.ready { "ready" } else { "not ready" }.to_owned());
-    said.extend(pod.terminating.then(|| "being deleted".to_owned()));
+    said.extend(pod.terminating.then(|| "terminating".to_owned()));
     page.title(&format!("Pod {}/{}", pod.namespace, pod.name), &said.join(", "));
     page.findings(&found.findings);
     if !found.services.is_empty() {
@@ -31,12 +32,12 @@ pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -
                 row
             })
             .collect();
-        page.table(&rows);
+        page.table(&with_header("NAME STATE REASON SLICE NODE DETAILS", rows));
     }
     if !found.near_services.is_empty() {
-        page.heading("SERVICES THAT ALMOST SELECT IT");
+        page.heading("NEAR MISSES");
         for near in &found.near_services {
-            page.line(Look::Yellow, &format!("{}: its labels {}", near.service, near.message));
+            page.line(Look::Yellow, &format!("Service {}: the pod is {}", near.service, near.message));
         }
     }
     page.history(&found.changes, &found.events, &found.unknown);
@@ -47,13 +48,13 @@ pub(in super::super) fn pod(found: &PodExplanation, paint: Paint, show: usize) -
 pub(in super::super) fn slice(found: &SliceExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     let of = if found.service.is_empty() {
-        "of no Service".to_owned()
+        "no Service".to_owned()
     } else {
-        format!("of Service {}", found.service)
+        format!("for Service {}", found.service)
     };
     page.title(&format!("EndpointSlice {}/{}", found.namespace, found.slice.name), &of);
     page.findings(&found.findings);
-    page.table(&[slice_row(&found.slice)]);
+    page.table(&with_header(SLICE_COLUMNS, [slice_row(&found.slice)]));
     if !found.endpoints.is_empty() {
         page.heading("ENDPOINTS");
         let flag = |name: &str, value: Option<bool>| value.map(|value| format!("{name}={value}"));
@@ -81,11 +82,19 @@ pub(in super::super) fn slice(found: &SliceExplanation, paint: Paint, show: usiz
                 ]
             })
             .collect();
-        page.table(&rows);
+        page.table(&with_header("ADDRESS POD CONDITIONS HINTS DETAILS", rows));
         page.more(found.endpoints.len());
     }
     page.history(&found.changes, &found.events, &found.unknown);
     page.out
+}
+
+fn holding(page: &mut Page, holding: Holding, unknown: &[Unknown], message: &str) {
+    if holding.is_certain(unknown) {
+        page.line(look(holding), &format!("{holding:?}: {message}"));
+    } else {
+        page.line(Look::Yellow, &format!("Unknown: {message}."));
+    }
 }
 
 fn look(holding: Holding) -> Look {
@@ -100,10 +109,10 @@ fn look(holding: Holding) -> Look {
 pub(in super::super) fn address(found: &AddressExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&found.address, "");
-    page.line(look(found.holding), &format!("{:?}: {}", found.holding, found.message));
+    holding(&mut page, found.holding, &found.unknown, &found.message);
     page.list("Services", &found.services);
     page.list("Pods", &found.pods);
-    page.line(Look::Plain, &format!("What would free it: {}", found.frees));
+    page.line(Look::Plain, &found.frees);
     page.history(&found.changes, &[], &found.unknown);
     page.out
 }
@@ -112,12 +121,12 @@ pub(in super::super) fn address(found: &AddressExplanation, paint: Paint, show: 
 pub(in super::super) fn node_port(found: &NodePortExplanation, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.title(&format!("Node port {}", found.port), "");
-    page.line(look(found.holding), &format!("{:?}: {}", found.holding, found.message));
+    holding(&mut page, found.holding, &found.unknown, &found.message);
     page.list("Services", &found.services);
     for clash in &found.clashes {
         page.line(Look::Yellow, clash);
     }
-    page.line(Look::Plain, &format!("What would free it: {}", found.frees));
+    page.line(Look::Plain, &found.frees);
     page.history(&found.changes, &[], &found.unknown);
     page.out
 }
@@ -128,7 +137,7 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
     page.title(&format!("ServiceCIDR {}", found.name), "");
     page.line(if found.usable { Look::Green } else { Look::Yellow }, &found.message);
     if let Some(condition) = &found.condition {
-        page.line(Look::Plain, &format!("Its condition {condition}"));
+        page.line(Look::Plain, &format!("Condition {condition}"));
     }
     let rows: Vec<Row> = found
         .parts
@@ -137,8 +146,8 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
             let of = |band: [u64; 2]| format!("{}/{}", band[0], band[1]);
             vec![
                 plain(&part.cidr),
-                plain(format!("{} of the lower band taken", of(part.lower))),
-                plain(format!("{} of the upper band taken", of(part.upper))),
+                plain(format!("{} of the lower band used", of(part.lower))),
+                plain(format!("{} of the upper band used", of(part.upper))),
             ]
         })
         .collect();
@@ -146,7 +155,7 @@ pub(in super::super) fn cidr(found: &CidrExplanation, paint: Paint, show: usize)
     for clash in found.parts.iter().flat_map(|part| part.clashes.iter().map(move |clash| (part, clash))) {
         page.line(Look::Yellow, &format!("{} {}", clash.0.cidr, clash.1));
     }
-    page.line(Look::Plain, &format!("What would free it: {}{}", found.frees, named(&found.blockers)));
+    page.line(Look::Plain, &format!("{}{}", found.frees, named(&found.blockers)));
     page.history(&found.changes, &found.events, &found.unknown);
     page.out
 }

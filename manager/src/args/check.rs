@@ -1,0 +1,134 @@
+//! `check`: the findings for every Service of a cluster, a dump or a set of manifests.
+
+use std::{num::NonZeroUsize, path::PathBuf};
+
+use clap::{ArgMatches, Args, FromArgMatches as _, ValueEnum};
+use service_allocators::NodePortRange;
+use service_api::labels::Selector;
+use service_controllers::check::CheckReport;
+use service_controllers::explain::report::Severity;
+
+use super::{ColorMode, ExplainFormat, LoggingArgs, PlaceArgs, selector};
+
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// Check manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
+    #[arg(
+        short,
+        long,
+        visible_alias = "dump",
+        env = "SCM_FILENAME",
+        value_name = "FILE[,FILE]",
+        value_delimiter = ','
+    )]
+    pub(crate) filename: Vec<PathBuf>,
+    /// Check the manifests as a change to the cluster. Nothing is written.
+    #[arg(long, env = "SCM_FROM_SERVER")]
+    pub(crate) from_server: bool,
+    /// Namespace to check, and the namespace of manifests that have none. Defaults to the context's namespace; files are
+    /// checked in all namespaces.
+    #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
+    pub(crate) namespace: Option<String>,
+    /// Check Services in all namespaces.
+    #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES")]
+    pub(crate) all_namespaces: bool,
+    /// Only check Services that match this label selector, such as `app=web,tier!=db`.
+    #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = selector)]
+    pub(crate) selector: Option<Selector>,
+    /// Exit with status 1 if a finding has at least this severity.
+    #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "problem", ignore_case = true)]
+    pub(crate) fail_on: FailOn,
+    /// Also report best-practice notes, such as a single replica or an open node port.
+    #[arg(long, env = "SCM_ADVICE")]
+    pub(crate) advice: bool,
+    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+    /// The cluster's maximum number of endpoints per EndpointSlice.
+    #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
+    pub(crate) max_endpoints_per_slice: NonZeroUsize,
+    #[command(flatten)]
+    pub(crate) place: PlaceArgs,
+    /// Output format.
+    #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
+    pub(crate) output: ExplainFormat,
+    /// When to use color.
+    #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
+    pub(crate) color: ColorMode,
+    #[command(flatten)]
+    pub(crate) logging: LoggingArgs,
+}
+
+/// The lowest severity that makes a command fail.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum FailOn {
+    #[value(alias = "error")]
+    Problem,
+    Warning,
+    Note,
+    #[default]
+    #[value(alias = "none")]
+    Never,
+}
+
+impl FailOn {
+    pub(crate) fn is_met(self, report: &CheckReport) -> bool {
+        let lowest = match self {
+            Self::Problem => Severity::Problem,
+            Self::Warning => Severity::Warning,
+            Self::Note => Severity::Note,
+            Self::Never => return false,
+        };
+        report.findings.iter().any(|finding| finding.severity <= lowest)
+    }
+}
+
+// `ExplainArgs` and `SimulateArgs` can be built by callers, so a new field would break them. Their newer flags are here.
+// These two structs have no doc comment, because clap would make it the subcommand's description.
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct ExplainFlags {
+    /// Explain the Services of all namespaces.
+    #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES")]
+    pub(crate) all_namespaces: bool,
+    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct SimulateFlags {
+    /// Exit with status 1 if a finding has at least this severity.
+    #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "never", ignore_case = true)]
+    pub(crate) fail_on: FailOn,
+    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+}
+
+/// The flags that the binary adds to the subcommands of the public `Command`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct AddedFlags {
+    pub(crate) explain: ExplainFlags,
+    pub(crate) simulate: SimulateFlags,
+}
+
+impl AddedFlags {
+    pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
+        match subcommand.get_name() {
+            "explain" => ExplainFlags::augment_args(subcommand),
+            "simulate" => SimulateFlags::augment_args(subcommand),
+            _ => subcommand,
+        }
+    }
+
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = Self::default();
+        match matches.subcommand() {
+            Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
+            Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,
+            _ => {}
+        }
+        Ok(flags)
+    }
+}

@@ -1,0 +1,63 @@
+//! Shares and paces the cluster-wide check, which lists every pod.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until};
+
+use crate::Refused;
+
+/// The pause after a check is this many times its duration, so that a large cluster is checked less often.
+const PAUSE_FACTOR: u32 = 10;
+const MIN_PAUSE: Duration = Duration::from_secs(2);
+
+struct Checked {
+    started: Instant,
+    next: Instant,
+    report: Result<Bytes, Refused>,
+}
+
+#[derive(Default)]
+pub(crate) struct Findings(Mutex<Option<Checked>>);
+
+impl Findings {
+    /// The result of a check that started no earlier than this call. Callers that wait together share one.
+    pub(crate) async fn fresh(
+        &self,
+        check: impl Future<Output = Result<Value, Refused>>,
+    ) -> Result<Bytes, Refused> {
+        let requested = Instant::now();
+        let mut last = self.0.lock().await;
+        match &*last {
+            Some(last) if last.started >= requested => return last.report.clone(),
+            Some(last) => sleep_until(last.next).await,
+            None => {}
+        }
+        let started = Instant::now();
+        let report = check.await.map(|report| Bytes::from(report.to_string()));
+        let next = Instant::now() + (started.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE);
+        *last = Some(Checked { started, next, report: report.clone() });
+        report
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_viewers_share_one_new_check() {
+        let findings = Findings::default();
+        let request = |number: u32| {
+            findings.fresh(async move {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(number.into())
+            })
+        };
+        assert_eq!(request(1).await.unwrap(), "1");
+        let reports = futures::future::try_join_all([2, 3, 4].map(request)).await.unwrap();
+        assert_eq!(reports, ["2", "2", "2"]);
+    }
+}

@@ -1,0 +1,129 @@
+//! `check` as a process, and the input handling that it shares with `explain` and `simulate`.
+
+use std::fs;
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::{
+    account::Account,
+    beside::{Beside, ENDPOINTS, PODS, SERVICES},
+};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+const WEB: &str = "\
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  selector: {app: web}
+  ports:
+  - port: 80
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 1
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers: [{name: c, image: x, ports: [{containerPort: 80}]}]
+";
+
+/// Runs a command next to `web.yaml`, and returns its exit status and all its output.
+async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i32, String) {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("web.yaml"), manifests).unwrap();
+    fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();
+    let output = Command::new(BINARY)
+        .args(command.split(' '))
+        .current_dir(&dir)
+        .env("KUBECONFIG", "kubeconfig")
+        .output()
+        .await
+        .unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+const UNCHANGED: [&str; 2] = ["", ""];
+const TYPO: [&str; 2] = ["selector: {app: web}", "selector: {app: wbe}"];
+const WRONG_PORT: [&str; 2] = ["- port: 80", "- port: 81"];
+const NO_SERVICE: [&str; 2] = ["kind: Service", "kind: Secret"];
+const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred\\nsecond\"}"];
+
+#[rstest]
+#[case("check", UNCHANGED, 0, "Checked 1 Service: no problems found.")]
+#[case("check", TYPO, 1, "Problem NoPods: Service default/web (web.yaml:5)")]
+#[case("check -n shop -o json", TYPO, 1, "\"namespace\": \"shop\"")]
+#[case("check --fail-on never", TYPO, 0, "1 problem")]
+#[case("check", WRONG_PORT, 0, "1 warning")]
+#[case("check --fail-on warning", WRONG_PORT, 1, "1 warning")]
+#[case("check", ["- port: 80", "- port: 80\n    targetport: 80"], 1, "UnknownField: Service default/web (web.yaml:8)")]
+#[case("check", ["- port: 80", "- port: [80]"], 2, "web.yaml:7")]
+#[case("check", ["kind: Deployment", "kind: ControllerRevision"], 0, "no pods or workload manifests for 1 Service")]
+#[case("check", NO_SERVICE, 2, "no Services found")]
+#[case("check", [WEB, ""], 2, "no Kubernetes objects")]
+#[case("check", ESCAPE, 1, "[31mred")]
+#[case("explain svc web", ESCAPE, 0, "[31mred")]
+#[case("simulate", ESCAPE, 0, "[31mred")]
+#[case(
+    "explain svc web",
+    UNCHANGED,
+    0,
+    "default/web: ClusterIP, IPv4, selector app=web\n  Verdict: no problems"
+)]
+#[case("explain svc -A", TYPO, 0, "Verdict: broken (NoPods)")]
+#[case("explain svc -n shop -o json", TYPO, 0, "\"fix\": ")]
+#[case("explain node-port 30080", NO_SERVICE, 0, "Unknown: the input has no Services.")]
+#[case("explain ip 10.0.0.1 -o json", UNCHANGED, 0, "\"holding\": \"Unknown\"")]
+#[case("simulate -n shop", UNCHANGED, 0, "Create EndpointSlice shop/web-")]
+#[case("simulate", TYPO, 0, "Problem NoPods")]
+#[case("simulate --fail-on problem", TYPO, 1, "Problem NoPods")]
+#[case("simulate", ["replicas: 1", "replicas: 2000000"], 1, "limit of 100000 simulated pods")]
+#[tokio::test]
+async fn manifests(#[case] command: &str, #[case] edit: [&str; 2], #[case] status: i32, #[case] words: &str) {
+    for flag in ["-f", "--dump"] {
+        let (code, text) =
+            run(&format!("{command} {flag} web.yaml"), &WEB.replace(edit[0], edit[1]), "").await;
+        assert!(code == status && text.contains(words), "{code}: {text}");
+        assert!(!text.contains('\u{1b}') && !text.contains("\nsecond"), "{text:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_and_changes_to_it_are_checked() {
+    let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
+    let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n1"}})), (PODS, pod)];
+    let beside =
+        Beside::start(BINARY, Account::Controllers, &objects, &["--leader-elect=false"]).await.unwrap();
+    let status = json!({"status": {"phase": "Running", "podIP": "10.1.0.1", "conditions": [{"type": "Ready", "status": "True"}]}});
+    beside.send("PATCH", &format!("{PODS}/p/status"), &status).await.unwrap();
+    let service = |name: &str, app: &str| {
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
+            "spec": {"type": "NodePort", "selector": {"app": app}, "ports": [{"port": 80, "nodePort": 30081}]}})
+    };
+    beside.send("POST", SERVICES, &service("web", "web")).await.unwrap();
+    let ready = |object: &Value| object["subsets"][0]["addresses"].is_array();
+    beside.until("Endpoints", &format!("{ENDPOINTS}/web"), ready).await.unwrap();
+    let broken = json!({"metadata": {"name": "broken"}, "spec": {"selector": {"app": "none"}, "ports": [{"port": 80}]}});
+    beside.send("POST", SERVICES, &broken).await.unwrap();
+
+    let (namespace, kubeconfig) = (&beside.server.namespace, beside.server.kubeconfig());
+    let change = "check -f web.yaml --from-server";
+    for (command, manifest, status, words) in [
+        ("check", Value::Null, 1, "Checked 2 Services: 1 problem"),
+        ("check -A", Value::Null, 1, &format!("Problem NoPods: Service {namespace}/broken\n")),
+        (change, service("web", "web"), 0, "Checked 1 Service: no problems"),
+        (change, service("web", "oops"), 1, "Problem RemovesAllEndpoints"),
+        (change, service("second", "web"), 1, &format!("Service {namespace}/web uses 30081")),
+        ("simulate --from-server --with web.yaml", service("web", "oops"), 0, "- 10.1.0.1 p"),
+    ] {
+        let (code, text) =
+            run(&format!("{command} -n {namespace}"), &manifest.to_string(), &kubeconfig).await;
+        assert!(code == status && text.contains(words), "{command}: {code}: {text}");
+    }
+    beside.stop().await.unwrap();
+}
