@@ -13,7 +13,7 @@ scripts() {
 }
 mapfile -t shell < <(scripts sh 'sh$' | sort -u)
 # These have no type annotations yet.
-untyped='^(hack/(protobuf-messages|bench/(bounded|explain)\.py)|tests/tests/lab/clients/.*)$'
+untyped='^(hack/(protobuf-messages|bench/bounded\.py)|tests/tests/lab/clients/.*)$'
 mapfile -t python < <(scripts py python | sort -u | grep -vE "$untyped")
 
 status=0

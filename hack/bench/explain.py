@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from typing import Any
 
 TOKEN = "explain-bench-token"
 RUNS = 5
@@ -20,7 +21,7 @@ SERVICES = 100
 TLS = ssl._create_unverified_context()
 
 
-def facts(number, service):
+def facts(number: int, service: int) -> dict[str, str]:
     """What makes a pod another one."""
     app = f"web-{service:03}"
     return {
@@ -33,17 +34,17 @@ def facts(number, service):
     }
 
 
-def is_ready(number):
+def is_ready(number: int) -> bool:
     return number % 50 != 7
 
 
-def pod(own, ready, status):
+def pod(own: dict[str, str], ready: bool, status: bool) -> dict[str, Any]:
     """A pod of some 3 KB, as a Deployment makes it."""
     name, ip = own["name"], own["ip"]
     labels = {"app": own["app"], "tier": "front", "pod-template-hash": "6fd96989f4"}
     volume = "kube-api-access-abcde"
     mount = {"mountPath": "/var/run/secrets/kubernetes.io/serviceaccount", "name": volume, "readOnly": True}
-    body = {
+    body: dict[str, Any] = {
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {"name": name, "namespace": "default", "labels": labels, "annotations": {
@@ -64,7 +65,7 @@ def pod(own, ready, status):
         },
     }
     if status:
-        ready = "True" if ready else "False"
+        condition = "True" if ready else "False"
         body["metadata"].update({
             "uid": own["uid"], "resourceVersion": own["version"],
             "creationTimestamp": "2026-01-01T00:00:00Z", "generateName": "web-6fd96989f4-",
@@ -74,9 +75,9 @@ def pod(own, ready, status):
         kinds = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"]
         body["status"] = {
             "phase": "Running", "hostIP": "192.168.0.1", "podIP": ip, "podIPs": [{"ip": ip}], "qosClass": "Burstable",
-            "conditions": [{"type": k, "status": ready if "eady" in k[-9:] and k != kinds[0] else "True", **times}
+            "conditions": [{"type": k, "status": condition if "eady" in k[-9:] and k != kinds[0] else "True", **times}
                            for k in kinds],
-            "containerStatuses": [{"name": "web", "ready": ready == "True", "restartCount": 0, "started": True,
+            "containerStatuses": [{"name": "web", "ready": ready, "restartCount": 0, "started": True,
                                    "image": "registry.example.com/team/web:v1.2.3",
                                    "imageID": "registry.example.com/team/web@sha256:" + "0123456789abcdef" * 4,
                                    "state": {"running": {"startedAt": "2026-01-01T00:00:00Z"}}}],
@@ -84,24 +85,25 @@ def pod(own, ready, status):
     return body
 
 
-def service(number):
+def service(number: int) -> dict[str, Any]:
     spec = {"selector": {"app": f"web-{number:03}", "tier": "front"}, "ports": [
         {"name": "http", "port": 80, "protocol": "TCP", "targetPort": "http"}]}
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": f"web-{number:03}", "namespace": "default"},
             "spec": spec}
 
 
-def node(number):
+def node(number: int) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Node", "metadata": {
         "name": f"node-{number}", "labels": {"topology.kubernetes.io/zone": f"zone-{number % 3}"}}}
 
 
-def timed(command):
+def timed(command: list[str]) -> tuple[float, float, bytes]:
     """Seconds and peak memory in MiB of a command that must succeed."""
-    taken, peak = [], 0
+    taken, peak = [], 0.0
     for _ in range(RUNS):
         start = time.monotonic()
         child = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        assert child.stdout and child.stderr
         out, err = child.stdout.read(), child.stderr.read()
         _, code, usage = os.wait4(child.pid, 0)
         taken.append(time.monotonic() - start)
@@ -111,12 +113,12 @@ def timed(command):
     return statistics.median(taken), peak, out
 
 
-def show(what, seconds, peak, found):
+def show(what: str, seconds: float, peak: float, found: dict[str, Any]) -> None:
     counts = found["counts"]
     print(f"{what:44} {seconds:6.2f} s {peak:7.0f} MiB   {counts['selected']} pods, {counts['ready']} ready")
 
 
-def yaml(value, indent):
+def yaml(value: Any, indent: int) -> list[str]:
     """An object as kubectl prints it as YAML: keys in order, lists as far to the left as their keys."""
     pad, lines = " " * indent, []
     if isinstance(value, dict):
@@ -132,12 +134,12 @@ def yaml(value, indent):
     return lines
 
 
-def scalar(value):
+def scalar(value: Any) -> str:
     quoted = isinstance(value, str) and (re.fullmatch(r"[\d.eE+-]*|True|False|\d{4}-.*", value) and value.count(".") != 3)
     return value if isinstance(value, str) and not quoted else json.dumps(value)
 
 
-FORMATS = {
+FORMATS: dict[str, dict[str, Any]] = {
     "json": {
         "head": '{\n    "apiVersion": "v1",\n    "items": [\n',
         "item": lambda item: "        " + json.dumps(item, indent=4, sort_keys=True).replace("\n", "\n        "),
@@ -153,9 +155,9 @@ FORMATS = {
 }
 
 
-def write_dump(path, form):
+def write_dump(path: str, encoding: str) -> None:
     """What kubectl writes of the cluster. Pods are one of two texts with other facts in it."""
-    form = FORMATS[form]
+    form = FORMATS[encoding]
     marks = {name: f"@{name}@" for name in facts(0, 0)}
     texts = {ready: form["item"](pod(marks, ready, True)) for ready in [True, False]}
     with open(path, "w") as file:
@@ -172,7 +174,7 @@ def write_dump(path, form):
         file.write(form["tail"])
 
 
-def of_dump(binary, directory, form):
+def of_dump(binary: str, directory: str, form: str) -> None:
     path = os.path.join(directory, f"dump.{form}")
     write_dump(path, form)
     print(f"a dump of {DUMP_PODS} pods as {form}, {os.path.getsize(path) / 2**20:.0f} MiB")
@@ -181,7 +183,7 @@ def of_dump(binary, directory, form):
     os.remove(path)
 
 
-def of_lab(binary, directory):
+def of_lab(binary: str, directory: str) -> None:
     kubeconfig = os.path.join(directory, "kubeconfig")
     tokens = os.path.join(directory, "tokens")
     with open(tokens, "w") as file:
@@ -204,8 +206,8 @@ def of_lab(binary, directory):
         lab.wait()
 
 
-def fill(kubeconfig):
-    host, port = re.search(r"https?://([^:/\s\"]+):(\d+)", kubeconfig).groups()
+def fill(kubeconfig: str) -> None:
+    host, port = re.findall(r"https?://([^:/\s\"]+):(\d+)", kubeconfig)[0]
     token = re.search(r"token\"?: \"?([^\"\s,}]+)", kubeconfig)
     headers = {"Content-Type": "application/json"}
     if token:
@@ -213,12 +215,12 @@ def fill(kubeconfig):
     secure = "https://" in kubeconfig
     client = (http.client.HTTPSConnection(host, port, context=TLS) if secure else http.client.HTTPConnection(host, port))
 
-    def send(method, path, body):
+    def send(method: str, path: str, body: dict[str, Any]) -> None:
         client.request(method, path, json.dumps(body), headers)
         answer = client.getresponse()
         text = answer.read()
         if answer.status >= 300:
-            sys.exit(f"{method} {path}: {answer.status} {text[:300]}")
+            sys.exit(f"{method} {path}: {answer.status} {text[:300]!r}")
 
     for n in range(50):
         send("POST", "/api/v1/nodes", node(n))
@@ -233,7 +235,7 @@ def fill(kubeconfig):
     time.sleep(5)  # until the controllers of the lab have written the slices
 
 
-def main():
+def main() -> None:
     binary = os.path.abspath(sys.argv[1])
     with tempfile.TemporaryDirectory() as directory:
         of_lab(binary, directory)
@@ -241,4 +243,5 @@ def main():
         of_dump(binary, directory, "yaml")
 
 
-main()
+if __name__ == "__main__":
+    main()
