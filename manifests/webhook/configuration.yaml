@@ -7,12 +7,13 @@ webhooks:
     admissionReviewVersions: [v1]
     clientConfig:
       service: {namespace: kube-system, name: service-webhook, path: /mutate}
-    # Without an answer kube-apiserver chooses itself.
+    # While the webhook is down, kube-apiserver ignores pools. ../webhook-strict rejects requests instead.
     failurePolicy: Ignore
     matchPolicy: Equivalent
     reinvocationPolicy: IfNeeded
-    sideEffects: None
-    timeoutSeconds: 2
+    sideEffects: NoneOnDryRun
+    # A request for the last values of a pool may have to wait 5 s for the claim of a failed request to expire.
+    timeoutSeconds: 8
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
 ---

@@ -1,4 +1,4 @@
-# The least rights that the webhook can do with: it reads, and puts its authority into its own two configurations.
+# The webhook writes only the CA bundles of its two configurations, and its Lease.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -13,6 +13,10 @@ rules:
   - apiGroups: [""]
     resources: [namespaces, services]
     verbs: [list, watch]
+  # To confirm a cached object that may have just changed.
+  - apiGroups: [""]
+    resources: [namespaces, services]
+    verbs: [get]
   - apiGroups: [networking.k8s.io]
     resources: [ipaddresses, servicecidrs]
     verbs: [list, watch]
@@ -28,7 +32,7 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     resourceNames: [service-control-plane]
-    verbs: [get, update]
+    verbs: [get, watch, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -37,6 +41,32 @@ metadata:
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
+  name: service-webhook
+subjects:
+  - kind: ServiceAccount
+    name: service-webhook
+    namespace: kube-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: service-webhook
+  namespace: kube-system
+rules:
+  # The Lease is created by server-side apply, so the name also restricts create.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [service-webhook]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: service-webhook
+  namespace: kube-system
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
   name: service-webhook
 subjects:
   - kind: ServiceAccount

@@ -40,7 +40,7 @@ metadata:
   name: service-webhook
   namespace: kube-system
 spec:
-  # With --replicas: each replica has a share of the free values.
+  # Any number works: replicas claim values in the Lease service-webhook.
   replicas: 2
   serviceName: service-webhook
   podManagementPolicy: Parallel
@@ -98,11 +98,7 @@ spec:
       containers:
         - name: webhook
           image: service-controller-manager
-          args: [webhook, --replicas=2, --bind-address=0.0.0.0]
-          env:
-            - name: SCM_REPLICA_INDEX
-              valueFrom:
-                fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+          args: [webhook, --bind-address=0.0.0.0]
           terminationMessagePolicy: FallbackToLogsOnError
           ports:
             - {name: webhook, containerPort: 9443}

@@ -161,6 +161,14 @@ impl ApiServer {
         Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(real)) }).await
     }
 
+    /// Starts the kube-apiserver in the directory `assets`, with these ranges.
+    pub async fn real(assets: PathBuf, options: &ServerOptions) -> Result<Self, ServerError> {
+        let (turn, real) = (TURN.acquire().await.ok(), RealServer::start(&assets, options).await?);
+        let target = real.target.clone();
+        Self::started(Self { _turn: turn, ..Self::new(Choice::Assets(assets), target, Held::Real(real)) })
+            .await
+    }
+
     /// Starts a lab with these arguments, for what no other server does. The namespace is `default`.
     pub async fn lab(binary: &str, more: &[&str]) -> Result<Self, ServerError> {
         let server = Launcher::Binary(binary.into()).start(&ranges(), more).await?;

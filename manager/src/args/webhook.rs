@@ -17,16 +17,16 @@ pub struct WebhookArgs {
     /// Kubeconfig context to use, looked up in `~/.kube/config` if no file is given. Defaults to the current context.
     #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
     pub context: Option<String>,
-    /// Port that the API server asks; 0 takes any free one.
+    /// Port for admission requests; 0 picks a free port.
     #[arg(long, env = "SCM_WEBHOOK_PORT", value_name = "PORT", default_value_t = 9443)]
     pub webhook_port: u16,
-    /// Which of the replicas this is, counted from 0: each chooses from a part of the free values of its own.
+    /// Index of this replica, from 0. Optional: used only to avoid collisions while the Lease cannot be written.
     #[arg(long, env = "SCM_REPLICA_INDEX", value_name = "N", default_value_t = 0)]
     pub replica_index: u32,
-    /// How many replicas there are.
+    /// Number of replicas, for --replica-index.
     #[arg(long, env = "SCM_REPLICAS", value_name = "N", default_value_t = 1)]
     pub replicas: u32,
-    /// Range of node ports of a cluster that has no NodePortRange objects.
+    /// The API server's node port range.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -34,7 +34,7 @@ pub struct WebhookArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// The Service in front of the webhook, whose names the certificate has.
+    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas claim values.
     #[arg(
         long,
         env = "SCM_WEBHOOK_SERVICE",
@@ -42,8 +42,8 @@ pub struct WebhookArgs {
         default_value = "kube-system/service-webhook"
     )]
     pub webhook_service: ServiceName,
-    /// Name of the MutatingWebhookConfiguration and the ValidatingWebhookConfiguration that get the authority of the
-    /// certificate, if it is one of its own.
+    /// Name of the MutatingWebhookConfiguration and the ValidatingWebhookConfiguration whose caBundle receives the
+    /// generated CA.
     #[arg(
         long,
         env = "SCM_WEBHOOK_CONFIGURATION",
@@ -77,7 +77,7 @@ pub struct ServiceName {
 
 /// A text that names no Service.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no namespace and name of a Service, such as kube-system/service-webhook")]
+#[error("{0:?} is not a valid NAMESPACE/NAME of a Service, such as kube-system/service-webhook")]
 pub struct ServiceNameError(String);
 
 impl std::str::FromStr for ServiceName {

@@ -59,7 +59,10 @@ fn the_configurations_lead_to_the_webhook() {
             (&service.namespace, &service.name, service.path.as_deref()),
             (&namespace, &name, Some(path))
         );
-        assert_eq!((failure.as_deref(), effects.as_str()), (Some("Ignore"), "None"));
+        assert_eq!(
+            (failure.as_deref(), effects.as_str()),
+            (Some("Ignore"), if path == "/mutate" { "NoneOnDryRun" } else { "None" })
+        );
     }
     let port = &service.spec.unwrap().ports.unwrap()[0];
     let container = &stateful_set().spec.template.spec.unwrap().containers[0];
@@ -69,12 +72,8 @@ fn the_configurations_lead_to_the_webhook() {
 }
 
 #[test]
-fn there_are_as_many_shares_as_replicas() {
+fn the_disruption_budget_selects_the_replicas() {
     let spec = stateful_set().spec;
-    assert_eq!(spec.replicas, i32::try_from(args().replicas).ok());
-    let pod = spec.template.spec.unwrap();
-    let index = &pod.containers[0].env.as_ref().unwrap()[0];
-    assert_eq!(index.name, "SCM_REPLICA_INDEX");
     let budget: PodDisruptionBudget = object(STATEFUL_SET, "PodDisruptionBudget");
     assert_eq!(budget.spec.unwrap().selector.unwrap().match_labels, spec.selector.match_labels);
 }

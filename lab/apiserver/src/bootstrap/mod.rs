@@ -85,7 +85,7 @@ pub enum BootstrapError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Notice {
     /// The stored default ServiceCIDR has other ranges than this server was started with.
-    #[error("{0}; add a ServiceCIDR for the new range and delete `kubernetes` to move")]
+    #[error("{0}")]
     RangeDiffers(String),
     /// The flag names other node ports than the stored default NodePortRange.
     #[error(

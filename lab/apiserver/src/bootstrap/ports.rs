@@ -23,14 +23,25 @@ pub(super) fn publish(
         let (from, to) = (of("/spec/firstPort"), of("/spec/lastPort"));
         let differs = (from, to) != (u64::from(first), u64::from(last));
         let flag = settings.node_ports.to_string();
-        return Ok(differs.then(|| Notice::PortsDiffer { stored: format!("{from}-{to}"), flag }));
+        let notice = differs.then(|| Notice::PortsDiffer { stored: format!("{from}-{to}"), flag });
+        let (mut updated, message) = (object.clone(), notice.as_ref().map(ToString::to_string));
+        super::range::set_consistent(
+            &mut updated,
+            "DefaultNodePortRangeInconsistent",
+            message.as_deref(),
+            ctx,
+        );
+        if updated != object {
+            tx.put(id, updated).map_err(ApiError::from)?;
+        }
+        return Ok(notice);
     }
     let object = json!({
         "apiVersion": format!("{}/{}", crds::GROUP, crds::VERSION), "kind": "NodePortRange",
         "metadata": born(DEFAULT_RANGE, "", ctx.now),
         "spec": {"firstPort": first, "lastPort": last, "role": "Dynamic"},
         "status": {"conditions": [{
-            "type": "Ready", "status": "True", "reason": "InUse", "message": "ports are given from this range",
+            "type": "Ready", "status": "True", "reason": "InUse", "message": "ports are allocated from this range",
             "lastTransitionTime": time(ctx.now),
         }]},
     });

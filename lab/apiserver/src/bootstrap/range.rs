@@ -66,18 +66,25 @@ fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> Stri
         }
     };
     format!(
-        "The default ServiceCIDR has {}, not {other}: the stored range stays in use, and Services get their addresses from it",
+        "The default ServiceCIDR has {}, not {other}: the stored range stays in use, and Services get their addresses from it; \
+         to move, add a ServiceCIDR for the new range and delete `kubernetes`",
         stored.join(",")
     )
 }
 
 /// Ready, where nothing is said yet; and whether this start asked for the same, where it did not.
 fn set_conditions(object: &mut Value, differs: Option<&str>, ctx: &Context<'_>) {
+    let conditions = object.pointer("/status/conditions").and_then(Value::as_array);
+    if conditions.is_none_or(Vec::is_empty) && differs.is_none() {
+        object["status"]["conditions"] = json!([ready(ctx)]);
+    }
+    set_consistent(object, REASON, differs, ctx);
+}
+
+/// Sets `Consistent=False` with the message `differs`, or removes the condition.
+pub(super) fn set_consistent(object: &mut Value, reason: &str, differs: Option<&str>, ctx: &Context<'_>) {
     let stored = object.pointer("/status/conditions").and_then(Value::as_array).cloned();
     let mut conditions = stored.clone().unwrap_or_default();
-    if conditions.is_empty() && differs.is_none() {
-        conditions.push(ready(ctx));
-    }
     let at = conditions.iter().position(|condition| condition["type"] == CONSISTENT);
     match (differs, at) {
         (None, Some(at)) => {
@@ -86,7 +93,7 @@ fn set_conditions(object: &mut Value, differs: Option<&str>, ctx: &Context<'_>) 
         (Some(message), Some(at)) if conditions[at]["message"] == message => {}
         (Some(message), at) => {
             let told = json!({
-                "type": CONSISTENT, "status": "False", "reason": REASON, "message": message,
+                "type": CONSISTENT, "status": "False", "reason": reason, "message": message,
                 "lastTransitionTime": time(ctx.now),
             });
             match at {

@@ -143,9 +143,22 @@ impl<S: Source> Source for Watched<S> {
     }
 
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError> {
-        let chosen = self.source.choose_port(ledger, except);
+        self.choose_port_for(None, ledger, except)
+    }
+
+    fn choose_port_for(
+        &mut self,
+        port: Option<&k8s_openapi::api::core::v1::ServicePort>,
+        ledger: &PortLedger,
+        except: &[u16],
+    ) -> Result<u16, PortError> {
+        let chosen = self.source.choose_port_for(port, ledger, except);
         self.lacked = chosen.is_err().then_some(Lacked::Port);
         chosen
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.source.failure()
     }
 
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {

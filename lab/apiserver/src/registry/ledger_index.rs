@@ -21,7 +21,7 @@ use smallvec::SmallVec;
 use super::Registry;
 use super::attempts::Attempts;
 use super::owner_index::OwnerIndex;
-use crate::store::{Index, ObjectChange, ResourceId, Stored};
+use crate::store::{Index, ObjectChange, ResourceId};
 
 /// The condition of the default ServiceCIDR that is false while a server was started with other ranges.
 pub(crate) const CONSISTENT: &str = "Consistent";
@@ -54,6 +54,8 @@ pub struct ServiceIndex {
     pub live: LiveLedger,
     /// What is said of ranges that are not those of this start, if they are not.
     difference: Option<String>,
+    /// The same for node ports.
+    pub(crate) port_difference: Option<String>,
     services: Option<ResourceId>,
     addresses: Option<ResourceId>,
     ranges: Option<ResourceId>,
@@ -83,6 +85,7 @@ impl ServiceIndex {
         Self {
             live: LiveLedger::new(families, ports),
             difference: None,
+            port_difference: None,
             services: registry.id("", "services"),
             addresses: registry.id(NETWORKING, "ipaddresses"),
             ranges: registry.id(NETWORKING, "servicecidrs"),
@@ -136,7 +139,7 @@ impl ServiceIndex {
                 let name = new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default();
                 self.live.set_address(name, now());
             }
-            (Some(old), None) => self.live.remove_address(&old.name, || holder(old), now()),
+            (Some(old), None) => self.live.remove_address(&old.name, || None, now()),
             _ => {}
         }
     }
@@ -174,15 +177,14 @@ impl ServiceIndex {
     }
 
     fn follow_range(&mut self, change: &ObjectChange<'_>) {
-        let name = |object: &Value| object["metadata"]["name"] == DEFAULT_RANGE;
-        if change.old.is_some_and(|old| &*old.name == DEFAULT_RANGE) || change.new.is_some_and(name) {
+        if is_default_range(change) {
             self.difference = change.new.and_then(difference);
         }
         match (read::<ServiceCIDR>(change), change.old) {
             (Some(range), _) => {
                 if let Err(error) = self.live.set_cidr(&range) {
                     let name = range.metadata.name.as_deref().unwrap_or_default();
-                    tracing::warn!(servicecidr = name, %error, "a stored range can not give addresses");
+                    tracing::warn!(servicecidr = name, %error, "ServiceCIDR is unusable");
                 }
             }
             (None, Some(old)) if change.new.is_none() => self.live.remove_cidr(&old.name),
@@ -199,6 +201,9 @@ impl ServiceIndex {
     }
 
     fn follow_port_range(&mut self, change: &ObjectChange<'_>) {
+        if is_default_range(change) {
+            self.port_difference = change.new.and_then(difference);
+        }
         match (read::<crds::NodePortRange>(change), change.old) {
             (Some(range), _) => {
                 if !self.live.set_port_range(&range) {
@@ -229,13 +234,6 @@ fn read<T: DeserializeOwned>(change: &ObjectChange<'_>) -> Option<T> {
     read.inspect_err(|error| tracing::error!(%error, "a stored object can not be read")).ok()
 }
 
-/// The Service that an IPAddress belongs to.
-fn holder(address: &Stored) -> Option<ServiceKey> {
-    let object: Value = serde_json::from_slice(&address.body).ok()?;
-    let of = |field: &str| object.pointer(&format!("/spec/parentRef/{field}")).and_then(Value::as_str);
-    Some(ServiceKey::new(of("namespace")?, of("name")?))
-}
-
 /// The time as pools count it.
 pub(crate) fn now() -> Seconds {
     Timestamp::now().as_second()
@@ -243,6 +241,11 @@ pub(crate) fn now() -> Seconds {
 
 /// The ServiceCIDR of the server's own start.
 const DEFAULT_RANGE: &str = "kubernetes";
+
+fn is_default_range(change: &ObjectChange<'_>) -> bool {
+    change.old.is_some_and(|old| &*old.name == DEFAULT_RANGE)
+        || change.new.is_some_and(|new| new["metadata"]["name"] == DEFAULT_RANGE)
+}
 
 fn difference(range: &Value) -> Option<String> {
     let conditions = range.pointer("/status/conditions")?.as_array()?;

@@ -12,7 +12,7 @@ use service_controllers::error::with_causes;
 use service_controllers::webhook::tls::{self, Certificate, REPLACED_AFTER, TlsError};
 use service_tls::reload;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::WebhookArgs;
@@ -20,11 +20,15 @@ use service_controllers::readiness::Pending;
 
 /// How often files and bundles are looked at.
 const LOOK: Duration = Duration::from_mins(1);
+/// The least time between two writes of the bundle.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long API servers get to load a new bundle.
+const PROPAGATION: Duration = Duration::from_millis(500);
 /// How soon what failed is tried again.
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// What follows from a certificate that the API server does not take.
-const UNHEARD: &str = "the API server does not take the webhook's answers, and chooses itself";
+const UNHEARD: &str = "the API server cannot call the webhook";
 
 /// No certificate to begin with.
 #[derive(Debug, thiserror::Error)]
@@ -145,7 +149,9 @@ impl Keeper {
             if next.is_none() && made.elapsed() >= REPLACED_AFTER {
                 match self.source.make() {
                     Ok(certificate) => next = Some(Arc::new(certificate)),
-                    Err(error) => tracing::error!(%error, "no new certificate; the one before stays in use"),
+                    Err(error) => {
+                        tracing::error!(%error, "failed to rotate the certificate; keeping the current one")
+                    }
                 }
             }
             let certificate = next.clone().unwrap_or_else(|| Arc::clone(&self.shown.borrow()));
@@ -156,30 +162,37 @@ impl Keeper {
                     if !std::mem::replace(&mut told, true) {
                         tracing::warn!(
                             name = configuration,
-                            "there is no webhook configuration of this name yet: the API server does not ask"
+                            "webhook configuration not found; pools are not enforced until it is created"
                         );
                     }
                     AGAIN
                 }
                 Ok(_) => {
                     told = false;
+                    if trusted.is_some() || next.is_some() {
+                        sleep(PROPAGATION).await;
+                    }
                     drop(trusted.take());
                     if let Some(new) = next.take() {
                         self.shown.send_replace(new);
                         made = Instant::now();
-                        tracing::info!("the webhook has a new certificate");
+                        tracing::info!("rotated the webhook certificate");
                     }
                     LOOK
                 }
+                // Another replica wrote first.
+                Err(kube::Error::Api(status)) if status.code == 409 => Duration::ZERO,
                 Err(error) => {
                     if !std::mem::replace(&mut told, true) {
                         let error = with_causes(&error);
-                        tracing::warn!(error, "the API server does not know the webhook's authority yet");
+                        tracing::warn!(error, "failed to update caBundle; retrying");
                     }
-                    AGAIN
+                    sleep(AGAIN).await;
+                    Duration::ZERO
                 }
             };
-            sleep(wait).await;
+            sleep(PAUSE).await;
+            let _ = timeout(wait, tls::until_untrusted(client, configuration, &authority)).await;
         }
     }
 }

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use service_controllers::ledger::{self, Wanted};
 use service_controllers::readiness::Readiness;
 use service_controllers::report::metrics::WatchMetrics;
-use service_controllers::webhook::{Settings, Webhook, WebhookMetrics};
+use service_controllers::webhook::{Replica, Settings, Webhook, WebhookMetrics};
 
 use super::CommandError;
 use crate::{
@@ -70,8 +70,11 @@ pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), C
         drop(knows);
     });
     let certificate = keeper.current();
+    let service = &args.webhook_service;
+    let (replica, deciding) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
+    tokio::spawn(deciding);
     let keeping = keeper.keep(client, trusted, shutdown.clone());
-    let serving = serve::serve(listener, webhook, certificate, signal, shutdown.clone());
+    let serving = serve::serve(listener, replica, certificate, signal, shutdown.clone());
     tokio::join!(feeding, keeping, serving);
     shutdown.cancel();
     if let Err(error) = admin.await {

@@ -7,14 +7,14 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use axum::{
     Router,
     body::Bytes,
-    extract::{DefaultBodyLimit, State},
+    extract::{DefaultBodyLimit, RawQuery, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
     routing::post,
 };
 use parking_lot::Mutex;
 use rustls::AlertDescription;
-use service_controllers::webhook::{Stage, Webhook, tls::Certificate};
+use service_controllers::webhook::{Replica, ReviewError, Stage, tls::Certificate};
 use service_tls::server::{self, Options};
 use tokio::{
     net::TcpListener,
@@ -46,7 +46,7 @@ impl Distrust {
             tracing::warn!(
                 %client,
                 alert = ?alert,
-                "a client does not trust the webhook's certificate; if it is an API server, it chooses itself meanwhile: see \
+                "a client does not trust the webhook's certificate; if it is an API server, pools are not enforced: see \
                  caBundle in its webhook configurations, and --tls-cert-file"
             );
         }
@@ -72,7 +72,7 @@ fn distrusts(error: &io::Error) -> Option<AlertDescription> {
 /// Serves until the token is cancelled, then answers what is under way.
 pub(super) async fn serve(
     listener: TcpListener,
-    webhook: Webhook,
+    replica: Replica,
     certificate: watch::Receiver<Arc<Certificate>>,
     draining: CancellationToken,
     shutdown: CancellationToken,
@@ -81,7 +81,7 @@ pub(super) async fn serve(
         .route("/mutate", post(mutate))
         .route("/validate", post(validate))
         .layer(DefaultBodyLimit::max(LARGEST_BODY))
-        .with_state(webhook);
+        .with_state(replica);
     let distrust = Distrust::default();
     let on_error = Arc::new(move |error: &io::Error, client| distrust.note(error, client));
     let options = Options { max_connections: CONNECTIONS, draining, on_error, ..Options::default() };
@@ -101,17 +101,26 @@ pub(super) fn after_drain(signal: CancellationToken) -> CancellationToken {
     shutdown
 }
 
-async fn mutate(State(webhook): State<Webhook>, body: Bytes) -> Response {
-    answer(&webhook, Stage::Mutate, &body)
+async fn mutate(State(replica): State<Replica>, RawQuery(query): RawQuery, body: Bytes) -> Response {
+    respond(replica.review(Stage::Mutate, &body, timeout_in(query.as_deref())).await)
 }
 
-async fn validate(State(webhook): State<Webhook>, body: Bytes) -> Response {
-    answer(&webhook, Stage::Validate, &body)
+async fn validate(State(replica): State<Replica>, RawQuery(query): RawQuery, body: Bytes) -> Response {
+    respond(replica.review(Stage::Validate, &body, timeout_in(query.as_deref())).await)
 }
 
-fn answer(webhook: &Webhook, stage: Stage, body: &[u8]) -> Response {
-    match webhook.answer(stage, body) {
-        Ok(answer) => ([(header::CONTENT_TYPE, "application/json")], answer).into_response(),
-        Err(error) => (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
+/// kube-apiserver passes `timeoutSeconds` (1 to 30, by default 10) as `?timeout=10s`.
+fn timeout_in(query: Option<&str>) -> Duration {
+    let mut pairs = query.unwrap_or_default().split('&');
+    let seconds =
+        pairs.find_map(|pair| pair.strip_prefix("timeout=")?.strip_suffix('s')?.parse::<u64>().ok());
+    Duration::from_secs(seconds.unwrap_or(10).clamp(1, 30))
+}
+
+fn respond(result: Result<Vec<u8>, ReviewError>) -> Response {
+    match result {
+        Ok(body) => ([(header::CONTENT_TYPE, "application/json")], body).into_response(),
+        Err(ReviewError::Malformed(error)) => (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
     }
 }

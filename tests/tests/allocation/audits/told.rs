@@ -9,7 +9,7 @@ use service_controllers::report::metrics::exposition;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../../docs/allocation.md");
+const PAGE: &str = include_str!("../../../../docs/audits.md");
 
 fn node_port(ip: &str, port: u16) -> Value {
     json!({"type": "NodePort", "clusterIP": ip, "ports": [{"port": 80, "nodePort": port}]})

@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service as ServiceObject;
 use serde_json::Value;
-use service_allocators::pools::{Share, Steered};
+use service_allocators::pools::{Chooser, Kind, Policy, Violation, is_system_service, values_of};
 use service_allocators::{Plan, PlanError, PlanOptions, PortSharing, ServiceKey};
 use service_api::address::Family;
-use service_api::errors::{ErrorKind, FieldError, FieldErrors};
+use service_api::errors::{ErrorKind, FieldError, FieldErrors, invalid};
 use service_api::{crds, service, status};
 
 use super::fields::text;
@@ -48,8 +48,22 @@ impl Strategy for Service {
     ) -> Result<Findings, ApiError> {
         let exists = exists(obj, tx, ctx);
         let deferred = tx.index().services.allocation == Allocation::Reconcile;
-        let allocate = |new: &mut ServiceObject| {
-            if sub == Subresource::None { allocate(new, exists, tx, ctx) } else { Ok(()) }
+        let mut warnings = Vec::new();
+        let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
+            if sub == Subresource::None {
+                allocate(new, exists, tx, ctx)?;
+            }
+            if !exists {
+                warnings.extend(violations(new, None, tx, ctx).iter().map(ToString::to_string));
+                warnings.extend(
+                    tx.index()
+                        .services
+                        .port_difference
+                        .clone()
+                        .filter(|_| service::needs_node_port(service::spec_of(new))),
+                );
+            }
+            Ok(())
         };
         let mut findings = typed::allocate_create(obj, allocate, |new| {
             Findings::new(still(deferred, service::validate_create(new)), || service::warnings(new, None))
@@ -59,6 +73,9 @@ impl Strategy for Service {
             && let Some(difference) = tx.index().services.difference()
         {
             findings.warnings.push(difference.to_owned());
+        }
+        if findings.faults.is_empty() {
+            findings.warnings.extend(warnings);
         }
         Ok(findings)
     }
@@ -81,10 +98,15 @@ impl Strategy for Service {
             });
         }
         let deferred = tx.index().services.allocation == Allocation::Reconcile;
-        typed::allocate_update(
+        let mut warnings = Vec::new();
+        let mut findings = typed::allocate_update(
             new,
             old,
-            |new, old| reallocate(new, old, tx, ctx),
+            |new, old| -> Result<(), ApiError> {
+                reallocate(new, old, tx, ctx)?;
+                warnings.extend(violations(new, Some(old), tx, ctx).iter().map(ToString::to_string));
+                Ok(())
+            },
             |new, old| {
                 let faults = if deferred {
                     still(true, service::validate_update(new, &deferred::given_since(old, new)))
@@ -93,7 +115,11 @@ impl Strategy for Service {
                 };
                 Findings::new(faults, || service::warnings(new, Some(old)))
             },
-        )
+        )?;
+        if findings.faults.is_empty() {
+            findings.warnings.extend(warnings);
+        }
+        Ok(findings)
     }
 
     fn storage_prefix(&self) -> Option<&'static str> {
@@ -128,7 +154,7 @@ fn allocate(
 ) -> Result<(), ApiError> {
     service::prepare_create(new);
     if tx.index().services.allocation == Allocation::Reconcile && !exists {
-        deferred::settle(None, new, tx, ctx)
+        check_deferred(None, new, tx, ctx)
             .map_err(|error| refusal(name(new), error, || service::validate_create(new)))?;
         drop_internal_policy(new);
         return Ok(());
@@ -139,7 +165,7 @@ fn allocate(
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
     let (asked, begun) = (Asked::of(new, None), Instant::now());
-    let mut source = Watched::new(steered(services, new, &labels, &mut rng));
+    let mut source = Watched::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng));
     let planned = services.live.ledger.plan_create_from(new, &mut source, options);
     if !exists {
         count(services, &asked, &planned, source.lacked(), begun, ctx);
@@ -168,7 +194,7 @@ fn reallocate(
 ) -> Result<(), ApiError> {
     service::prepare_update(new, old);
     if tx.index().services.allocation == Allocation::Reconcile {
-        deferred::settle(Some(old), new, tx, ctx)
+        check_deferred(Some(old), new, tx, ctx)
             .map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
         drop_internal_policy(new);
         return Ok(());
@@ -176,7 +202,8 @@ fn reallocate(
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
     let (asked, begun) = (Asked::of(new, Some(old)), Instant::now());
-    let mut source = Watched::new(steered(services, new, &labels, &mut rng));
+    let mut source =
+        Watched::new(Chooser::new(&services.live.pools, new, &labels, now(), &mut rng).replacing(Some(old)));
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
     count(services, &asked, &planned, source.lacked(), begun, ctx);
     let plan = planned.map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
@@ -237,22 +264,35 @@ fn namespace_labels(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> 
     labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
 }
 
-/// Where the values of a Service come from: its pool, if it has one, and the ranges otherwise.
-fn steered<'a, R>(
-    services: &'a ServiceIndex,
-    service: &ServiceObject,
-    namespace: &BTreeMap<String, String>,
-    rng: &'a mut R,
-) -> Steered<'a, R> {
-    let text = |field: &Option<String>| field.clone().unwrap_or_default();
-    Steered {
-        pools: &services.live.pools,
-        pool: services.live.pools.find(service, namespace),
-        service: ServiceKey::new(text(&service.metadata.namespace), text(&service.metadata.name)),
-        share: Share::WHOLE,
-        now: now(),
-        rng,
-    }
+/// The violations among the values that a create or update adds.
+fn violations(
+    new: &ServiceObject,
+    old: Option<&ServiceObject>,
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> Vec<Violation> {
+    let live = &tx.index().services.live;
+    let policy = Policy { pools: &live.pools, ledger: &live.ledger, now: now() };
+    let mut found = policy.violations(new, Some(&namespace_labels(new, tx, ctx)));
+    found.retain(|violation| old.is_none_or(|old| !values_of(old).contains(&violation.value)));
+    found
+}
+
+/// Checks the families and requested values of a Service whose other values a controller allocates later.
+fn check_deferred(
+    old: Option<&ServiceObject>,
+    new: &mut ServiceObject,
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> Result<(), PlanError> {
+    deferred::settle(old, new, tx, ctx)?;
+    let key = ServiceKey::new(new.metadata.namespace.clone().unwrap_or_default(), name(new));
+    let found = violations(new, old, tx, ctx).into_iter().find(|violation| !violation.is_fallback());
+    let Some(violation) = found.filter(|_| !is_system_service(&key)) else { return Ok(()) };
+    let field = if violation.value.kind() == Kind::Port { "spec.ports.nodePort" } else { "spec.clusterIPs" };
+    Err(PlanError::Invalid(
+        vec![invalid(field, violation.value.to_string().as_str(), violation.to_string())].into(),
+    ))
 }
 
 /// Stages the NodePorts of a Service that was `old` and becomes `new`: what it has no more goes, what is new or held for

@@ -1,0 +1,259 @@
+//! The lab and kube-apiserver with the webhook apply one policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
+//!
+//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the pool and
+//! band of each value. The lab then has to accept the very values that kube-apiserver stored, so both stay in the same state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use service_allocators::pools::{self, Pools};
+use service_api::crds::ServicePool;
+use service_tests::cluster::Lab;
+
+use super::*;
+
+const TEAMS: [&str; 3] = ["red", "green", "blue"];
+/// Operations on one set of pools and ranges.
+const ROUND: usize = 50;
+
+/// Where a value came from.
+#[derive(Debug, PartialEq)]
+enum Origin {
+    Reservation,
+    Previous,
+    Pool { name: String, upper_band: bool },
+    Elsewhere,
+}
+
+/// One set of pools and ranges. Each pool has an aligned block of 8 values of a kind, of which the first 3 are its lower band.
+struct Round<'a> {
+    real: &'a Client,
+    lab: &'a Client,
+    rng: &'a mut StdRng,
+    /// Successive rounds use different names and values.
+    slot: u16,
+    pools: Vec<ServicePool>,
+    /// The paths of all stored objects.
+    stored: BTreeSet<String>,
+    /// The path of the last Service that had each value.
+    owners: BTreeMap<pools::Value, String>,
+}
+
+impl Round<'_> {
+    fn address(&self, offset: u16) -> String {
+        format!("10.96.{}.{offset}", 10 + self.slot)
+    }
+
+    fn port(&self, offset: u16) -> u16 {
+        30400 + 32 * self.slot + offset
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.rng.random_range(0..choices.len())]
+    }
+
+    fn service_name(&mut self) -> (&'static str, String) {
+        (self.pick(&TEAMS), format!("s{}-{}", self.slot, self.rng.random_range(0..6)))
+    }
+
+    async fn define(&mut self, kind: &str, name: &str, spec: Value) {
+        define(self.lab, kind, name, spec.clone()).await;
+        self.stored.insert(define(self.real, kind, name, spec).await);
+    }
+
+    async fn define_policy(&mut self) {
+        for index in 0..3 {
+            let (first, kinds): (u16, u8) = (self.pick(&[0, 8, 16, 24]), self.rng.random_range(1..8));
+            let mut spec = json!({
+                "priority": self.pick(&[0, 1]), "exclusive": self.pick(&[false, true]), "coolDownSeconds": self.pick(&[0, 3600]),
+                "fallback": self.pick(&["Allowed", "Forbidden"]), "lowerBand": {"addresses": 3, "nodePorts": 3},
+            });
+            let (mut addresses, mut reservations) = (Vec::new(), Vec::new());
+            let ((team, name), reserved) = (self.service_name(), first + self.rng.random_range(0..8_u16));
+            if kinds & 1 != 0 {
+                addresses.push(format!("{}/29", self.address(first)));
+                reservations
+                    .push(json!({"namespace": team, "name": name, "address": self.address(reserved)}));
+            }
+            if kinds & 2 != 0 {
+                addresses.push(format!("fd00:96::{:x}/125", self.port(first)));
+            }
+            if kinds & 4 != 0 {
+                spec["nodePorts"] = json!([span(self.port(first), self.port(first + 7))]);
+                reservations.push(json!({"namespace": team, "name": name, "nodePort": self.port(reserved)}));
+            }
+            reservations.retain(|_| self.rng.random());
+            spec = with(spec, &json!({"addresses": addresses, "reservations": reservations}));
+            match self.rng.random_range(0..4) {
+                0 => {}
+                1 => spec["serviceSelector"] = json!({"matchLabels": {"tier": "gold"}}),
+                _ => spec["namespaceSelector"] = json!({"matchLabels": {"team": self.pick(&TEAMS)}}),
+            }
+            let name = format!("p{}-{index}", self.slot);
+            self.pools.push(ServicePool::new(&name, serde_json::from_value(spec.clone()).unwrap()));
+            self.define("ServicePool", &name, spec).await;
+            if self.rng.random_bool(0.4) {
+                let (first, role) =
+                    (self.rng.random_range(0..28_u16), self.pick(&["Excluded", "StaticOnly", "Dynamic"]));
+                self.define(
+                    "NodePortRange",
+                    &name,
+                    with(span(self.port(first), self.port(first + 3)), &json!({"role": role})),
+                )
+                .await;
+            }
+        }
+    }
+
+    /// The origin of each value of an accepted Service; `None` for a rejection.
+    fn outcome(&self, path: &str, service: &Value) -> Option<Vec<Origin>> {
+        let team = service["metadata"]["namespace"].as_str()?;
+        let pools = Pools::new(&self.pools);
+        let labels: BTreeMap<String, String> =
+            serde_json::from_value(service["metadata"]["labels"].clone()).unwrap();
+        let membership = pools.membership(&labels, &[("team".to_owned(), team.to_owned())].into());
+        let origin = |value: pools::Value| {
+            let own = pools.names().find(|(id, name)| {
+                membership.pool(value.kind()) == Some(*id) && pools.pool_of(value) == Some(*name)
+            });
+            let cools = |name: &str| {
+                self.pools.iter().any(|pool| {
+                    pool.metadata.name.as_deref() == Some(name) && pool.spec.cool_down_seconds > 0
+                })
+            };
+            let number = match value {
+                pools::Value::Port(port) => port,
+                pools::Value::Address(IpAddr::V4(address)) => address.octets()[3].into(),
+                pools::Value::Address(IpAddr::V6(address)) => address.segments()[7],
+            };
+            match own {
+                _ if pools.reserved_for(value).is_some() => Origin::Reservation,
+                Some((_, name))
+                    if cools(name) && self.owners.get(&value).is_some_and(|owner| owner == path) =>
+                {
+                    Origin::Previous
+                }
+                Some((_, name)) => Origin::Pool { name: name.to_owned(), upper_band: number % 8 >= 3 },
+                None => Origin::Elsewhere,
+            }
+        };
+        Some(values(service).into_iter().map(origin).collect())
+    }
+
+    fn random_spec(&mut self, creates: bool) -> Value {
+        let kind = self.pick(&["ClusterIP", "NodePort", "NodePort", "LoadBalancer"]);
+        let mut spec =
+            json!({"type": kind, "ipFamilyPolicy": self.pick(&["SingleStack", "PreferDualStack"])});
+        if kind == "LoadBalancer" {
+            spec["externalTrafficPolicy"] = json!(self.pick(&["Cluster", "Local"]));
+        }
+        if creates {
+            spec["ports"] = (0..self.pick(&[1, 1, 2]))
+                .map(|index| json!({"name": format!("p{index}"), "port": 80 + index}))
+                .collect();
+            let offset = self.rng.random_range(0..32);
+            match self.rng.random_range(0..10) {
+                0 | 1 => spec["clusterIP"] = json!(self.address(offset)),
+                2 | 3 if kind != "ClusterIP" => spec["ports"][0]["nodePort"] = json!(self.port(offset)),
+                4 => spec["sessionAffinity"] = json!("Invalid"),
+                _ => {}
+            }
+        }
+        spec
+    }
+
+    async fn delete(&mut self, path: &str) {
+        self.stored.remove(path);
+        tokio::join!(remove(self.real, path), remove(self.lab, path));
+    }
+
+    /// Runs one random operation. Returns whether it was accepted.
+    async fn step(&mut self) -> bool {
+        let (team, name) = self.service_name();
+        let path = format!("{}/{name}", services(team));
+        if self.stored.contains(&path) && self.rng.random() {
+            self.delete(&path).await;
+            return true;
+        }
+        let creates = !self.stored.contains(&path) || self.rng.random_bool(0.2);
+        let (method, target) = if creates { ("POST", services(team)) } else { ("PATCH", path.clone()) };
+        let mut body = service(&name, &self.random_spec(creates));
+        body["metadata"]["labels"] = json!({"tier": self.pick(&["gold", "plain"])});
+
+        let dry_run = format!("{target}?dryRun=All");
+        let (_, on_lab) = self.lab.call(method, &dry_run, &body).await.unwrap();
+        let expected = self.outcome(&path, &on_lab);
+        // The webhook uses the lower band rather than wait for a value that an earlier request may still hold, so let those settle.
+        for _ in 0..140 {
+            if expected.is_none()
+                || self.outcome(&path, &self.real.call(method, &dry_run, &body).await.unwrap().1) == expected
+            {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let (_, on_real) = self.real.call(method, &target, &body).await.unwrap();
+        assert_eq!(
+            self.outcome(&path, &on_real),
+            expected,
+            "{method} {body}\nkube-apiserver: {on_real}\nlab: {on_lab}\npools: {}",
+            json!(self.pools)
+        );
+        if expected.is_some() {
+            succeed(self.lab, method, &target, &with(body, &json!({"spec": on_real["spec"]}))).await;
+            self.owners.extend(values(&on_real).into_iter().map(|value| (value, path.clone())));
+            self.stored.insert(path);
+        }
+        expected.is_some()
+    }
+}
+
+/// The values of a Service, in the order of its fields.
+fn values(service: &Value) -> Vec<pools::Value> {
+    let spec = &service["spec"];
+    let ports = spec["ports"].as_array().unwrap().iter().map(|port| &port["nodePort"]);
+    let fields =
+        spec["clusterIPs"].as_array().unwrap().iter().chain(ports).chain([&spec["healthCheckNodePort"]]);
+    fields.filter_map(|field| pools::Value::parse(field.to_string().trim_matches('"'))).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn the_lab_and_kube_apiserver_agree() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    let lab = Lab::start(BINARY, &CIDRS, PORTS).await.unwrap();
+    let (real, lab) = (&cluster.server.client, &lab.client);
+    for team in TEAMS {
+        tokio::join!(namespace(real, team, team), namespace(lab, team, team));
+    }
+    let mut rng = StdRng::seed_from_u64(scale("SCM_TEST_SEED", 1) as u64);
+    let (mut accepted, mut rejected) = (0, 0);
+    for slot in (0..64).cycle().take(scale("SCM_TEST_OPERATIONS", 150).div_ceil(ROUND)) {
+        let mut round = Round {
+            real,
+            lab,
+            rng: &mut rng,
+            slot,
+            pools: Vec::new(),
+            stored: BTreeSet::new(),
+            owners: BTreeMap::new(),
+        };
+        round.define_policy().await;
+        cluster.synced().await;
+        for _ in 0..ROUND {
+            if round.step().await {
+                accepted += 1;
+            } else {
+                rejected += 1;
+            }
+        }
+        for path in round.stored.clone() {
+            round.delete(&path).await;
+        }
+        println!("{accepted} accepted and {rejected} rejected by both");
+    }
+    assert!(accepted > 0 && rejected > 0);
+}

@@ -1,0 +1,143 @@
+//! Replicas share pools under concurrent load. `SCM_TEST_CREATES` and `SCM_TEST_RESTARTS` lengthen the run.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use service_tests::cluster::IP_ADDRESSES;
+
+use super::*;
+
+const CLIENTS: usize = 30;
+
+/// Creates a Service in the namespace `load`, and checks that its values are in the pool.
+async fn create(client: &Client, name: &str, with_port: bool) -> Value {
+    let spec = if with_port { node_port(0) } else { json!({"ports": [{"port": 80}]}) };
+    let spec = succeed(client, "POST", &services("load"), &service(name, &spec)).await["spec"].take();
+    assert!(
+        address_of(&spec).starts_with("10.96.16.")
+            && (!with_port || (31000..31100).contains(&port_of(&spec))),
+        "{spec}"
+    );
+    spec
+}
+
+async fn fill(cluster: &Cluster, numbers: std::ops::Range<usize>, with_port: bool) -> Vec<Value> {
+    let clients = (0..CLIENTS).map(async |index| {
+        let (client, mut specs) = (cluster.client(), Vec::new());
+        for number in numbers.clone().skip(index).step_by(CLIENTS) {
+            specs.push(create(&client, &format!("fill-{number}"), with_port).await);
+        }
+        specs
+    });
+    join_all(clients).await.concat()
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value() {
+    let (creates, restarts, replicas) =
+        (scale("SCM_TEST_CREATES", 100), scale("SCM_TEST_RESTARTS", 1), scale("SCM_TEST_REPLICAS", 2));
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", replicas).await;
+    cluster.team("load", json!({"addresses": ["10.96.16.0/24"], "nodePorts": [span(31000, 31099)]})).await;
+    cluster.synced().await;
+
+    let (created, rolling) = (Cell::new(0_usize), Cell::new(true));
+    let churn = join_all((0..CLIENTS).map(async |_| {
+        let client = cluster.client();
+        while rolling.get() || created.get() < creates {
+            let number = created.replace(created.get() + 1);
+            create(&client, &format!("s{number}"), number % 4 == 0).await;
+            remove(&client, &format!("{}/s{number}", services("load"))).await;
+        }
+    }));
+    let roll = async {
+        for restart in 1..=restarts {
+            for _ in 0..replicas {
+                cluster.add_replica().await;
+                cluster.remove_replica().terminate().await.unwrap();
+            }
+            println!("rolling restart {restart}: {} creates", created.get());
+        }
+        rolling.set(false);
+    };
+    tokio::join!(churn, roll);
+    println!("{} creates and deletes", created.get());
+    assert!(
+        !cluster.server.client.get(IP_ADDRESSES).await.unwrap().1.to_string().contains("10.96.16."),
+        "an address leaked"
+    );
+
+    // A leaked value of either kind would make one of these creates fail.
+    let mut specs = fill(&cluster, 0..100, true).await;
+    assert_eq!(specs.iter().map(port_of).collect::<BTreeSet<_>>().len(), 100);
+    cluster.rejects("load", "more", &node_port(0), "100 used, 0 reserved, 0 cooling down").await;
+    specs.extend(fill(&cluster, 100..240, false).await);
+    let lower = specs
+        .iter()
+        .map(address_of)
+        .filter(|address| address.parse::<std::net::Ipv4Addr>().unwrap().octets()[3] < 16);
+    assert_eq!(lower.collect::<Vec<_>>(), [""; 0], "the upper band is used first");
+    fill(&cluster, 240..256, false).await;
+    cluster.rejects("load", "more", &json!({}), "256 used, 0 reserved, 0 cooling down").await;
+}
+
+/// Creates `count` Services from concurrent clients. Returns how long each took.
+async fn timed(cluster: &Cluster, namespace: &str, clients: usize, count: usize) -> Vec<Duration> {
+    let body = json!({"metadata": {"generateName": "s"}, "spec": {"ports": [{"port": 80}]}});
+    let all = (0..clients).map(async |_| {
+        let (client, mut times) = (cluster.client(), Vec::new());
+        client.get("/version").await.unwrap();
+        for _ in 0..count.div_ceil(clients) {
+            let start = Instant::now();
+            succeed(&client, "POST", &services(namespace), &body).await;
+            times.push(start.elapsed());
+        }
+        times
+    });
+    join_all(all).await.concat()
+}
+
+/// Also the latency benchmark: `SCM_TEST_SAMPLES` sets its length, and `SCM_TEST_PREFILL` the number of existing Services.
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
+    namespace(&cluster.server.client, "bypass", "bypass").await;
+    let selector = json!({"matchExpressions": [{"key": "team", "operator": "NotIn", "values": ["bypass"]}]});
+    cluster
+        .configure(&json!({"namespaceSelector": selector, "failurePolicy": "Fail", "timeoutSeconds": 8}))
+        .await;
+    timed(&cluster, "bypass", CLIENTS, scale("SCM_TEST_PREFILL", 0)).await;
+    let compare = async |case: &str, namespace: &str| {
+        for (clients, count) in [(1, 5), (CLIENTS, 2 * CLIENTS)] {
+            let mut times: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
+            for _ in 0..scale("SCM_TEST_SAMPLES", 1) {
+                times[0].extend(timed(&cluster, "bypass", clients, count).await);
+                // Values that bypass the webhook are not claimed, so its cache has to see them first.
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                times[1].extend(timed(&cluster, namespace, clients, count).await);
+            }
+            let [without, with] = times.map(|mut times| {
+                times.sort_unstable();
+                times[times.len() / 2]
+            });
+            println!(
+                "{case}, {clients} clients: median {with:.1?}, without the webhook {without:.1?}, ratio {:.2}",
+                with.div_duration_f64(without)
+            );
+        }
+    };
+    compare("no pool", "default").await;
+    cluster.team("load", json!({"addresses": [CIDRS[0]], "lowerBand": {"addresses": 32768}})).await;
+    cluster.synced().await;
+    compare("/16 pool", "load").await;
+    let stored = succeed(&cluster.server.client, "GET", &services("load"), &Value::Null).await;
+    for service in stored["items"].as_array().unwrap() {
+        assert!(
+            address_of(&service["spec"]).parse::<std::net::Ipv4Addr>().unwrap().octets()[2] >= 128,
+            "{service}"
+        );
+    }
+}

@@ -1,0 +1,246 @@
+//! kube-apiserver with the shipped webhook configurations and roles, and webhook replicas behind a load balancer.
+
+mod differential;
+mod load;
+mod rules;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use service_tests::{
+    account::{self, Account},
+    api_server::ApiServer,
+    beside::OWN,
+    case::ServerOptions,
+    cluster::service,
+    eventually::eventually,
+    http::{Answer, Client, request},
+    launch::start_controllers,
+    process::Process,
+    require,
+};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const CONFIGURATION: &str = include_str!("../../../../manifests/webhook/configuration.yaml");
+const CIDRS: [&str; 2] = ["10.96.0.0/16", "fd00:96::/112"];
+const PORTS: &str = "30000-32767";
+
+/// A size that the environment can raise for a long run.
+fn scale(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| text.parse().expect(variable))
+}
+
+struct Cluster {
+    server: ApiServer,
+    port: u16,
+    /// The ports of the ready replicas, oldest first.
+    endpoints: Arc<Mutex<VecDeque<u16>>>,
+    replicas: Mutex<VecDeque<Process>>,
+    dir: tempfile::TempDir,
+}
+
+impl Cluster {
+    /// Starts the kube-apiserver in the directory that `variable` names.
+    async fn start(variable: &str, replicas: usize) -> Self {
+        let options =
+            ServerOptions { service_cidrs: CIDRS.map(str::to_owned).into(), node_port_range: PORTS.into() };
+        let server = ApiServer::real(require::variable(variable).into(), &options).await.unwrap();
+        server
+            .until("kube-system", "/api/v1/namespaces/kube-system", |seen| seen["kind"] == "Namespace")
+            .await
+            .unwrap();
+        let front = service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
+        server.send("POST", &services("kube-system"), &front).await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let cluster = Self {
+            server,
+            port,
+            endpoints: Arc::default(),
+            replicas: Mutex::default(),
+            dir: tempfile::tempdir().unwrap(),
+        };
+        tokio::spawn(balance(listener, Arc::clone(&cluster.endpoints)));
+        cluster.configure(&json!({})).await;
+        futures::future::join_all((0..replicas).map(|_| cluster.add_replica())).await;
+        cluster
+    }
+
+    /// Applies the shipped configurations, with `fields` set in each webhook. Returns their paths.
+    async fn configure(&self, fields: &Value) -> Vec<String> {
+        let mut paths = Vec::new();
+        for mut object in account::documents(CONFIGURATION).unwrap() {
+            object["webhooks"][0]["clientConfig"]["service"]["port"] = json!(self.port);
+            object["webhooks"][0] = with(object["webhooks"][0].take(), fields);
+            paths.push(self.server.apply(&object).await.unwrap());
+        }
+        paths
+    }
+
+    async fn spawn(&self, account: Account, args: &[&str]) -> Process {
+        let file = self.dir.path().join(rand::random::<u64>().to_string());
+        std::fs::write(&file, self.server.kubeconfig_of(account, &self.server.target.url()).await.unwrap())
+            .unwrap();
+        let mut command = Command::new(std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into()));
+        command.args(args).args(["--bind-address=127.0.0.1", "--kubeconfig"]).arg(&file);
+        start_controllers(command, &file.with_extension("log")).await.unwrap()
+    }
+
+    async fn ledger(&self, more: &[&str]) -> Process {
+        let controllers = "--controllers=ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
+        let args = [
+            "run",
+            controllers,
+            "--leader-elect=false",
+            "--authorization-always-allow-paths=/readyz,/metrics",
+        ];
+        self.spawn(Account::Ledger, &[&args[..], more].concat()).await
+    }
+
+    async fn add_replica(&self) {
+        let process = self.spawn(Account::Webhook, &["webhook", "--webhook-port=0"]).await;
+        let output = process.output();
+        let (_, rest) = output.split_once("the webhook listens address=127.0.0.1:").unwrap();
+        self.endpoints.lock().push_back(rest.split_whitespace().next().unwrap().parse().unwrap());
+        self.replicas.lock().push_back(process);
+    }
+
+    /// Takes the oldest replica out of the load balancer. Its connections stay open.
+    fn remove_replica(&self) -> Process {
+        self.endpoints.lock().pop_front();
+        self.replicas.lock().pop_front().unwrap()
+    }
+
+    fn client(&self) -> Client {
+        Client::new(self.server.target.clone())
+    }
+
+    /// Creates a namespace, and a pool of the same name that selects it and by default forbids fallback.
+    async fn team(&self, name: &str, spec: Value) {
+        namespace(&self.server.client, name, name).await;
+        let base = json!({"namespaceSelector": {"matchLabels": {"team": name}}, "fallback": "Forbidden"});
+        define(&self.server.client, "ServicePool", name, with(base, &spec)).await;
+    }
+
+    /// Waits until the webhook has seen all changes to pools and ranges: a watch is ordered, so a marker of each kind shows that.
+    async fn synced(&self) {
+        let span = json!({"firstPort": 30001, "lastPort": 30001});
+        let pool = json!({"nodePorts": [span], "exclusive": true, "priority": 99, "serviceSelector": {"matchLabels": {"marker": ""}}});
+        let probe = service("probe", &node_port(30001));
+        let (client, dry_run) = (&self.server.client, format!("{}?dryRun=All", services("default")));
+        for (kind, spec) in
+            [("ServicePool", pool), ("NodePortRange", with(span, &json!({"role": "Excluded"})))]
+        {
+            let seen = async || {
+                client.call("POST", &dry_run, &probe).await.unwrap().1.to_string().contains(" marker")
+            };
+            let path = define(client, kind, "marker", spec).await;
+            eventually("the marker", async || seen().await.then_some(())).await;
+            remove(client, &path).await;
+            eventually("the marker's removal", async || (!seen().await).then_some(())).await;
+        }
+    }
+
+    async fn post(&self, namespace: &str, name: &str, spec: &Value) -> Answer {
+        let body = service(name, &with(json!({"ports": [{"port": 80}]}), spec));
+        let mut post = request("POST", &services(namespace), body.to_string().into()).unwrap();
+        post.headers_mut().insert("content-type", "application/json".parse().unwrap());
+        self.server.client.send(post).await.unwrap()
+    }
+
+    /// Returns the spec of the stored Service.
+    async fn create(&self, namespace: &str, name: &str, spec: &Value) -> Value {
+        let answer = self.post(namespace, name, spec).await;
+        assert_eq!(answer.code, 201, "{namespace}/{name}: {}", answer.json());
+        answer.json()["spec"].take()
+    }
+
+    async fn rejects(&self, namespace: &str, name: &str, spec: &Value, message: &str) {
+        let status = self.post(namespace, name, spec).await.json();
+        assert!(
+            status["message"].as_str().is_some_and(|text| text.contains(message)),
+            "expected {message:?}: {status}"
+        );
+    }
+
+    async fn delete(&self, namespace: &str, name: &str) {
+        remove(&self.server.client, &format!("{}/{name}", services(namespace))).await;
+    }
+
+    /// Waits for a condition with this reason on an object such as `servicepools/gold`.
+    async fn condition(&self, object: &str, reason: &str) {
+        let has = |seen: &Value| {
+            seen["status"]["conditions"]
+                .as_array()
+                .is_some_and(|all| all.iter().any(|one| one["reason"] == reason))
+        };
+        self.server.until(reason, &format!("{OWN}/{object}"), has).await.unwrap();
+    }
+}
+
+/// Spreads connections, not requests, as a cluster IP does.
+async fn balance(listener: TcpListener, endpoints: Arc<Mutex<VecDeque<u16>>>) {
+    for turn in 0..usize::MAX {
+        let (mut front, _) = listener.accept().await.unwrap();
+        let ready = endpoints.lock().clone();
+        let Some(port) = turn.checked_rem(ready.len()).map(|index| ready[index]) else { continue };
+        tokio::spawn(async move {
+            let mut back = TcpStream::connect(("127.0.0.1", port)).await?;
+            front.set_nodelay(true)?;
+            back.set_nodelay(true)?;
+            tokio::io::copy_bidirectional(&mut front, &mut back).await
+        });
+    }
+}
+
+fn with(mut base: Value, fields: &Value) -> Value {
+    base.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    base
+}
+
+fn services(namespace: &str) -> String {
+    format!("/api/v1/namespaces/{namespace}/services")
+}
+
+fn span(first: u16, last: u16) -> Value {
+    json!({"firstPort": first, "lastPort": last})
+}
+
+/// The spec of a NodePort Service; 0 leaves the choice open.
+fn node_port(port: u16) -> Value {
+    json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]})
+}
+
+fn port_of(spec: &Value) -> u64 {
+    spec["ports"][0]["nodePort"].as_u64().unwrap()
+}
+
+fn address_of(spec: &Value) -> &str {
+    spec["clusterIP"].as_str().unwrap()
+}
+
+async fn succeed(client: &Client, method: &str, path: &str, body: &Value) -> Value {
+    let (code, response) = client.call(method, path, body).await.unwrap();
+    assert!((200..300).contains(&code), "{method} {path} {body}: {response}");
+    response
+}
+
+async fn remove(client: &Client, path: &str) {
+    succeed(client, "DELETE", path, &Value::Null).await;
+}
+
+async fn namespace(client: &Client, name: &str, team: &str) {
+    let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {"team": team}}});
+    succeed(client, "POST", "/api/v1/namespaces", &object).await;
+}
+
+/// Creates a custom resource and returns its path.
+async fn define(client: &Client, kind: &str, name: &str, spec: Value) -> String {
+    let object = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+    succeed(client, "POST", &format!("{OWN}/{}s", kind.to_lowercase()), &object).await;
+    account::path(&object)
+}

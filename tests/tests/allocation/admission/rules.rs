@@ -1,0 +1,248 @@
+//! The rules of pools and ranges on kube-apiserver. The scenarios share one server, which is slow to start.
+
+use rstest::rstest;
+use service_tests::launch::secure_port;
+
+use super::*;
+
+const STRICT: &str = include_str!("../../../../manifests/webhook-strict/strict.yaml");
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn pools_and_ranges_are_enforced_and_audited() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    let ledger = cluster.ledger(&["--protect-addresses"]).await;
+    reservations_bind_everyone_and_survive_recreation(&cluster).await;
+    port_ranges_bind_everyone(&cluster).await;
+    cool_down_returns_each_port(&cluster).await;
+    rejected_creates_use_nothing(&cluster).await;
+    new_namespaces_get_their_pool(&cluster).await;
+    a_cleared_bundle_is_restored(&cluster).await;
+    team_pools_nest_in_a_cluster_pool(&cluster).await;
+    cluster.remove_replica().kill().await.unwrap();
+    violations_are_reported(&cluster, &ledger).await;
+    strict_mode_admits_only_what_a_cold_boot_needs(&cluster).await;
+
+    // Nothing holds a range once the ledger is gone.
+    ledger.kill().await.unwrap();
+    let range = format!("{OWN}/nodeportranges/static");
+    remove(&cluster.server.client, &range).await;
+    assert_eq!(cluster.server.client.get(&range).await.unwrap().0, 404);
+}
+
+async fn reservations_bind_everyone_and_survive_recreation(cluster: &Cluster) {
+    let till = json!({"namespace": "shop", "name": "till"});
+    let reservations =
+        [with(json!({"address": "10.96.30.5"}), &till), with(json!({"nodePort": 32105}), &till)];
+    cluster.team("shop", json!({"addresses": ["10.96.30.0/27", "fd00:96::3000/120"], "nodePorts": [span(32100, 32109)], "reservations": reservations})).await;
+    cluster.synced().await;
+    for spec in [json!({"clusterIP": "10.96.30.5"}), node_port(32105)] {
+        cluster.rejects("default", "thief", &spec, "reserved for Service shop/till").await;
+    }
+    let fixed = json!({"type": "NodePort", "clusterIP": "10.96.30.6", "ipFamilyPolicy": "PreferDualStack"});
+    for _ in 0..3 {
+        let spec = cluster.create("shop", "till", &node_port(0)).await;
+        assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.30.5", 32105));
+        cluster.delete("shop", "till").await;
+    }
+    for _ in 0..3 {
+        let spec = cluster.create("shop", "fixed", &fixed).await;
+        assert!(
+            (32100..=32109).contains(&port_of(&spec))
+                && spec["clusterIPs"][1].as_str().unwrap().starts_with("fd00:96::30"),
+            "{spec}"
+        );
+        cluster.delete("shop", "fixed").await;
+    }
+}
+
+async fn port_ranges_bind_everyone(cluster: &Cluster) {
+    let client = &cluster.server.client;
+    let parent = json!({"group": "example.com", "resource": "gateways", "namespace": "a", "name": "b"});
+    define(client, "NodePort", "30003", json!({"parentRef": parent, "protocols": ["TCP"]})).await;
+    define(client, "NodePortRange", "closed", with(span(30005, 32000), &json!({"role": "Excluded"}))).await;
+    define(client, "NodePortRange", "static", with(span(32001, 32099), &json!({"role": "StaticOnly"}))).await;
+    define(client, "NodePortRange", "beyond", span(40000, 42999)).await;
+    cluster.synced().await;
+    cluster.condition("nodeportranges/beyond", "OutsideServerRange").await;
+    cluster.rejects("default", "a", &node_port(30005), "excluded by NodePortRange closed").await;
+    cluster.rejects("default", "a", &node_port(30003), "kubectl get nodeport 30003").await;
+    cluster.create("default", "static", &node_port(32001)).await;
+    for _ in 0..8 {
+        assert!(port_of(&cluster.create("default", "any", &node_port(0)).await) >= 32100);
+        cluster.delete("default", "any").await;
+    }
+}
+
+async fn cool_down_returns_each_port(cluster: &Cluster) {
+    cluster.team("cool", json!({"addresses": ["10.96.31.0/24"], "nodePorts": [span(32200, 32299)], "coolDownSeconds": 600})).await;
+    cluster.synced().await;
+    let web = json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"name": "http", "port": 80}, {"name": "https", "port": 443}]});
+    let first = cluster.create("cool", "web", &web).await;
+    for _ in 0..3 {
+        cluster.delete("cool", "web").await;
+        assert_eq!(cluster.create("cool", "web", &web).await, first);
+    }
+    cluster.delete("cool", "web").await;
+    cluster
+        .server
+        .until("the cool-down", &format!("{OWN}/servicepools/cool"), |pool| {
+            pool["status"]["coolingDown"].is_array()
+        })
+        .await
+        .unwrap();
+    cluster.rejects("default", "thief", &json!({"clusterIP": first["clusterIP"]}), "cooling down").await;
+}
+
+async fn rejected_creates_use_nothing(cluster: &Cluster) {
+    cluster.team("tiny", json!({"addresses": ["10.96.44.0/31"], "coolDownSeconds": 600})).await;
+    cluster.synced().await;
+    for name in ["x", "y", "z"] {
+        cluster.rejects("tiny", name, &json!({"sessionAffinity": "Sometimes"}), "Unsupported value").await;
+    }
+    for name in ["a", "b"] {
+        cluster.create("tiny", name, &json!({})).await;
+        cluster.rejects("tiny", name, &json!({}), "already exists").await;
+    }
+    cluster.rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
+}
+
+async fn new_namespaces_get_their_pool(cluster: &Cluster) {
+    for name in (0..8).map(|number| format!("new-{number}")) {
+        namespace(&cluster.server.client, &name, "cool").await;
+        assert!(address_of(&cluster.create(&name, "web", &json!({})).await).starts_with("10.96.31."));
+    }
+}
+
+async fn a_cleared_bundle_is_restored(cluster: &Cluster) {
+    let path = cluster.configure(&json!({})).await.remove(0);
+    let (_, mut object) = cluster.server.client.get(&path).await.unwrap();
+    object["webhooks"][0]["clientConfig"]["caBundle"] = Value::Null;
+    succeed(&cluster.server.client, "PUT", &path, &object).await;
+    cluster
+        .server
+        .until("the bundle", &path, |seen| seen["webhooks"][0]["clientConfig"]["caBundle"].is_string())
+        .await
+        .unwrap();
+}
+
+async fn team_pools_nest_in_a_cluster_pool(cluster: &Cluster) {
+    define(
+        &cluster.server.client,
+        "ServicePool",
+        "all",
+        json!({"addresses": ["10.96.128.0/17"], "priority": -1, "fallback": "Forbidden"}),
+    )
+    .await;
+    cluster
+        .team("nested", json!({"addresses": ["10.96.200.7/32"], "fallback": "Allowed", "exclusive": true}))
+        .await;
+    cluster.synced().await;
+    cluster.condition("servicepools/all", "InUse").await;
+    cluster.create("default", "anyone", &json!({})).await;
+    assert_eq!(address_of(&cluster.create("nested", "a", &json!({})).await), "10.96.200.7");
+    let warnings = cluster.post("nested", "b", &json!({})).await.warnings();
+    assert!(warnings.concat().contains("ServicePool nested has no free IPv4 addresses"), "{warnings:?}");
+    cluster.condition("servicepools/nested", "PoolFallback").await;
+    cluster.create("kube-system", "kube-dns", &json!({"clusterIP": "10.96.0.10"})).await;
+    the_api_server_service_is_admitted(cluster).await;
+}
+
+async fn the_api_server_service_is_admitted(cluster: &Cluster) {
+    cluster.delete("default", "kubernetes").await;
+    // The API server recreates it too, but only every 10 s.
+    eventually("default/kubernetes", async || {
+        let answer = cluster.post("default", "kubernetes", &json!({"clusterIP": "10.96.0.1"})).await;
+        assert!(!answer.json().to_string().contains("webhook"), "{}", answer.json());
+        (cluster.server.client.get("/api/v1/namespaces/default/services/kubernetes").await.unwrap().0 == 200)
+            .then_some(())
+    })
+    .await;
+}
+
+async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
+    cluster.create("tiny", "stray", &with(node_port(30500), &json!({"clusterIP": "10.96.30.5"}))).await;
+    cluster.create("tiny", "outside", &json!({"clusterIP": "10.96.0.77"})).await;
+    let metrics = Client::new(secure_port(ledger).unwrap());
+    for (object, reason) in [
+        ("servicepools/shop", "ReservationViolated"),
+        ("servicepools/tiny", "OutsidePool"),
+        ("nodeportranges/closed", "PortExcluded"),
+    ] {
+        cluster.condition(object, reason).await;
+        cluster
+            .server
+            .until(reason, "/api/v1/namespaces/tiny/events", |events| events.to_string().contains(reason))
+            .await
+            .unwrap();
+        let scraped = metrics.send(request("GET", "/metrics", "".into()).unwrap()).await.unwrap().body;
+        assert!(
+            String::from_utf8_lossy(&scraped)
+                .contains(&format!("service_ledger_policy_violations{{reason=\"{reason}\""))
+        );
+    }
+    succeed(
+        &cluster.server.client,
+        "PATCH",
+        "/api/v1/namespaces/tiny",
+        &json!({"metadata": {"labels": {"team": null}}}),
+    )
+    .await;
+    cluster.condition("servicepools/tiny", "NoViolations").await;
+}
+
+async fn strict_mode_admits_only_what_a_cold_boot_needs(cluster: &Cluster) {
+    let patch = account::documents(STRICT).unwrap().remove(0);
+    cluster
+        .configure(&json!({"failurePolicy": patch[0]["value"], "matchConditions": patch[1]["value"]}))
+        .await;
+    eventually("strict mode", async || {
+        (cluster.post("default", "anyone", &json!({})).await.code == 500).then_some(())
+    })
+    .await;
+    cluster.rejects("default", "late", &json!({}), "failed calling webhook").await;
+    cluster.create("kube-system", "metrics", &json!({})).await;
+    the_api_server_service_is_admitted(cluster).await;
+    succeed(
+        &cluster.server.client,
+        "PATCH",
+        "/api/v1/namespaces/default/services/anyone",
+        &json!({"metadata": {"labels": {"a": "b"}}}),
+    )
+    .await;
+}
+
+#[rstest]
+#[case("KUBE_BIN_1_30")]
+#[case("KUBE_BIN_1_32")]
+#[tokio::test]
+#[ignore = "needs KUBE_BIN_1_30 and KUBE_BIN_1_32"]
+async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variable: &str) {
+    let cluster = Cluster::start(variable, 1).await;
+    let ledger = cluster.ledger(&[]).await;
+    cluster.team("old", json!({"addresses": ["10.96.16.0/28"], "nodePorts": [span(31000, 31000)]})).await;
+    cluster.synced().await;
+    let answer = cluster.post("old", "web", &node_port(0)).await;
+    assert_eq!(port_of(&answer.json()["spec"]), 31000);
+    assert!(answer.warnings().concat().contains("Kubernetes 1.33"));
+    cluster.condition("servicepools/old", "AddressesUnsupported").await;
+    cluster
+        .server
+        .until("the NodePort", &format!("{OWN}/nodeports/31000"), |seen| seen["kind"] == "NodePort")
+        .await
+        .unwrap();
+    // Any Event about an address would be due before this one.
+    define(
+        &cluster.server.client,
+        "NodePortRange",
+        "closed",
+        with(span(31000, 31000), &json!({"role": "Excluded"})),
+    )
+    .await;
+    let events = cluster
+        .server
+        .until("an Event", "/api/v1/events", |events| events.to_string().contains("PortExcluded"))
+        .await
+        .unwrap();
+    assert!(!format!("{events}{}", ledger.output()).contains("recreate"), "{events}");
+}
