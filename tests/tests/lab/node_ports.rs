@@ -126,10 +126,7 @@ async fn ranges_are_added_while_the_server_runs() {
     let (code, refused) = lab.create("d", &node_port(&json!({"nodePort": 31005}))).await.unwrap();
     assert_eq!(code, 422);
     let message = refused["message"].as_str().unwrap();
-    assert!(
-        message.contains("The range of valid ports is 30000-30000, 31000-31001, 31001-31005"),
-        "{message}"
-    );
+    assert!(message.contains("is excluded by NodePortRange mine"), "{message}");
     lab.stop().await.unwrap();
 }
 
@@ -174,7 +171,7 @@ async fn a_pool_gives_its_part_to_its_services() {
     assert_eq!(given, ["10.96.0.128", "10.96.0.130", "10.96.0.131"]);
     let (code, refused) = create("d", json!({"ports": [{"port": 80}]})).await;
     assert!(
-        code == 500 && refused["message"].as_str().unwrap().contains("ServicePool gold has nothing left"),
+        code == 500 && refused["message"].as_str().unwrap().contains("3 used, 1 reserved, 0 cooling down"),
         "{refused}"
     );
     let (_, till) = create("till", node_port(&json!({}))).await;

@@ -49,10 +49,7 @@ async fn what_cools_down_is_kept_over_a_restart() {
     let lab = lab.restart().await.unwrap();
     let (code, answer) = lab.create("api", &asks).await.unwrap();
     assert_eq!(code, 422, "{answer}");
-    assert!(
-        answer["message"].as_str().unwrap().contains("was given back by Service default/web"),
-        "{answer}"
-    );
+    assert!(answer["message"].as_str().unwrap().contains("was released by Service default/web"), "{answer}");
     assert_eq!(lab.create("web", &asks).await.unwrap().0, 201, "it may have them back at once");
     until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["coolingDown"].is_null()).await;
     lab.stop().await.unwrap();
@@ -72,10 +69,10 @@ async fn pools_that_overlap_or_lie_outside_say_so() {
             "b",
             &json!({"addresses": ["10.96.0.144/28"]}),
             "Faulty",
-            "10.96.0.144/28 overlaps a part of ServicePool a",
+            "10.96.0.144/28 is entirely within ServicePool a",
         ),
         ("c", &outside, "OutsideOfRanges", "198.18.99.0/28 is in no ServiceCIDR"),
-        ("d", &partly, "InUse", "values are given from this pool; 21000-21009 is in no NodePortRange"),
+        ("d", &partly, "OutsideOfRanges", "21000-21009 is in no usable node port range"),
     ] {
         beside.send("POST", POOLS, &pool(name, spec)).await.unwrap();
         let ready = |pool: &Value| {
