@@ -32,6 +32,8 @@ ledger:
 webhook:
   enabled: true
   replicas: 2
+  # Reject Services outside kube-system while the webhook is down, as manifests/webhook-strict does.
+  strict: false
 
 # Replaces kube-proxy.
 proxy:

@@ -1,4 +1,4 @@
-# For a cluster with the Prometheus operator. Without it, what stands below `spec` is a file of rules for Prometheus itself.
+# For a cluster with the Prometheus operator. Without it, use the contents of `spec` as a Prometheus rule file.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -16,48 +16,48 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: No replica of service-controller-manager leads, so endpoints stay as they are
-            description: Look at the log for "the lease", and at the Lease kube-system/service-controller-manager.
+            summary: "service-controller-manager has no leader, so endpoints are not updated"
+            description: "Check the pods' logs and the Lease kube-system/service-controller-manager."
         - alert: ServiceControllersGone
           expr: absent(leader_election_master_status{name="service-controller-manager"})
           for: 5m
           labels:
             severity: critical
           annotations:
-            summary: Nobody answers for the metrics of service-controller-manager
-            description: Either no replica runs, or Prometheus may not get /metrics; the ClusterRole service-controller-manager-metrics is that right.
+            summary: "No metrics from service-controller-manager"
+            description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
         - alert: ServiceControllersCannotWrite
           expr: sum by (name) (rate(workqueue_retries_total{name=~"endpoint_slice|endpoint|endpoint_slice_mirroring|ipaddresses"}[5m])) > 0.1
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "Writes of the queue {{ $labels.name }} fail again and again"
-            description: The log says which object and why; `why` is what the API server answered.
+            summary: "Writes from queue {{ $labels.name }} keep failing"
+            description: "The log names the object; its `why` field has the API server's response."
         - alert: ServiceControllersFallBehind
           expr: max by (name) (workqueue_depth{name=~"endpoint_slice|endpoint|endpoint_slice_mirroring|ipaddresses"}) > 100
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} keys of the queue {{ $labels.name }} are due and wait"
-            description: Look at rest_client_request_duration_seconds for a slow API server, and at --kube-api-qps and the flags --concurrent-*.
+            summary: "{{ $value }} keys are waiting in queue {{ $labels.name }}"
+            description: "Check rest_client_request_duration_seconds for a slow API server, then --kube-api-qps and the --concurrent-* flags."
         - alert: EndpointsAreSlow
           expr: histogram_quantile(0.99, sum by (le) (rate(service_controller_event_to_slice_seconds_bucket[5m]))) > 2
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "One change of endpoints in a hundred takes more than {{ $value }} s to be in a slice"
-            description: The lines of the log say for each reconcile how long it gathered, was queued, planned and written.
+            summary: "The 99th percentile of EndpointSlice update latency is {{ $value }} s"
+            description: "The log shows the time each reconcile spent batching, queued, planning and writing."
         - alert: ServiceWatchesBreak
           expr: sum by (kind) (rate(service_controller_watch_errors_total[10m])) > 0.05
           for: 15m
           labels:
             severity: warning
           annotations:
-            summary: "The watch of {{ $labels.kind }} breaks again and again"
-            description: The log says why. Until it works, what changes is not seen.
+            summary: "The watch of {{ $labels.kind }} keeps failing"
+            description: "Changes are not processed until it recovers. The log names the cause."
         - alert: ServiceWatchStale
           expr: service_controller_watch_stale_seconds > 120
           labels:
@@ -70,32 +70,32 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "Objects of the kind {{ $labels.kind }} cannot be read and are passed over"
-            description: The log names them at the level ERROR. What was known of them stays in use.
+            summary: "Some {{ $labels.kind }} cannot be decoded and are skipped"
+            description: "The log names them at level ERROR. Their last known state stays in use."
         - alert: EndpointsAndSlicesDisagree
           expr: max(service_controller_endpoints_disagreements) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} Services have Endpoints that say otherwise than their slices"
-            description: Somebody else writes one of them, or writes are refused; the log and `kubectl get --show-managed-fields` say who.
+            summary: "{{ $value }} Services have Endpoints that differ from their EndpointSlices"
+            description: "Another client writes them, or writes are rejected. Check the log and `kubectl get --show-managed-fields`."
         - alert: PodsLeftOutForTheirNode
           expr: max(service_controller_pods_left_out{reason=~"NodeUnknown|NoNode"}) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} pods have addresses and are no endpoints, since their node does not exist"
-            description: "`service-controller-manager explain service NAMESPACE/NAME` names them."
+            summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
+            description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
         - alert: ServiceSlicesAreTooMany
           expr: sum(endpoint_slice_controller_num_endpoint_slices) > 2 * sum(endpoint_slice_controller_desired_endpoint_slices) + 10
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: There are twice as many slices as would do
-            description: Packing takes them away a minute after the last change. If it does not come to that, writes are refused or never rest.
+            summary: "There are twice as many EndpointSlices as needed"
+            description: "Slices are repacked a minute after the last change. Check for rejected writes or constant pod churn."
     - name: service-ranges
       rules:
         - alert: ServiceAddressesRunOut
@@ -104,40 +104,40 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "Less than a tenth of {{ $labels.range }} is free"
-            description: "`service-controller-manager ranges` says who has what. Another ServiceCIDR gives more."
+            summary: "Less than 10% of {{ $labels.range }} is free"
+            description: "Run `service-controller-manager ranges` to see the usage. Add a ServiceCIDR for more addresses."
         - alert: ServiceAddressesRunOutThisWeek
           expr: min by (range) (service_ledger_addresses_full_in_seconds) < 7 * 86400
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.range }} is full within a week at the pace of the last day"
-            description: "`service-controller-manager ranges` says who has what. Another ServiceCIDR gives more."
+            summary: "{{ $labels.range }} will be full within a week at the last day's rate"
+            description: "Run `service-controller-manager ranges` to see the usage. Add a ServiceCIDR for more addresses."
         - alert: NodePortsRunOut
           expr: max by (range) (service_ledger_node_ports{state="free"}) / sum by (range) (max by (range, state) (service_ledger_node_ports)) < 0.1
           for: 15m
           labels:
             severity: warning
           annotations:
-            summary: "Less than a tenth of the node ports of {{ $labels.range }} are free"
-            description: "`service-controller-manager ranges` says who has what. Another NodePortRange gives more."
+            summary: "Less than 10% of the node ports in {{ $labels.range }} are free"
+            description: "Run `service-controller-manager ranges` to see the usage. Release ports or widen the range."
         - alert: NodePortsRunOutThisWeek
           expr: min by (range) (service_ledger_node_ports_full_in_seconds) < 7 * 86400
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: "The node ports of {{ $labels.range }} are all taken within a week at the pace of the last day"
-            description: "`service-controller-manager ranges` says who has what. Another NodePortRange gives more."
+            summary: "Node port range {{ $labels.range }} will be full within a week at the last day's rate"
+            description: "Run `service-controller-manager ranges` to see the usage. Release ports or widen the range."
         - alert: ServicesWithoutValues
           expr: max(service_ledger_services_without_values) > 0
           for: 10m
           labels:
             severity: warning
           annotations:
-            summary: "{{ $value }} Services wait for an address or a port"
-            description: The Events of the Services say why.
+            summary: "{{ $value }} Services are waiting for a cluster IP or node port"
+            description: "The Services' Events name the cause."
         - alert: ServiceAllocationPolicyViolated
           expr: max by (object, reason) (service_ledger_policy_violations{reason!="PoolFallback"}) > 0
           for: 5m

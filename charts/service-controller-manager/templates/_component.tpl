@@ -11,6 +11,11 @@ Takes a dict: root, folder, values (the component's), and optionally args and en
     {{- if has $object.kind (list "Deployment" "StatefulSet" "DaemonSet") -}}
       {{- include "scm.workload" (set $ "spec" $object.spec) -}}
     {{- end -}}
+    {{- if and $object.webhooks $.values.strict -}}
+      {{- range $.root.Files.Get "manifests/webhook-strict/strict.yaml" | fromYamlArray -}}
+        {{- $_ := set (first $object.webhooks) (base .path) .value -}}
+      {{- end -}}
+    {{- end -}}
     {{- /* A budget for a single replica would block every drain. */ -}}
     {{- if or (ne $object.kind "PodDisruptionBudget") (gt (int $.values.replicas) 1) }}
 ---

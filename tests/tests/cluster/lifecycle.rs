@@ -108,7 +108,10 @@ fn carries_traffic_through_a_rollout(cluster: &Cluster) {
     traffic.assert_no_failures();
     let report = cluster.follow("Check the installation");
     assert!(report.contains("manager: service-controller-manager"), "{report}");
-    assert!(!report.contains("kube-controller-manager"), "{report}");
+    assert!(
+        !report.contains("manager: kube-controller-manager") && !report.contains("still runs"),
+        "{report}"
+    );
 }
 
 /// Makes a replica on a worker the leader, and returns that node.

@@ -35,6 +35,7 @@ fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
 #[case(".", "--set controllers.enabled=true")]
 #[case("ledger", "--set ledger.enabled=true")]
 #[case("webhook", "--set webhook.enabled=true")]
+#[case("webhook-strict", "--set webhook.enabled=true,webhook.strict=true")]
 #[case("shadow", "--set shadow.enabled=true")]
 #[case("proxy", "--set proxy.enabled=true,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid")]
 #[case("monitoring", "--set monitoring.enabled=true")]
