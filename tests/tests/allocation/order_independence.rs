@@ -1,10 +1,15 @@
 //! The allocation, audit, range and pool controllers end where a fresh process would, in whatever order objects arrive.
 //! `ORDER_SEEDS` runs more orders.
 
+use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::{Method, Request};
+use bytes::Bytes;
+use http::{Method, Request, Response};
+use hyper::body::Frame;
 use kube::Client;
 use kube::client::Body;
 use parking_lot::Mutex;
@@ -16,7 +21,7 @@ use service_lab_apiserver::server::Portless;
 use service_tests::beside::OWN;
 use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS, SERVICES, service};
 use tokio::time::sleep;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 use tower::ServiceExt as _;
 
 use crate::stored::Stored;
@@ -28,17 +33,53 @@ const SETTLE: Duration = Duration::from_mins(3);
 /// Running controllers and their writes, Events excepted. They stop when this is dropped.
 struct Running {
     writes: Arc<Mutex<Vec<String>>>,
+    /// By path. Cancelling a token closes that watch, and the next one gets 410, which forces a relist.
+    watches: Arc<Mutex<BTreeMap<String, CancellationToken>>>,
     _stop: DropGuard,
+}
+
+/// A response body that ends when a token is cancelled.
+struct Closable<B>(B, Pin<Box<WaitForCancellationFutureOwned>>);
+
+impl<B: hyper::body::Body<Data = Bytes> + Unpin> hyper::body::Body for Closable<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        if self.1.as_mut().poll(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        Pin::new(&mut self.0).poll_frame(context)
+    }
 }
 
 fn start(lab: &Portless) -> Running {
     let writes = Arc::<Mutex<Vec<String>>>::default();
     let (router, log, stop) = (lab.trusting(), Arc::clone(&writes), CancellationToken::new());
+    let watches = Arc::<Mutex<BTreeMap<String, CancellationToken>>>::default();
+    let open = Arc::clone(&watches);
     let recording = tower::service_fn(move |request: Request<Body>| {
         if request.method() != Method::GET && !request.uri().path().contains("/events") {
             log.lock().push(format!("{} {}", request.method(), request.uri().path()));
         }
-        router.clone().oneshot(request)
+        let (router, close) = (router.clone(), CancellationToken::new());
+        let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
+        let expired = is_watch
+            && open
+                .lock()
+                .insert(request.uri().path().to_owned(), close.clone())
+                .is_some_and(|last| last.is_cancelled());
+        async move {
+            let mut response = router.oneshot(request).await.unwrap();
+            if expired {
+                let gone = json!({"kind": "Status", "status": "Failure", "reason": "Expired", "code": 410});
+                response = Response::builder().status(410).body(gone.to_string().into())?;
+            }
+            Ok::<_, http::Error>(response.map(|body| Closable(body, Box::pin(close.cancelled_owned()))))
+        }
     });
     let controllers = [
         Controller::Allocation,
@@ -49,7 +90,7 @@ fn start(lab: &Portless) -> Running {
     ];
     let settings = Settings { controllers: controllers.into(), ..settings() };
     tokio::spawn(allocation::start(Client::new(recording, "default"), settings, stop.clone()));
-    Running { writes, _stop: stop.drop_guard() }
+    Running { writes, watches, _stop: stop.drop_guard() }
 }
 
 /// A backup, by collection: Services with and without allocations, their ledger entries without owners, ranges and pools.
@@ -124,6 +165,12 @@ async fn any_order_ends_where_a_fresh_controller_would() {
                 }
                 1..4 => sleep(Duration::from_secs(3)).await,
                 4..8 => sleep(Duration::from_millis(10)).await,
+                8 => running
+                    .watches
+                    .lock()
+                    .values()
+                    .filter(|_| rng.random())
+                    .for_each(CancellationToken::cancel),
                 _ => {}
             }
         }

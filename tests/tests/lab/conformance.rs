@@ -70,12 +70,12 @@ async fn api() {
 /// Most of the time of these cases is waiting for quiet, so many run at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers() {
-    folder_passes("controllers", 16, None).await;
+    folder_passes("controllers", 24, None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn controllers_on_kube_apiserver() {
     let assets = service_tests::require::variable(ASSETS);
-    folder_passes("controllers", 6, Some(Path::new(&assets))).await;
+    folder_passes("controllers", 10, Some(Path::new(&assets))).await;
 }
