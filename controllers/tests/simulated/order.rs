@@ -144,10 +144,10 @@ impl History {
                     Shape::Selector | Shape::NoSelector => {}
                     Shape::PreferClose => new.spec.traffic_distribution = Some("PreferClose".into()),
                     Shape::TopologyMode => {
-                        new.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()))
+                        new.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
                     }
                     Shape::ExternalName | Shape::ExternalNameWithSelector => {
-                        new.spec.r#type = "ExternalName".into()
+                        new.spec.r#type = "ExternalName".into();
                     }
                 }
                 sim.service(new);

@@ -224,7 +224,7 @@ async fn names(local: &Local, fabric: &Fabric, pods: &Pods) -> Option<JoinSet<()
             }
         }
         Err(error) => {
-            tracing::warn!(%error, "failed to create the DNS Service; Service names will not resolve")
+            tracing::warn!(%error, "failed to create the DNS Service; Service names will not resolve");
         }
     }
     Some(serving)

@@ -308,9 +308,9 @@ mod tests {
         let known = ["192.0.2.7:6443".parse().unwrap(), "[2001:db8::7]:6443".parse().unwrap()];
         let said = elsewhere(&known, 6443);
         assert!(
-            said.contains("at https://192.0.2.7:6443 or https://[2001:db8::7]:6443 with the token"),
+            said.contains("to https://192.0.2.7:6443 or https://[2001:db8::7]:6443 with the token"),
             "{said}"
         );
-        assert!(elsewhere(&[], 6443).contains("at port 6443 of any of them"));
+        assert!(elsewhere(&[], 6443).contains("connect to port 6443"));
     }
 }
