@@ -1,11 +1,32 @@
 //! What a person can choose about the rules of a node. Pure; where the choices come from is [`crate::config_file`] and the flags.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use service_api::address::Family;
 
 use crate::track::NodeInfo;
+
+/// How rules reach the kernel.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Backend {
+    /// nftables, over netlink.
+    #[default]
+    Nftables,
+    /// `iptables-restore`.
+    Iptables,
+}
+
+impl Backend {
+    /// The name in flags and on `/proxyMode`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Nftables => "nftables",
+            Self::Iptables => "iptables",
+        }
+    }
+}
 
 /// How traffic of this node's pods is known.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,6 +80,28 @@ impl Default for RuleSettings {
     }
 }
 
+impl RuleSettings {
+    /// The planner serves node ports on 127.0.0.1, and guards that address, if a loopback range is listed. Adds or removes
+    /// such a range without affecting other addresses.
+    pub(crate) fn set_localhost_node_ports(&mut self, enabled: bool) {
+        let mut nets = match &self.node_port_addresses {
+            NodePortAddresses::Primary => return,
+            NodePortAddresses::All => Vec::new(),
+            NodePortAddresses::In(nets) => nets.clone(),
+        };
+        // IPv4 always gets a range, matching everything or nothing, because having none means everything.
+        let prefix = if nets.iter().any(|net| net.addr().is_ipv4()) { 32 } else { 0 };
+        nets.retain(|net| !is_localhost(net));
+        nets.push(Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, prefix).into());
+        nets.extend(enabled.then(|| IpNet::V4(Ipv4Addr::LOCALHOST.into())));
+        self.node_port_addresses = NodePortAddresses::In(nets);
+    }
+}
+
+fn is_localhost(net: &IpNet) -> bool {
+    net.addr().is_ipv4() && net.addr().is_loopback()
+}
+
 /// The node as the planner sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeView {
@@ -76,7 +119,8 @@ impl NodeView {
             NodePortAddresses::Primary => Some(self.info.primary(family).into_iter().collect()),
             NodePortAddresses::In(nets) => {
                 let of_family: Vec<_> = nets.iter().filter(|net| Family::of(net.addr()) == family).collect();
-                if of_family.iter().any(|net| net.prefix_len() == 0) {
+                // As in kube-proxy, a family without a range is unrestricted.
+                if of_family.is_empty() || of_family.iter().any(|net| net.prefix_len() == 0) {
                     return None;
                 }
                 let mut ips: Vec<IpAddr> = self
@@ -85,6 +129,9 @@ impl NodeView {
                     .copied()
                     .filter(|ip| !ip.is_loopback() && of_family.iter().any(|net| net.contains(ip)))
                     .collect();
+                if of_family.iter().any(|net| is_localhost(net)) {
+                    ips.push(Ipv4Addr::LOCALHOST.into());
+                }
                 ips.sort_unstable();
                 ips.dedup();
                 Some(ips)

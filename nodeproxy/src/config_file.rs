@@ -1,7 +1,7 @@
-//! kube-proxy's configuration file (`KubeProxyConfiguration`, `kubeproxy.config.k8s.io/v1alpha1`), as far as it is about this
-//! proxy. What it says of other modes and of Windows is read over.
+//! kube-proxy's configuration file (`KubeProxyConfiguration`, `kubeproxy.config.k8s.io/v1alpha1`).
 
 use serde::Deserialize;
+use serde_json::Value;
 
 const KIND: &str = "KubeProxyConfiguration";
 const GROUP: &str = "kubeproxy.config.k8s.io/";
@@ -78,7 +78,7 @@ pub enum ConfigFileError {
     #[error("{0}")]
     Parse(String),
     /// Something else.
-    #[error("it is a {kind:?} of {api_version:?} and not a {KIND} of {GROUP}v1alpha1")]
+    #[error("expected a {KIND} of {GROUP}v1alpha1, found kind {kind:?} and apiVersion {api_version:?}")]
     Kind {
         /// Its kind.
         kind: String,
@@ -87,14 +87,34 @@ pub enum ConfigFileError {
     },
 }
 
-/// Reads the text of a file.
+/// Parses the fields of [`ConfigFile`]; [`document`] returns all of them.
 pub fn parse(text: &str) -> Result<ConfigFile, ConfigFileError> {
-    let file: ConfigFile =
-        serde_saphyr::from_str(text).map_err(|error| ConfigFileError::Parse(error.to_string()))?;
-    if file.kind != KIND || !file.api_version.starts_with(GROUP) {
-        return Err(ConfigFileError::Kind { kind: file.kind, api_version: file.api_version });
+    serde_json::from_value(document(text)?).map_err(|error| ConfigFileError::Parse(error.to_string()))
+}
+
+/// The `KubeProxyConfiguration` among the YAML documents of a file, without its null fields.
+pub fn document(text: &str) -> Result<Value, ConfigFileError> {
+    let documents: Vec<Value> =
+        serde_saphyr::from_str_multiple(text).map_err(|error| ConfigFileError::Parse(error.to_string()))?;
+    let mut matching = documents.iter().filter(|document| document["kind"] == KIND);
+    let mut document = matching.next().or(documents.first()).cloned().unwrap_or_default();
+    if matching.next().is_some() {
+        return Err(ConfigFileError::Parse(format!("the file has more than one {KIND}")));
     }
-    Ok(file)
+    let [kind, api_version] =
+        ["kind", "apiVersion"].map(|name| document[name].as_str().unwrap_or_default().to_owned());
+    if kind != KIND || !api_version.starts_with(GROUP) {
+        return Err(ConfigFileError::Kind { kind, api_version });
+    }
+    remove_nulls(&mut document);
+    Ok(document)
+}
+
+fn remove_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, value| !value.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    }
 }
 
 #[cfg(test)]

@@ -7,14 +7,12 @@ use service_api::address::Family;
 use service_client::source::{self, FetchError, Fetched, Item, Query, Summary};
 
 use crate::{
-    agent::Settings,
+    agent::{Options, Settings},
     config::NodeView,
     iptables,
-    nft::{
-        diff::{Change, Table},
-        json, render,
-    },
+    nft::{json, render},
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
+    plan::RuleLayout,
     sync::Known,
     track::{Cluster, Seen},
 };
@@ -152,6 +150,26 @@ impl Objects {
 
 /// The rules of the node that the settings name.
 pub fn rules(objects: &Objects, settings: &Settings, format: OutputFormat) -> Result<String, DumpError> {
+    rules_with(objects, settings, &Options::default(), format)
+}
+
+/// Like [`rules`], for a proxy with these options.
+pub fn rules_with(
+    objects: &Objects,
+    settings: &Settings,
+    options: &Options,
+    format: OutputFormat,
+) -> Result<String, DumpError> {
+    if format == OutputFormat::Json && options.layout == RuleLayout::Shared {
+        return Err(DumpError::Parse("--rule-layout=shared has no JSON output; use -o nft".to_owned()));
+    }
+    let localhost = options.sysctls.route_localnet;
+    let mut rules = settings.rules.clone();
+    rules.set_localhost_node_ports(localhost);
+    let variant = iptables::Variant {
+        localhost_node_ports: Some(localhost),
+        forward_invalid: options.sysctls.tcp_be_liberal,
+    };
     let mut cluster = Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone());
     for node in &objects.nodes {
         cluster.on_node(Seen::Object(node.clone()));
@@ -165,24 +183,22 @@ pub fn rules(objects: &Objects, settings: &Settings, format: OutputFormat) -> Re
     for slice in &objects.slices {
         cluster.on_slice(Seen::Object(slice.clone()));
     }
-    let Some(info) = cluster.node().cloned() else {
+    let Some(mut info) = cluster.node().cloned() else {
         return Err(DumpError::Node(settings.node_name.clone()));
     };
+    info.addresses.splice(0..0, options.node_ip);
     // Of another machine's interfaces nothing is known but what its Node says.
     let node = NodeView { interfaces: info.addresses.clone(), info };
-    let known = Known { cluster: &cluster, node: &node, settings: &settings.rules };
+    let known = Known { cluster: &cluster, node: &node, settings: &rules };
     let mut text = String::new();
     let mut tables = Vec::new();
     for family in [Family::V4, Family::V6] {
         if format == OutputFormat::Iptables {
             let program = if family == Family::V4 { "iptables-restore" } else { "ip6tables-restore" };
             let _ = writeln!(text, "# for {program} --noflush");
-            text.push_str(&iptables::rules(known, family));
+            text.push_str(&iptables::render(known, family, variant, &std::collections::BTreeSet::new()));
         } else {
-            let mut table = Table::default();
-            let mut change = Change::default();
-            known.plan_into(&mut table, &mut change, family);
-            tables.push((family, table));
+            tables.push((family, known.table(options.layout, family)));
         }
     }
     match format {

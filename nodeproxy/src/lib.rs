@@ -1,8 +1,8 @@
 //! The node-side proxy: from Services and EndpointSlices to the packet rules of one node.
 //!
 //! Owns the table `kube-proxy` of the kernel's nftables (families `ip` and `ip6`), the stale UDP entries of connection tracking,
-//! and the health check ports of Services. It never touches another table, never writes a Service or a slice, and knows nothing
-//! of how slices are made.
+//! and the health check ports of Services. In other tables it touches only the chains of kube-proxy's iptables mode. It never
+//! writes a Service or a slice.
 //!
 //! ```text
 //! watches -> track (small structs) -> plan (pure: one Service to its chains and elements)
@@ -22,9 +22,11 @@ pub mod endpoint;
 pub mod health;
 pub mod iptables;
 pub mod metrics;
+pub mod migrate;
 pub mod names;
 pub mod nft;
 pub mod objects;
 pub mod plan;
 pub mod sync;
+pub mod sysctl;
 pub mod track;

@@ -1,26 +1,35 @@
-//! What the proxy says: one log line per outage, Events where a person would look, metrics.
+//! Log lines (one per outage), Events and counters.
 
-use std::{collections::BTreeSet, io, net::SocketAddr};
+use std::{
+    collections::BTreeSet,
+    io,
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::{
     Client,
     runtime::events::{Event, EventType, Recorder, Reporter as Source},
 };
-use service_api::address::Family;
 
-use crate::{endpoint::ServiceKey, metrics::Metrics, nft::run::RunError, sync::Report, track::NodeInfo};
+use crate::{endpoint::ServiceKey, metrics::Metrics, sync::Report, track::Cluster};
 
-/// After so many looks in a row that found foreign edits somebody else is at work.
+/// This many repairs, with no quiet period between them, suggest a second proxy.
 const RIVAL: usize = 3;
+const QUIET: Duration = Duration::from_mins(5);
+/// The API's limit for the note of an Event, in bytes.
+const NOTE_LIMIT: usize = 1024;
+/// Seconds before each attempt to send an Event.
+const EVENT_DELAYS: [u64; 6] = [0, 1, 4, 15, 40, 60];
 
-/// Says what happens.
 pub(super) struct Reporter {
     recorder: Recorder,
     metrics: Metrics,
     stopped: bool,
     refused: BTreeSet<ServiceKey>,
-    without: BTreeSet<Family>,
+    node_problem: Option<&'static str>,
+    last_edit: Instant,
     edits: usize,
 }
 
@@ -32,86 +41,102 @@ impl Reporter {
             metrics,
             stopped: false,
             refused: BTreeSet::new(),
-            without: BTreeSet::new(),
+            node_problem: None,
+            last_edit: Instant::now(),
             edits: 0,
         }
     }
 
-    /// A node without an address takes no node port traffic.
-    pub(super) fn node(&mut self, node: &NodeInfo, families: &[Family]) {
-        // Of two families one is enough.
-        let lacks = families.iter().all(|family| node.primary(*family).is_none());
-        for family in families {
-            if !lacks {
-                self.without.remove(family);
-            } else if self.without.insert(*family) {
-                tracing::warn!(%family, "the Node has no address; node ports do not answer until it has one");
-            }
+    /// Logs when the Node becomes unusable or usable. Call it only once Nodes have been listed.
+    pub(super) fn node(&mut self, cluster: &Cluster, needs_address: bool) {
+        let problem = if cluster.node().is_none() {
+            Some(
+                "the Node was not found; node ports and Local traffic policies may not work; check --hostname-override",
+            )
+        } else {
+            needs_address.then_some("the Node has no address; node ports do not answer until it has one")
+        };
+        if std::mem::replace(&mut self.node_problem, problem) == problem {
+            return;
+        }
+        if let Some(problem) = problem {
+            tracing::warn!(node = cluster.node_name(), "{problem}");
+        } else {
+            tracing::info!(node = cluster.node_name(), "the Node is now usable");
         }
     }
 
-    /// Says what a sync did. `refused` are the Services that the kernel refuses now.
-    pub(super) fn synced(&mut self, report: &Report, refused: &BTreeSet<ServiceKey>) {
+    /// Reports a sync. `refused` are all Services that the kernel currently rejects.
+    pub(super) fn synced(
+        &mut self,
+        report: &Report,
+        refused: &BTreeSet<ServiceKey>,
+        cluster: &Cluster,
+        started: bool,
+    ) {
         self.refused.retain(|key| refused.contains(key));
         self.metrics.refused.set(i64::try_from(refused.len()).unwrap_or(0));
         let steps = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         self.metrics.transactions.inc_by(steps(report.transactions));
         self.metrics.steps.inc_by(steps(report.steps));
         self.metrics.put_right.inc_by(steps(report.put_right));
-        self.edited(report.put_right);
-        match &report.stopped {
-            Some(error) => {
-                self.metrics.failed(error.category());
-                if !std::mem::replace(&mut self.stopped, true) {
-                    tracing::warn!(%error, "rules are not as they should be; it is tried again");
-                }
+        if started && report.put_right > 0 {
+            self.edited(report.put_right);
+        }
+        if let Some(error) = &report.stopped {
+            self.metrics.failed(error.category());
+            if !std::mem::replace(&mut self.stopped, true) {
+                tracing::warn!(%error, "failed to sync the rules; retrying");
             }
-            None if report.transactions > 0 && std::mem::take(&mut self.stopped) => {
-                tracing::info!("the rules are as they should be again");
-            }
-            None => {}
         }
         for (key, error) in &report.refused {
             self.metrics.failed(error.category());
-            self.refused(key, error);
+            if self.refused.insert(key.clone()) {
+                tracing::warn!(service = %key, %error, "failed to program a Service; retrying");
+                self.event(cluster, key, "FailedToProgramService", "Sync", error.to_string());
+            }
+        }
+    }
+
+    pub(super) fn settled(&mut self) {
+        if std::mem::take(&mut self.stopped) {
+            tracing::info!("the rules are in sync again");
         }
     }
 
     fn edited(&mut self, count: usize) {
-        if count == 0 {
-            return;
-        }
-        self.edits += 1;
+        let previous = std::mem::replace(&mut self.last_edit, Instant::now());
+        self.edits = if previous.elapsed() < QUIET { self.edits + 1 } else { 1 };
         if self.edits < RIVAL {
-            tracing::info!(count, "put right what differed in the table kube-proxy");
+            tracing::info!(count, "repaired rules that another program changed");
         } else if self.edits == RIVAL {
-            tracing::warn!(
-                count,
-                "the table kube-proxy is changed by somebody else over and over; is another kube-proxy at work?"
-            );
+            tracing::warn!(count, "another program keeps changing the rules; is kube-proxy still running?");
         }
     }
 
-    fn refused(&mut self, key: &ServiceKey, error: &RunError) {
-        if self.refused.insert(key.clone()) {
-            tracing::warn!(service = %key, %error, "the kernel refuses a Service's rules; its former ones stay");
-            self.event(key, "FailedToProgramService", "Sync", error.to_string());
-        }
+    pub(super) fn health_port_failed(
+        &self,
+        cluster: &Cluster,
+        key: &ServiceKey,
+        address: SocketAddr,
+        error: &io::Error,
+    ) {
+        tracing::warn!(service = %key, %address, %error, "failed to bind health check node port; retrying");
+        let note =
+            format!("node {} failed to bind health check node port {address}: {error}", cluster.node_name());
+        self.event(cluster, key, "FailedToStartServiceHealthcheck", "Listen", note);
     }
 
-    pub(super) fn health_port_failed(&self, key: &ServiceKey, address: SocketAddr, error: &io::Error) {
-        tracing::warn!(service = %key, %address, %error, "a health check port cannot be had; it is tried again");
-        let note = format!("health check port {address} cannot be had: {error}");
-        self.event(key, "FailedToStartServiceHealthcheck", "Listen", note);
-    }
-
-    /// Tells of a Service, without waiting for it to be told.
-    fn event(&self, key: &ServiceKey, reason: &str, action: &str, note: String) {
+    /// Sends a warning about a Service in the background.
+    fn event(&self, cluster: &Cluster, key: &ServiceKey, reason: &str, action: &str, mut note: String) {
+        note.truncate(note.floor_char_boundary(NOTE_LIMIT));
         let about = ObjectReference {
             api_version: Some("v1".to_owned()),
             kind: Some("Service".to_owned()),
             namespace: Some(key.namespace().to_owned()),
             name: Some(key.name().to_owned()),
+            // `kubectl describe` selects Events by UID.
+            uid: cluster.service_uid(key).map(str::to_owned),
             ..ObjectReference::default()
         };
         let event = Event {
@@ -123,8 +148,10 @@ impl Reporter {
         };
         let recorder = self.recorder.clone();
         tokio::spawn(async move {
-            if let Err(error) = recorder.publish(&event, &about).await {
-                tracing::debug!(%error, "an Event is not told");
+            for delay in EVENT_DELAYS {
+                tokio::time::sleep(Duration::from_secs(delay)).await;
+                let Err(error) = recorder.publish(&event, &about).await else { return };
+                tracing::debug!(%error, "failed to send an Event");
             }
         });
     }

@@ -22,6 +22,15 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
+/// Makes the kernel load connection tracking, which it does on the first request.
+pub(crate) fn load_module() {
+    if let Err(error) =
+        netlink::Conntrack::open().and_then(|mut conntrack| conntrack.udp(Family::V4, |_| false))
+    {
+        tracing::debug!(%error, "cannot load connection tracking");
+    }
+}
+
 /// Where clients send to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Front {

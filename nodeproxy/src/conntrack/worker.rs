@@ -10,6 +10,7 @@ use std::{
         mpsc,
     },
     thread,
+    time::{Duration, Instant},
 };
 
 use service_api::address::Family;
@@ -34,19 +35,27 @@ pub struct Cleaner {
 impl Cleaner {
     /// Starts it in the network namespace of the calling thread.
     pub fn start(families: &[Family]) -> io::Result<Self> {
+        Self::observed(families, |_, _, _| {})
+    }
+
+    /// Also calls `observe` after each scan, with the number of deleted entries and the time taken.
+    pub(crate) fn observed(
+        families: &[Family],
+        observe: impl Fn(Family, u64, Duration) + Send + 'static,
+    ) -> io::Result<Self> {
         let (jobs, waiting) = mpsc::channel();
         let (deleted, families) = (Arc::new(AtomicU64::new(0)), families.to_vec());
         let count = Arc::clone(&deleted);
         thread::Builder::new()
             .name("conntrack".to_owned())
-            .spawn(move || work(&waiting, &families, &count))?;
+            .spawn(move || work(&waiting, &families, &count, observe))?;
         Ok(Self { jobs, deleted })
     }
 
     /// Looks for stale entries of these fronts. `local` are the node's addresses.
     pub fn clean(&self, fronts: Fronts, local: BTreeSet<IpAddr>) {
         if !fronts.is_empty() && self.jobs.send(Job { fronts, local }).is_err() {
-            tracing::warn!("stale entries of connection tracking are removed no longer");
+            tracing::warn!("the conntrack cleaner has stopped; stale UDP entries will remain");
         }
     }
 
@@ -56,21 +65,29 @@ impl Cleaner {
     }
 }
 
-fn work(waiting: &mpsc::Receiver<Job>, families: &[Family], deleted: &AtomicU64) {
+fn work(
+    waiting: &mpsc::Receiver<Job>,
+    families: &[Family],
+    deleted: &AtomicU64,
+    observe: impl Fn(Family, u64, Duration),
+) {
     while let Ok(mut job) = waiting.recv() {
         while let Ok(more) = waiting.try_recv() {
             job.fronts.extend(more.fronts);
             job.local = more.local;
         }
         for family in families {
-            match clean(*family, &job) {
+            let start = Instant::now();
+            let result = clean(*family, &job);
+            observe(*family, *result.as_ref().unwrap_or(&0), start.elapsed());
+            match result {
                 Ok(0) => {}
                 Ok(count) => {
                     deleted.fetch_add(count, Ordering::Relaxed);
-                    tracing::info!(%family, count, "removed stale UDP entries of connection tracking");
+                    tracing::info!(%family, count, "deleted stale UDP conntrack entries");
                 }
                 Err(error) => {
-                    tracing::warn!(%family, %error, "stale UDP entries of connection tracking stay");
+                    tracing::warn!(%family, %error, "failed to delete stale UDP conntrack entries");
                 }
             }
         }

@@ -3,6 +3,7 @@
 //!
 //! Owns the ports and the state behind the answers. It decides nothing about rules.
 
+mod listen;
 mod ports;
 mod server;
 mod state;

@@ -18,9 +18,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use service_api::address::Family;
-use tokio::{net::TcpListener, task::JoinHandle};
+use tokio::task::JoinHandle;
 
-use super::state::Health;
+use super::{listen::single_stack, state::Health};
 use crate::endpoint::ServiceKey;
 
 const WEIGHT: &str = "x-load-balancing-endpoint-weight";
@@ -34,20 +34,18 @@ pub struct Wanted {
     pub endpoints: BTreeMap<Family, usize>,
 }
 
-/// A port that answers.
+/// The server on one address.
 #[derive(Debug)]
-struct Open {
-    port: u16,
-    counts: BTreeMap<Family, Arc<AtomicUsize>>,
-    addresses: Vec<SocketAddr>,
-    serving: Vec<JoinHandle<()>>,
+struct Listener {
+    count: Arc<AtomicUsize>,
+    task: JoinHandle<()>,
 }
 
-impl Drop for Open {
+impl Drop for Listener {
     fn drop(&mut self) {
-        for task in &self.serving {
-            task.abort();
-        }
+        // Keep-alive connections outlive the listener, and must not report endpoints.
+        self.count.store(0, Ordering::Relaxed);
+        self.task.abort();
     }
 }
 
@@ -55,7 +53,7 @@ impl Drop for Open {
 #[derive(Debug)]
 pub struct HealthPorts {
     health: Health,
-    open: HashMap<ServiceKey, Open>,
+    open: HashMap<ServiceKey, BTreeMap<SocketAddr, Listener>>,
     failed: BTreeMap<ServiceKey, Wanted>,
 }
 
@@ -91,34 +89,45 @@ impl HealthPorts {
         addresses: impl Fn(Family) -> Option<Vec<IpAddr>>,
     ) -> Result<(), (SocketAddr, io::Error)> {
         self.failed.remove(service);
-        let Some(wanted) = wanted else {
-            self.open.remove(service);
-            return Ok(());
-        };
-        let places = places(&wanted, addresses);
-        if let Some(open) = self.open.get(service)
-            && open.port == wanted.port
-            && open.addresses == places.iter().map(|(_, address)| *address).collect::<Vec<_>>()
-            && open.counts.keys().eq(wanted.endpoints.keys())
-        {
-            for (family, count) in &wanted.endpoints {
-                if let Some(shown) = open.counts.get(family) {
-                    shown.store(*count, Ordering::Relaxed);
-                }
-            }
-            return Ok(());
-        }
-        self.open.remove(service);
-        match self.listen(service, &wanted, places).await {
-            Ok(open) => {
-                self.open.insert(service.clone(), open);
-                Ok(())
-            }
-            Err(error) => {
-                self.failed.insert(service.clone(), wanted);
-                Err(error)
+        let places = wanted.as_ref().map(|wanted| places(wanted, addresses)).unwrap_or_default();
+        let mut open = BTreeMap::new();
+        for (address, mut listener) in self.open.remove(service).unwrap_or_default() {
+            if places.iter().any(|(_, place)| *place == address) {
+                open.insert(address, listener);
+            } else {
+                // The socket is closed only when its task has ended.
+                listener.task.abort();
+                let _ = (&mut listener.task).await;
             }
         }
+        let Some(wanted) = wanted else { return Ok(()) };
+        let mut result = Ok(());
+        for (family, address) in places {
+            let count = wanted.endpoints.get(&family).copied().unwrap_or(0);
+            if let Some(listener) = open.get(&address) {
+                listener.count.store(count, Ordering::Relaxed);
+                continue;
+            }
+            match self.listen(service, address, count) {
+                Ok(listener) => drop(open.insert(address, listener)),
+                Err(error) => result = Err((address, error)),
+            }
+        }
+        if !open.is_empty() {
+            self.open.insert(service.clone(), open);
+        }
+        if result.is_err() {
+            self.failed.insert(service.clone(), wanted);
+        }
+        result
+    }
+
+    pub(crate) fn failures(&self) -> usize {
+        self.failed.len()
+    }
+
+    pub(crate) fn has_failed(&self, service: &ServiceKey) -> bool {
+        self.failed.contains_key(service)
     }
 
     /// The ports that could not be had, to be set again.
@@ -126,47 +135,20 @@ impl HealthPorts {
         self.failed.iter().map(|(key, wanted)| (key.clone(), wanted.clone())).collect()
     }
 
-    async fn listen(
-        &self,
-        service: &ServiceKey,
-        wanted: &Wanted,
-        places: Vec<(Family, SocketAddr)>,
-    ) -> Result<Open, (SocketAddr, io::Error)> {
-        let of = |(family, count): (&Family, &usize)| (*family, Arc::new(AtomicUsize::new(*count)));
-        let counts: BTreeMap<_, _> = wanted.endpoints.iter().map(of).collect();
-        let mut open = Open { port: wanted.port, counts, addresses: Vec::new(), serving: Vec::new() };
-        for (family, address) in places {
-            let listener = listen_on(address).await.map_err(|error| (address, error))?;
-            open.addresses.push(address);
-            let Some(count) = open.counts.get(&family) else { continue };
-            let answer =
-                Answer { service: service.clone(), count: Arc::clone(count), health: self.health.clone() };
-            // Any path: load balancers are told different ones.
-            let router = Router::new().fallback(answered).with_state(answer);
-            open.serving.push(tokio::spawn(async move {
-                if let Err(error) = axum::serve(listener, router).await {
-                    tracing::warn!(%error, %address, "a health check port answers no longer");
-                }
-            }));
-        }
-        Ok(open)
+    fn listen(&self, service: &ServiceKey, address: SocketAddr, count: usize) -> io::Result<Listener> {
+        let socket = single_stack(address)?;
+        let count = Arc::new(AtomicUsize::new(count));
+        let answer =
+            Answer { service: service.clone(), count: Arc::clone(&count), health: self.health.clone() };
+        // Load balancers use different paths.
+        let router = Router::new().fallback(answered).with_state(answer);
+        let task = tokio::spawn(async move {
+            if let Err(error) = axum::serve(socket, router).await {
+                tracing::warn!(%error, %address, "a health check node port stopped serving");
+            }
+        });
+        Ok(Listener { count, task })
     }
-}
-
-/// A listener of one family alone, so that the other one can have its own.
-async fn listen_on(address: SocketAddr) -> io::Result<TcpListener> {
-    if address.is_ipv6() {
-        let socket =
-            rustix::net::socket(rustix::net::AddressFamily::INET6, rustix::net::SocketType::STREAM, None)?;
-        rustix::net::sockopt::set_ipv6_v6only(&socket, true)?;
-        rustix::net::sockopt::set_socket_reuseaddr(&socket, true)?;
-        rustix::net::bind(&socket, &address)?;
-        rustix::net::listen(&socket, 128)?;
-        let listener = std::net::TcpListener::from(socket);
-        listener.set_nonblocking(true)?;
-        return TcpListener::from_std(listener);
-    }
-    TcpListener::bind(address).await
 }
 
 fn places(wanted: &Wanted, addresses: impl Fn(Family) -> Option<Vec<IpAddr>>) -> Vec<(Family, SocketAddr)> {
@@ -209,7 +191,10 @@ fn body(service: &ServiceKey, count: usize, healthy: bool) -> String {
 mod tests {
     use std::time::Duration;
 
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
 
     use super::*;
 
@@ -223,6 +208,21 @@ mod tests {
 
     async fn free_port() -> u16 {
         TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port()
+    }
+
+    #[tokio::test]
+    async fn an_unavailable_address_does_not_close_the_others() {
+        let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
+        let (key, port) = (ServiceKey::new("demo", "web"), free_port().await);
+        let addresses = |family| {
+            Some(vec![if family == Family::V4 { "127.0.0.1" } else { "2001:db8::1" }.parse().unwrap()])
+        };
+        for families in [&[Family::V4, Family::V6][..], &[Family::V4], &[Family::V4, Family::V6]] {
+            let wanted = Wanted { port, endpoints: families.iter().map(|family| (*family, 1)).collect() };
+            let result = ports.set(&key, Some(wanted), addresses).await;
+            assert_eq!(result.is_ok(), families.len() == 1);
+            assert!(ask(port).await.starts_with("HTTP/1.1 200"));
+        }
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
-//! The ports for the kubelet and for scrapers.
+//! The health and metrics servers.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -10,87 +10,132 @@ use axum::{
     routing::get,
 };
 use parking_lot::Mutex;
-use prometheus_client::{encoding::text::encode, registry::Registry};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use service_client::metrics::{CONTENT_TYPE, exposition};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::state::Health;
+use super::{listen::dual_stack, state::Health};
+use crate::config::Backend;
 
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const RETRY: Duration = Duration::from_secs(1);
 
-/// A port that cannot be had.
+/// A port cannot be bound.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "cannot listen on {address}: {source}; is another kube-proxy at work here? Choose another with --{flag}"
-)]
+#[error("cannot listen on {address}: {source}; stop kube-proxy if it is running, or change --{flag}")]
 pub struct BindError {
     address: SocketAddr,
     flag: &'static str,
     source: io::Error,
 }
 
-/// Ports that are bound and not served yet.
+/// A server's socket; `None` if it is disabled.
+type Port = Option<Result<TcpListener, BindError>>;
+
+/// Servers that have not started yet.
 #[derive(Debug)]
 pub struct Servers {
-    health: Option<TcpListener>,
-    metrics: Option<TcpListener>,
+    health: Port,
+    metrics: Port,
+    backend: Backend,
 }
 
-/// Binds the ports that are wanted.
+/// Binds both ports, or fails.
+#[allow(clippy::unused_async, reason = "needs a runtime")]
 pub async fn bind(health: Option<SocketAddr>, metrics: Option<SocketAddr>) -> Result<Servers, BindError> {
-    Ok(Servers {
-        health: listen(health, "healthz-bind-address").await?,
-        metrics: listen(metrics, "metrics-bind-address").await?,
-    })
-}
-
-async fn listen(address: Option<SocketAddr>, flag: &'static str) -> Result<Option<TcpListener>, BindError> {
-    let Some(address) = address else { return Ok(None) };
-    let bound = TcpListener::bind(address).await;
-    bound.map(Some).map_err(|source| BindError { address, flag, source })
+    Servers::open(health, metrics, Backend::default()).require_bound()
 }
 
 impl Servers {
+    /// Binds each port separately; [`Self::serve`] retries one that fails.
+    pub(crate) fn open(health: Option<SocketAddr>, metrics: Option<SocketAddr>, backend: Backend) -> Self {
+        let listen =
+            |flag| move |address| dual_stack(address).map_err(|source| BindError { address, flag, source });
+        Self {
+            health: health.map(listen("healthz-bind-address")),
+            metrics: metrics.map(listen("metrics-bind-address")),
+            backend,
+        }
+    }
+
+    pub(crate) fn require_bound(self) -> Result<Self, BindError> {
+        Ok(Self {
+            health: self.health.transpose()?.map(Ok),
+            metrics: self.metrics.transpose()?.map(Ok),
+            ..self
+        })
+    }
+
     /// Serves until the token is cancelled.
     pub async fn serve(self, health: Health, metrics: Arc<Mutex<Registry>>, shutdown: CancellationToken) {
-        let about = health_router(health.clone());
-        let figures = Router::new()
-            .route("/metrics", get(figures))
+        let checks = health_router(health, &mut metrics.lock());
+        let mode = self.backend.as_str();
+        let scrapes = Router::new()
+            .route("/metrics", get(scrape))
             .with_state(metrics)
-            .route("/healthz", get(|| async { "ok" }))
-            .route("/proxyMode", get(|| async { "nftables" }));
-        tokio::join!(
-            serve(self.health, about, shutdown.clone()),
-            serve(self.metrics, figures, shutdown.clone())
-        );
+            .route("/healthz", get("ok"))
+            .route("/proxyMode", get(mode));
+        let both = futures::future::join(serve(self.health, checks), serve(self.metrics, scrapes));
+        shutdown.run_until_cancelled(both).await;
     }
 }
 
-fn health_router(health: Health) -> Router {
-    let ask = |node_too: bool| {
-        get(move |State(health): State<Health>| async move {
-            let shown = health.show(node_too);
+fn health_router(health: Health, registry: &mut Registry) -> Router {
+    let mut router = Router::new();
+    for (name, with_node) in [("healthz", true), ("livez", false)] {
+        let responses = Family::<[(&str, u16); 1], Counter>::default();
+        registry.register(
+            format!("kubeproxy_proxy_{name}"),
+            format!("Responses of /{name}"),
+            responses.clone(),
+        );
+        let check = move |State(health): State<Health>| async move {
+            let shown = health.show(with_node);
             let status = if shown.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+            responses.get_or_create(&[("code", status.as_u16())]).inc();
             let headers =
                 [(header::CONTENT_TYPE, "application/json"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
             (status, headers, serde_json::to_string(&shown).unwrap_or_default())
-        })
-    };
-    Router::new().route("/healthz", ask(true)).route("/livez", ask(false)).with_state(health)
+        };
+        router = router.route(&format!("/{name}"), get(check));
+    }
+    router.route("/readyz", get(ready)).with_state(health)
 }
 
-async fn figures(State(registry): State<Arc<Mutex<Registry>>>) -> Response {
-    let mut text = String::new();
-    match encode(&mut text, &registry.lock()) {
-        Ok(()) => ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response(),
+async fn ready(State(health): State<Health>) -> (StatusCode, &'static str) {
+    if health.has_synced() {
+        (StatusCode::OK, "ok")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, "waiting for the first sync")
+    }
+}
+
+async fn scrape(State(registry): State<Arc<Mutex<Registry>>>) -> Response {
+    match exposition(&registry.lock()) {
+        Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }
 
-async fn serve(listener: Option<TcpListener>, router: Router, shutdown: CancellationToken) {
-    let Some(listener) = listener else { return };
-    if let Err(error) = axum::serve(listener, router).with_graceful_shutdown(shutdown.cancelled_owned()).await
-    {
-        tracing::warn!(%error, "a port for health and metrics is served no longer");
+async fn serve(port: Port, router: Router) {
+    let listener = match port {
+        None => return,
+        Some(Ok(listener)) => listener,
+        Some(Err(error)) => {
+            tracing::warn!(%error, "failed to bind a port; retrying");
+            loop {
+                tokio::time::sleep(RETRY).await;
+                if let Ok(listener) = dual_stack(error.address) {
+                    tracing::info!(address = %error.address, "bound the port");
+                    break listener;
+                }
+            }
+        }
+    };
+    if let Err(error) = axum::serve(listener, router).await {
+        tracing::warn!(%error, "the health or metrics server stopped");
     }
 }

@@ -56,6 +56,10 @@ impl Health {
         inner.updated = Some(Timestamp::now());
     }
 
+    pub(super) fn has_synced(&self) -> bool {
+        self.0.lock().updated.is_some()
+    }
+
     /// Whether the node should get traffic.
     pub fn set_eligible(&self, eligible: bool) {
         self.0.lock().eligible = eligible;

@@ -80,12 +80,14 @@ pub struct Cluster {
     /// Whose Services these are: without the label, or with this name in it.
     proxy_name: Option<String>,
     services: HashMap<ServiceKey, ServiceInfo>,
+    uids: HashMap<ServiceKey, Box<str>>,
     slices: HashMap<ServiceKey, Slices>,
     /// Which Service a slice belongs to, by `namespace/name`: a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
     /// The endpoints without a `nodeName`, for the slices that have any.
     unplaced: HashMap<Arc<str>, Vec<IpAddr>>,
     node: Option<NodeInfo>,
+    node_listed: bool,
     cidrs: BTreeMap<String, Vec<IpNet>>,
     services_listed: Option<HashSet<ServiceKey>>,
     slices_listed: Option<HashSet<Arc<str>>>,
@@ -99,10 +101,12 @@ impl Cluster {
             node_name: node_name.into(),
             proxy_name: None,
             services: HashMap::new(),
+            uids: HashMap::new(),
             slices: HashMap::new(),
             owners: HashMap::new(),
             unplaced: HashMap::new(),
             node: None,
+            node_listed: true,
             cidrs: BTreeMap::new(),
             services_listed: None,
             slices_listed: None,
@@ -130,6 +134,10 @@ impl Cluster {
     /// A Service.
     pub fn service(&self, key: &ServiceKey) -> Option<&ServiceInfo> {
         self.services.get(key)
+    }
+
+    pub(crate) fn service_uid(&self, key: &ServiceKey) -> Option<&str> {
+        self.uids.get(key).map(AsRef::as_ref)
     }
 
     /// All Services, in no order.
@@ -166,6 +174,7 @@ impl Cluster {
                     listed.insert(key.clone());
                 }
                 let info = self.ours(&wire.metadata).then(|| ServiceInfo::read(&wire)).flatten();
+                self.uids.extend(wire.metadata.uid.map(|uid| (key.clone(), uid.into())));
                 if self.put_service(key.clone(), info) {
                     touched.services.insert(key);
                 }
@@ -241,6 +250,7 @@ impl Cluster {
         let mut touched = Touched::default();
         match seen {
             Seen::Object(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
+                self.node_listed = true;
                 let info = NodeInfo::read(&wire);
                 let before = self.node.replace(info.clone());
                 touched.everything = before.as_ref().is_none_or(|before| {
@@ -253,6 +263,12 @@ impl Cluster {
             Seen::Gone(wire) if wire.metadata.name.as_deref() == Some(&self.node_name) => {
                 if let Some(node) = &mut self.node {
                     node.leaving = true;
+                }
+            }
+            Seen::ListBegins => self.node_listed = false,
+            Seen::ListEnds => {
+                if let Some(node) = &mut self.node {
+                    node.leaving |= !self.node_listed;
                 }
             }
             _ => {}
@@ -294,7 +310,10 @@ impl Cluster {
     /// Whether it changed.
     fn put_service(&mut self, key: ServiceKey, info: Option<ServiceInfo>) -> bool {
         match info {
-            None => self.services.remove(&key).is_some(),
+            None => {
+                self.uids.remove(&key);
+                self.services.remove(&key).is_some()
+            }
             Some(info) if self.services.get(&key) == Some(&info) => false,
             Some(info) => {
                 self.services.insert(key, info);

@@ -114,3 +114,13 @@ fn a_node_that_goes_keeps_its_addresses() {
     assert_eq!(node.primary(Family::V4).unwrap().to_string(), "192.0.2.1");
     assert!(node.leaving);
 }
+
+#[test]
+fn a_node_deleted_during_an_outage_is_leaving() {
+    let mut cluster = Cluster::new("one");
+    cluster.on_node(Seen::Object(serde_json::from_value(json!({"metadata": {"name": "one"}})).unwrap()));
+    cluster.on_node(Seen::ListBegins);
+    assert!(!cluster.node().unwrap().leaving);
+    cluster.on_node(Seen::ListEnds);
+    assert!(cluster.node().unwrap().leaving);
+}

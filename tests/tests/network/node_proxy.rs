@@ -166,12 +166,12 @@ async fn rules_stay_while_the_api_server_is_away() {
 
     // The API server is gone, and stays away for many looks: each puts right what somebody changes, and leaves all else.
     drop(open);
-    until_says(&mut ours, "a watch fails; the rules stay as they are and it is tried again").await;
+    until_says(&mut ours, "cannot be reached").await;
     for _ in 0..3 {
         namespace.nft(&["flush", "map", "ip", "kube-proxy", "service-ips"]).await;
         namespace.until(&table, &both, &[]).await;
     }
-    until_says(&mut ours, "put right what differed in the table kube-proxy").await;
+    until_says(&mut ours, "repaired rules that another program changed").await;
 
     // It is back, and what has changed meanwhile is done.
     lab.ok(r#"patch endpointslice web-1 --type=json -p='[{"op":"remove","path":"/endpoints/1"}]'"#).await;
@@ -191,7 +191,7 @@ async fn rules_stay_while_the_api_server_is_away() {
     ];
     let mut other = proxy(&namespace, &kubeconfig, "bare", &other, &dir.path().join("other"));
     until_says(&mut other, "the Node has no address; node ports do not answer until it has one").await;
-    until_says(&mut ours, "is another kube-proxy at work?").await;
+    until_says(&mut ours, "is kube-proxy still running?").await;
     other.terminate().await.unwrap();
 
     // At the end the rules stay, until they are removed.

@@ -1,7 +1,10 @@
-//! The rules of a node in the layout of kube-proxy's iptables mode, as `iptables-restore` takes them: for people who know that
-//! layout, and for comparing. The proxy itself makes no iptables rules.
+//! Renders a node's rules for `iptables-restore`. Pure.
 
-use std::{collections::BTreeMap, fmt::Write as _, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    net::IpAddr,
+};
 
 use data_encoding::BASE32;
 use ipnet::IpNet;
@@ -11,27 +14,47 @@ use service_api::address::Family;
 use crate::{
     config::LocalTraffic,
     endpoint::{Place, ServiceKey},
-    plan::{Choice, choose, from_outside, of_port},
+    nft::model::Key,
+    plan::{Choice, Owners, choose, from_outside, of_port},
     sync::Known,
     track::{PortInfo, ServiceInfo},
 };
 
 const HASH: usize = 16;
 
+/// Choices that depend on the node's sysctls.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Variant {
+    /// Whether node ports work on 127.0.0.1; `None` writes no rule about loopback.
+    pub(crate) localhost_node_ports: Option<bool>,
+    /// Do not drop packets that conntrack considers invalid.
+    pub(crate) forward_invalid: bool,
+}
+
 /// The tables `filter` and `nat` of a family.
 pub fn rules(known: Known<'_>, family: Family) -> String {
+    render(known, family, Variant::default(), &BTreeSet::new())
+}
+
+pub(crate) fn render(
+    known: Known<'_>,
+    family: Family,
+    variant: Variant,
+    skip: &BTreeSet<ServiceKey>,
+) -> String {
     let mut text = Text::new(known, family);
-    let mut services: Vec<_> = known.cluster.services().collect();
+    let mut services: Vec<_> = known.cluster.services().filter(|(key, _)| !skip.contains(key)).collect();
     services.sort_by_key(|(key, _)| *key);
+    let owners = Owners::of(known.cluster, family);
     for (key, service) in services {
         let Some(cluster_ip) = service.cluster_ip(family) else { continue };
         for port in &service.ports {
             let endpoints = of_port(known.cluster.slices(key), port, family);
             let choice = choose(&endpoints, service, port, &known.node.info);
-            Port { key, service, info: port, cluster_ip, choice: &choice }.write(&mut text);
+            Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }.write(&mut text);
         }
     }
-    text.finish()
+    text.finish(variant)
 }
 
 fn hash(text: &str) -> String {
@@ -87,7 +110,8 @@ impl<'a> Text<'a> {
         self.chains.entry(chain.to_owned()).or_default().push(rule.into());
     }
 
-    fn finish(self) -> String {
+    fn finish(self, variant: Variant) -> String {
+        let localhost = variant.localhost_node_ports.map(|enabled| enabled && self.family == Family::V4);
         let mark = format!("{:#x}", self.known.settings.mark);
         let mut out = String::new();
         let own = [
@@ -98,6 +122,14 @@ impl<'a> Text<'a> {
             "KUBE-SERVICES",
         ];
         table(&mut out, "filter", &own);
+        if localhost == Some(true) {
+            // route_localnet would expose loopback to neighbours (CVE-2020-8558). The kubelet writes the same rule.
+            out.push_str(
+                ":KUBE-FIREWALL - [0:0]\n-A INPUT -j KUBE-FIREWALL\n-A OUTPUT -j KUBE-FIREWALL\n\
+                 -A KUBE-FIREWALL ! -s 127.0.0.0/8 -d 127.0.0.0/8 -m comment --comment \"block incoming localnet connections\" \
+                 -m conntrack ! --ctstate RELATED,ESTABLISHED,DNAT -j DROP\n",
+            );
+        }
         for (from, comment, to) in [
             ("INPUT", "kubernetes load balancer firewall", "KUBE-PROXY-FIREWALL"),
             ("INPUT", "kubernetes health check service ports", "KUBE-NODEPORTS"),
@@ -120,7 +152,9 @@ impl<'a> Text<'a> {
         list(&mut out, "KUBE-SERVICES", &self.refused_services);
         list(&mut out, "KUBE-EXTERNAL-SERVICES", &self.refused_outside);
         list(&mut out, "KUBE-PROXY-FIREWALL", &self.firewall);
-        let _ = writeln!(out, "-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP");
+        if !variant.forward_invalid {
+            let _ = writeln!(out, "-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP");
+        }
         let _ = writeln!(
             out,
             "-A KUBE-FORWARD -m comment --comment \"kubernetes forwarding rules\" -m mark --mark {mark}/{mark} -j ACCEPT"
@@ -152,7 +186,7 @@ impl<'a> Text<'a> {
         for (chain, rules) in &self.chains {
             list(&mut out, chain, rules);
         }
-        for to in self.node_port_destinations() {
+        for to in self.node_port_destinations(localhost) {
             let _ = writeln!(
                 out,
                 "-A KUBE-SERVICES -m comment --comment \"kubernetes service nodeports; NOTE: this must be the last rule in this chain\" {to} -j KUBE-NODEPORTS"
@@ -162,8 +196,12 @@ impl<'a> Text<'a> {
         out
     }
 
-    fn node_port_destinations(&self) -> Vec<String> {
+    fn node_port_destinations(&self, localhost: Option<bool>) -> Vec<String> {
         match self.known.node.node_port_ips(self.known.settings, self.family) {
+            None if localhost == Some(false) => {
+                let loopback = if self.family == Family::V4 { "127.0.0.0/8" } else { "::1/128" };
+                vec![format!("! -d {loopback} -m addrtype --dst-type LOCAL")]
+            }
             None => vec!["-m addrtype --dst-type LOCAL".to_owned()],
             Some(ips) => ips.iter().map(|ip| format!("-d {ip}")).collect(),
         }
@@ -194,6 +232,7 @@ struct Port<'a> {
     info: &'a PortInfo,
     cluster_ip: IpAddr,
     choice: &'a Choice,
+    owners: &'a Owners,
 }
 
 impl Port<'_> {
@@ -227,8 +266,12 @@ impl Port<'_> {
         format!("-m {protocol} -p {protocol} -d {} --dport {}", host(ip), self.info.port)
     }
 
-    fn of_family(&self, ips: &[IpAddr]) -> Vec<IpAddr> {
-        ips.iter().copied().filter(|ip| Family::of(*ip) == Family::of(self.cluster_ip)).collect()
+    /// The addresses of this family at which no other Service has precedence.
+    fn owned(&self, ips: &[IpAddr]) -> Vec<IpAddr> {
+        let owns = |ip: &IpAddr| {
+            self.owners.owns(self.key, Key::AddressAndPort(*ip, self.info.protocol, self.info.port))
+        };
+        ips.iter().copied().filter(owns).filter(|ip| Family::of(*ip) == Family::of(self.cluster_ip)).collect()
     }
 
     fn write(&self, text: &mut Text<'_>) {
@@ -324,8 +367,7 @@ impl Port<'_> {
         let ext = self.chain("EXT");
         let local = self.service.external_local;
         let refused = !self.choice.any || (local && self.choice.local.is_empty());
-        let (external, vips) =
-            (self.of_family(&self.service.external_ips), self.of_family(&self.service.vips));
+        let (external, vips) = (self.owned(&self.service.external_ips), self.owned(&self.service.vips));
         if self.choice.any {
             self.external_chain(text, &ext, svc, svl);
             for ip in &external {

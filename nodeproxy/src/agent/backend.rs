@@ -1,0 +1,132 @@
+//! One interface over the two ways to program the kernel.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use service_api::address::Family;
+
+use super::Options;
+use crate::{
+    config::Backend,
+    endpoint::ServiceKey,
+    iptables::IptablesSyncer,
+    nft::{
+        netlink::{Netlink, Notifications},
+        run::RunError,
+    },
+    sync::{Known, Report, Syncer},
+    track::Touched,
+};
+
+pub(super) enum Dataplane {
+    Nftables { syncer: Box<Syncer<Netlink>>, notifications: Notifications },
+    Iptables(IptablesSyncer),
+}
+
+impl Dataplane {
+    pub(super) async fn open(families: &[Family], options: &Options) -> Result<Self, RunError> {
+        let localhost = options.sysctls.route_localnet;
+        Ok(match options.backend {
+            Backend::Nftables => {
+                let kernel = Netlink::open()?;
+                let notifications = kernel.notifications()?;
+                Self::Nftables {
+                    syncer: Box::new(Syncer::new(kernel, families).with_layout(options.layout)),
+                    notifications,
+                }
+            }
+            Backend::Iptables => Self::Iptables(
+                IptablesSyncer::open(families).await?.configured(localhost, options.sysctls.tcp_be_liberal),
+            ),
+        })
+    }
+
+    pub(super) fn touch(&mut self, touched: &Touched, known: Known<'_>) {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.touch(touched, known),
+            Self::Iptables(syncer) => syncer.touch(&touched.services),
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        let now = Instant::now();
+        match self {
+            Self::Nftables { syncer, .. } => syncer.has_work(now),
+            Self::Iptables(syncer) => !syncer.is_settled() && syncer.retry_at().is_none_or(|at| at <= now),
+        }
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.is_settled(),
+            Self::Iptables(syncer) => syncer.is_settled(),
+        }
+    }
+
+    pub(super) fn rejected(&self) -> BTreeSet<ServiceKey> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.refused().cloned().collect(),
+            Self::Iptables(syncer) => syncer.rejected().clone(),
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Instant> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.due(),
+            Self::Iptables(syncer) => syncer.retry_at(),
+        }
+    }
+
+    pub(super) fn overdue(&mut self) -> Report {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.overdue(Instant::now()),
+            Self::Iptables(_) => Report::default(),
+        }
+    }
+
+    pub(super) async fn step(&mut self, known: Known<'_>) -> Report {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.step(known, Instant::now()),
+            Self::Iptables(syncer) => syncer.sync(known, Instant::now()).await,
+        }
+    }
+
+    /// Whether rules may be missing, so that the minimum sync period does not apply.
+    pub(super) fn is_urgent(&self) -> bool {
+        matches!(self, Self::Nftables { syncer, .. } if syncer.needs_full_sync())
+    }
+
+    /// Waits for the kernel to report a change, and schedules any repair. Cancel safe.
+    pub(super) async fn notified(&mut self) {
+        let Self::Nftables { syncer, notifications } = self else { return std::future::pending().await };
+        notifications.readable().await;
+        syncer.notified(Instant::now());
+    }
+
+    /// Deletes emptied chains before the exit. kube-proxy does not rewrite an endpoint chain that exists, so after a rollback
+    /// an empty one would lose that endpoint's traffic.
+    pub(super) async fn finish(&mut self) {
+        const GRACE: Duration = Duration::from_secs(1);
+        let Self::Nftables { syncer, .. } = self else { return };
+        syncer.overdue(Instant::now() + GRACE);
+        // Kernels before 6.2 hold on to an unused chain for a moment.
+        if syncer.due().is_some() {
+            tokio::time::sleep(GRACE).await;
+            syncer.overdue(Instant::now() + GRACE);
+        }
+    }
+
+    /// Schedules a check for external changes.
+    pub(super) fn resync(&mut self) {
+        match self {
+            Self::Nftables { syncer, .. } => {
+                if let Err(error) = syncer.suspect() {
+                    tracing::warn!(%error, "cannot check the rules for external changes");
+                }
+            }
+            Self::Iptables(syncer) => syncer.resync(),
+        }
+    }
+}

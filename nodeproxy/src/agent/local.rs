@@ -1,0 +1,50 @@
+//! What a Service has on this node. Pure.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use service_api::address::Family;
+
+use crate::{
+    health::Wanted,
+    plan::{choose, from_outside, of_port},
+    track::{NodeInfo, ServiceInfo, Slices},
+};
+
+/// The health check node port, with the number of ready local endpoints.
+pub(super) fn health_port(service: &ServiceInfo, slices: Option<&Slices>) -> Option<Wanted> {
+    let port = service.health_port?;
+    let endpoints = service.cluster_ips.iter().map(|ip| {
+        let family = Family::of(*ip);
+        let local: BTreeSet<IpAddr> = (service.ports.iter())
+            .flat_map(|port| of_port(slices, port, family))
+            .filter(|(_, endpoint)| endpoint.local && endpoint.ready)
+            .map(|(place, _)| place.ip)
+            .collect();
+        (family, local.len())
+    });
+    Some(Wanted { port, endpoints: endpoints.collect() })
+}
+
+/// One entry for each port and `Local` traffic policy whose endpoints are all on other nodes.
+pub(super) fn unserved(
+    service: &ServiceInfo,
+    slices: Option<&Slices>,
+    node: &NodeInfo,
+) -> Vec<(Family, &'static str)> {
+    let mut found = Vec::new();
+    if !service.internal_local && !service.external_local {
+        return found;
+    }
+    for family in service.cluster_ips.iter().map(|ip| Family::of(*ip)) {
+        for port in &service.ports {
+            let choice = choose(&of_port(slices, port, family), service, port, node);
+            if choice.any && choice.local.is_empty() {
+                found.extend(service.internal_local.then_some((family, "internal")));
+                found.extend(
+                    (service.external_local && from_outside(service, port)).then_some((family, "external")),
+                );
+            }
+        }
+    }
+    found
+}

@@ -1,0 +1,14 @@
+//! The iptables back end, for nodes without usable nftables, in the layout of kube-proxy's iptables mode.
+
+mod diff;
+mod render;
+mod ruleset;
+mod syncer;
+mod tool;
+
+pub use render::rules;
+pub use syncer::IptablesSyncer;
+
+pub(crate) use render::{Variant, render};
+pub(crate) use ruleset::{is_built_in, is_proxy_chain, parse, target};
+pub(crate) use tool::Tool;

@@ -1,0 +1,54 @@
+//! The text format of `iptables-save` and `iptables-restore`.
+
+use std::collections::BTreeMap;
+
+/// Rules by chain name.
+pub(crate) type Chains = BTreeMap<String, Vec<String>>;
+/// Chains by table name.
+pub(crate) type Ruleset = BTreeMap<String, Chains>;
+
+/// Parses tables, chains and appended rules.
+pub(crate) fn parse(text: &str) -> Ruleset {
+    let mut tables = Ruleset::new();
+    for section in text.split("\nCOMMIT") {
+        let Some(name) = section.lines().find_map(|line| line.strip_prefix('*')) else { continue };
+        let chains = tables.entry(name.to_owned()).or_default();
+        for line in section.lines() {
+            if let Some((chain, _)) = line.strip_prefix(':').and_then(|rest| rest.split_once(' ')) {
+                chains.entry(chain.to_owned()).or_default();
+            } else if let Some(rest) = line.strip_prefix("-A ") {
+                let (chain, rule) = rest.split_once(' ').unwrap_or((rest, ""));
+                chains.entry(chain.to_owned()).or_default().push(rule.to_owned());
+            }
+        }
+    }
+    tables
+}
+
+/// The chain or target that a rule jumps to. Quoted text is skipped.
+pub(crate) fn target(rule: &str) -> Option<&str> {
+    let words = rule.split('"').step_by(2).flat_map(str::split_whitespace);
+    words.skip_while(|word| !matches!(*word, "-j" | "-g")).nth(1)
+}
+
+pub(crate) fn is_built_in(chain: &str) -> bool {
+    matches!(chain, "PREROUTING" | "INPUT" | "FORWARD" | "OUTPUT" | "POSTROUTING")
+}
+
+/// Whether kube-proxy owns a chain. The kubelet and network plugins use the prefix `KUBE-` too.
+pub(crate) fn is_proxy_chain(chain: &str) -> bool {
+    const SHARED: [&str; 8] = [
+        "SERVICES",
+        "EXTERNAL-SERVICES",
+        "NODEPORTS",
+        "FORWARD",
+        "POSTROUTING",
+        "MARK-MASQ",
+        "PROXY-FIREWALL",
+        "PROXY-CANARY",
+    ];
+    const PER_SERVICE: [&str; 6] = ["SVC-", "SVL-", "SEP-", "EXT-", "FW-", "XLB-"];
+    chain.strip_prefix("KUBE-").is_some_and(|name| {
+        SHARED.contains(&name) || PER_SERVICE.iter().any(|prefix| name.starts_with(prefix))
+    })
+}

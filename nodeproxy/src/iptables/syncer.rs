@@ -1,0 +1,163 @@
+//! Keeps the kernel's iptables rules equal to the rendered ones.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    time::{Duration, Instant},
+};
+
+use service_api::address::Family;
+
+use super::{
+    diff,
+    render::{Variant, render},
+    ruleset::{Ruleset, parse},
+    tool::Tool,
+};
+use crate::{
+    endpoint::ServiceKey,
+    nft::run::RunError,
+    sync::{Known, Report},
+};
+
+const RETRY: Duration = Duration::from_secs(2);
+
+/// The iptables rules of the calling thread's network namespace.
+#[derive(Debug)]
+pub struct IptablesSyncer {
+    /// What was last written for each family.
+    written: Vec<(Family, Ruleset)>,
+    variant: Variant,
+    rejected: BTreeSet<ServiceKey>,
+    pending: bool,
+    /// The next sync reads the kernel's rules first.
+    reread: bool,
+    retry_at: Option<Instant>,
+}
+
+impl IptablesSyncer {
+    /// Checks the tools. A family that is unusable is logged and skipped; it is an error if all are.
+    pub async fn open(families: &[Family]) -> Result<Self, RunError> {
+        let (mut written, mut unusable) = (Vec::new(), Vec::new());
+        for &family in families {
+            match Tool::system(family).check().await {
+                Ok(()) => written.push((family, Ruleset::new())),
+                Err(error) => unusable.push((family, error)),
+            }
+        }
+        for (family, error) in unusable {
+            if written.is_empty() {
+                return Err(RunError::Refused { step: "access iptables".to_owned(), source: error });
+            }
+            tracing::warn!(%family, %error, "iptables is unavailable for this family; skipping its Services");
+        }
+        let variant = Variant { localhost_node_ports: Some(false), ..Variant::default() };
+        Ok(Self { written, variant, rejected: BTreeSet::new(), pending: true, reread: true, retry_at: None })
+    }
+
+    pub(crate) fn configured(mut self, localhost_node_ports: bool, forward_invalid: bool) -> Self {
+        self.variant = Variant { localhost_node_ports: Some(localhost_node_ports), forward_invalid };
+        self
+    }
+
+    pub(crate) fn touch(&mut self, services: &BTreeSet<ServiceKey>) {
+        self.rejected.retain(|key| !services.contains(key));
+        self.pending = true;
+    }
+
+    /// Makes the next sync check for external changes and retry rejected Services.
+    pub(crate) fn resync(&mut self) {
+        self.rejected.clear();
+        (self.pending, self.reread) = (true, true);
+    }
+
+    pub(crate) const fn is_settled(&self) -> bool {
+        !self.pending
+    }
+
+    pub(crate) const fn retry_at(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    pub(crate) const fn rejected(&self) -> &BTreeSet<ServiceKey> {
+        &self.rejected
+    }
+
+    /// Writes the chains that changed. A Service whose rule iptables rejects is left out and reported.
+    pub async fn sync(&mut self, known: Known<'_>, now: Instant) -> Report {
+        let mut report = Report::default();
+        for index in 0..self.written.len() {
+            if let Err(error) = self.sync_family(index, known, &mut report).await {
+                report.stopped = Some(failure(error));
+            }
+        }
+        let failed = report.stopped.is_some();
+        (self.pending, self.reread, self.retry_at) = (failed, failed, failed.then_some(now + RETRY));
+        report
+    }
+
+    async fn sync_family(&mut self, index: usize, known: Known<'_>, report: &mut Report) -> io::Result<()> {
+        let (family, written) = &mut self.written[index];
+        let (tool, mut reread) = (Tool::system(*family), self.reread);
+        let mut damaged = 0;
+        loop {
+            let mut saved = None;
+            if reread {
+                damaged = diff::recognize(saved.insert(parse(&tool.save().await?)), written);
+            }
+            let desired = parse(&render(known, *family, self.variant, &self.rejected));
+            let script = diff::script(saved.as_ref().unwrap_or(written), &desired);
+            if !script.is_empty() {
+                if let Err(error) = tool.restore(&script).await {
+                    // Tables commit in turn, so `filter` may have been written.
+                    written.remove("filter");
+                    // The first failure may only mean that another program removed a chain.
+                    if std::mem::replace(&mut reread, true) {
+                        match culprit(&script, &error.to_string()) {
+                            Some(key) if self.rejected.insert(key.clone()) => {
+                                report.refused.push((key, failure(error)))
+                            }
+                            _ => return Err(error),
+                        }
+                    }
+                    continue;
+                }
+                report.transactions += 1;
+                report.steps += script.lines().count();
+                report.largest = report.largest.max(script.len());
+                report.put_right += damaged;
+            }
+            *written = desired;
+            return Ok(());
+        }
+    }
+}
+
+fn failure(source: io::Error) -> RunError {
+    RunError::Refused { step: "update iptables".to_owned(), source }
+}
+
+/// The Service in the comment of the line that an error of `iptables-restore` points to.
+fn culprit(script: &str, error: &str) -> Option<ServiceKey> {
+    let (_, rest) = error.split_once(" line")?;
+    let number: usize = rest.split([' ', ':']).find(|word| !word.is_empty())?.parse().ok()?;
+    let comment = script.lines().nth(number.checked_sub(1)?)?.split('"').nth(1)?;
+    let (namespace, name) = comment.split([' ', ':']).find_map(|word| word.split_once('/'))?;
+    Some(ServiceKey::new(namespace, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[rstest::rstest]
+    #[case("v1.8.9 (nf_tables): line 2: RULE_APPEND failed", true)]
+    #[case("Couldn't load match `recent' Error occurred at line: 2 Try", true)]
+    #[case("iptables-restore: line 3 failed", false)]
+    #[case("Another app is currently holding the xtables lock", false)]
+    fn a_rejected_line_names_its_service(#[case] error: &str, #[case] found: bool) {
+        let script =
+            "*nat\n-A KUBE-SVC-A -m comment --comment \"shop/web:http -> 10.0.0.1:80\" -m recent\nCOMMIT\n";
+        assert_eq!(culprit(script, error), found.then(|| ServiceKey::new("shop", "web")));
+    }
+}

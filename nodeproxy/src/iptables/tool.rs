@@ -1,0 +1,77 @@
+//! Runs `iptables-save` and `iptables-restore`.
+
+use std::{io, process::Stdio};
+
+use service_api::address::Family;
+use tokio::{io::AsyncWriteExt as _, process::Command};
+
+/// The pair of programs for one family, found on `PATH`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tool(&'static str);
+
+impl Tool {
+    /// The variant that the distribution selected.
+    pub(crate) const fn system(family: Family) -> Self {
+        Self(match family {
+            Family::V4 => "iptables",
+            Family::V6 => "ip6tables",
+        })
+    }
+
+    pub(crate) const fn legacy(family: Family) -> Self {
+        Self(match family {
+            Family::V4 => "iptables-legacy",
+            Family::V6 => "ip6tables-legacy",
+        })
+    }
+
+    pub(crate) const fn name(self) -> &'static str {
+        self.0
+    }
+
+    /// Whether this is iptables-nft.
+    pub(crate) async fn uses_nftables(self) -> io::Result<bool> {
+        Ok(self.run("save", &["--version"], "").await?.contains("nf_tables"))
+    }
+
+    /// Fails unless the `nat` table can be used.
+    pub(crate) async fn check(self) -> io::Result<()> {
+        self.run("save", &["-t", "nat"], "").await?;
+        self.restore("").await
+    }
+
+    pub(crate) async fn save(self) -> io::Result<String> {
+        self.run("save", &[], "").await
+    }
+
+    /// Applies a script, waiting up to five seconds for the xtables lock.
+    pub(crate) async fn restore(self, script: &str) -> io::Result<()> {
+        self.run("restore", &["-w", "5", "--noflush"], script).await.map(drop)
+    }
+
+    async fn run(self, verb: &str, arguments: &[&str], input: &str) -> io::Result<String> {
+        let program = format!("{}-{verb}", self.0);
+        let mut child = Command::new(&program)
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .map_err(|error| io::Error::new(error.kind(), format!("cannot run {program}: {error}")))?;
+        let stdin = child.stdin.take();
+        let write = async move {
+            if let Some(mut stdin) = stdin {
+                // A program that stops reading reports the reason itself.
+                let _ = stdin.write_all(input.as_bytes()).await;
+            }
+        };
+        let output = tokio::join!(write, child.wait_with_output()).1?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let cause: Vec<&str> = stderr.split_whitespace().take(50).collect();
+        Err(io::Error::other(format!("{program} failed ({}): {}", output.status, cause.join(" "))))
+    }
+}

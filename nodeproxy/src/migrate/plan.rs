@@ -1,0 +1,91 @@
+//! Decides what to remove from one iptables table. Pure.
+
+use std::collections::HashSet;
+
+use crate::iptables::{is_built_in, is_proxy_chain};
+
+/// A rule outside kube-proxy's chains; `id` identifies it for deletion.
+#[derive(Debug)]
+pub(super) struct Jump<Id> {
+    pub(super) chain: String,
+    pub(super) target: String,
+    pub(super) id: Id,
+}
+
+/// What a table holds.
+#[derive(Debug, Default)]
+pub(super) struct Inventory<Id> {
+    pub(super) chains: Vec<String>,
+    pub(super) jumps: Vec<Jump<Id>>,
+    pub(super) forward_policy_drops: bool,
+}
+
+/// Steps, in the order in which they must run.
+#[derive(Debug)]
+pub(super) struct Removal<'a, Id> {
+    pub(super) unhook: Vec<&'a Jump<Id>>,
+    pub(super) flush: Vec<&'a str>,
+    pub(super) delete: Vec<&'a str>,
+}
+
+/// What a removal did and found.
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    pub(super) deleted: usize,
+    pub(super) blocks_forwarding: bool,
+}
+
+impl<Id> Inventory<Id> {
+    pub(super) fn blocks_forwarding(&self) -> bool {
+        let last = self.jumps.iter().rfind(|jump| jump.chain == "FORWARD");
+        self.forward_policy_drops
+            || last.is_some_and(|jump| matches!(jump.target.as_str(), "DROP" | "REJECT"))
+    }
+
+    /// Keeps two chains that name no Service while the node depends on them: `KUBE-MARK-MASQ` if another program jumps to
+    /// it, and during a takeover `KUBE-FORWARD` if the firewall would block Service traffic without it.
+    pub(super) fn removal(&self, takeover: bool) -> Removal<'_, Id> {
+        let (hooks, foreign): (Vec<_>, Vec<_>) =
+            self.jumps.iter().partition(|jump| is_built_in(&jump.chain) && jump.target != "KUBE-MARK-MASQ");
+        let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
+        let goes = |chain: &str| match chain {
+            "KUBE-MARK-MASQ" => !in_use.contains(chain),
+            "KUBE-FORWARD" => !(takeover && self.blocks_forwarding()),
+            _ => is_proxy_chain(chain),
+        };
+        let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
+        Removal {
+            unhook: hooks.into_iter().filter(|jump| goes(&jump.target)).collect(),
+            delete: flush.iter().copied().filter(|chain| !in_use.contains(chain)).collect(),
+            flush,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chains_that_others_own_or_need_stay() {
+        let jumps = [
+            ("FORWARD", "KUBE-FORWARD"),
+            ("FORWARD", "REJECT"),
+            ("OUTPUT", "KUBE-SERVICES"),
+            ("OUTPUT", "KUBE-FIREWALL"),
+            ("CNI-DN-1", "KUBE-MARK-MASQ"),
+            ("CUSTOM", "KUBE-SVC-A"),
+        ];
+        let inventory = Inventory {
+            chains: jumps.map(|(_, target)| target.to_owned()).into(),
+            jumps: jumps
+                .map(|(chain, target)| Jump { chain: chain.into(), target: target.into(), id: () })
+                .into(),
+            forward_policy_drops: false,
+        };
+        let removal = inventory.removal(true);
+        assert_eq!(removal.flush, ["KUBE-SERVICES", "KUBE-SVC-A"]);
+        assert_eq!((removal.delete, removal.unhook.len()), (vec!["KUBE-SERVICES"], 1));
+        assert_eq!(inventory.removal(false).delete, ["KUBE-FORWARD", "KUBE-SERVICES"]);
+    }
+}
