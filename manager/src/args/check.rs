@@ -107,8 +107,9 @@ pub(crate) struct SimulateFlags {
 }
 
 /// The flags that the binary adds to the subcommands of the public `Command`.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AddedFlags {
+    pub(crate) proxy: Vec<super::ProxyFlag>,
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
 }
@@ -123,7 +124,7 @@ impl AddedFlags {
     }
 
     pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut flags = Self::default();
+        let mut flags = Self { proxy: super::ProxyFlag::given(matches), ..Self::default() };
         match matches.subcommand() {
             Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
             Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,

@@ -145,10 +145,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
             trace::start(&args.logging, args.demo, Some(&reconciles))?;
             lab::run(args, reconciles).await
         }
-        Command::Proxy(args) => {
-            trace::start(&args.logging, false, None)?;
-            proxy::run(args).await
-        }
+        Command::Proxy(args) => proxy::run(args, &flags.proxy).await,
         Command::Run(args) => {
             let reconciles = args.page.then(Reconciles::default);
             let verbosity = trace::start(&args.logging, false, reconciles.as_ref())?;

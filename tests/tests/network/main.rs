@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod api_faults;
+mod drop_in;
 mod networked;
 mod node_proxy;
 mod traffic;

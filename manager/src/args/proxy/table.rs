@@ -1,0 +1,124 @@
+//! The flags of `proxy` that are kept as text, and read together with the configuration fields that they override.
+
+use std::sync::LazyLock;
+
+use clap::{Arg, ArgAction, ArgMatches};
+
+/// Name, value name, configuration field (if any) and help. A field that starts with a dot is in the proxy mode's section.
+type Row = (&'static str, &'static str, &'static str, &'static str);
+
+#[rustfmt::skip]
+const GROUPS: [(&str, &[Row]); 6] = [
+    ("Connection", &[
+        ("context", "NAME", "", "The kubeconfig context to use"),
+        ("master", "URL", "", "Address of the API server, overriding the kubeconfig's"),
+    ]),
+    ("Rules", &[
+        ("backend", "NAME", "", "How to program the kernel: nftables, or iptables (needs iptables-save and iptables-restore) [default: nftables]"),
+        ("rule-layout", "NAME", "", "Layout of the nftables rules: kube-proxy, or shared (faster in large clusters) [default: kube-proxy]"),
+        ("proxy-mode", "MODE", "mode", "The kube-proxy mode whose settings and defaults apply: iptables or nftables; does not select --backend"),
+        ("bind-address", "IP", "bindAddress", "Override the node's primary IP address"),
+        ("iptables-localhost-nodeports", "BOOL", "iptables.localhostNodePorts", "Serve node ports on 127.0.0.1 in mode iptables [default: true]"),
+        ("iptables-masquerade-bit", "BIT", "iptables.masqueradeBit", "Same as --masquerade-bit, in mode iptables"),
+    ]),
+    ("Running", &[
+        ("iptables-sync-period", "DURATION", ".syncPeriod", "Same as --sync-period"),
+        ("iptables-min-sync-period", "DURATION", ".minSyncPeriod", "Same as --min-sync-period"),
+        ("oom-score-adj", "NUMBER", "oomScoreAdj", "OOM score adjustment of the process, from -1000 to 1000 [default: -999]"),
+    ]),
+    ("Connection tracking", &[
+        ("conntrack-max-per-core", "NUMBER", "conntrack.maxPerCore", "Raise the conntrack limit to this many entries per CPU; 0 leaves it unchanged [default: 32768]"),
+        ("conntrack-min", "NUMBER", "conntrack.min", "Lower bound of that limit [default: 131072]"),
+        ("conntrack-tcp-timeout-established", "DURATION", "conntrack.tcpEstablishedTimeout", "Idle timeout of TCP connections; 0 leaves it unchanged [default: 24h]"),
+        ("conntrack-tcp-timeout-close-wait", "DURATION", "conntrack.tcpCloseWaitTimeout", "Timeout in CLOSE_WAIT; 0 leaves it unchanged [default: 1h]"),
+        ("conntrack-tcp-be-liberal", "BOOL", "conntrack.tcpBeLiberal", "Accept out-of-window TCP segments"),
+        ("conntrack-udp-timeout", "DURATION", "conntrack.udpTimeout", "Idle timeout of unreplied UDP flows"),
+        ("conntrack-udp-timeout-stream", "DURATION", "conntrack.udpStreamTimeout", "Idle timeout of assured UDP flows"),
+    ]),
+    ("One-off actions", &[
+        ("init-only", "BOOL", "", "Set the sysctls, which needs a privileged container, and exit"),
+        ("show-endpoints", "NAMESPACE/NAME", "", "Print the endpoints that nftables holds for a Service, and exit"),
+        ("write-config-to", "FILE", "", "Write the effective configuration as a KubeProxyConfiguration, and exit"),
+        ("version", "BOOL", "", "Print the version and exit"),
+    ]),
+    ("Accepted for compatibility with kube-proxy", &[
+        ("boot-id-file", "FILES", "", NO_EFFECT),
+        ("config-sync-period", "DURATION", "configSyncPeriod", NO_EFFECT),
+        ("feature-gates", "LIST", "featureGates", NO_EFFECT),
+        ("ipvs-exclude-cidrs", "LIST", "ipvs.excludeCIDRs", NO_EFFECT),
+        ("ipvs-min-sync-period", "DURATION", "ipvs.minSyncPeriod", NO_EFFECT),
+        ("ipvs-scheduler", "NAME", "ipvs.scheduler", NO_EFFECT),
+        ("ipvs-strict-arp", "BOOL", "ipvs.strictARP", NO_EFFECT),
+        ("ipvs-sync-period", "DURATION", "ipvs.syncPeriod", NO_EFFECT),
+        ("ipvs-tcp-timeout", "DURATION", "ipvs.tcpTimeout", NO_EFFECT),
+        ("ipvs-tcpfin-timeout", "DURATION", "ipvs.tcpFinTimeout", NO_EFFECT),
+        ("ipvs-udp-timeout", "DURATION", "ipvs.udpTimeout", NO_EFFECT),
+        ("kube-api-burst", "NUMBER", "clientConnection.burst", NO_EFFECT),
+        ("kube-api-content-type", "TYPE", "clientConnection.contentType", NO_EFFECT),
+        ("kube-api-qps", "NUMBER", "clientConnection.qps", NO_EFFECT),
+        ("log-flush-frequency", "DURATION", "logging.flushFrequency", NO_EFFECT),
+        ("log-json-info-buffer-size", "SIZE", "logging.options.json.infoBufferSize", NO_EFFECT),
+        ("log-json-split-stream", "BOOL", "logging.options.json.splitStream", NO_EFFECT),
+        ("log-text-info-buffer-size", "SIZE", "logging.options.text.infoBufferSize", NO_EFFECT),
+        ("log-text-split-stream", "BOOL", "logging.options.text.splitStream", NO_EFFECT),
+        ("machine-id-file", "FILES", "", NO_EFFECT),
+        ("profiling", "BOOL", "enableProfiling", NO_EFFECT),
+        ("proxy-port-range", "RANGE", "portRange", NO_EFFECT),
+        ("show-hidden-metrics-for-version", "VERSION", "showHiddenMetricsForVersion", NO_EFFECT),
+        ("alsologtostderr", "BOOL", "", NO_EFFECT),
+        ("logtostderr", "BOOL", "", NO_EFFECT),
+        ("log-file", "FILE", "", NO_EFFECT),
+    ]),
+];
+const NO_EFFECT: &str = "Has no effect";
+
+fn rows() -> impl Iterator<Item = (&'static str, Row)> {
+    GROUPS.into_iter().flat_map(|(heading, rows)| rows.iter().map(move |row| (heading, *row)))
+}
+
+pub(super) fn definitions() -> impl Iterator<Item = Arg> {
+    static VARIABLES: LazyLock<Vec<String>> = LazyLock::new(|| {
+        rows().map(|(_, (name, ..))| format!("SCM_{}", name.to_uppercase().replace('-', "_"))).collect()
+    });
+    rows().zip(VARIABLES.iter()).map(|((heading, (name, value, _, help)), variable)| {
+        let mut arg = Arg::new(name)
+            .long(name)
+            .value_name(value)
+            .help(help)
+            .help_heading(heading)
+            .action(ArgAction::Set);
+        if name != "version" {
+            arg = arg.env(variable.as_str());
+        }
+        match value {
+            "BOOL" => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
+            _ => arg.allow_negative_numbers(true),
+        }
+    })
+}
+
+/// A flag of the table that was given.
+#[derive(Debug, Clone)]
+pub(crate) struct ProxyFlag {
+    pub(crate) name: &'static str,
+    /// The configuration field that it overrides, or empty.
+    pub(crate) field: &'static str,
+    pub(crate) value: String,
+}
+
+impl ProxyFlag {
+    /// Those of a whole command line; none unless the command is `proxy`.
+    pub(crate) fn given(matches: &ArgMatches) -> Vec<Self> {
+        let Some(matches) = matches.subcommand_matches("proxy") else { return Vec::new() };
+        rows()
+            .filter_map(|(_, (name, _, field, _))| {
+                Some(Self { name, field, value: matches.get_one::<String>(name)?.clone() })
+            })
+            .collect()
+    }
+
+    /// The configuration fields that have a flag in the table.
+    pub(crate) fn fields() -> impl Iterator<Item = &'static str> {
+        rows().map(|(_, (_, _, field, _))| field)
+    }
+}

@@ -1,0 +1,185 @@
+//! Configuration fields and flags as one set of values. Reading a value removes it, so what is left has had no effect.
+
+use std::{collections::BTreeMap, str::FromStr, time::Duration};
+
+use serde_json::{Value, json};
+
+use crate::args::{GoDuration, ProxyFlag};
+
+/// Fields of a KubeProxyConfiguration that may be left unread and are not in the flag table.
+const OTHER_FIELDS: [&str; 18] = [
+    "clientConnection.acceptContentTypes",
+    "detectLocal.bridgeInterface",
+    "detectLocal.interfaceNamePrefix",
+    "iptables.masqueradeAll",
+    "iptables.minSyncPeriod",
+    "iptables.syncPeriod",
+    "logging.vmodule",
+    "nftables.masqueradeAll",
+    "nftables.masqueradeBit",
+    "nftables.minSyncPeriod",
+    "nftables.syncPeriod",
+    "udpIdleTimeout",
+    "windowsRunAsService",
+    "winkernel.enableDSR",
+    "winkernel.forwardHealthCheckVip",
+    "winkernel.networkName",
+    "winkernel.rootHnsEndpointName",
+    "winkernel.sourceVip",
+];
+
+/// A flag or field with an unusable value.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid value {value:?} for {name}: expected {expected}")]
+pub struct InvalidValue {
+    name: String,
+    value: String,
+    expected: &'static str,
+}
+
+#[derive(Debug)]
+struct Given {
+    text: String,
+    flag: Option<&'static str>,
+}
+
+impl Given {
+    fn name(&self, path: &str) -> String {
+        self.flag.map_or_else(|| path.to_owned(), |flag| format!("--{flag}"))
+    }
+}
+
+/// Values by field path, such as `conntrack.min`. A flag without a field is kept as `--name`.
+#[derive(Debug)]
+pub(super) struct Fields {
+    unread: BTreeMap<String, Given>,
+    /// What has been read, defaults included, as a KubeProxyConfiguration.
+    pub(super) effective: Value,
+}
+
+impl Fields {
+    pub(super) fn new(document: Option<&Value>) -> Self {
+        let effective =
+            json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"});
+        let mut fields = Self { unread: BTreeMap::new(), effective };
+        for (name, value) in document.and_then(Value::as_object).into_iter().flatten() {
+            // kind's configuration has metadata.
+            if !matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
+                fields.flatten(name.escape_debug().to_string(), value);
+            }
+        }
+        fields
+    }
+
+    fn flatten(&mut self, path: String, value: &Value) {
+        let scalar = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let text = match value {
+            Value::Object(members) if members.is_empty() || is_section(&path) => {
+                for (name, value) in members {
+                    self.flatten(format!("{path}.{}", name.escape_debug()), value);
+                }
+                return;
+            }
+            Value::Array(items) => items.iter().map(scalar).collect::<Vec<_>>().join(","),
+            value => scalar(value),
+        };
+        if !text.is_empty() {
+            self.unread.insert(path, Given { text, flag: None });
+        }
+    }
+
+    pub(super) fn set(&mut self, path: String, flag: &'static str, text: String) {
+        self.unread.insert(path, Given { text, flag: Some(flag) });
+    }
+
+    pub(super) fn has(&self, path: &str) -> bool {
+        self.unread.contains_key(path)
+    }
+
+    /// Reads a value, or the default if it was not given.
+    pub(super) fn read<T>(
+        &mut self,
+        path: &str,
+        default: impl Into<Value>,
+        expected: &'static str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Result<T, InvalidValue> {
+        let default = default.into();
+        let given = self.unread.remove(path).unwrap_or_else(|| Given {
+            text: match &default {
+                Value::String(text) => text.clone(),
+                Value::Array(_) => String::new(),
+                other => other.to_string(),
+            },
+            flag: None,
+        });
+        let text = given.text.trim();
+        if !path.starts_with("--") {
+            *path.split('.').fold(&mut self.effective, |parent, name| &mut parent[name]) = match default {
+                Value::Bool(_) => json!(boolean(text)),
+                Value::Number(_) => json!(text.parse::<i64>().ok()),
+                Value::Array(_) if text.is_empty() => Value::Null,
+                Value::Array(_) => items(text).collect(),
+                _ => json!(text),
+            };
+        }
+        parse(text).ok_or_else(|| InvalidValue { name: given.name(path), value: text.to_owned(), expected })
+    }
+
+    pub(super) fn text(&mut self, path: &str) -> Option<String> {
+        self.read(path, "", "text", |text| (!text.is_empty()).then(|| text.to_owned())).ok()
+    }
+
+    pub(super) fn boolean(&mut self, path: &str, default: bool) -> Result<bool, InvalidValue> {
+        self.read(path, default, "true or false", boolean)
+    }
+
+    pub(super) fn count<T: FromStr>(&mut self, path: &str, default: u32) -> Result<T, InvalidValue> {
+        self.read(path, default, "a non-negative integer", |text| text.parse().ok())
+    }
+
+    pub(super) fn duration(&mut self, path: &str, default: &str) -> Result<Duration, InvalidValue> {
+        self.read(path, default, "a duration such as 30s", |text| Some(text.parse::<GoDuration>().ok()?.0))
+    }
+
+    /// Names what was not read: settings without effect, and unknown fields. Generated files spell out every field, so
+    /// zero values are not named.
+    pub(super) fn unread(&self) -> Result<(Vec<String>, Vec<String>), InvalidValue> {
+        let (mut ignored, mut unknown) = (Vec::new(), Vec::new());
+        for (path, given) in &self.unread {
+            if is_section(path) {
+                return Err(InvalidValue {
+                    name: path.clone(),
+                    value: given.text.clone(),
+                    expected: "a mapping",
+                });
+            } else if given.flag.is_none() && !known().any(|field| field == path) {
+                unknown.push(path.clone());
+            } else if given.flag.is_some() || !matches!(given.text.as_str(), "0" | "0s" | "false") {
+                ignored.push(given.name(path));
+            }
+        }
+        Ok((ignored, unknown))
+    }
+}
+
+fn known() -> impl Iterator<Item = &'static str> {
+    ProxyFlag::fields().chain(OTHER_FIELDS)
+}
+
+fn is_section(path: &str) -> bool {
+    known().any(|field| field.strip_prefix(path).is_some_and(|rest| rest.starts_with('.')))
+}
+
+/// The items of a comma-separated list.
+pub(super) fn items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
+}

@@ -1,0 +1,231 @@
+//! `proxy`: runs the node proxy, or one of its one-off actions.
+
+mod fields;
+mod resolve;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use prometheus_client::{
+    metrics::{family::Family as MetricFamily, gauge::Gauge},
+    registry::Registry,
+};
+use service_api::address::Family;
+use service_controllers::report::metrics::RequestMetrics;
+use service_nodeproxy::{
+    agent::{self, AgentError},
+    config::Backend,
+    config_file::{self, ConfigFileError},
+    dump::{self, DumpError, OutputFormat},
+    endpoint::ServiceKey,
+    iptables::IptablesSyncer,
+    migrate,
+    nft::{inspect, run::RunError},
+    sysctl::SysctlError,
+};
+
+use super::CommandError;
+use crate::{
+    args::{ProxyArgs, ProxyFlag, RuleFormat},
+    cluster::{self, Watched},
+    process_metrics::ProcessMetrics,
+    shutdown, trace,
+};
+use fields::InvalidValue;
+use resolve::{Action, Resolved, resolve};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const CONFIG_POLL: Duration = Duration::from_secs(2);
+/// The size limit of a ConfigMap.
+const CONFIG_LIMIT: u64 = 1 << 20;
+
+/// Why the command fails.
+#[derive(Debug, thiserror::Error)]
+pub enum ProxyError {
+    /// A file cannot be read or written.
+    #[error("{file}: {source}")]
+    File {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// The configuration file is invalid.
+    #[error("--config {file}: {source}")]
+    Config {
+        /// The file.
+        file: PathBuf,
+        /// The cause.
+        source: ConfigFileError,
+    },
+    /// The configuration file was edited.
+    #[error("--config {0} has changed; exiting so that a restart applies it")]
+    ConfigChanged(PathBuf),
+    /// A value is invalid.
+    #[error(transparent)]
+    Value(#[from] InvalidValue),
+    /// The node has no name.
+    #[error("cannot read the host name: {0}; use --hostname-override")]
+    Hostname(io::Error),
+    /// The proxy cannot run.
+    #[error(transparent)]
+    Agent(#[from] AgentError),
+    /// The kernel's rules are not accessible.
+    #[error(transparent)]
+    Kernel(#[from] RunError),
+    /// `--cleanup` failed.
+    #[error("cannot remove the rules: {0}")]
+    Cleanup(io::Error),
+    /// `--init-only` failed.
+    #[error("{0}; --init-only needs root or a privileged container")]
+    Sysctl(#[from] SysctlError),
+    /// `--show-endpoints` found nothing.
+    #[error("nftables has no rules for Service {:?} on this node", .0.as_str())]
+    NotProgrammed(ServiceKey),
+    /// The rules cannot be printed.
+    #[error(transparent)]
+    Dump(#[from] DumpError),
+}
+
+/// Starts the log, which the configuration file can affect, and runs the command.
+pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), CommandError> {
+    let loaded = load(&args, flags);
+    trace::start(loaded.as_ref().map_or(&args.logging, |(resolved, _)| &resolved.logging), false, None)?;
+    let (resolved, text) = loaded?;
+    if !resolved.unknown.is_empty() {
+        tracing::warn!(fields = resolved.unknown.join(", "), "ignoring unknown configuration fields");
+    }
+    if !resolved.ignored.is_empty() {
+        tracing::warn!(settings = resolved.ignored.join(", "), "these settings have no effect");
+    }
+    match &resolved.action {
+        Action::Run => tokio::select! {
+            result = Box::pin(serve(resolved)) => result?,
+            file = edited(args.config.as_deref(), &text) => return Err(ProxyError::ConfigChanged(file).into()),
+        },
+        Action::DryRun => print(&dry_run(&args, resolved).await?)?,
+        Action::Version => print(&format!("service-controller-manager {VERSION}\n"))?,
+        Action::WriteConfig(file, config) => serde_saphyr::to_string(config)
+            .map_err(io::Error::other)
+            .and_then(|yaml| fs::write(file, yaml))
+            .map_err(|source| ProxyError::File { file: file.clone(), source })?,
+        Action::ShowEndpoints(service) => print(&endpoints(service, &resolved.settings.families)?)?,
+        Action::Cleanup => {
+            check(&resolved).await?;
+            let settings = &resolved.settings;
+            if settings.proxy_name.is_some() && resolved.options.backend == Backend::Nftables {
+                // A named proxy runs alongside kube-proxy, whose iptables rules must stay.
+                agent::clean_up(&settings.families).map_err(ProxyError::from)?;
+            } else {
+                migrate::remove_rules(&settings.families, None, settings.rules.mark)
+                    .await
+                    .map_err(ProxyError::Cleanup)?;
+            }
+        }
+        Action::InitOnly => resolved.options.sysctls.apply().map_err(ProxyError::from)?,
+    }
+    Ok(())
+}
+
+/// The settings, and the text of the configuration file.
+fn load(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<(Resolved, String), ProxyError> {
+    let (mut text, mut document) = (String::new(), None);
+    if let Some(file) = &args.config {
+        text = read_config(file).map_err(|source| ProxyError::File { file: file.clone(), source })?;
+        document = Some(
+            config_file::document(&text)
+                .map_err(|source| ProxyError::Config { file: file.clone(), source })?,
+        );
+    }
+    let mut families = vec![Family::V4];
+    families.extend(Path::new("/proc/net/if_inet6").exists().then_some(Family::V6));
+    let mut resolved = resolve(args, flags, document.as_ref(), families)?;
+    if resolved.settings.node_name.is_empty() && matches!(resolved.action, Action::Run | Action::DryRun) {
+        let name = fs::read_to_string("/proc/sys/kernel/hostname").map_err(ProxyError::Hostname)?;
+        resolved.settings.node_name = name.trim().to_lowercase();
+    }
+    Ok((resolved, text))
+}
+
+fn read_config(file: &Path) -> io::Result<String> {
+    let text = io::read_to_string(io::Read::take(fs::File::open(file)?, CONFIG_LIMIT + 1))?;
+    if text.len() as u64 > CONFIG_LIMIT {
+        return Err(io::Error::other("the configuration is larger than 1 MiB"));
+    }
+    Ok(text)
+}
+
+/// Completes when the file's content differs. Polling also sees a ConfigMap volume swap its symbolic link.
+async fn edited(file: Option<&Path>, text: &str) -> PathBuf {
+    let Some(file) = file.filter(|file| file.is_file()) else { return std::future::pending().await };
+    loop {
+        tokio::time::sleep(CONFIG_POLL).await;
+        if read_config(file).is_ok_and(|current| current != text) {
+            return file.to_owned();
+        }
+    }
+}
+
+/// Fails if the back end is unusable, before the API server is contacted.
+async fn check(resolved: &Resolved) -> Result<(), ProxyError> {
+    if resolved.options.backend == Backend::Iptables {
+        IptablesSyncer::open(&[Family::V4]).await?;
+        return Ok(());
+    }
+    Ok(agent::check()?)
+}
+
+async fn serve(resolved: Resolved) -> Result<(), CommandError> {
+    check(&resolved).await?;
+    let Resolved { settings, options, place, mode, oom_score_adj, .. } = resolved;
+    let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(ProcessMetrics));
+    let build = MetricFamily::<[(&str, &str); 2], Gauge>::default();
+    build
+        .get_or_create(&[("compiler", "rustc"), ("git_version", concat!("v", env!("CARGO_PKG_VERSION")))])
+        .set(1);
+    registry.register("kubernetes_build_info", "The version of this program", build);
+    let watched = Watched { requests: RequestMetrics::register(&mut registry), ..Watched::default() };
+    let client = tokio::select! {
+        client = cluster::connect(place, watched) => client?,
+        () = shutdown.cancelled() => return Ok(()),
+    };
+    tracing::info!(node = settings.node_name, backend = options.backend.as_str(), mode, "starting the proxy");
+    if let Err(error) = fs::write("/proc/self/oom_score_adj", oom_score_adj.to_string()) {
+        tracing::info!(%error, "oomScoreAdj has no effect without CAP_SYS_RESOURCE");
+    }
+    Ok(agent::run_with(client, settings, options, registry, shutdown).await.map_err(ProxyError::from)?)
+}
+
+async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {
+    let objects = match &args.instead.dump {
+        Some(file) => dump::read(&crate::objects::dump::split_paths(file)),
+        None => dump::fetch(cluster::connect_as_kubectl(resolved.place, Watched::default()).await?).await,
+    };
+    let format = match args.instead.output {
+        RuleFormat::Nft => OutputFormat::Nft,
+        RuleFormat::Iptables => OutputFormat::Iptables,
+        RuleFormat::Json => OutputFormat::Json,
+    };
+    Ok(objects
+        .and_then(|objects| dump::rules_with(&objects, &resolved.settings, &resolved.options, format))
+        .map_err(ProxyError::from)?)
+}
+
+fn endpoints(service: &ServiceKey, families: &[Family]) -> Result<String, ProxyError> {
+    let frontends = inspect::service_endpoints(service, families)?;
+    if frontends.is_empty() {
+        return Err(ProxyError::NotProgrammed(service.clone()));
+    }
+    Ok(inspect::table(&frontends))
+}
+
+fn print(text: &str) -> Result<(), CommandError> {
+    crate::output::to_stdout(text).map_err(CommandError::Output)
+}

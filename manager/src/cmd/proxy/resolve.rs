@@ -1,0 +1,299 @@
+//! From flags and kube-proxy's configuration to the proxy's settings. Pure.
+
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::ValueEnum as _;
+use ipnet::IpNet;
+use serde_json::{Value, json};
+use service_api::address::Family;
+use service_nodeproxy::{
+    agent::{Options, Settings},
+    config::{Backend, LocalTraffic, NodePortAddresses, RuleSettings},
+    endpoint::ServiceKey,
+    sysctl::Sysctls,
+};
+
+use super::fields::{Fields, InvalidValue, items};
+use crate::{
+    args::{
+        DetectLocalMode, LogFormat, LoggingArgs, ProxyArgs, ProxyFlag,
+        proxy::{DISABLED, HEALTH_PORT, METRICS_PORT, NO_CIDR, listen_address},
+    },
+    cluster::Place,
+};
+
+const SYNC_PERIOD: Duration = Duration::from_secs(30);
+const IPTABLES: &str = "iptables";
+const NFTABLES: &str = "nftables";
+
+/// What the command does.
+#[derive(Debug)]
+pub(super) enum Action {
+    Run,
+    Version,
+    DryRun,
+    WriteConfig(PathBuf, Value),
+    ShowEndpoints(ServiceKey),
+    Cleanup,
+    InitOnly,
+}
+
+#[derive(Debug)]
+pub(super) struct Resolved {
+    pub(super) action: Action,
+    /// The node name is empty unless it was overridden.
+    pub(super) settings: Settings,
+    pub(super) options: Options,
+    pub(super) place: Place,
+    pub(super) logging: LoggingArgs,
+    pub(super) mode: &'static str,
+    pub(super) oom_score_adj: i32,
+    pub(super) ignored: Vec<String>,
+    pub(super) unknown: Vec<String>,
+}
+
+pub(super) fn resolve(
+    args: &ProxyArgs,
+    flags: &[ProxyFlag],
+    file: Option<&Value>,
+    families: Vec<Family>,
+) -> Result<Resolved, InvalidValue> {
+    let mut fields = Fields::new(file);
+    let (of_section, others): (Vec<_>, Vec<_>) =
+        flags.iter().cloned().chain(typed_flags(args)).partition(|flag| flag.field.starts_with('.'));
+    for ProxyFlag { name, field, value } in others {
+        fields.set(if field.is_empty() { format!("--{name}") } else { field.to_owned() }, name, value);
+    }
+    let mut options = Options::default();
+    options.backend = fields.read("--backend", NFTABLES, "nftables or iptables", |text| {
+        [Backend::Nftables, Backend::Iptables].into_iter().find(|backend| backend.as_str() == text)
+    })?;
+    if options.backend == Backend::Nftables {
+        options.layout =
+            fields.read("--rule-layout", "kube-proxy", "kube-proxy or shared", |text| text.parse().ok())?;
+    }
+    // kube-proxy's default applies to what was written for kube-proxy.
+    let inherited =
+        file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
+    let default = if inherited { IPTABLES } else { options.backend.as_str() };
+    let expected = "iptables or nftables; to replace another mode, add --proxy-mode=nftables";
+    let mode = fields.read("mode", default, expected, |text| match text {
+        "" | IPTABLES => Some(IPTABLES),
+        NFTABLES => Some(NFTABLES),
+        _ => None,
+    })?;
+    // A file with only an `nftables` section was written for this proxy, whatever its mode.
+    let only_nftables = file.is_some_and(|file| file.get(IPTABLES).is_none() && file.get(NFTABLES).is_some());
+    let section = if only_nftables { NFTABLES } else { mode };
+    for ProxyFlag { name, field, value } in of_section {
+        fields.set(format!("{section}{field}"), name, value);
+    }
+    let settings = settings(&mut fields, mode, section, families)?;
+    options.sysctls = conntrack(&mut fields)?;
+    options.sysctls.route_localnet = mode == IPTABLES
+        && fields.boolean("iptables.localhostNodePorts", true)?
+        && covers_localhost(&settings.rules.node_port_addresses);
+    let node_ip: IpAddr = fields.read("bindAddress", "0.0.0.0", "an IP address", |text| text.parse().ok())?;
+    options.node_ip = Some(node_ip).filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
+    let kubeconfig = fields.text("clientConnection.kubeconfig").map(PathBuf::from);
+    let place = Place {
+        file: args.kubeconfig.clone().or(kubeconfig),
+        context: fields.text("--context"),
+        server: fields.text("--master"),
+    };
+    let logging = LoggingArgs {
+        verbosity: fields.count("logging.verbosity", 0)?,
+        log_format: fields
+            .read("logging.format", "text", "text or json", |text| LogFormat::from_str(text, false).ok())?,
+        vmodule: Vec::new(),
+    };
+    let oom_score_adj = fields.read("oomScoreAdj", -999, "an integer from -1000 to 1000", |text| {
+        text.parse().ok().filter(|score| (-1000..=1000).contains(score))
+    })?;
+    let action = action(args, &mut fields)?;
+    let (ignored, unknown) = fields.unread()?;
+    Ok(Resolved { action, settings, options, place, logging, mode, oom_score_adj, ignored, unknown })
+}
+
+/// The given flags of [`ProxyArgs`], with the fields that they override.
+fn typed_flags(args: &ProxyArgs) -> impl Iterator<Item = ProxyFlag> {
+    fn text(value: Option<impl ToString>) -> Option<String> {
+        value.map(|value| value.to_string())
+    }
+    fn name(value: Option<impl clap::ValueEnum>) -> Option<String> {
+        Some(value?.to_possible_value()?.get_name().to_owned())
+    }
+    let ProxyArgs { rules, running, logging, .. } = args;
+    let list = |items: &[String]| Some(items.join(",")).filter(|text| !text.is_empty());
+    let cidrs: Vec<String> =
+        rules.cluster_cidr.iter().filter(|net| **net != NO_CIDR).map(IpNet::to_string).collect();
+    [
+        (
+            "hostname-override",
+            "hostnameOverride",
+            args.hostname_override.clone().filter(|name| !name.is_empty()),
+        ),
+        (
+            "kubeconfig",
+            "clientConnection.kubeconfig",
+            text(args.kubeconfig.as_ref().map(|file| file.display())),
+        ),
+        ("cluster-cidr", "clusterCIDR", list(&cidrs)),
+        ("detect-local-mode", "detectLocalMode", name(rules.detect_local_mode)),
+        ("pod-bridge-interface", "detectLocal.bridgeInterface", rules.pod_bridge_interface.clone()),
+        (
+            "pod-interface-name-prefix",
+            "detectLocal.interfaceNamePrefix",
+            rules.pod_interface_name_prefix.clone(),
+        ),
+        ("nodeport-addresses", "nodePortAddresses", list(&rules.nodeport_addresses)),
+        ("masquerade-all", ".masqueradeAll", text(rules.masquerade_all)),
+        ("masquerade-bit", ".masqueradeBit", text(rules.masquerade_bit)),
+        ("service-proxy-name", "", rules.service_proxy_name.clone()),
+        ("healthz-bind-address", "healthzBindAddress", text(running.healthz_bind_address)),
+        ("metrics-bind-address", "metricsBindAddress", text(running.metrics_bind_address)),
+        ("bind-address-hard-fail", "bindAddressHardFail", text(running.bind_address_hard_fail)),
+        ("sync-period", ".syncPeriod", text(running.sync_period)),
+        ("min-sync-period", ".minSyncPeriod", text(running.min_sync_period)),
+        ("v", "logging.verbosity", text(Some(logging.verbosity).filter(|level| *level > 0))),
+        (
+            "log-format",
+            "logging.format",
+            name(Some(logging.log_format).filter(|format| *format != LogFormat::Text)),
+        ),
+        ("vmodule", "logging.vmodule", logging.vmodule.first().map(|_| String::new())),
+    ]
+    .into_iter()
+    .filter_map(|(name, field, value)| Some(ProxyFlag { name, field, value: value? }))
+}
+
+/// Of several actions the most harmless wins.
+fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue> {
+    if fields.text("--version").is_some_and(|value| value == "true" || value == "raw") {
+        return Ok(Action::Version);
+    }
+    if args.instead.dry_run {
+        return Ok(Action::DryRun);
+    }
+    Ok(if fields.has("--show-endpoints") {
+        Action::ShowEndpoints(fields.read("--show-endpoints", "", "NAMESPACE/NAME", |text| {
+            text.split_once('/').map(|(namespace, name)| ServiceKey::new(namespace, name))
+        })?)
+    } else if let Some(file) = fields.text("--write-config-to") {
+        Action::WriteConfig(file.into(), fields.effective.clone())
+    } else if args.instead.cleanup {
+        Action::Cleanup
+    } else if fields.boolean("--init-only", false)? {
+        Action::InitOnly
+    } else {
+        Action::Run
+    })
+}
+
+fn settings(
+    fields: &mut Fields,
+    mode: &str,
+    section: &str,
+    families: Vec<Family>,
+) -> Result<Settings, InvalidValue> {
+    let mut address = |path, ip: &str, port| {
+        let expected = "an IP address with an optional port";
+        let address =
+            fields.read(path, format!("{ip}:{port}"), expected, |text| listen_address(text, port).ok());
+        address.map(|address| (address != DISABLED).then_some(address))
+    };
+    let health = address("healthzBindAddress", "0.0.0.0", HEALTH_PORT)?;
+    let metrics = address("metricsBindAddress", "127.0.0.1", METRICS_PORT)?;
+    let node_port_addresses =
+        fields.read("nodePortAddresses", json!([]), "CIDRs or \"primary\"", |text| match text {
+            "" if mode == IPTABLES => Some(NodePortAddresses::All),
+            "" | "primary" => Some(NodePortAddresses::Primary),
+            _ => networks(text).filter(|nets| !nets.is_empty()).map(NodePortAddresses::In),
+        })?;
+    let sync_period = fields.duration(&format!("{section}.syncPeriod"), "30s")?;
+    Ok(Settings {
+        node_name: fields.text("hostnameOverride").unwrap_or_default().to_lowercase(),
+        proxy_name: fields.text("--service-proxy-name"),
+        families,
+        rules: RuleSettings {
+            masquerade_all: fields.boolean(&format!("{section}.masqueradeAll"), false)?,
+            mark: fields.read(&format!("{section}.masqueradeBit"), 14, "a bit from 0 to 31", |text| {
+                1u32.checked_shl(text.parse().ok()?)
+            })?,
+            local_traffic: local_traffic(fields)?,
+            node_port_addresses,
+        },
+        health,
+        metrics,
+        bind_hard_fail: fields.boolean("bindAddressHardFail", false)?,
+        // Generated files have zero for the default.
+        sync_period: if sync_period.is_zero() {
+            SYNC_PERIOD
+        } else {
+            sync_period.max(Duration::from_secs(1))
+        },
+        min_sync_period: fields.duration(&format!("{section}.minSyncPeriod"), "0s")?,
+    })
+}
+
+fn networks(text: &str) -> Option<Vec<IpNet>> {
+    items(text).map(|item| item.parse().ok().as_ref().map(IpNet::trunc)).collect()
+}
+
+fn covers_localhost(addresses: &NodePortAddresses) -> bool {
+    match addresses {
+        NodePortAddresses::Primary => false,
+        NodePortAddresses::All => true,
+        NodePortAddresses::In(nets) => {
+            nets.iter().all(|net| net.addr().is_ipv6())
+                || nets.iter().any(|net| net.contains(&IpAddr::V4(Ipv4Addr::LOCALHOST)))
+        }
+    }
+}
+
+fn local_traffic(fields: &mut Fields) -> Result<LocalTraffic, InvalidValue> {
+    let nets = fields.read("clusterCIDR", "", "comma-separated CIDRs", networks)?;
+    let expected = "ClusterCIDR, NodeCIDR, BridgeInterface or InterfaceNamePrefix";
+    let mode = fields.read("detectLocalMode", "ClusterCIDR", expected, |text| {
+        DetectLocalMode::from_str(text, false).ok()
+    })?;
+    // The name becomes a word of an nft or iptables script.
+    let interface = |text: &str| {
+        let plain = text.chars().all(|c| c.is_ascii_graphic() && !"\"'\\/".contains(c));
+        (plain && (1..16).contains(&text.len())).then(|| text.to_owned())
+    };
+    Ok(match mode {
+        DetectLocalMode::ClusterCidr if nets.is_empty() => LocalTraffic::Unknown,
+        DetectLocalMode::ClusterCidr => LocalTraffic::ClusterCidrs(nets),
+        DetectLocalMode::NodeCidr => LocalTraffic::NodeCidr,
+        DetectLocalMode::BridgeInterface => {
+            let expected = "an interface name (BridgeInterface requires --pod-bridge-interface)";
+            LocalTraffic::Bridge(fields.read("detectLocal.bridgeInterface", "", expected, interface)?)
+        }
+        DetectLocalMode::InterfaceNamePrefix => {
+            let expected = "a name prefix (InterfaceNamePrefix requires --pod-interface-name-prefix)";
+            LocalTraffic::InterfacePrefix(fields.read(
+                "detectLocal.interfaceNamePrefix",
+                "",
+                expected,
+                interface,
+            )?)
+        }
+    })
+}
+
+fn conntrack(fields: &mut Fields) -> Result<Sysctls, InvalidValue> {
+    let mut sysctls = Sysctls::default();
+    sysctls.conntrack_max_per_core = fields.count("conntrack.maxPerCore", 32_768)?;
+    sysctls.conntrack_min = fields.count("conntrack.min", 131_072)?;
+    sysctls.tcp_established = fields.duration("conntrack.tcpEstablishedTimeout", "24h")?;
+    sysctls.tcp_close_wait = fields.duration("conntrack.tcpCloseWaitTimeout", "1h")?;
+    sysctls.tcp_be_liberal = fields.boolean("conntrack.tcpBeLiberal", false)?;
+    sysctls.udp = fields.duration("conntrack.udpTimeout", "0s")?;
+    sysctls.udp_stream = fields.duration("conntrack.udpStreamTimeout", "0s")?;
+    Ok(sysctls)
+}

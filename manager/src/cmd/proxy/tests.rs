@@ -1,0 +1,142 @@
+use clap::{CommandFactory as _, FromArgMatches as _};
+use rstest::rstest;
+use service_nodeproxy::config::{LocalTraffic, NodePortAddresses};
+
+use super::*;
+use crate::args::{Cli, Command};
+
+/// Resolves flags with a file of these fields, if there are any. The file has two documents, like kubeadm's.
+fn resolved(flags: &str, fields: &str) -> Result<Resolved, InvalidValue> {
+    let matches = Cli::command()
+        .try_get_matches_from(["scm", "proxy"].into_iter().chain(flags.split_whitespace()))
+        .unwrap();
+    let Command::Proxy(args) = Cli::from_arg_matches(&matches).unwrap().command else { panic!("not proxy") };
+    let text = format!(
+        "kind: InitConfiguration\n---\napiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\n{fields}"
+    );
+    let file = (!fields.is_empty()).then(|| config_file::document(&text).unwrap());
+    resolve(&args, &ProxyFlag::given(&matches), file.as_ref(), vec![Family::V4])
+}
+
+#[test]
+fn flags_override_the_file() {
+    let file = "clusterCIDR: '10.0.0.0/8, fd00::/64'\nhostnameOverride: Two\nnftables: {syncPeriod: 10s, masqueradeBit: 3}";
+    let settings = resolved("", file).unwrap().settings;
+    assert_eq!(
+        (settings.node_name.as_str(), settings.rules.mark, settings.sync_period.as_secs()),
+        ("two", 8, 10)
+    );
+    assert!(matches!(settings.rules.local_traffic, LocalTraffic::ClusterCidrs(nets) if nets.len() == 2));
+    let settings = resolved("--hostname-override=N1 --sync-period=1m --detect-local-mode=NodeCIDR", file)
+        .unwrap()
+        .settings;
+    assert_eq!((settings.node_name.as_str(), settings.sync_period.as_secs()), ("n1", 60));
+    assert_eq!(settings.rules.local_traffic, LocalTraffic::NodeCidr);
+}
+
+#[rstest]
+#[case("", 10, "nftables.masqueradeBit")]
+#[case("''", 10, "nftables.masqueradeBit")]
+#[case("iptables", 10, "nftables.masqueradeBit")]
+#[case("nftables", 3, "iptables.masqueradeBit")]
+fn the_mode_selects_the_section(#[case] mode: &str, #[case] bit: u8, #[case] ignored: &str) {
+    let found = resolved(
+        "",
+        &format!("mode: {mode}\niptables: {{masqueradeBit: 10}}\nnftables: {{masqueradeBit: 3}}"),
+    )
+    .unwrap();
+    assert_eq!((found.settings.rules.mark, found.options.backend), (1 << bit, Backend::Nftables));
+    assert_eq!(found.ignored, [ignored]);
+}
+
+#[rstest]
+#[case::k3s(
+    "--proxy-mode=iptables --healthz-bind-address=127.0.0.1 --conntrack-max-per-core=0 \
+    --conntrack-tcp-timeout-established=0s --conntrack-tcp-timeout-close-wait=0s",
+    "",
+    0,
+    0
+)]
+#[case::kops(
+    "--conntrack-max-per-core=131072 --master=https://127.0.0.1 --oom-score-adj -998 --v=2",
+    "",
+    131_072,
+    86_400
+)]
+#[case::kubeadm(
+    "",
+    "mode: ''\nclusterCIDR:\nconntrack: {maxPerCore: null}\niptables: {syncPeriod: 0s}",
+    32_768,
+    86_400
+)]
+#[case::kind(
+    "",
+    "metadata: {name: config}\nmode: iptables\nconntrack: {maxPerCore: 0}\niptables: {minSyncPeriod: 1s}",
+    0,
+    86_400
+)]
+#[case::eks(
+    "--v=2",
+    "mode: iptables\nudpIdleTimeout: 250ms\noomScoreAdj: -998\nconntrack: {tcpEstablishedTimeout: 24h0m0s}",
+    32_768,
+    86_400
+)]
+fn installers_get_the_defaults_of_mode_iptables(
+    #[case] flags: &str,
+    #[case] file: &str,
+    #[case] per_core: u32,
+    #[case] established: u64,
+) {
+    let Resolved { settings, options, unknown, .. } = resolved(flags, file).unwrap();
+    assert_eq!(
+        (settings.rules.node_port_addresses, settings.sync_period.as_secs()),
+        (NodePortAddresses::All, 30)
+    );
+    assert_eq!(
+        (options.sysctls.conntrack_max_per_core, options.sysctls.tcp_established.as_secs()),
+        (per_core, established)
+    );
+    assert!(options.sysctls.route_localnet && unknown.is_empty(), "{unknown:?}");
+}
+
+#[rstest]
+#[case("")]
+#[case("--iptables-localhost-nodeports=false")]
+#[case("--proxy-mode=iptables --nodeport-addresses=10.0.0.0/8")]
+#[case("--proxy-mode=nftables --nodeport-addresses=0.0.0.0/0")]
+fn loopback_is_not_routed_without_need(#[case] flags: &str) {
+    assert!(!resolved(flags, "").unwrap().options.sysctls.route_localnet);
+}
+
+#[test]
+fn empty_values_and_addresses_without_ports_are_accepted() {
+    let settings =
+        resolved("--cluster-cidr= --metrics-bind-address= --cleanup=false", "healthzBindAddress: '::1'")
+            .unwrap()
+            .settings;
+    assert_eq!((settings.health, settings.metrics), ("[::1]:10256".parse().ok(), None));
+    assert_eq!(settings.rules.local_traffic, LocalTraffic::Unknown);
+}
+
+#[test]
+fn settings_without_effect_are_named() {
+    let file =
+        "clusterCidr: 10.0.0.0/8\nconntrack: {max: 0}\nfeatureGates: {A: false}\nipvs: {strictARP: false}";
+    let found = resolved("--profiling --profiling=false --vmodule=proxier*=4", file).unwrap();
+    assert_eq!(found.ignored, ["--profiling", "featureGates", "--vmodule"]);
+    assert_eq!(found.unknown, ["clusterCidr", "conntrack.max"]);
+}
+
+#[rstest]
+#[case("", "mode: ipvs", "--proxy-mode=nftables")]
+#[case("", "clusterCIDR: 10.0.0.0", "clusterCIDR")]
+#[case("", "conntrack: 5", "a mapping")]
+#[case("", "iptables: {masqueradeBit: 32}", "iptables.masqueradeBit")]
+#[case("", "detectLocalMode: BridgeInterface\ndetectLocal: {bridgeInterface: a -j DROP}", "interface name")]
+#[case("--detect-local-mode=BridgeInterface", "", "--pod-bridge-interface")]
+#[case("--conntrack-min=-1", "", "--conntrack-min")]
+#[case("--show-endpoints=", "", "NAMESPACE/NAME")]
+fn invalid_values_are_named(#[case] flags: &str, #[case] file: &str, #[case] part: &str) {
+    let error = resolved(flags, file).unwrap_err().to_string();
+    assert!(error.contains(part), "{error}");
+}

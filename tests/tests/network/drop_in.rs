@@ -1,0 +1,406 @@
+//! `proxy` in place of kube-proxy. The test's own network namespace is the node; a pod and a client are attached to it.
+
+use std::{
+    fs::File,
+    io::{self, Read as _, Write as _},
+    net::{TcpListener, TcpStream, UdpSocket},
+    os::fd::AsFd as _,
+    sync::mpsc,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use rstest::rstest;
+use service_tests::{
+    eventually::eventually,
+    kubectl,
+    person::{Person, has},
+    process::Process,
+    require, series,
+};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const NETWORK: &str = "
+    for peer in pod:10.244.1 client:192.0.2; do
+        name=${peer%:*} net=${peer#*:}
+        ip netns add $name; ip link add to-$name up type veth peer eth0 netns $name; ip addr add $net.1/24 dev to-$name
+        ip -n $name addr add $net.2/24 dev eth0; ip -n $name link set eth0 up; ip -n $name route add default via $net.1
+    done
+    ip addr add 192.0.2.9/24 dev to-client; ip route add default via 192.0.2.2; echo 1 >/proc/sys/net/ipv4/ip_forward";
+const OBJECTS: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, clusterIP: 10.96.0.77, ports: [{name: t, port: 80, nodePort: 30077}, {name: u, port: 53, protocol: UDP}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: web, labels: {kubernetes.io/service-name: web}}
+addressType: IPv4
+ports: [{name: t, port: 8080}, {name: u, port: 8080, protocol: UDP}]
+endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
+---
+apiVersion: v1
+kind: Node
+metadata: {name: n1}
+status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}
+";
+const CLUSTER_IP: &str = "10.96.0.77:80";
+const NODE_PORT: &str = "192.0.2.1:30077";
+const METRICS: &str = "127.0.0.1:10249/metrics";
+
+fn sh(script: &str) -> String {
+    let output = std::process::Command::new("sh").args(["-ec", script]).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The body, followed by the status.
+fn get(url: &str) -> String {
+    sh(&format!("curl -gs -m 10 --noproxy '*' -w '# %{{http_code}}' 'http://{url}' || true"))
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    eventually(what, async || holds().then_some(())).await;
+}
+
+async fn until_status(url: &str, status: &str) {
+    until(&format!("{status} from {url}"), || get(url).ends_with(status)).await;
+}
+
+fn inside<T: Send + 'static>(namespace: &str, run: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    let file = File::open(format!("/run/netns/{namespace}")).unwrap();
+    thread::spawn(move || {
+        rustix::thread::move_into_link_name_space(file.as_fd(), None).unwrap();
+        run()
+    })
+}
+
+/// The source address that the pod sees.
+fn connect(address: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(2))?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    let mut source = String::new();
+    stream.read_to_string(&mut source).map(|_| source)
+}
+
+fn from_client(address: &'static str) -> Option<String> {
+    inside("client", || connect(address).ok()).join().unwrap()
+}
+
+struct Node {
+    lab: Person,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    async fn start() -> Self {
+        require::private_namespaces();
+        require::programs(&["nft", "iptables", "curl", "conntrack"]);
+        sh(NETWORK);
+        let listener = inside("pod", || TcpListener::bind("10.244.1.2:8080").unwrap()).join().unwrap();
+        thread::spawn(move || {
+            while let Ok((mut stream, peer)) = listener.accept() {
+                let _ = stream.write_all(peer.ip().to_string().as_bytes());
+            }
+        });
+        let lab = Person::start(BINARY, kubectl::programs().await.remove(0), &[]).await;
+        lab.ok_with("create -f -", OBJECTS).await;
+        let node = Self { lab, dir: tempfile::tempdir().unwrap() };
+        node.configure("", "");
+        node
+    }
+
+    /// `maxPerCore: 0` keeps both proxies away from the machine-wide limits.
+    fn configure(&self, fields: &str, conntrack: &str) {
+        let text = format!(
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nhostnameOverride: N1\n\
+             clientConnection: {{kubeconfig: {}}}\nconntrack: {{maxPerCore: 0, {conntrack}}}\n{fields}\n",
+            self.lab.kubectl.kubeconfig.display()
+        );
+        std::fs::write(self.dir.path().join("config"), text).unwrap();
+    }
+
+    /// Programs in the directory come first on `PATH`.
+    fn spawn(&self, program: &str, arguments: &str) -> Process {
+        let (dir, mut command) = (self.dir.path(), Command::new(program));
+        command.args(arguments.split_whitespace()).arg("--config").arg(dir.join("config"));
+        command.env("PATH", format!("{}:{}", dir.display(), require::variable("PATH")));
+        Process::start(command, &dir.join(format!("log-{}", dir.read_dir().unwrap().count()))).unwrap()
+    }
+
+    async fn ours(&self, flags: &str) -> Process {
+        let mut process = self.spawn(BINARY, &format!("proxy {flags}"));
+        until_logged(&mut process, "the rules are in the kernel").await;
+        process
+    }
+
+    async fn kube_proxy(&self) -> Process {
+        let mut process = self.spawn(&require::variable("KUBE_PROXY_BINARY"), "--v=2");
+        for family in ["IPv4", "IPv6"] {
+            until_logged(&mut process, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
+        }
+        process
+    }
+}
+
+async fn until_logged(process: &mut Process, text: &str) {
+    eventually(text, async || {
+        process.check_running().unwrap();
+        process.output().contains(text).then_some(())
+    })
+    .await;
+}
+
+#[rstest]
+#[case::kubeadm("mode: ''", "")]
+#[case::masquerade(
+    "iptables: {masqueradeAll: true, masqueradeBit: 10, localhostNodePorts: false}",
+    "tcpBeLiberal: true, udpTimeout: 45s"
+)]
+#[case::ranges("mode: iptables\nnodePortAddresses: [127.0.0.0/8, 192.0.2.9/32]", "tcpCloseWaitTimeout: 0s")]
+#[case::other_family("mode: nftables\nnodePortAddresses: ['2001:db8::/64']", "")]
+#[case::bind_address("mode: nftables\nbindAddress: 192.0.2.9", "")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
+    #[case] fields: &str,
+    #[case] conntrack: &str,
+) {
+    let node = Node::start().await;
+    node.configure(fields, conntrack);
+    let sysctls = || {
+        sh(
+            "cd /proc/sys/net; grep . netfilter/nf_conntrack_tcp_* netfilter/nf_conntrack_udp_* ipv4/conf/all/route_localnet",
+        )
+    };
+    let observe = || {
+        let sources = [CLUSTER_IP, NODE_PORT, "192.0.2.9:30077"].map(from_client);
+        (sources, connect("127.0.0.1:30077").ok(), get("[::1]:10256/healthz").ends_with("200"), sysctls())
+    };
+    let initial = sysctls();
+    let upstream = node.kube_proxy().await;
+    let (expected, metrics) = (observe(), series::families(&get(METRICS)));
+    assert!(expected.0[0].is_some(), "{}", upstream.output());
+    upstream.terminate().await.unwrap();
+    for flags in ["", "--rule-layout=shared", "--backend=iptables"] {
+        sh("nft flush ruleset");
+        for (name, value) in initial.lines().filter_map(|line| line.split_once(':')) {
+            std::fs::write(format!("/proc/sys/net/{name}"), value).unwrap();
+        }
+        let ours = node.ours(flags).await;
+        assert_eq!(observe(), expected, "{flags}");
+        assert!(!ours.output().contains("WARN"), "{}", ours.output());
+        let found = series::families(&get(METRICS));
+        for (name, family) in &metrics {
+            let common = ["rest_client_requests_total", "process_cpu_seconds_total"].contains(&name.as_str());
+            if common || (name.starts_with("kubeproxy_") && !name.contains("tables")) {
+                assert_eq!(
+                    found.get(name).map(|ours| (&ours.kind, &ours.labels)),
+                    Some((&family.kind, &family.labels)),
+                    "{name}"
+                );
+            }
+        }
+        ours.terminate().await.unwrap();
+    }
+}
+
+#[rstest]
+#[case("iptables", "nft")]
+#[case("iptables", "legacy")]
+#[case("nftables", "nft")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[case] variant: &str) {
+    let node = Node::start().await;
+    node.configure(&format!("mode: {mode}"), "");
+    sh(&format!(
+        "for t in iptables ip6tables; do for s in '' -save -restore; do ln -s $(command -v xtables-{variant}-multi) {}/$t$s; done; done
+         iptables-{variant} -t nat -N KUBE-KUBELET-CANARY",
+        node.dir.path().display()
+    ));
+    let assert_no_iptables_rules = || {
+        let saved = sh(&format!("iptables-{variant}-save; ip6tables-{variant}-save"));
+        let left: Vec<_> =
+            saved.lines().filter(|line| line.contains("KUBE-") && !line.contains("KUBE-FIREWALL")).collect();
+        assert_eq!(left, [":KUBE-KUBELET-CANARY - [0:0]"]);
+    };
+    let upstream = node.kube_proxy().await;
+    let (stop, stopped) = mpsc::channel::<()>();
+    let traffic = inside("client", move || {
+        let mut results = Vec::new();
+        while stopped.recv_timeout(Duration::from_millis(2)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            results.extend([CLUSTER_IP, NODE_PORT].map(connect));
+        }
+        results
+    });
+    upstream.terminate().await.unwrap();
+    for flags in ["--rule-layout=shared", ""] {
+        node.ours(flags).await.terminate().await.unwrap();
+        assert_no_iptables_rules();
+        has(&sh(&format!("{BINARY} proxy --show-endpoints default/web")), &["10.244.1.2:8080"]);
+    }
+    if mode == "iptables" {
+        node.ours("--backend=iptables").await.terminate().await.unwrap();
+        assert!(!sh("nft list tables").contains("kube-proxy"));
+    }
+    let upstream = node.kube_proxy().await;
+    drop(stop);
+    let (passed, failed): (Vec<_>, Vec<_>) = traffic.join().unwrap().into_iter().partition(Result::is_ok);
+    assert!(failed.is_empty() && !passed.is_empty(), "{failed:?}");
+    node.lab.ok("delete service web").await;
+    until("kube-proxy applies changes", || from_client(NODE_PORT).is_none()).await;
+    upstream.terminate().await.unwrap();
+    assert!(node.spawn(BINARY, "proxy --cleanup").ended().await.unwrap().0.success());
+    assert_no_iptables_rules();
+    assert!(!sh("nft list tables").contains("kube-proxy"));
+}
+
+#[rstest]
+#[case("")]
+#[case("--backend=iptables")]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn localhost_node_ports_do_not_expose_loopback(#[case] flags: &str) {
+    let node = Node::start().await;
+    node.ours(flags).await.terminate().await.unwrap();
+    let listener = TcpListener::bind("127.0.0.1:9999").unwrap();
+    thread::spawn(move || listener.incoming().for_each(drop));
+    sh("ip netns exec client sh -c 'echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet'");
+    assert!(from_client("127.0.0.1:9999").is_none());
+    sh("nft flush ruleset");
+    assert!(from_client("127.0.0.1:9999").is_some(), "only the rules block it");
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_rule_that_iptables_rejects_affects_only_its_service() {
+    let node = Node::start().await;
+    let (objects, _) = OBJECTS.rsplit_once("---").unwrap();
+    let sticky = objects
+        .replace("web", "sticky")
+        .replace("77", "78")
+        .replace("type:", "sessionAffinity: ClientIP, type:");
+    node.lab.ok_with("create -f -", &sticky).await;
+    // Like a node without the `recent` extension.
+    sh(&format!(
+        r#"cd {}; printf '#!/bin/sh\nsed "s/-m recent/-m absent/" | iptables-nft-restore "$@"' >iptables-restore; chmod +x iptables-restore"#,
+        node.dir.path().display()
+    ));
+    let ours = node.ours("--backend=iptables").await;
+    has(&ours.output(), &["failed to program a Service", "default/sticky"]);
+    assert!(from_client(NODE_PORT).is_some());
+    node.lab.ok(r#"patch service sticky -p {"spec":{"sessionAffinity":"None"}}"#).await;
+    until("the corrected Service works", || from_client("192.0.2.1:30078").is_some()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn what_cannot_be_removed_is_reported() {
+    let node = Node::start().await;
+    node.ours("--backend=iptables").await.terminate().await.unwrap();
+    sh(
+        "iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES; ip link add kube-ipvs0 type bridge",
+    );
+    // Like the image, which has no tools.
+    let mut ours = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
+    until_logged(&mut ours, "the rules are in the kernel").await;
+    has(&ours.output(), &["iptables -I FORWARD", "`iptables-legacy-save` shows", "ipvsadm --clear"]);
+    assert!(from_client(NODE_PORT).is_some() && !sh("iptables-save").contains("KUBE-SVC"));
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn health_follows_the_node_and_taken_ports_are_retried() {
+    let node = Node::start().await;
+    let taken = ["127.0.0.1:10249", "0.0.0.0:30078"].map(|address| TcpListener::bind(address).unwrap());
+    let ours = node.ours("--sync-period=1h").await;
+    for (suffix, status) in [("", "503"), ("-", "200")] {
+        node.lab.ok(&format!("taint node n1 ToBeDeletedByClusterAutoscaler:NoSchedule{suffix}")).await;
+        until_status("127.0.0.1:10256/healthz", status).await;
+        until_status("127.0.0.1:10256/livez", "200").await;
+    }
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+    eventually("the Event", async || {
+        node.lab.ok("describe service web").await.find("FailedToStartServiceHealthcheck")
+    })
+    .await;
+    drop(taken);
+    until_status("192.0.2.1:30078", "200").await;
+    until_status(METRICS, "200").await;
+    node.lab
+        .ok(r#"patch endpointslice web -p {"endpoints":[{"addresses":["10.244.1.2"],"nodeName":"n2"}]}"#)
+        .await;
+    until_status("192.0.2.1:30078", "503").await;
+    let metrics = get(METRICS);
+    has(&metrics, &["no_local_endpoints_total{ip_family=\"IPv4\",traffic_policy=\"external\"} 2"]);
+    let time = |name: &str| -> f64 {
+        let (_, rest) =
+            metrics.split_once(&format!("{name}_timestamp_seconds{{ip_family=\"IPv4\"}} ")).unwrap();
+        rest.lines().next().unwrap().parse().unwrap()
+    };
+    assert!(time("last") >= time("last_queued"));
+
+    node.configure("mode: nftables", "");
+    let (status, output) = ours.ended().await.unwrap();
+    assert!(status.code() == Some(1) && output.contains("has changed"), "{output}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_first_sync_that_keeps_failing_is_unhealthy() {
+    let node = Node::start().await;
+    sh("nft 'add table ip kube-proxy { comment \"foreign\"; chain other {}; }'");
+    let ours = node.spawn(BINARY, "proxy --sync-period=1s --hostname-override=absent");
+    for status in ["503", "200"] {
+        for path in ["readyz", "livez", "healthz"] {
+            until_status(&format!("127.0.0.1:10256/{path}"), status).await;
+        }
+        sh("nft flush ruleset");
+    }
+    has(&ours.output(), &["the Node was not found", "failed to sync"]);
+}
+
+#[rstest]
+#[case::by_notification("--sync-period=1h")]
+#[case::by_polling("--backend=iptables --sync-period=1s")]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_udp_client_recovers_after_a_firewall_reload(#[case] flags: &str) {
+    let node = Node::start().await;
+    let ours = node.ours(flags).await;
+    let [server, client] = ["pod", "client"]
+        .map(|name| inside(name, || UdpSocket::bind("0.0.0.0:8080").unwrap()).join().unwrap());
+    server.set_nonblocking(true).unwrap();
+    let arrives = || client.send_to(b"x", "10.96.0.77:53").is_ok() && server.recv(&mut [0]).is_ok();
+    ours.signal("STOP").await.unwrap();
+    sh(
+        "nft 'flush ruleset; add table ip fw; add chain ip fw out { type nat hook postrouting priority 100; }; add rule ip fw out oifname to-client masquerade'",
+    );
+    until("an untranslated flow", || !arrives() && sh("conntrack -L -p udp").contains("src=10.96.0.77"))
+        .await;
+    ours.signal("CONT").await.unwrap();
+    until("the flow reaches the pod", arrives).await;
+    node.lab.ok("delete endpointslice web").await;
+    until("the endpoint is removed", || from_client(NODE_PORT).is_none()).await;
+}
+
+#[test]
+#[ignore = "needs root and kube-proxy"]
+fn every_flag_and_field_of_kube_proxy_is_known() {
+    require::private_namespaces();
+    let (upstream, dir) = (require::variable("KUBE_PROXY_BINARY"), tempfile::tempdir().unwrap());
+    let flags = sh(&format!("{upstream} --help | grep -oE '^ +(-., )?--[a-z-]+' | grep -o -e '--.*'"));
+    assert!(flags.lines().count() > 50, "{flags}");
+    has(&sh(&format!("{BINARY} proxy --help")), &flags.lines().collect::<Vec<_>>());
+    let log = sh(&format!(
+        "cd {}; {upstream} --write-config-to a; {BINARY} proxy --config a --write-config-to b 2>&1
+         {upstream} --config b --write-config-to c 2>&1; diff a c >&2",
+        dir.path().display()
+    ));
+    assert!(log.contains("configSyncPeriod") && !log.contains("unknown"), "{log}");
+}
