@@ -47,6 +47,13 @@ spec:
             capabilities:
               drop: [ALL]
               add: [NET_ADMIN]
+          # Holds a rolling update until this node's rules are programmed.
+          startupProbe:
+            httpGet:
+              path: /readyz
+              port: 10256
+            periodSeconds: 2
+            failureThreshold: 300
           readinessProbe:
             httpGet:
               path: /healthz
