@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Type-checks the program for Apple silicon from any system. Nothing is linked or run.
+# Needs that target's standard library: rustup target add aarch64-apple-darwin
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# A type check needs no object code, so the C parts (ring, jemalloc) are skipped and no Apple SDK is required.
+target=aarch64-apple-darwin
+overrides=()
+for library in $(cargo metadata --locked --format-version 1 | jq -r '.packages[].links | strings | select(test("^(ring|jemalloc)"))'); do
+    overrides+=(--config "target.$target.$library.rustc-link-lib=[]")
+done
+cargo check --locked --profile quick --target "$target" "${overrides[@]}" "$@"
