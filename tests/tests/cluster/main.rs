@@ -9,4 +9,5 @@
 mod guide;
 mod harness;
 mod lifecycle;
+mod migration;
 mod takeover;
