@@ -4,7 +4,8 @@
 Usage: SCM_BINARY=path hack/bench/check.py [SERVICES...]
 
 Each Service has ten pods, an EndpointSlice and an Endpoints object, and one selector in a hundred is wrong.
-NAMESPACES (default 100) sets how many namespaces they are spread over. Prints CPU seconds and peak memory.
+NAMESPACES (default 100) sets how many namespaces they are spread over, and FORMAT is json (default) or yaml,
+as kubectl prints them. Prints CPU seconds and peak memory.
 """
 
 import json
@@ -15,9 +16,10 @@ import tempfile
 from collections.abc import Iterator
 from typing import Any
 
-from explain import facts, node, pod
+from explain import FORMATS, facts, node, pod
 
 NAMESPACES = int(os.environ.get("NAMESPACES", "100"))
+FORMAT = FORMATS[os.environ.get("FORMAT", "json")]
 PODS = 10
 
 
@@ -73,10 +75,11 @@ def measure(arguments: list[str]) -> tuple[float, float, Any]:
 
 def main() -> None:
     for services in map(int, sys.argv[1:] or ["2500", "5000", "10000"]):
-        with tempfile.NamedTemporaryFile("w", suffix=".json") as dump:
+        with tempfile.NamedTemporaryFile("w") as dump:
+            dump.write(FORMAT["head"])
             for number in range(services):
-                dump.writelines(json.dumps(item) + "\n" for item in application(number))
-            dump.writelines(json.dumps(node(number)) + "\n" for number in range(50))
+                dump.writelines(FORMAT["item"](item) + FORMAT["between"] for item in application(number))
+            dump.write(FORMAT["between"].join(FORMAT["item"](node(number)) for number in range(50)) + FORMAT["tail"])
             dump.flush()
             explain, _, _ = measure(["explain", "svc", "team-0/web-000", "--dump", dump.name])
             check, peak, report = measure(["check", "-A", "-f", dump.name])

@@ -95,7 +95,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         if !wanted || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
             continue;
         }
-        let Some(explanation) = diagnose(&lookup, key, question) else { continue };
+        let Some(explanation) = diagnose(&lookup, key, question, false) else { continue };
         let service = snapshot.index.service(&key.0, &key.1);
         without_pods += usize::from(
             service.is_some_and(|service| service.has_slices() && !snapshot.knows_pods_of(service)),
@@ -112,7 +112,8 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     for id in related.references.keys().filter(|_| scope.selector.is_none() && snapshot.knows(Kind::Service))
     {
         let from_file = related.sources.get(id).is_some_and(|source| !source.file.is_empty());
-        if if scope.only_changed { from_file } else { in_namespace(&id.key) } {
+        let wanted = if scope.only_changed { from_file } else { in_namespace(&id.key) };
+        if wanted {
             report.add(snapshot, id, dangling(snapshot, id));
         }
     }
@@ -195,6 +196,10 @@ fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Ve
             means: "pods are assumed to become ready, and conflicts with a cluster need --from-server",
         });
         return unknown;
+    }
+    if !snapshot.related.predicted_pods.is_empty() {
+        let why = "the manifests start new pods".to_owned();
+        unknown.push(Unknown { kind: "Readiness", why, means: "they are assumed to become ready" });
     }
     // Most clusters do not have the CRDs, and most dumps have no Events: their absence is worth a line only if access was denied.
     let matters = |kind: Kind, why: &str| match kind {

@@ -90,8 +90,14 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
         input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
             .finish(0);
     let explained = explain::service(&snapshot, "default", "web", &Question::default()).unwrap().findings;
-    let explained: Vec<&String> =
-        explained.iter().filter(|found| found.fix().is_some()).map(|found| &found.message).collect();
+    if let Some(first) = first.filter(|first| first.name == "web") {
+        assert_eq!(explained[0].reason, first.code);
+    }
+    let explained: Vec<&String> = explained
+        .iter()
+        .filter(|found| found.fix().is_some() && !found.message.starts_with("In "))
+        .map(|found| &found.message)
+        .collect();
     assert_eq!(explained, of_web(&report));
     let simulator = Simulator::with_input(input(Subject::All, objects, changes), Vec::new(), 100);
     assert_eq!(of_web(&simulator.run_and_check(&Asked::default(), 0, &|| {}).1), of_web(&report));
@@ -147,6 +153,7 @@ fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected
 #[case(policy("[{ports: [{port: 81}]}]"), "Warning NetworkPolicyBlocks")]
 #[case(policy("[{ports: [{port: 70, endPort: 90}]}]"), "")]
 #[case(policy("[{ports: [{port: http}], from: [{podSelector: {}}]}]"), "Note NetworkPolicyRestricts")]
+#[case(policy("[{from: [{namespaceSelector: {}}]}]"), "")]
 #[case(policy("[], policyTypes: [Egress]"), "")]
 #[case(ingress("{name: web, port: {number: 80}}"), "")]
 #[case(ingress("{name: web, port: {number: 81}}"), "Problem IngressPortMissing")]
@@ -231,6 +238,8 @@ fn a_change_to_a_cluster(#[case] changes: String, #[case] expected: &str) {
 fn manual_endpoints_need_the_port_names_of_the_service() {
     let service = SERVICE.replace(SELECTOR, "");
     assert_first(&[&service, ENDPOINTS].join("\n"), "", "");
+    let empty = "{apiVersion: v1, kind: Endpoints, metadata: {name: web}, subsets: []}";
+    assert_first(&[&service, empty].join("\n"), "", "Warning NoEndpoints: run time");
     let named = service.replace("[{port", "[{name: pg, port");
     assert_first(&[&named, ENDPOINTS].join("\n"), "", "Problem EndpointPortMismatch: named \"pg\"");
 }
@@ -312,4 +321,19 @@ fn every_code_is_documented() {
     for code in Code::ALL {
         assert!(page.contains(&format!("| `{}` |", code.name())), "docs/findings.md lacks {}", code.name());
     }
+}
+
+#[test]
+fn a_selector_that_spans_two_releases_is_reported() {
+    let pod = |release: &str| {
+        POD.replace("5d", release).replace("app: web", &format!("app: web, release: {release}"))
+    };
+    let service = STORED.replace("uid: s", "uid: s, labels: {release: a}");
+    assert_first(&[service, pod("a"), pod("b")].join("\n"), "", "Warning MixedBackends: a, b");
+    assert_first(&[STORED.to_owned(), pod("a"), pod("b")].join("\n"), "", "");
+}
+
+#[test]
+fn replacing_failing_pods_does_not_hide_them() {
+    assert_first(&[STORED, &POD.replace("True", "False")].join("\n"), DEPLOYMENT, "Warning PodsNotReady");
 }

@@ -1,5 +1,8 @@
 //! Recognizes a server that its arguments or environment bind to loopback, where no Service can reach it.
 
+use std::sync::LazyLock;
+
+use memchr::memmem::Finder;
 use serde_json::Value;
 
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
@@ -29,7 +32,8 @@ pub(crate) struct Loopback {
 
 /// A quick test that spares most pods a second parse.
 pub(crate) fn is_mentioned(json: &[u8]) -> bool {
-    HOSTS.iter().any(|host| memchr::memmem::find(json, host.as_bytes()).is_some())
+    static FINDERS: LazyLock<[Finder<'static>; 2]> = LazyLock::new(|| HOSTS.map(Finder::new));
+    FINDERS.iter().any(|finder| finder.find(json).is_some())
 }
 
 fn items(list: &Value) -> &[Value] {

@@ -11,7 +11,7 @@ use super::hinted;
 use super::kind::Kind;
 use super::legacy;
 use super::near;
-use super::planned::Planned;
+use super::planned::{Places, Planned};
 use super::pods::{self, Around};
 use super::policies;
 use super::related::{Key, ObjectId};
@@ -52,7 +52,9 @@ pub fn services(snapshot: &Snapshot, selector: &Selector, question: &Question) -
 fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
     let (snapshot, (namespace, name)) = (lookup.snapshot, key);
     let service = snapshot.index.service(namespace, name)?;
-    let mut explanation = diagnose(lookup, key, question)?;
+    let mut explanation = diagnose(lookup, key, question, true)?;
+    explanation.findings.extend(findings::of_backend_manifests(snapshot, service));
+    explanation.findings.sort_by_cached_key(super::report::Finding::rank);
     let ignored = snapshot.ignored_by(&ObjectId::service(key));
     explanation.findings.retain(|finding| !is_ignored(ignored, finding.reason));
     explanation.near_misses = near::near_misses(&snapshot.index, service);
@@ -78,7 +80,13 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
 }
 
 /// The findings for a Service, silenced ones included, and the parts of the explanation that they rest on.
-pub(crate) fn diagnose(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
+/// Without `placements`, the pods do not say which slice or Endpoints object lists them.
+pub(crate) fn diagnose(
+    lookup: &Lookup<'_>,
+    key: &Key,
+    question: &Question,
+    placements: bool,
+) -> Option<ServiceExplanation> {
     let (snapshot, origins) = (lookup.snapshot, &lookup.origins);
     let service = snapshot.index.service(&key.0, &key.1)?;
     let object = snapshot.services.get(key)?;
@@ -90,7 +98,11 @@ pub(crate) fn diagnose(lookup: &Lookup<'_>, key: &Key, question: &Question) -> O
     );
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     let desired = legacy::desired(snapshot, service);
-    let pods = verdicts(snapshot, service, &planned, slices_known, desired.as_ref());
+    let pods = if placements {
+        verdicts(snapshot, service, planned.places(), slices_known, desired.as_ref())
+    } else {
+        verdicts(snapshot, service, Places::default(), false, None)
+    };
     let mut explanation = ServiceExplanation {
         api_version: API_VERSION,
         kind: "ServiceExplanation",
@@ -100,7 +112,11 @@ pub(crate) fn diagnose(lookup: &Lookup<'_>, key: &Key, question: &Question) -> O
         counts: pods::count(&pods),
         near_misses: Vec::new(),
         slices: slices(snapshot, service, &planned, question.max_endpoints_per_slice),
-        hints: hinted::facts(service, &planned, &snapshot.index.topology),
+        hints: if placements || service.hinting() != Hinting::Off {
+            hinted::facts(service, &planned, &snapshot.index.topology)
+        } else {
+            Vec::new()
+        },
         endpoints: snapshot
             .knows(Kind::Endpoints)
             .then(|| legacy::facts(snapshot, service, desired.as_ref(), &planned)),
@@ -124,12 +140,11 @@ pub(crate) fn diagnose(lookup: &Lookup<'_>, key: &Key, question: &Question) -> O
 pub(super) fn verdicts(
     snapshot: &Snapshot,
     service: &Service,
-    planned: &Planned,
+    places: Places<'_>,
     slices_known: bool,
     desired: Option<&crate::endpoints::plan::Desired>,
 ) -> Vec<PodVerdict> {
-    let around =
-        Around { index: &snapshot.index, details: &snapshot.pods, places: planned.places(), slices_known };
+    let around = Around { index: &snapshot.index, details: &snapshot.pods, places, slices_known };
     let listed = desired.map(legacy::listed);
     let selected = legacy::pods_by_name(snapshot, service);
     selected

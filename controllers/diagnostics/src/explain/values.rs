@@ -233,11 +233,12 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
             .take(NAMED)
             .collect(),
     };
+    let usage_known = snapshot.knows(Kind::Service) || snapshot.knows(Kind::IpAddress);
     let ready = plan::usable(&own.prefixes);
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
     let hold = plan::hold(own, &ranges, &snapshot.index.addresses, GRACE, question.now as f64);
     let (message, frees) = match (own.deleted, &hold) {
-        _ if !snapshot.knows(Kind::Service) && !snapshot.knows(Kind::IpAddress) => {
+        _ if !usage_known => {
             ("Usage is unknown: the input has no Services or IPAddresses.".to_owned(), String::new())
         }
         (None, _) if !ready.usable => (ready.message.clone(), "It can be deleted.".to_owned()),
@@ -264,6 +265,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         condition: condition.map(|c| format!("Ready is {} ({}): {}", c.status, c.reason, c.message)),
         deleted: object.metadata.deletion_timestamp.as_ref().map(|time| time.0.to_string()),
         parts: of_own()
+            .filter(|_| usage_known)
             .map(|part| CidrPart {
                 cidr: part.cidr.clone(),
                 lower: [part.lower.used, part.lower.used + part.lower.free],

@@ -22,6 +22,10 @@ use crate::{keys, target_ports};
 /// One node is simulated in each of these zones if the input has no nodes.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 
+/// Limits on what a small file can multiply its replicas by. Past either, each remaining workload gets one pod.
+const MAX_ENDPOINTS: usize = 200_000;
+const MAX_LABELS_AND_PORTS: usize = 2_000_000;
+
 #[derive(Debug, Default)]
 pub(crate) struct Manifests {
     /// In the order of the input, which decides who wins a conflict.
@@ -244,22 +248,29 @@ fn start(
         &[false]
     };
     let first = snapshot.related.predicted_pods.len();
-    let mut number = first;
+    let (mut number, mut endpoints, mut fields) = (first, 0, 0);
     for (id, workload, (old, replicas)) in &rollouts {
         let (namespace, description) = snapshot.index.names(&id.key.0, &format!("{} {}", id.kind, id.key.1));
+        let mut was_ready = old.is_empty();
         for name in old {
             let fact = snapshot.index.delete_pod(&namespace, name);
             snapshot.mark_changed(&fact);
+            was_ready |= fact.change.old.is_some_and(|pod| pod.ready);
         }
-        // DaemonSets and stored workloads were not counted when they were read.
+        if !was_ready {
+            let message = "None of the current pods is ready. Their replacements may fail in the same way.";
+            snapshot.related.report(ObjectId::clone(id), Code::PodsNotReady.warning(message));
+        }
         let wanted = replicas.unwrap_or(nodes.len());
-        let count = wanted.min(MAX_PODS.saturating_sub(number).max(1));
-        if count < wanted {
-            notes.push(format!(
-                "{description} gets {count} of {wanted} pods: the limit is {MAX_PODS} simulated pods"
-            ));
-        }
-        for ordinal in 0..count {
+        for ordinal in 0..wanted {
+            // DaemonSets and stored workloads were not counted against `MAX_PODS` when they were read.
+            if ordinal > 0
+                && (number >= MAX_PODS || endpoints >= MAX_ENDPOINTS || fields >= MAX_LABELS_AND_PORTS)
+            {
+                notes.push(format!("size limit reached: {description} gets {ordinal} of {wanted} pods"));
+                break;
+            }
+            fields += workload.labels.iter().len() + workload.ports.len();
             let mut name =
                 if id.kind == "Pod" { id.key.1.clone() } else { format!("{}-{ordinal}", id.key.1) };
             if snapshot.index.namespace(&namespace).is_some_and(|space| space.pods.get(&name).is_some()) {
@@ -268,7 +279,7 @@ fn start(
             let mut pod = workload.pod(id, &name, ordinal);
             place(&mut pod, &name, &nodes[number % nodes.len()], number, families);
             if let Ok(wire) = PodWire::deserialize(&pod) {
-                snapshot.predict_pod(&wire, &description);
+                endpoints += snapshot.predict_pod(&wire, &description);
             }
             snapshot
                 .related

@@ -143,6 +143,7 @@ impl Simulator {
         input.snapshot.knows(Kind::Service)
             || !input.manifests.services.is_empty()
             || !input.changes.is_empty()
+            || !input.snapshot.related.findings.is_empty()
     }
 
     /// The writes for the initial state and after each edit. `planned` is called after each Service, in each step.

@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use service_client::source::printable;
 use service_controllers::simulate::Simulation;
 use service_controllers::simulate::report::{Step, Totals, Write};
+use service_controllers::words::counted;
 
 use crate::paint::{Look, Paint};
 
@@ -51,6 +52,7 @@ fn of_write(out: &mut String, write: &Write, paint: Paint, show: usize) {
     let cost = match (write.bytes, write.nodes) {
         (0, _) => String::new(),
         (bytes, 0) => format!(" ({})", size(bytes)),
+        (bytes, 1) => format!(" ({}; {} to 1 node)", size(bytes), size(write.event_bytes)),
         (bytes, nodes) => format!(" ({}; {} to each of {nodes} nodes)", size(bytes), size(write.event_bytes)),
     };
     let verb = paint.text(look, write.verb);
@@ -81,7 +83,7 @@ fn totals(totals: &Totals) -> String {
     let nodes = if totals.events_to_nodes == 0 {
         "no events to nodes".to_owned()
     } else {
-        format!("{} events to nodes, {}", totals.events_to_nodes, size(totals.bytes_to_nodes))
+        format!("{} to nodes, {}", counted(totals.events_to_nodes, "event"), size(totals.bytes_to_nodes))
     };
     let writes = if totals.writes == 1 { "write" } else { "writes" };
     format!("{} {writes} ({}), {}; {nodes}", totals.writes, kinds.join(", "), size(totals.bytes))

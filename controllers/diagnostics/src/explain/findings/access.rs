@@ -2,6 +2,7 @@
 
 use foldhash::HashMap;
 use k8s_openapi::api::networking::v1::{NetworkPolicyIngressRule, NetworkPolicyPort};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::{Backends, Case};
@@ -133,7 +134,7 @@ fn network_policies(case: &Case<'_, '_>, group: &Backends<'_>, found: &mut Vec<F
         let target = format!("{target}/{}", port.protocol.name());
         if rules.peek().is_none() {
             blocked.push(target);
-        } else if !rules.any(|rule| rule.from.as_ref().is_none_or(Vec::is_empty)) {
+        } else if !rules.any(admits_every_pod) {
             restricted.push(target);
         }
     }
@@ -161,4 +162,12 @@ fn allows(allowed: &NetworkPolicyPort, target: i32, protocol: Protocol, declared
                 declared.iter().any(|port| *port.name == **name && port.number == target)
             }
         }
+}
+
+fn admits_every_pod(rule: &NetworkPolicyIngressRule) -> bool {
+    let peers = rule.from.as_deref().unwrap_or_default();
+    peers.is_empty()
+        || peers.iter().any(|peer| {
+            peer.pod_selector.is_none() && peer.namespace_selector == Some(LabelSelector::default())
+        })
 }

@@ -67,6 +67,8 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
                 Code::NoReadyEndpoint
                     .problem("The Service's EndpointSlices and Endpoints list no ready address."),
             );
+        } else if case.is_new() && has_objects {
+            found.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
         } else if !case.service.has_slices() && searched {
             found.push(Code::NoEndpoints.problem(format!(
                 "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.",

@@ -16,6 +16,7 @@ use std::cell::OnceCell;
 use foldhash::HashMap;
 use k8s_openapi::api::core::v1 as core;
 
+use super::code::{Code, is_ignored};
 use super::origin::Origins;
 use super::related::{Key, ObjectId};
 use super::report::{Finding, ServiceExplanation, Unknown};
@@ -127,6 +128,31 @@ pub(super) fn of_service(
     }
     found.sort_by_cached_key(Finding::rank);
     found.dedup();
+    found
+}
+
+/// The findings for the manifests that provide a Service's backends. `check` lists them under those objects.
+pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let others = snapshot
+        .related
+        .findings
+        .iter()
+        .filter(|(id, _)| id.kind != "Service" && *id.key.0 == *service.namespace);
+    for (id, findings) in others {
+        let template = snapshot.related.templates.get(id).zip(service.selector.as_ref());
+        let is_backend = *id.key.1 == *service.name
+            || template.is_some_and(|(template, selector)| template.labels.contain_all(selector));
+        for (finding, _) in findings {
+            let may_be_backend = finding.reason == Code::UnknownKind.name()
+                && service.has_slices()
+                && snapshot.selected_pods(service).next().is_none();
+            if (is_backend || may_be_backend) && !is_ignored(snapshot.ignored_by(id), finding.reason) {
+                let message = format!("In {} {}: {}", id.kind, id.key.1, finding.message);
+                found.push(Finding { message, ..finding.clone() });
+            }
+        }
+    }
     found
 }
 

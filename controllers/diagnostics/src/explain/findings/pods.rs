@@ -27,6 +27,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         }
     }
     found.extend(host_names(case));
+    found.extend(mixed_releases(case));
 }
 
 fn readiness(case: &Case<'_, '_>) -> Option<Finding> {
@@ -72,4 +73,21 @@ fn host_names(case: &Case<'_, '_>) -> Option<Finding> {
     let message =
         format!("The host name of {} is not published under this Service: {why}.", case.name_of(pod));
     case.explanation.service.headless.then(|| Code::HostnameNotPublished.note(message))
+}
+
+/// Two installations of one chart declare the same ports, so only their labels tell them apart.
+fn mixed_releases(case: &Case<'_, '_>) -> Option<Finding> {
+    let first = case.labels_of(case.pods.first()?)?;
+    let key = ["app.kubernetes.io/instance", "release"].into_iter().find(|key| first.get(key).is_some())?;
+    let releases = case.pods.iter().filter_map(|pod| case.labels_of(pod)?.get(key));
+    // A Service that does not belong to one release may span several on purpose.
+    let own = case.service.labels.get(key)?;
+    let mixed =
+        releases.clone().any(|release| release == own) && releases.clone().any(|release| release != own);
+    mixed.then(|| {
+        Code::MixedBackends.warning(format!(
+            "The selector omits {key}, so it matches the pods of several releases: {}.",
+            listed(releases)
+        ))
+    })
 }

@@ -52,7 +52,9 @@ impl<'a> LabelIndex<'a> {
             let description = format!("{} {name}", id.kind);
             index.all.push(Candidate { namespace, name, description, labels, template: Some(template) });
         }
-        index.all.sort_by_key(|candidate| (candidate.namespace, candidate.name));
+        index
+            .all
+            .sort_by_key(|candidate| (candidate.namespace, candidate.template.is_some(), candidate.name));
         for (place, candidate) in index.all.iter().enumerate() {
             index.by_namespace.entry(candidate.namespace).or_default().push(place);
             for (key, value) in candidate.labels.iter() {

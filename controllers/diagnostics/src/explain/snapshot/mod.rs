@@ -350,12 +350,15 @@ impl Snapshot {
     }
 
     fn add_slice(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        let meta: MetaWire = partial::metadata(json)?;
-        let service = label(&meta, keys::SERVICE_NAME).unwrap_or_default();
-        if !self.subject.concerns(&meta.namespace, service) {
-            return Ok(());
+        if self.subject.namespace().is_some() {
+            let meta: MetaWire = partial::metadata(json)?;
+            if !self.subject.concerns(&meta.namespace, label(&meta, keys::SERVICE_NAME).unwrap_or_default()) {
+                return Ok(());
+            }
         }
         let wire: SliceWire = read(json)?;
+        let meta = &wire.metadata;
+        let service = label(meta, keys::SERVICE_NAME).unwrap_or_default();
         let key = (meta.namespace.clone(), meta.name.clone());
         match &self.subject {
             Subject::Slice { name, .. } if *name == key.1 => {
@@ -366,7 +369,7 @@ impl Snapshot {
             }
             _ => {}
         }
-        if crate::cache::keeper(&meta).is_none() {
+        if crate::cache::keeper(meta).is_none() {
             self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
         }
@@ -375,11 +378,14 @@ impl Snapshot {
     }
 
     fn add_endpoints(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
-        let meta: MetaWire = partial::metadata(json)?;
-        if !self.subject.concerns(&meta.namespace, &meta.name) {
-            return Ok(());
+        if self.subject.namespace().is_some() {
+            let meta: MetaWire = partial::metadata(json)?;
+            if !self.subject.concerns(&meta.namespace, &meta.name) {
+                return Ok(());
+            }
         }
         let wire: EndpointsWire = read(json)?;
+        let meta = &wire.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
         if self.service_details {
             let shared = &mut self.index.shared;

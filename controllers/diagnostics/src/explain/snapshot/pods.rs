@@ -43,13 +43,13 @@ impl Snapshot {
         self.deferred.get_or_insert_default();
     }
 
-    /// Adds a pod that `manifest` is expected to start.
-    pub(crate) fn predict_pod(&mut self, wire: &PodWire, manifest: &Text) {
-        if let Some(fact) = self.index.apply_pod(wire) {
-            self.mark_changed(&fact);
-            self.keep_ports(wire, &fact.namespace, &fact.name);
-            self.related.predicted_pods.insert((fact.namespace, fact.name), Arc::clone(manifest));
-        }
+    /// Adds a pod that `manifest` is expected to start, and returns the number of Services that select it.
+    pub(crate) fn predict_pod(&mut self, wire: &PodWire, manifest: &Text) -> usize {
+        let Some(fact) = self.index.apply_pod(wire) else { return 0 };
+        self.mark_changed(&fact);
+        self.keep_ports(wire, &fact.namespace, &fact.name);
+        self.related.predicted_pods.insert((fact.namespace, fact.name), Arc::clone(manifest));
+        fact.change.services.len()
     }
 
     /// Marks the Services that select a pod as changed by manifests.
