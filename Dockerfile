@@ -16,6 +16,7 @@ COPY lab lab
 COPY manager manager
 COPY nodeproxy nodeproxy
 COPY page page
+COPY telemetry telemetry
 COPY tests tests
 COPY tls tls
 RUN cargo build --profile dist --locked -p service-controller-manager --bin service-controller-manager

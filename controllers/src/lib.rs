@@ -1,9 +1,11 @@
 //! The Service controllers in one crate.
 //!
-//! [`runtime`] starts the controllers. The other modules are re-exported from `service-client` and from the runtime,
+//! [`runtime`] starts the controllers, and [`shadow`] runs them read-only.
+//! The other modules are re-exported from `service-client` and from the runtime,
 //! endpoints, allocation and diagnostics crates.
 
 pub mod runtime;
+pub mod shadow;
 
 use service_client::bounded;
 pub use service_client::{api, error, keys, leadership, objects, text, watch};

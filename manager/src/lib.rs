@@ -3,26 +3,17 @@
 //! Owns how a process is configured and how it ends. It decides nothing about Services: that is in `service-lab` and
 //! `service-controllers`, which it only puts together.
 
-pub mod admin;
 pub mod args;
 pub mod cluster;
 pub mod cmd;
-pub mod levels;
-mod lines;
-pub mod logfmt;
-pub mod logs;
 mod objects;
-pub mod otlp;
 mod output;
 mod overlap;
 mod page;
 mod paint;
 mod plugin;
-mod process_metrics;
 mod progress;
-mod shadow;
 pub mod shutdown;
-pub mod trace;
 
 use std::{
     ffi::OsString,
@@ -36,6 +27,9 @@ use clap::FromArgMatches as _;
 use service_lab_network::{agnhost, nslookup, wget};
 
 use plugin::CalledAs;
+use service_controllers::shadow;
+use service_telemetry::process_metrics;
+pub use service_telemetry::{admin, levels, logfmt, logs, otlp, trace};
 
 /// What a shell expects of a program that was called wrongly.
 const WRONG_USE: u8 = 2;

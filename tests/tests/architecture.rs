@@ -31,6 +31,7 @@ const CRATES: &[&str] = &[
     "manager",
     "nodeproxy",
     "page",
+    "telemetry",
     "tests",
     "tls",
 ];

@@ -8,9 +8,9 @@ use service_controllers::controller::Controller;
 /// What the client and its TLS say of a failed request, whoever made it says too, and knows what for.
 const TOLD_ELSEWHERE: &str = "kube_client::client=off,rustls_platform_verifier=off";
 /// What is ours.
-const OURS: [&str; 6] = [
+const OURS: [&str; 7] = [
     "service_client",
-    "service_tls",
+    "service_tls", "service_telemetry",
     "service_lab",
     "service_controllers",
     "service_nodeproxy",

@@ -10,7 +10,7 @@ use prometheus_client::{
 
 /// Reads it when somebody scrapes; where the system does not tell, the series is left out.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ProcessMetrics;
+pub struct ProcessMetrics;
 
 /// What was read.
 #[derive(Debug, Clone, Copy, Default)]

@@ -39,11 +39,11 @@ fn config(endpoint: &str) -> TracingConfig {
     TracingConfig::parse(&format!("{kind}endpoint: {endpoint}\nsamplingRatePerMillion: 1000000\n")).unwrap()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn nobody_waits_for_a_collector_that_is_away() {
     let (spans, sending) = start(&config("127.0.0.1:1")).unwrap();
     (0..2 * WAITING as u64).for_each(|number| spans.send(span(number + 1)));
-    assert_eq!(*spans.lost.lock(), WAITING as u64);
+    assert_eq!(spans.counts.lock().lost, WAITING);
     sending.finish().await;
 }
 

@@ -16,7 +16,7 @@ const OF_THE_SERVER: [&str; 6] =
 /// A line about a write that was withheld, with the row of `docs/differences.md` that explains it, and a line for each field
 /// that it would change in `live`.
 #[must_use]
-pub(crate) fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> String {
+pub fn describe(write: &Withheld, live: Option<&Value>, row: Option<&str>) -> String {
     let verb = match write.method {
         Method::POST => "create",
         Method::PUT => "update",

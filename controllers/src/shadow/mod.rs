@@ -20,30 +20,30 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use service_controllers::api::WITHHELD;
+use crate::api::WITHHELD;
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 
-pub(crate) use describe::describe;
+pub use describe::describe;
 
 /// A difference ends when its write has not been attempted for this long.
-pub(crate) const OVER: Duration = Duration::from_secs(5);
+pub const OVER: Duration = Duration::from_secs(5);
 const CONCURRENT_READS: usize = 8;
 
 /// A write that was not sent.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Withheld {
+pub struct Withheld {
     /// `POST`, `PUT`, `PATCH` or `DELETE`.
-    pub(crate) method: Method,
+    pub method: Method,
     /// The path of the object, or of the collection for a create.
-    pub(crate) path: String,
+    pub path: String,
     /// What would have been written.
-    pub(crate) body: Value,
+    pub body: Value,
 }
 
 impl Withheld {
     /// Reads the object that the write would change.
-    pub(crate) async fn live(&self, client: &Client) -> Option<Value> {
+    pub async fn live(&self, client: &Client) -> Option<Value> {
         if self.method == Method::POST {
             return None;
         }
@@ -53,7 +53,7 @@ impl Withheld {
     }
 
     /// Whether it is about an object in this namespace.
-    pub(crate) fn is_in(&self, namespace: &str) -> bool {
+    pub fn is_in(&self, namespace: &str) -> bool {
         let mut parts = self.path.split('/').skip_while(|part| *part != "namespaces").skip(1);
         parts.next() == Some(namespace)
     }
@@ -91,7 +91,7 @@ impl Difference {
 
 /// What the controllers would write, and do not.
 #[derive(Debug, Default)]
-pub(crate) struct Differences {
+pub struct Differences {
     all: Mutex<BTreeMap<String, Difference>>,
     now: Gauge,
     seen: Counter,
@@ -99,7 +99,7 @@ pub(crate) struct Differences {
 
 impl Differences {
     /// None yet; how many there are is shown in `registry`.
-    pub(crate) fn register(registry: &mut Registry) -> Arc<Self> {
+    pub fn register(registry: &mut Registry) -> Arc<Self> {
         let differences = Self::default();
         let help = "Current number of differences between plan and cluster that outlasted the grace period";
         registry.register("service_controller_shadow_differences", help, differences.now.clone());
@@ -122,7 +122,7 @@ impl Differences {
     }
 
     /// Compares the updates that have changed, or are about to be reported, with the live objects.
-    pub(crate) async fn verify(&self, client: &Client, grace: Duration) {
+    pub async fn verify(&self, client: &Client, grace: Duration) {
         stream::iter(self.take_unverified(grace))
             .for_each_concurrent(CONCURRENT_READS, |write| async move {
                 if let Some(live) = write.live(client).await {
@@ -160,7 +160,7 @@ impl Differences {
     }
 
     /// Whether a difference is older than `grace` but has been neither confirmed by another attempt nor ended.
-    pub(crate) fn any_undecided(&self, grace: Duration, now: Instant) -> bool {
+    pub fn any_undecided(&self, grace: Duration, now: Instant) -> bool {
         self.all.lock().values().any(|known| {
             now.duration_since(known.first) >= grace
                 && now.duration_since(known.last) < OVER
@@ -169,12 +169,12 @@ impl Differences {
     }
 
     /// How many there are now, whether they have lasted or not.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.all.lock().len()
     }
 
     /// Differences that have lasted for `grace` and were not given before.
-    pub(crate) fn lasting(&self, grace: Duration, now: Instant) -> Vec<Withheld> {
+    pub fn lasting(&self, grace: Duration, now: Instant) -> Vec<Withheld> {
         let mut all = self.all.lock();
         all.retain(|_, difference| now.duration_since(difference.last) < OVER);
         let mut lasting = Vec::new();
@@ -192,7 +192,7 @@ impl Differences {
 
     /// A client that reads through `client` and withholds what writes. Events are dropped: they are about what is done.
     #[must_use]
-    pub(crate) fn withhold(self: &Arc<Self>, client: &Client) -> Client {
+    pub fn withhold(self: &Arc<Self>, client: &Client) -> Client {
         let (differences, inner) = (Arc::clone(self), client.clone());
         let service = service_fn(move |request: Request<Body>| {
             let (differences, inner) = (Arc::clone(&differences), inner.clone());

@@ -17,21 +17,18 @@ use opentelemetry::KeyValue;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::{
     Resource,
-    trace::{SpanData, SpanExporter as _},
+    error::OTelSdkResult, trace::{BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter as _, SpanProcessor as _},
 };
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, task::JoinHandle, time::timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::runtime::Handle;
 
 pub use config::{TracingConfig, TracingConfigError};
 pub use reconciles::Reconciles;
 
 /// So many spans may wait; more are dropped.
 const WAITING: usize = 4096;
-/// So many go in one request at most.
-const BATCH: usize = 512;
-/// Spans are gathered for so long.
-const GATHER: Duration = Duration::from_secs(1);
+/// The longest that a span waits for its batch.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 /// A request that takes longer has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -80,34 +77,42 @@ pub fn start_by(file: &Path) -> Result<(Reconciles, Sending), TracingError> {
     Ok((Reconciles::new(config, spans), sending))
 }
 
-/// Where spans are put.
+/// The export queue.
 #[derive(Debug, Clone)]
 pub struct Spans {
-    sender: mpsc::Sender<SpanData>,
-    lost: Arc<Mutex<u64>>,
+    processor: Arc<BatchSpanProcessor>,
+    counts: Arc<Mutex<Counts>>,
+}
+
+/// The SDK does not expose how many spans it drops, so the queue is bounded here.
+#[derive(Debug, Default)]
+struct Counts {
+    queued: usize,
+    lost: usize,
+    failing: bool,
 }
 
 impl Spans {
-    /// Sends a span, soon; without waiting, and without a promise.
+    /// Queues a span, or drops it if the queue is full.
     pub fn send(&self, span: SpanData) {
-        if self.sender.try_send(span).is_err() {
-            *self.lost.lock() += 1;
+        let mut counts = self.counts.lock();
+        if counts.queued < WAITING {
+            counts.queued += 1;
+            self.processor.on_end(span);
+        } else {
+            counts.lost += 1;
         }
     }
 }
 
-/// The task that sends.
+/// The running export.
 #[derive(Debug)]
-pub struct Sending {
-    task: JoinHandle<()>,
-    stop: CancellationToken,
-}
+pub struct Sending(Arc<BatchSpanProcessor>);
 
 impl Sending {
-    /// Sends what waits, and ends; waits for a collector no longer than a request may take.
+    /// Exports the queued spans and stops, waiting no longer than one request may take.
     pub async fn finish(self) {
-        self.stop.cancel();
-        let _ = timeout(TIMEOUT, self.task).await;
+        let _ = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(TIMEOUT)).await;
     }
 }
 
@@ -121,10 +126,11 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
     let mut exporter =
         built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), why: error.to_string() })?;
     exporter.set_resource(&resource(&Resource::builder().build()));
-    let (sender, receiver) = mpsc::channel(WAITING);
-    let (lost, stop) = (Arc::new(Mutex::new(0)), CancellationToken::new());
-    let sending = send_all(exporter, receiver, Arc::clone(&lost), stop.clone(), config.endpoint.clone());
-    Ok((Spans { sender, lost }, Sending { task: tokio::spawn(sending), stop }))
+    let counts = Arc::default();
+    let exporter = Exporter { otlp: Arc::new(exporter), runtime: Handle::current(), counts: Arc::clone(&counts), endpoint: config.endpoint.clone() };
+    let batches = BatchConfigBuilder::default().with_max_queue_size(WAITING).with_scheduled_delay(BATCH_DELAY).build();
+    let processor = Arc::new(BatchSpanProcessor::new(exporter, batches));
+    Ok((Spans { processor: Arc::clone(&processor), counts }, Sending(processor)))
 }
 
 /// Our default attributes, overridden by those `detected` from `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES`.
@@ -140,71 +146,38 @@ fn resource(detected: &Resource) -> Resource {
         .build()
 }
 
-async fn send_all(
-    exporter: SpanExporter,
-    mut waiting: mpsc::Receiver<SpanData>,
-    lost: Arc<Mutex<u64>>,
-    stop: CancellationToken,
+/// Exports on the Tokio runtime, which gRPC needs and the SDK's thread lacks, and logs each outage once.
+#[derive(Debug)]
+struct Exporter {
+    otlp: Arc<SpanExporter>,
+    runtime: Handle,
+    counts: Arc<Mutex<Counts>>,
     endpoint: String,
-) {
-    let mut fails = false;
-    while let Some(batch) = gather(&mut waiting, &stop).await {
-        let spans = batch.len() as u64;
-        match exporter.export(batch).await {
-            Ok(()) => {
-                let lost = std::mem::take(&mut *lost.lock());
-                if lost > 0 {
-                    tracing::warn!(
-                        endpoint,
-                        lost,
-                        "dropped spans: the export queue was full or the collector timed out"
-                    );
-                }
-                if std::mem::take(&mut fails) {
-                    tracing::info!(endpoint, "spans can be sent again");
-                }
-            }
-            Err(error) => {
-                *lost.lock() += spans;
-                if !std::mem::replace(&mut fails, true) {
-                    tracing::warn!(endpoint, why = %error, "failed to export spans; dropping them until the collector recovers");
-                }
-            }
-        }
-    }
 }
 
-/// The next batch: as many as there are after a while, or at once when it is to end. None at the end.
-async fn gather(waiting: &mut mpsc::Receiver<SpanData>, stop: &CancellationToken) -> Option<Vec<SpanData>> {
-    let mut batch = Vec::new();
-    let first = tokio::select! {
-        biased;
-        received = waiting.recv_many(&mut batch, BATCH) => received,
-        () = stop.cancelled() => 0,
-    };
-    if first == 0 {
-        return None;
-    }
-    let more = async {
-        let mut room = BATCH - batch.len();
-        while room > 0 {
-            match waiting.recv_many(&mut batch, room).await {
-                0 => return,
-                received => room -= received,
+impl opentelemetry_sdk::trace::SpanExporter for Exporter {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let (spans, otlp, endpoint) = (batch.len(), Arc::clone(&self.otlp), self.endpoint.as_str());
+        let Ok(result) = self.runtime.spawn(async move { otlp.export(batch).await }).await else { return Ok(()) };
+        let mut counts = self.counts.lock();
+        counts.queued -= spans;
+        let was_failing = std::mem::replace(&mut counts.failing, result.is_err());
+        if let Err(error) = result {
+            counts.lost += spans;
+            if !was_failing {
+                tracing::warn!(endpoint, why = %error, "failed to export spans; dropping them until the collector recovers");
             }
+            return Ok(());
         }
-    };
-    tokio::select! {
-        () = more => {}
-        () = tokio::time::sleep(GATHER) => {}
-        () = stop.cancelled() => {}
+        let lost = std::mem::take(&mut counts.lost);
+        if lost > 0 {
+            tracing::warn!(endpoint, lost, "dropped spans: the export queue was full or the collector timed out");
+        }
+        if was_failing {
+            tracing::info!(endpoint, "spans can be sent again");
+        }
+        Ok(())
     }
-    while batch.len() < BATCH
-        && let Ok(span) = waiting.try_recv()
-    {
-        batch.push(span);
-    }
-    Some(batch)
 }
 
 #[cfg(test)]

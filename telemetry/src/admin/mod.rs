@@ -51,7 +51,7 @@ pub async fn bind(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound
 }
 
 /// Binds a port as [`bind`] does; `flag` is the one that names it.
-pub(crate) async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpListener, BindError> {
+pub async fn listen(ip: IpAddr, port: u16, flag: &'static str) -> Result<TcpListener, BindError> {
     let address = SocketAddr::new(ip, port);
     let listener = if ip.is_unspecified() {
         match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {

@@ -1,0 +1,13 @@
+//! How a running process is observed: logging, log queries, traces, and the authenticated port for health and metrics.
+//!
+//! The controllers decide what to report; this crate formats, serves and exports it.
+
+pub mod admin;
+pub mod args;
+pub mod levels;
+mod lines;
+pub mod logfmt;
+pub mod logs;
+pub mod otlp;
+pub mod process_metrics;
+pub mod trace;
