@@ -24,7 +24,7 @@ pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
     };
     buffer[..netlink_bindings::builtin::Nlmsghdr::len()].copy_from_slice(head.as_slice());
     let mut found = Vec::new();
-    Socket::open(None)?.ask(&buffer, |_, body| {
+    Socket::route()?.ask(&buffer, |_, body| {
         let (_, attrs) = OpGetaddrDump::decode_request(body);
         // Of a point-to-point link the address is the peer's and the local one ours.
         found.extend(attrs.get_local().or_else(|_| attrs.get_address()).ok());

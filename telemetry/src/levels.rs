@@ -10,7 +10,8 @@ const TOLD_ELSEWHERE: &str = "kube_client::client=off,rustls_platform_verifier=o
 /// What is ours.
 const OURS: [&str; 7] = [
     "service_client",
-    "service_tls", "service_telemetry",
+    "service_tls",
+    "service_telemetry",
     "service_lab",
     "service_controllers",
     "service_nodeproxy",

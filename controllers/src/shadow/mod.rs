@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::api::WITHHELD;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use http::{Method, Request, Response, header};
@@ -20,7 +21,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
-use crate::api::WITHHELD;
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 

@@ -25,7 +25,6 @@ pub use duration::{DurationError, GoDuration};
 pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
 pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};
-pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathError};
 pub use place::PlaceArgs;
 pub(crate) use program::{Action, Program};
 pub(crate) use proxy::ProxyFlag;
@@ -36,6 +35,7 @@ pub use run::{
     DiffArgs, LeaseArgs, LeaseError, LedgerArgs, RateArgs, RepairMode, RunArgs, ServingArgs, SyncArgs,
 };
 use service_api::duration;
+pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathError};
 pub use shell::{CompletionArgs, ManArgs};
 pub use simulate::SimulateArgs;
 pub use survey::{OutputFormat, RangesArgs};

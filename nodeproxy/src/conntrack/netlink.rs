@@ -7,7 +7,6 @@ use netlink_bindings::{
     nftables::Nfgenmsg,
     utils::{finalize_nested_header, find_attr, push_nested_header},
 };
-use rustix::net::netlink;
 use service_api::address::Family;
 
 use super::Flow;
@@ -39,7 +38,7 @@ pub(super) struct Conntrack(Socket);
 
 impl Conntrack {
     pub(super) fn open() -> Result<Self, SocketError> {
-        Socket::open(Some(netlink::NETFILTER)).map(Self)
+        Socket::netfilter().map(Self)
     }
 
     /// The UDP entries of a family that `keep` wants.

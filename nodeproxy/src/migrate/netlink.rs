@@ -37,7 +37,7 @@ const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
 const BATCH: usize = 1000;
 
 pub(super) fn remove(family: Family, takeover: bool) -> Result<Outcome, SocketError> {
-    let mut socket = Socket::open(Some(rustix::net::netlink::NETFILTER))?;
+    let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
     let mut edge = Nfgenmsg::new();
     edge.set_res_id(NFNL_SUBSYS_NFTABLES);

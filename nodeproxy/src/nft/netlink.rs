@@ -3,7 +3,6 @@
 use std::{collections::HashMap, io};
 
 use netlink_bindings::nftables::{PushSetelemListAttrs, PushTableAttrs};
-use rustix::net::netlink;
 use service_api::address::Family;
 
 pub use super::monitor::Notifications;
@@ -41,7 +40,7 @@ fn request_error(error: SocketError) -> RunError {
 impl Netlink {
     /// Opens a connection.
     pub fn open() -> Result<Self, RunError> {
-        let socket = Socket::open(Some(netlink::NETFILTER)).map_err(request_error)?;
+        let socket = Socket::netfilter().map_err(request_error)?;
         let monitor = match socket.port().and_then(Monitor::open) {
             Err(SocketError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => None,
             opened => Some(opened.map_err(request_error)?),

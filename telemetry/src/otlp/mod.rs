@@ -17,7 +17,8 @@ use opentelemetry::KeyValue;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::{
     Resource,
-    error::OTelSdkResult, trace::{BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter as _, SpanProcessor as _},
+    error::OTelSdkResult,
+    trace::{BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter as _, SpanProcessor as _},
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -127,8 +128,14 @@ pub fn start(config: &TracingConfig) -> Result<(Spans, Sending), OtlpError> {
         built.map_err(|error| OtlpError { endpoint: config.endpoint.clone(), why: error.to_string() })?;
     exporter.set_resource(&resource(&Resource::builder().build()));
     let counts = Arc::default();
-    let exporter = Exporter { otlp: Arc::new(exporter), runtime: Handle::current(), counts: Arc::clone(&counts), endpoint: config.endpoint.clone() };
-    let batches = BatchConfigBuilder::default().with_max_queue_size(WAITING).with_scheduled_delay(BATCH_DELAY).build();
+    let exporter = Exporter {
+        otlp: Arc::new(exporter),
+        runtime: Handle::current(),
+        counts: Arc::clone(&counts),
+        endpoint: config.endpoint.clone(),
+    };
+    let batches =
+        BatchConfigBuilder::default().with_max_queue_size(WAITING).with_scheduled_delay(BATCH_DELAY).build();
     let processor = Arc::new(BatchSpanProcessor::new(exporter, batches));
     Ok((Spans { processor: Arc::clone(&processor), counts }, Sending(processor)))
 }
@@ -158,7 +165,9 @@ struct Exporter {
 impl opentelemetry_sdk::trace::SpanExporter for Exporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let (spans, otlp, endpoint) = (batch.len(), Arc::clone(&self.otlp), self.endpoint.as_str());
-        let Ok(result) = self.runtime.spawn(async move { otlp.export(batch).await }).await else { return Ok(()) };
+        let Ok(result) = self.runtime.spawn(async move { otlp.export(batch).await }).await else {
+            return Ok(());
+        };
         let mut counts = self.counts.lock();
         counts.queued -= spans;
         let was_failing = std::mem::replace(&mut counts.failing, result.is_err());
@@ -171,7 +180,11 @@ impl opentelemetry_sdk::trace::SpanExporter for Exporter {
         }
         let lost = std::mem::take(&mut counts.lost);
         if lost > 0 {
-            tracing::warn!(endpoint, lost, "dropped spans: the export queue was full or the collector timed out");
+            tracing::warn!(
+                endpoint,
+                lost,
+                "dropped spans: the export queue was full or the collector timed out"
+            );
         }
         if was_failing {
             tracing::info!(endpoint, "spans can be sent again");

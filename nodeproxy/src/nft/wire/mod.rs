@@ -15,6 +15,8 @@ mod instructions;
 mod shared;
 mod snapshot;
 mod socket;
+#[cfg_attr(not(target_os = "linux"), path = "system_unsupported.rs")]
+mod system;
 
 pub use snapshot::Snapshot;
 pub use socket::SocketError;

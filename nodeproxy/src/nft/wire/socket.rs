@@ -5,12 +5,10 @@ use std::{io, os::fd::OwnedFd};
 use netlink_bindings::builtin::Nlmsghdr;
 use rustix::{
     io::Errno,
-    net::{
-        AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, bind, getsockname,
-        netlink::{NETFILTER, SocketAddrNetlink},
-        recv, send, socket_with, sockopt,
-    },
+    net::{RecvFlags, SendFlags, recv, send},
 };
+
+use super::system;
 
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
@@ -61,35 +59,35 @@ pub(crate) struct Socket {
 }
 
 impl Socket {
-    /// Opens one in the network namespace of the calling thread; no protocol is that of routes and addresses.
-    pub(crate) fn open(protocol: Option<Protocol>) -> Result<Self, SocketError> {
-        Self::bind(protocol, 0)
+    /// Opens a socket for routes and addresses, in the network namespace of the calling thread.
+    pub(crate) fn route() -> Result<Self, SocketError> {
+        Ok(Self::new(system::route()?))
+    }
+
+    /// Opens a socket for nftables and conntrack, in the network namespace of the calling thread.
+    pub(crate) fn netfilter() -> Result<Self, SocketError> {
+        Self::subscribe(0)
     }
 
     /// Opens a socket that receives the notifications of a mask of netfilter groups.
     pub(crate) fn subscribe(groups: u32) -> Result<Self, SocketError> {
-        Self::bind(Some(NETFILTER), groups)
+        Ok(Self::new(system::netfilter(groups)?))
     }
 
-    fn bind(protocol: Option<Protocol>, groups: u32) -> Result<Self, SocketError> {
-        let fd = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
-        bind(&fd, &SocketAddrNetlink::new(0, groups))?;
+    fn new(fd: OwnedFd) -> Self {
         let socket = Self { fd, received: vec![0; RECEIVE], sequence: 0, unread: false };
         socket.resize(SEND_BUFFER, RECEIVE_BUFFER);
-        Ok(socket)
+        socket
     }
 
     /// Requests buffer sizes. A user namespace cannot force them, and gets at most `net.core.wmem_max` and `rmem_max`.
     pub(crate) fn resize(&self, send: usize, receive: usize) {
-        let _ = sockopt::set_socket_send_buffer_size_force(&self.fd, send)
-            .or_else(|_| sockopt::set_socket_send_buffer_size(&self.fd, send));
-        let _ = sockopt::set_socket_recv_buffer_size_force(&self.fd, receive)
-            .or_else(|_| sockopt::set_socket_recv_buffer_size(&self.fd, receive));
+        system::resize(&self.fd, send, receive);
     }
 
     /// The port ID that marks the notifications that this socket causes.
     pub(crate) fn port(&self) -> Result<u32, SocketError> {
-        Ok(SocketAddrNetlink::try_from(getsockname(&self.fd)?)?.pid())
+        Ok(system::port(&self.fd)?)
     }
 
     pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
