@@ -74,7 +74,7 @@ impl YamlSplitter {
         let is_dash = matches!(content, [b'-'] | [b'-', b' ', ..]);
         match self.state {
             State::BeforeItems if is_dash && !locate::has_anchor(&self.outer.bytes) => {
-                self.state = State::Items(indent)
+                self.state = State::Items(indent);
             }
             State::BeforeItems => self.state = State::Whole,
             State::Items(own) if is_dash && own == indent => self.end_item(self.state, pieces),

@@ -115,7 +115,7 @@ impl IptablesSyncer {
                     if std::mem::replace(&mut reread, true) {
                         match culprit(&script, &error.to_string()) {
                             Some(key) if self.rejected.insert(key.clone()) => {
-                                report.refused.push((key, failure(error)))
+                                report.refused.push((key, failure(error)));
                             }
                             _ => return Err(error),
                         }

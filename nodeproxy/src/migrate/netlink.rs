@@ -101,7 +101,7 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
         for chain in inventory.chains.iter().filter(|chain| !is_proxy_chain(chain)) {
             request.clear();
             message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
-                select_rules(body, table, chain, None)
+                select_rules(body, table, chain, None);
             });
             socket.ask(&request, |_, body| inventory.jumps.extend(jump(chain, body)))?;
         }

@@ -234,7 +234,7 @@ impl FamilySync {
             (Err(_), _) if self.check_interference(writer.kernel, writer.now) || self.repair_at.is_some() => {
             }
             (Err(_), _) => {
-                names.chunks(names.len().div_ceil(2)).for_each(|half| self.delete_chains(writer, half))
+                names.chunks(names.len().div_ceil(2)).for_each(|half| self.delete_chains(writer, half));
             }
         }
     }

@@ -78,7 +78,9 @@ fn changes_to_other_tables_delay_nothing(#[values(KubeProxy, Shared)] layout: Ru
     scene.many(1000);
     start(&namespace, layout, &scene);
     let churn = || {
-        drop(namespace.run("nft", &["add table inet other; add chain inet other c; delete table inet other"]))
+        drop(
+            namespace.run("nft", &["add table inet other; add chain inet other c; delete table inet other"]),
+        );
     };
     repeating(churn, || {
         let mut syncer = start(&namespace, layout, &scene);

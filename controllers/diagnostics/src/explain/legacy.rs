@@ -64,7 +64,7 @@ pub(super) fn facts(
         Some(desired) => of_pods(&mut facts, service, desired, known),
         None if service.has_slices() => {
             (facts.state, facts.message) =
-                ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned())
+                ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned());
         }
         None => of_hand(&mut facts, snapshot, service, known),
     }

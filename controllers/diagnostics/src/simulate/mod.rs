@@ -197,7 +197,8 @@ impl Simulator {
         for (number, edit) in (1..).zip(&edits) {
             match stages::stages(edit, &world, &kept) {
                 Ok(stages) => {
-                    steps.extend(stages.into_iter().map(|(name, changes)| world.step(name, changes, planned)))
+                    steps
+                        .extend(stages.into_iter().map(|(name, changes)| world.step(name, changes, planned)));
                 }
                 Err(why) => {
                     let id = ObjectId { kind: "Edit".to_owned(), key: (String::new(), format!("{number}")) };

@@ -150,7 +150,7 @@ impl Keeper {
                 match self.source.make() {
                     Ok(certificate) => next = Some(Arc::new(certificate)),
                     Err(error) => {
-                        tracing::error!(%error, "failed to rotate the certificate; keeping the current one")
+                        tracing::error!(%error, "failed to rotate the certificate; keeping the current one");
                     }
                 }
             }

@@ -73,12 +73,12 @@ pub(crate) fn encode(steps: &[Step], family: Family, names: &mut OwnNames) -> (V
         done += run.len();
         match (&run[0], element_target(&run[0])) {
             (_, Some((kind, set))) => {
-                element_lists(&mut batch, kind, In::Named(set), run.iter().filter_map(element_of))
+                element_lists(&mut batch, kind, In::Named(set), run.iter().filter_map(element_of));
             }
             (Step::Op(op), _) => add_op(&mut batch, op, family),
             (Step::AddSet(set), _) => add_shared_set(&mut batch, *set, family),
             (Step::AddRule { chain, terms }, _) => {
-                add_rule(&mut batch, chain, &lower_terms(terms, family), family)
+                add_rule(&mut batch, chain, &lower_terms(terms, family), family);
             }
             (Step::AddEntry(..) | Step::DeleteEntry(..), _) => {}
         }
