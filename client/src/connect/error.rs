@@ -109,7 +109,7 @@ pub(super) fn missing_in_pod(error: &InClusterError) -> String {
                 "KUBERNETES_SERVICE_HOST is not a valid host ({source}); set it to the API server's address"
             )
         }
-        error => error.to_string(),
+        InClusterError::ParseCertificates(source) => format!("{SERVICE_ACCOUNT}/ca.crt: {source}"),
     }
 }
 

@@ -77,7 +77,7 @@ impl TokenFile {
             match read(&self.path) {
                 Ok(header) => last.header = header,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot reload the token file; keeping the previous token")
+                    tracing::debug!(%error, "cannot reload the token file; keeping the previous token");
                 }
             }
         }

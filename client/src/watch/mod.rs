@@ -6,6 +6,7 @@
 pub mod guard;
 pub mod health;
 mod lines;
+pub mod object;
 pub mod outage;
 mod request;
 pub mod stream;

@@ -6,14 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
-use kube::api::{PostParams, WatchEvent, WatchParams};
+use kube::api::PostParams;
 use kube::{Api, Client};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -26,6 +25,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
+use service_client::watch::object::until;
 
 /// How many days after that on which it is made a certificate is good for.
 const DAYS: i64 = 2;
@@ -219,25 +219,6 @@ pub async fn until_untrusted(client: &Client, name: &str, authority: &str) {
         () = mutating => {}
         () = validating => {}
     }
-}
-
-async fn until<K>(client: &Client, name: &str, holds: impl Fn(K) -> bool)
-where
-    K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
-{
-    let (api, params) =
-        (Api::<K>::all(client.clone()), WatchParams::default().fields(&format!("metadata.name={name}")));
-    if let Ok(events) = api.watch(&params, "0").await {
-        let mut events = std::pin::pin!(events);
-        while let Some(Ok(event)) = events.next().await {
-            if let WatchEvent::Added(seen) | WatchEvent::Modified(seen) = event
-                && holds(seen)
-            {
-                return;
-            }
-        }
-    }
-    std::future::pending::<()>().await;
 }
 
 /// Adds the authority to each bundle; says whether any changed.
