@@ -112,6 +112,8 @@ pub(crate) struct AddedFlags {
     pub(crate) proxy: Vec<super::ProxyFlag>,
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
+    /// `--context` of `run` and `webhook`.
+    pub(crate) context: Option<String>,
 }
 
 impl AddedFlags {
@@ -119,6 +121,7 @@ impl AddedFlags {
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
+            "run" | "webhook" => subcommand.arg(super::place::context_flag()),
             _ => subcommand,
         }
     }
@@ -128,6 +131,9 @@ impl AddedFlags {
         match matches.subcommand() {
             Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
             Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,
+            Some(("run" | "webhook", matches)) => {
+                flags.context = matches.get_one::<String>("context").cloned()
+            }
             _ => {}
         }
         Ok(flags)

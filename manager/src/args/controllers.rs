@@ -7,7 +7,7 @@ use clap::Args;
 /// The flag of `lab` and `run`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ControllersArg {
-    /// Which controllers run: `*` for all but those of addresses and node ports, `name`, `-name`, or `none`.
+    /// Controllers to run: `*` (all except the ledger's), `name`, `-name`, or `none`.
     #[arg(
         long = "controllers",
         env = "SCM_CONTROLLERS",
@@ -209,13 +209,13 @@ const OTHERS_BEFORE: &[&str] = &[
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectionError {
     /// Nobody knows it.
-    #[error("{0:?} is no controller; known here are {known}", known = names())]
+    #[error("unknown controller {0:?}; expected one of {known}", known = names())]
     Unknown(String),
     /// `none` and something else.
-    #[error("`none` stands alone")]
+    #[error("`none` cannot be combined with other names")]
     NoneWithOthers,
     /// Nothing.
-    #[error("a name is empty; `none` runs no controller")]
+    #[error("a name is empty; use `none` to run no controllers")]
     Empty,
 }
 

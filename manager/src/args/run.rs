@@ -13,9 +13,6 @@ pub struct RunArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Kubeconfig context to use, looked up in `~/.kube/config` if no file is given. Defaults to the current context.
-    #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
-    pub context: Option<String>,
     /// Which controllers run.
     #[command(flatten)]
     pub controllers: ControllersArg,

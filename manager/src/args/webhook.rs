@@ -14,9 +14,6 @@ pub struct WebhookArgs {
     /// Path to a kubeconfig file. Defaults to `KUBECONFIG`, then to the pod's service account.
     #[arg(long, env = "SCM_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// Kubeconfig context to use, looked up in `~/.kube/config` if no file is given. Defaults to the current context.
-    #[arg(long, env = "SCM_CONTEXT", value_name = "NAME")]
-    pub context: Option<String>,
     /// Port for admission requests; 0 picks a free port.
     #[arg(long, env = "SCM_WEBHOOK_PORT", value_name = "PORT", default_value_t = 9443)]
     pub webhook_port: u16,

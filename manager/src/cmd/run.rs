@@ -35,6 +35,7 @@ const NEAR: Duration = Duration::from_secs(10);
 /// Runs until a signal comes or the lease is lost.
 pub(super) async fn run(
     args: RunArgs,
+    context: Option<String>,
     verbosity: Verbosity,
     reconciles: Option<Reconciles>,
 ) -> Result<(), CommandError> {
@@ -58,7 +59,7 @@ pub(super) async fn run(
     let gauges = Gauges::register(&mut registry);
     let watched =
         Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
-    let place = cluster::Place { file: args.kubeconfig.clone(), context: args.context.clone(), server: None };
+    let place = cluster::Place { file: args.kubeconfig.clone(), context, server: None };
     let client = tokio::select! {
         client = cluster::connect(place, watched) => client?,
         () = shutdown.cancelled() => return Ok(()),

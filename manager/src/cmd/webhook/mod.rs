@@ -28,7 +28,11 @@ use certificate::Keeper;
 pub(super) use certificate::WebhookCertificateError;
 
 /// Serves until a signal comes.
-pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), CommandError> {
+pub(super) async fn run(
+    args: WebhookArgs,
+    context: Option<String>,
+    verbosity: Verbosity,
+) -> Result<(), CommandError> {
     let share = args.share()?;
     let signal = shutdown::on_signal().map_err(CommandError::Signals)?;
     let shutdown = serve::after_drain(signal.clone());
@@ -40,7 +44,7 @@ pub(super) async fn run(args: WebhookArgs, verbosity: Verbosity) -> Result<(), C
     let keeper = Keeper::start(&args)?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
     tracing::info!(%address, "the webhook listens");
-    let place = cluster::Place { file: args.kubeconfig.clone(), context: args.context.clone(), server: None };
+    let place = cluster::Place { file: args.kubeconfig.clone(), context, server: None };
     let client = tokio::select! {
         client = cluster::connect(place, Watched::default()) => client?,
         () = signal.cancelled() => return Ok(()),
