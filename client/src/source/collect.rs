@@ -56,6 +56,14 @@ struct Metadata {
     next_page: Option<String>,
 }
 
+/// Whether no API server can have this kind. The group of a custom resource always has a dot.
+fn is_misspelled(group: &str, kind: &str) -> bool {
+    let resembles = |core: &&str| core.eq_ignore_ascii_case(kind) && (*core != kind || !group.is_empty());
+    let is_name =
+        kind.starts_with(char::is_uppercase) && kind.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    !group.contains('.') && (!is_name || CORE_KINDS.iter().any(resembles))
+}
+
 fn metadata(json: &[u8]) -> Metadata {
     serde_json::from_slice::<Outline>(json).unwrap_or_default().metadata.unwrap_or_default()
 }
@@ -186,8 +194,17 @@ impl Collector {
         let Object { head, json, line, .. } = object;
         let (group, version) = head.group_version();
         self.summary.objects += 1;
-        self.summary.cover(group, &head.kind);
         let file = &self.origin.name;
+        if !self.summary.has(group, &head.kind) {
+            self.summary.cover(group, &head.kind);
+            if is_misspelled(group, &head.kind) {
+                self.summary.warn(
+                    file,
+                    *line,
+                    &format!("ignoring unknown kind {:?} in version {:?}", head.kind, head.api_version),
+                );
+            }
+        }
         let item = Item { group, version, kind: &head.kind, json, file, line: *line, text: object.text() };
         sink(item).map_err(|error| {
             if let Err(error) = serde_json::from_slice::<IgnoredAny>(json) {

@@ -36,9 +36,22 @@ pub(super) fn parse(text: &str) -> Result<Value, (usize, Problem)> {
             Problem::Yaml(_) if text.lines().nth(above).is_some_and(is_template) => {
                 (above, Problem::Template)
             }
+            Problem::Yaml(cause) => match text.lines().take(above + 1).position(has_misplaced_no_break_space)
+            {
+                Some(above) => {
+                    (above, Problem::Yaml("found a no-break space (U+00A0); use a normal space".to_owned()))
+                }
+                None => (above, Problem::Yaml(cause)),
+            },
             problem => (above, problem),
         }
     })
+}
+
+/// Text copied from a web page can have one in its indentation or after a key.
+fn has_misplaced_no_break_space(line: &str) -> bool {
+    line.trim_start_matches([' ', '-']).starts_with('\u{a0}')
+        || line.split_once(':').is_some_and(|(_, value)| value.starts_with('\u{a0}'))
 }
 
 fn problem(error: &Error) -> Problem {

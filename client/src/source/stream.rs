@@ -14,10 +14,12 @@ const CHUNK: u64 = 64 << 10;
 const LOOKAHEAD: usize = 256;
 /// Concatenated files have one at the start of each.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-/// How the messages of kubectl and Helm start.
-const MESSAGES: [&str; 7] = [
+/// How the messages of kubectl and Helm start, and the Markdown fence around a pasted manifest.
+const MESSAGES: [&str; 9] = [
     "Warning: ",
     "WARNING: ",
+    "level=",
+    "```",
     "Pulled: ",
     "Digest: ",
     "MANIFEST:",
@@ -37,6 +39,11 @@ pub(super) fn split(reader: &mut dyn Read, emit: &mut Emit<'_>) -> io::Result<()
     loop {
         if !pieces.is_empty() {
             emit(&mut pieces)?;
+        }
+        if yaml.is_idle() {
+            let blank_lines = input.peek(1)?.iter().take_while(|byte| **byte == b'\n').count();
+            input.at += blank_lines;
+            input.line += blank_lines;
         }
         if input.peek(LOOKAHEAD)?.starts_with(BYTE_ORDER_MARK) {
             input.at += BYTE_ORDER_MARK.len();

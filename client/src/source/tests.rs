@@ -111,6 +111,11 @@ fn archive(files: &[(&str, &str)]) -> Vec<u8> {
     "$J\n==== START logs for c ====\n$J\n---\n{==== END logs for c ====\n$J",
     "Pod/a@1 Pod/a@6 skipped 1 log section"
 )]
+#[case::pasted("level=WARN msg=x\n```yaml\n$Y```\n", "Pod/a@3 skipped 3 message lines")]
+#[case::misspelled(
+    "apiVersion: v1\nkind: service\n",
+    "service/-@1 f:1: ignoring unknown kind \"service\" in version \"v1\""
+)]
 #[case::other_group("apiVersion: serving.knative.dev/v1\nkind: Service\nspec: 7\n", "Service/-@1")]
 fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: &str) {
     let text = expand(text);
@@ -144,6 +149,7 @@ fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: 
     "{\"apiVersion\": \"v1\", \"kind\": \"Service\",\n\"spec\": {\"ports\": [{\"port\": 1},\n{\"port\": \"80\"}]}}",
     "f:3: Service \"\": spec.ports[1].port: invalid type: string"
 )]
+#[case::no_break_space("apiVersion:\u{a0}v1\nkind: Pod\n", "f:1: invalid YAML: found a no-break space")]
 #[case::zip("PK\x03\x04", "f: zip is not supported")]
 #[case::binary("a\0b\0", "f:1: the text is not UTF-8")]
 fn errors_name_the_line_and_the_cause(#[case] text: &str, #[case] expected: &str) {
