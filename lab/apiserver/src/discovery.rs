@@ -1,4 +1,4 @@
-//! What the server offers: the documents below `/api` and `/apis`, plain and aggregated, built once from the table of
+//! What the server offers: the documents below `/api` and `/apis`, plain and aggregated, built from the table of
 //! kinds.
 //!
 //! Pure. The OpenAPI documents are elsewhere (`openapi`).
@@ -107,13 +107,13 @@ fn of_version<'a>(
     group: &'a str,
     version: &'a str,
 ) -> impl Iterator<Item = &'a ResourceInfo> + 'a {
-    registry.entries().iter().filter(move |info| info.group == group && info.version == version)
+    registry.served().filter(move |info| info.group == group && info.version == version)
 }
 
 /// Groups in order of name, each with its versions in table order.
 fn group_versions(registry: &Registry) -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut out: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for info in registry.entries() {
+    for info in registry.served() {
         let versions = out.entry(info.group).or_default();
         if !versions.contains(&info.version) {
             versions.push(info.version);

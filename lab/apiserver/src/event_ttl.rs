@@ -54,7 +54,7 @@ pub async fn run(api: Arc<Api>, ttl: Duration, closing: CancellationToken) {
                 let (pass, keys) = (Arc::clone(&api), due.clone());
                 let deleted = tokio::task::spawn_blocking(move || delete(&pass.store, id, &keys)).await;
                 if !matches!(deleted, Ok(Ok(()))) {
-                    tracing::error!(?deleted, events = due.len(), "Events could not be deleted after their time");
+                    tracing::error!(?deleted, events = due.len(), "failed to delete expired Events");
                     ends.put_off(due, Instant::now() + AGAIN);
                 }
             }

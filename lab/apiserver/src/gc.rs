@@ -53,7 +53,9 @@ struct Collector {
 impl Collector {
     /// Events of all kinds; the next sweep finds what a kind that fell behind missed.
     fn events(&self) -> Batches {
-        follow(&self.api, self.api.registry.ids().map(|(id, _)| id))
+        let registry = &self.api.registry;
+        let built_in = (0..).map(ResourceId).take(registry.entries().len());
+        follow(&self.api, built_in.chain(registry.custom.reserved()))
     }
 
     fn take(&self, batch: &[Arc<Event>]) {
@@ -263,7 +265,7 @@ impl Collector {
 /// What is gone or has changed meanwhile comes again as an event; the rest is worth a line.
 fn settle(place: &Place, result: Result<(), ApiError>) {
     if let Err(error) = result.or_else(|e| if matches!(e.code(), 404 | 409) { Ok(()) } else { Err(e) }) {
-        tracing::warn!(namespace = %place.namespace, name = %place.name, %error, "garbage collection");
+        tracing::warn!(namespace = %place.namespace, name = %place.name, %error, "garbage collection failed");
     }
 }
 

@@ -118,7 +118,7 @@ fn told<T>(namespace: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && !matches!(error.code(), 403 | 404 | 409)
     {
-        tracing::warn!(namespace, %error, "fill a namespace");
+        tracing::warn!(namespace, %error, "failed to create the default objects of a namespace");
     }
 }
 

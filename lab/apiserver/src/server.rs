@@ -111,16 +111,16 @@ impl LabConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
     /// The store cannot be opened.
-    #[error("open the store: {0}")]
+    #[error("cannot open the store: {0}")]
     Store(#[from] StoreError),
     /// The first objects cannot be made.
-    #[error("bring up the store: {0}")]
+    #[error("cannot initialize the store: {0}")]
     Bootstrap(#[from] BootstrapError),
     /// There is no certificate.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The address cannot be had.
-    #[error("listen on {address}: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -128,7 +128,7 @@ pub enum BuildError {
         source: std::io::Error,
     },
     /// The kubeconfig cannot be written.
-    #[error("write kubeconfig {path}: {source}")]
+    #[error("cannot write kubeconfig {path}: {source}")]
     Kubeconfig {
         /// The file.
         path: PathBuf,
@@ -156,6 +156,7 @@ pub fn open(config: &LabConfig, bound: SocketAddr) -> Result<Arc<Api>, BuildErro
     for notice in bootstrap::run(&store, &registry, &settings, Timestamp::now())? {
         tracing::warn!(%notice, "start");
     }
+    registry.load_definitions(&store);
     Ok(Arc::new(Api { registry, store }))
 }
 

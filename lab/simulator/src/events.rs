@@ -76,6 +76,6 @@ pub(crate) fn tell(
         "reportingComponent": about.component, "reportingInstance": about.host,
     });
     if let Err(error) = local.create(EVENTS, namespace, &event) {
-        tracing::debug!(%error, reason, "an Event was refused");
+        tracing::debug!(%error, reason, "failed to create an Event");
     }
 }

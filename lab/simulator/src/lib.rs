@@ -41,6 +41,6 @@ pub async fn run(
         workloads::run(&controllers, closing.cancelled()),
     );
     for error in [nodes.err(), watched.err(), workloads.err()].into_iter().flatten() {
-        tracing::error!(%error, "the simulation ended");
+        tracing::error!(%error, "the simulator stopped");
     }
 }

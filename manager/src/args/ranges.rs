@@ -14,7 +14,7 @@ const MAPPED_PREFIX: u8 = 96;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RangeError {
     /// No CIDR.
-    #[error("{0:?} is no CIDR such as 10.96.0.0/12")]
+    #[error("{0:?} is not a valid CIDR such as 10.96.0.0/12")]
     NoCidr(String),
     /// An address inside the range instead of its first.
     #[error("{0} has host bits set: the range that holds it is {1}")]
@@ -29,10 +29,10 @@ pub enum RangeError {
     #[error("{0} is too small: it has no address for a Service")]
     TooSmall(IpNet),
     /// More than a dual stack.
-    #[error("{0} ranges are given: it must be one, or one of each IP family")]
+    #[error("{0} ranges were given; expected one, or one per IP family")]
     Count(usize),
     /// Two of one family.
-    #[error("{0} and {1} are of one IP family: two ranges must be one of each")]
+    #[error("{0} and {1} have the same IP family; dual stack needs one range per family")]
     SameFamily(IpNet, IpNet),
 }
 
@@ -110,10 +110,10 @@ mod tests {
     }
 
     #[rstest]
-    #[case("10.96.0.0/33", "\"10.96.0.0/33\" is no CIDR such as 10.96.0.0/12")]
-    #[case("10.96.0.0", "\"10.96.0.0\" is no CIDR such as 10.96.0.0/12")]
-    #[case("", "\"\" is no CIDR such as 10.96.0.0/12")]
-    #[case("10.96.0.0/12,", "\"\" is no CIDR such as 10.96.0.0/12")]
+    #[case("10.96.0.0/33", "\"10.96.0.0/33\" is not a valid CIDR such as 10.96.0.0/12")]
+    #[case("10.96.0.0", "\"10.96.0.0\" is not a valid CIDR such as 10.96.0.0/12")]
+    #[case("", "\"\" is not a valid CIDR such as 10.96.0.0/12")]
+    #[case("10.96.0.0/12,", "\"\" is not a valid CIDR such as 10.96.0.0/12")]
     #[case("10.97.0.0/12", "10.97.0.0/12 has host bits set: the range that holds it is 10.96.0.0/12")]
     #[case("fd00::/48", "fd00::/48 is too large: an IPv6 range must be /64 or longer")]
     #[case(
@@ -125,9 +125,9 @@ mod tests {
     #[case("fd00::1/128", "fd00::1/128 is too small: it has no address for a Service")]
     #[case(
         "10.0.0.0/16,10.1.0.0/16",
-        "10.0.0.0/16 and 10.1.0.0/16 are of one IP family: two ranges must be one of each"
+        "10.0.0.0/16 and 10.1.0.0/16 have the same IP family; dual stack needs one range per family"
     )]
-    #[case("10.0.0.0/16,fd00::/64,fd01::/64", "3 ranges are given: it must be one, or one of each IP family")]
+    #[case("10.0.0.0/16,fd00::/64,fd01::/64", "3 ranges were given; expected one, or one per IP family")]
     fn bad_ranges(#[case] text: &str, #[case] message: &str) {
         assert_eq!(text.parse::<ServiceRanges>().unwrap_err().to_string(), message);
     }

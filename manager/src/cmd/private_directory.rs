@@ -40,7 +40,7 @@ impl PrivateDirectory {
 impl Drop for PrivateDirectory {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.path) {
-            tracing::debug!(%error, dir = %self.path.display(), "temporary directory stays");
+            tracing::debug!(%error, dir = %self.path.display(), "failed to remove the temporary directory");
         }
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn remove_abandoned(within: &Path) {
         match lock.try_lock() {
             Ok(()) => {
                 let removed = std::fs::remove_dir_all(&path);
-                tracing::debug!(?removed, dir = %path.display(), "left behind by a process that was killed");
+                tracing::debug!(?removed, dir = %path.display(), "removing a temporary directory left by a killed process");
             }
             Err(TryLockError::WouldBlock | TryLockError::Error(_)) => {}
         }

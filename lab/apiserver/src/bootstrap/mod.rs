@@ -69,7 +69,7 @@ pub enum RangeOrigin {
 #[derive(Debug, Error)]
 pub enum BootstrapError {
     /// An object of the cluster's own could not be created.
-    #[error("create {what}: {reason}")]
+    #[error("cannot create {what}: {reason}")]
     Refused {
         /// Which object.
         what: &'static str,
@@ -77,7 +77,7 @@ pub enum BootstrapError {
         reason: ApiError,
     },
     /// The disk did not take it.
-    #[error("write the cluster's own objects: {0}")]
+    #[error("cannot write the system objects: {0}")]
     Storage(#[from] StoreError),
 }
 
@@ -90,7 +90,7 @@ pub enum Notice {
     /// The flag names other node ports than the stored default NodePortRange.
     #[error(
         "the default NodePortRange {stored} does not match --service-node-port-range {flag}: the stored one stays in use; \
-         add a NodePortRange for the new ports and delete `kubernetes` to move"
+         add a NodePortRange for the new ports and delete `kubernetes` to migrate"
     )]
     PortsDiffer {
         /// Ports of the stored object.
@@ -99,7 +99,7 @@ pub enum Notice {
         flag: String,
     },
     /// The default Service could not get its address.
-    #[error("Service default/kubernetes is missing and can not be created: {0}")]
+    #[error("Service default/kubernetes is missing and cannot be created: {0}")]
     NoDefaultService(String),
 }
 
@@ -154,7 +154,7 @@ pub async fn keep(api: Arc<Api>, settings: Settings, keeper: Keeper, closing: Ca
         }
         let done = bring_up(&api.store, &api.registry, &settings, occasion, Timestamp::now());
         if let Err(error) = done {
-            tracing::error!(%error, "the cluster's own objects could not be kept");
+            tracing::error!(%error, "failed to reconcile the system objects");
         }
     }
 }

@@ -60,9 +60,9 @@ pub(super) fn publish(
 /// What is said of ranges that differ.
 fn difference(stored: &[String], wanted: &[String], origin: RangeOrigin) -> String {
     let other = match origin {
-        RangeOrigin::Flag => format!("--service-cluster-ip-range of this start, {}", wanted.join(",")),
+        RangeOrigin::Flag => format!("--service-cluster-ip-range {}", wanted.join(",")),
         RangeOrigin::Default => {
-            format!("{}, which this server takes where no range is given at its start", wanted.join(","))
+            format!("{}, the default of --service-cluster-ip-range", wanted.join(","))
         }
     };
     format!(

@@ -78,8 +78,8 @@ fn another_range_is_told_and_not_taken() {
 }
 
 #[rstest]
-#[case::asked_for(RangeOrigin::Flag, "--service-cluster-ip-range of this start, 10.200.0.0/16")]
-#[case::by_default(RangeOrigin::Default, "10.200.0.0/16, which this server takes where no range is given")]
+#[case::asked_for(RangeOrigin::Flag, "--service-cluster-ip-range 10.200.0.0/16")]
+#[case::by_default(RangeOrigin::Default, "10.200.0.0/16, the default of --service-cluster-ip-range")]
 fn ranges_that_differ_are_told_wherever_somebody_looks(#[case] origin: RangeOrigin, #[case] other: &str) {
     let (lab, _) = lab(&["10.96.0.0/12"]);
     let later = Settings { origin, ..settings(&["10.200.0.0/16"], 6443) };

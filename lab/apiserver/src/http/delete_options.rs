@@ -56,7 +56,7 @@ impl RawDelete {
         let raw: Self = match value {
             Value::Null => Ok(Self::default()),
             Value::Object(_) => serde_json::from_value(value).map_err(|error| error.to_string()),
-            _ => Err("delete options have to be an object".to_owned()),
+            _ => Err("delete options must be an object".to_owned()),
         }
         .map_err(ApiError::bad_request)?;
         match raw.kind.as_deref() {

@@ -235,7 +235,7 @@ pub fn paths(registry: &Registry) -> Value {
         "/readyz".to_owned(),
         "/version".to_owned(),
     ];
-    for info in registry.entries().iter().filter(|info| !info.group.is_empty()) {
+    for info in registry.served().filter(|info| !info.group.is_empty()) {
         paths.push(format!("/apis/{}", info.group));
         paths.push(format!("/apis/{}/{}", info.group, info.version));
     }

@@ -41,7 +41,9 @@ impl Heavy {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ApiError> {
         let permits = u32::try_from(bytes.min(ROOM).div_ceil(UNIT)).unwrap_or(1);
-        let failed = |error: &dyn std::fmt::Display| ApiError::internal(&format!("a large request: {error}"));
+        let failed = |error: &dyn std::fmt::Display| {
+            ApiError::internal(&format!("failed to process a large request: {error}"))
+        };
         let room = Arc::clone(&self.0).acquire_many_owned(permits).await.map_err(|e| failed(&e))?;
         let done = tokio::task::spawn_blocking(move || {
             let done = work();

@@ -55,7 +55,7 @@ impl Default for RequestMetrics {
         registry.register("apiserver_request", "Counter of apiserver requests", requests.clone());
         registry.register(
             "apiserver_request_duration_seconds",
-            "Response latency distribution in seconds, watches left out",
+            "Response latency distribution in seconds, excluding watches",
             durations.clone(),
         );
         Self { registry, requests, durations }

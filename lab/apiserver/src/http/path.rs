@@ -76,7 +76,10 @@ pub(crate) fn place(path: &str) -> Option<Place> {
 pub(crate) fn resolve(registry: &Registry, path: &str) -> Option<(Target, bool)> {
     let place = place(path).filter(|place| !place.malformed)?;
     let id = registry.id(&place.group, &place.resource)?;
-    let info = registry.info(id);
+    let info = match registry.custom.storage(id) {
+        Some(_) => &registry.custom.version(id, &place.version)?.info,
+        None => registry.info(id),
+    };
     let misplaced = match (info.namespaced(), place.namespace.is_empty()) {
         (true, true) => !place.name.is_empty(),
         (false, false) => true,

@@ -85,10 +85,14 @@ pub fn serve(
         return Err(unserved::refusal(&parts.method, &place));
     };
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    let info = registry.info(target.id);
+    let storage = registry.custom.storage(target.id);
+    let custom =
+        storage.and_then(|_| registry.custom.version(target.id, &path::place(parts.uri.path())?.version));
+    let info = custom.map_or_else(|| registry.info(target.id), |served| &served.info);
     let form = target.sub.map_or(info.view_of.map(|(_, _, form)| form), |sub| sub.form);
     let schema = form
         .and_then(|form| schema::find(form.kind.0, form.kind.1, form.kind.2))
+        .or(custom.map(|served| served.schema))
         .unwrap_or_else(|| registry.schema(target.id));
     kind.resource = Some(target.id);
     target.id = registry.stored(target.id);
@@ -103,7 +107,9 @@ pub fn serve(
         Offer::Objects,
     )?;
     let now = Timestamp::now();
-    let request = Request { shared, parts, query, target, info, form, schema, rendering, now };
+    let storage_version = storage.map(|served| served.schema.api_version);
+    let request =
+        Request { shared, parts, query, target, info, form, schema, storage_version, rendering, now };
     match verb {
         Verb::Get => request.get(),
         Verb::List => request.list(),
@@ -151,6 +157,8 @@ struct Request<'a> {
     form: Option<&'static Representation>,
     /// What a body must be.
     schema: &'static KindSchema,
+    /// The `apiVersion` in which a custom resource is stored. Its versions differ in nothing else.
+    storage_version: Option<&'static str>,
     rendering: Rendering,
     now: Timestamp,
 }
@@ -169,7 +177,13 @@ impl Request<'_> {
             Shape::Table => Include::parse(self.query.text("includeObject"))?,
             _ => Include::default(),
         };
-        Ok(View { rendering: self.rendering, include, now: self.now, show: self.form.map(|form| form.show) })
+        Ok(View {
+            rendering: self.rendering,
+            include,
+            now: self.now,
+            show: self.form.map(|form| form.show),
+            api_version: self.storage_version.map(|_| self.schema.api_version),
+        })
     }
 
     fn show(&self, answer: &Answer, code: StatusCode) -> Result<Response<Body>, ApiError> {
@@ -254,7 +268,7 @@ impl Request<'_> {
 
     /// The stored form of what the client wants.
     fn take(&self, live: Option<&Value>, value: Value) -> Result<Value, ApiError> {
-        let Some(form) = self.form else { return Ok(value) };
+        let Some(form) = self.form else { return Ok(respond::in_version(value, self.storage_version)) };
         if !self.target.name.is_empty() && meta(&value, "name") != self.target.name {
             return Err(verbs::other_name(meta(&value, "name"), &self.target.name));
         }
@@ -371,6 +385,12 @@ impl Request<'_> {
         let schema = self.schema;
         let outcome = verbs::change_apart(self.api(), &self.target, &options, self.now, rules, |stored| {
             let shown = self.form.and_then(|form| stored.map(form.show));
+            let converted = || {
+                self.storage_version
+                    .and(stored)
+                    .map(|stored| respond::in_version(stored.clone(), Some(schema.api_version)))
+            };
+            let shown = shown.or_else(converted);
             let live = shown.as_ref().or(stored);
             let (mut object, warnings) = match (form, live) {
                 (PatchKind::Change(form), Some(live)) => {

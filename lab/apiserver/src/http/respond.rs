@@ -37,14 +37,29 @@ pub(crate) struct View {
     pub(crate) now: Timestamp,
     /// The form in which stored objects are shown, if not their own.
     pub(crate) show: Option<fn(&Value) -> Value>,
+    /// The requested version of a custom resource.
+    pub(crate) api_version: Option<&'static str>,
+}
+
+/// Converts a custom resource as the strategy `None` does.
+pub(crate) fn in_version(mut object: Value, api_version: Option<&str>) -> Value {
+    if let Some(api_version) = api_version {
+        object["apiVersion"] = api_version.into();
+    }
+    object
 }
 
 impl View {
+    /// Whether objects are shown as they are stored.
+    pub(crate) fn is_verbatim(&self) -> bool {
+        self.show.is_none() && self.api_version.is_none()
+    }
+
     /// A stored object as it is shown.
     pub(crate) fn shown(&self, object: Value) -> Value {
         match self.show {
             Some(show) => show(&object),
-            None => object,
+            None => in_version(object, self.api_version),
         }
     }
 }
@@ -74,7 +89,7 @@ pub(crate) fn answer(info: &ResourceInfo, answer: &Answer, code: StatusCode, vie
     };
     let body = match answer {
         Answer::Status(status) => value_text(&status_value(status), format, pretty),
-        Answer::Stored(stored) if shape == Shape::Object && view.show.is_none() => {
+        Answer::Stored(stored) if shape == Shape::Object && view.is_verbatim() => {
             stored_text(&stored.body, format, pretty)
         }
         Answer::Stored(stored) => {
@@ -94,7 +109,7 @@ pub(crate) fn list(info: &ResourceInfo, prefix: &str, page: Page, view: View) ->
         strategy: Arc::clone(&info.strategy),
         table: info.table,
         prefix: prefix.to_owned(),
-        as_stored: shape == Shape::Object && view.show.is_none() && !info.strategy.decorates(),
+        as_stored: shape == Shape::Object && view.is_verbatim() && !info.strategy.decorates(),
         view,
     };
     let (mut head, member) = envelope(info, view.rendering, &meta);
@@ -150,6 +165,7 @@ impl Items {
         let object = self.view.shown(object);
         let version = self.view.rendering.meta_version();
         match self.view.rendering.shape {
+            Shape::Object if self.view.api_version.is_some() => object,
             Shape::Object => bare(object),
             Shape::Metadata | Shape::MetadataList => partial(&object, version),
             Shape::Table => table::row(self.table, object, self.view.now, self.view.include, version),

@@ -185,7 +185,11 @@ async fn core(State(app): Shares, request: Request) -> Response {
 
 async fn groups(State(app): Shares, request: Request) -> Response {
     let parts = request.into_parts().0;
-    settle(&parts, app.discovery.roots(&parts, false))
+    let api = &app.shared.api;
+    // The garbage collector deletes definitions without a request.
+    api.registry.load_definitions(&api.store);
+    let extended = (!api.registry.custom.served().is_empty()).then(|| Discovery::new(&api.registry, ""));
+    settle(&parts, extended.as_ref().unwrap_or(&app.discovery).roots(&parts, false))
 }
 
 async fn not_allowed(request: Request) -> Response {
@@ -244,6 +248,9 @@ async fn ask_pod(app: &App, server: &dyn PodServer, asked: PodRequest<'_>, reque
 fn serve(app: &App, parts: &Parts, body: Result<Bytes, ApiError>, begun: Instant) -> Response {
     let mut kind = RequestInfo::default();
     let result = resources::serve(&app.shared, parts, body, &mut kind);
+    if parts.method != Method::GET && kind.resource == app.shared.api.registry.definitions() {
+        app.shared.api.registry.load_definitions(&app.shared.api.store);
+    }
     let mut response = settle(parts, result);
     let info = kind.resource.map(|id| app.shared.api.registry.info(id));
     if let Some(text) = info.and_then(|info| info.strategy.deprecation()) {

@@ -16,37 +16,14 @@ const PAGE: &str = "docs/lab-api.md";
 
 /// Group, version and path segments of resources.
 const RESOURCES: &[(&str, &str, &str)] = &[
-    (
-        "",
-        "v1",
-        "bindings componentstatuses limitranges persistentvolumeclaims persistentvolumes podtemplates \
-         replicationcontrollers resourcequotas",
-    ),
-    (
-        "admissionregistration.k8s.io",
-        "v1",
-        "mutatingadmissionpolicies mutatingadmissionpolicybindings mutatingwebhookconfigurations \
-         validatingadmissionpolicies validatingadmissionpolicybindings validatingwebhookconfigurations",
-    ),
-    ("apiextensions.k8s.io", "v1", "customresourcedefinitions"),
-    ("apiregistration.k8s.io", "v1", "apiservices"),
-    ("apps", "v1", "controllerrevisions daemonsets statefulsets"),
+    ("", "v1", "bindings componentstatuses podtemplates"),
+    ("admissionregistration.k8s.io", "v1", "mutatingadmissionpolicies mutatingadmissionpolicybindings"),
+    ("apps", "v1", "controllerrevisions"),
     ("autoscaling", "v1", "horizontalpodautoscalers"),
-    ("autoscaling", "v2", "horizontalpodautoscalers"),
-    ("batch", "v1", "cronjobs jobs"),
     ("certificates.k8s.io", "v1", "certificatesigningrequests"),
     ("flowcontrol.apiserver.k8s.io", "v1", "flowschemas prioritylevelconfigurations"),
-    ("networking.k8s.io", "v1", "ingressclasses ingresses networkpolicies"),
-    ("node.k8s.io", "v1", "runtimeclasses"),
-    ("policy", "v1", "poddisruptionbudgets"),
-    ("rbac.authorization.k8s.io", "v1", "clusterrolebindings clusterroles rolebindings roles"),
     ("resource.k8s.io", "v1", "deviceclasses resourceclaims resourceclaimtemplates resourceslices"),
-    ("scheduling.k8s.io", "v1", "priorityclasses"),
-    (
-        "storage.k8s.io",
-        "v1",
-        "csidrivers csinodes csistoragecapacities storageclasses volumeattachments volumeattributesclasses",
-    ),
+    ("storage.k8s.io", "v1", "csinodes csistoragecapacities volumeattachments volumeattributesclasses"),
 ];
 
 /// Parts of served resources, and why there are none.
@@ -58,17 +35,12 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("pods", "proxy", "no container runs here, so nothing listens on a pod's ports"),
     ("services", "proxy", "no container runs here, so nothing answers for a Service"),
     ("nodes", "proxy", "the nodes are simulated and have no kubelet"),
-    (
-        "serviceaccounts",
-        "token",
-        "the server issues no tokens; requests are made with the one of its kubeconfig",
-    ),
+    ("serviceaccounts", "token", "the server issues no tokens; use the token in the lab's kubeconfig"),
 ];
 
 /// Is this a group that Kubernetes serves, whether or not it is served here?
 pub(crate) fn is_known(registry: &Registry, group: &str) -> bool {
-    registry.entries().iter().any(|info| info.group == group)
-        || RESOURCES.iter().any(|(known, _, _)| *known == group)
+    registry.served().any(|info| info.group == group) || RESOURCES.iter().any(|(known, _, _)| *known == group)
 }
 
 /// The refusal of a request for a resource that is not there.

@@ -237,7 +237,7 @@ impl State {
 
     fn frame(&mut self, buffer: &mut BytesMut, ty: &str, stored: &Stored) {
         let decorates = self.api.registry.info(self.target.id).strategy.decorates();
-        if self.view.rendering.shape == Shape::Object && self.view.show.is_none() && !decorates {
+        if self.view.rendering.shape == Shape::Object && self.view.is_verbatim() && !decorates {
             line(buffer, ty, &stored.body);
         } else {
             self.value(buffer, ty, object::parse(&stored.body));

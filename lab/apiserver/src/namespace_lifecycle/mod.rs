@@ -63,7 +63,7 @@ fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
         let objects = api.store.read(|view| view.list(kind, Some(name), None).cloned().collect::<Vec<_>>());
         let target = Target::object(kind, name, "");
         if let Err(error) = verbs::delete_collection(api, &target, &objects, &options, Timestamp::now()) {
-            tracing::warn!(namespace = name, %error, "empty a namespace");
+            tracing::warn!(namespace = name, %error, "failed to delete the content of a namespace");
             content.failures.push(error.to_string());
         }
     }
@@ -81,7 +81,7 @@ fn empty(api: &Api, id: ResourceId, name: &str) -> bool {
     let result = if done { said.and_then(|()| finalize(api, id, name)) } else { said };
     match result {
         Err(error) if error.code() != 404 => {
-            tracing::warn!(namespace = name, %error, "finish a namespace");
+            tracing::warn!(namespace = name, %error, "failed to finalize a namespace");
             false
         }
         _ => done,

@@ -166,7 +166,7 @@ mod tests {
             let url = index["paths"][path]["serverRelativeURL"].as_str().unwrap();
             assert_eq!(url, format!("/openapi/v3/{path}?hash={}", v3(path).unwrap().hash));
         }
-        assert!(v3("apis/batch/v1").is_none());
+        assert!(v3("apis/resource.k8s.io/v1").is_none());
     }
 
     #[rstest]

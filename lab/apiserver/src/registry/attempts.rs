@@ -240,7 +240,7 @@ impl Attempts {
         );
         metrics.register(
             "kube_apiserver_clusterip_allocator_allocation_duration_seconds",
-            "Seconds that the plan of an allocated Cluster IP took",
+            "Duration in seconds to allocate a Cluster IP",
             self.durations.clone(),
         );
         metrics.register(

@@ -5,6 +5,7 @@
 //! its [`resource_info::ResourceInfo`] (kinds are in [`kinds`]).
 
 pub(crate) mod attempts;
+pub(crate) mod custom;
 pub mod error;
 pub mod kinds;
 pub mod ledger_index;
@@ -24,6 +25,7 @@ use std::collections::HashMap;
 
 use crate::schema::{self, KindSchema};
 use crate::store::ResourceId;
+use custom::CustomResources;
 use resource_info::ResourceInfo;
 
 pub use ledger_index::{Allocation, LabIndex};
@@ -43,6 +45,7 @@ pub struct Registry {
     entries: Vec<ResourceInfo>,
     derived: Vec<Derived>,
     by_path: HashMap<(&'static str, &'static str), ResourceId>,
+    pub(crate) custom: CustomResources,
 }
 
 /// What is derived from an info once.
@@ -57,7 +60,12 @@ struct Derived {
 impl Registry {
     /// A table of these kinds. A kind without a schema can not be read and is left out.
     pub fn new(entries: Vec<ResourceInfo>) -> Self {
-        let mut out = Self { entries: Vec::new(), derived: Vec::new(), by_path: HashMap::new() };
+        let mut out = Self {
+            entries: Vec::new(),
+            derived: Vec::new(),
+            by_path: HashMap::new(),
+            custom: CustomResources::default(),
+        };
         let known = entries.into_iter().filter_map(|info| {
             let schema = schema::find(info.group, info.version, info.kind)?;
             Some((info, schema))
@@ -74,42 +82,69 @@ impl Registry {
                 out.derived[at].stored = original;
             }
         }
+        out.custom = CustomResources::starting_at(out.ids().last().map_or(0, |(id, _)| id.0 + 1));
         out
     }
 
-    /// All kinds, in table order.
+    /// The table of CustomResourceDefinitions.
+    pub(crate) fn definitions(&self) -> Option<ResourceId> {
+        self.id(kinds::crd::GROUP, kinds::crd::RESOURCE)
+    }
+
+    /// Serves the custom resources that the store defines. A built-in resource hides a definition of the same name.
+    pub(crate) fn load_definitions(&self, store: &Store) {
+        let Some(id) = self.definitions() else { return };
+        let is_built_in = |name: &str| {
+            name.split_once('.')
+                .is_some_and(|(resource, group)| self.by_path.contains_key(&(group, resource)))
+        };
+        store.read(|view| {
+            let definitions = view.list(id, None, None).filter(|stored| !is_built_in(&stored.name));
+            self.custom.sync(view, definitions.map(|stored| (&*stored.name, &**stored)).collect());
+        });
+    }
+
+    /// Every served version of every kind, custom resources included.
+    pub(crate) fn served(&self) -> impl Iterator<Item = &ResourceInfo> {
+        self.entries.iter().chain(std::iter::once(&self.custom).flat_map(CustomResources::served))
+    }
+
+    /// The built-in kinds, in table order.
     pub fn entries(&self) -> &[ResourceInfo] {
         &self.entries
     }
 
     /// All kinds with their places.
     pub fn ids(&self) -> impl Iterator<Item = (ResourceId, &ResourceInfo)> {
-        (0..).map(ResourceId).zip(&self.entries)
+        (0..)
+            .map(ResourceId)
+            .zip(&self.entries)
+            .chain(std::iter::once(&self.custom).flat_map(CustomResources::ids))
     }
 
     /// The kind at that position, which must come from this table.
     pub fn info(&self, id: ResourceId) -> &ResourceInfo {
-        &self.entries[usize::from(id.0)]
+        self.custom.storage(id).map_or_else(|| &self.entries[usize::from(id.0)], |served| &served.info)
     }
 
     /// The schema of that kind.
     pub fn schema(&self, id: ResourceId) -> &'static KindSchema {
-        self.derived[usize::from(id.0)].schema
+        self.custom.storage(id).map_or_else(|| self.derived[usize::from(id.0)].schema, |served| served.schema)
     }
 
     /// Where the objects of a resource are; another place for a view of another resource.
     pub fn stored(&self, id: ResourceId) -> ResourceId {
-        self.derived[usize::from(id.0)].stored
+        self.derived.get(usize::from(id.0)).map_or(id, |derived| derived.stored)
     }
 
     /// What each stored body of that kind starts with: `kind` and `apiVersion`, up to the comma before the rest.
     pub fn prefix(&self, id: ResourceId) -> &str {
-        &self.derived[usize::from(id.0)].prefix
+        self.derived.get(usize::from(id.0)).map_or("", |derived| &derived.prefix)
     }
 
     /// Where the resource of that group and plural is.
     pub fn id(&self, group: &str, resource: &str) -> Option<ResourceId> {
-        self.by_path.get(&(group, resource)).copied()
+        self.by_path.get(&(group, resource)).copied().or_else(|| self.custom.id(group, resource))
     }
 
     /// Where the kind of that `apiVersion` is, whatever its version.
@@ -120,6 +155,7 @@ impl Registry {
 
     /// Names of the resources on disk, by place.
     pub fn storage_names(&self) -> Vec<String> {
-        self.entries.iter().map(ResourceInfo::qualified_resource).collect()
+        let reserved = (0..custom::TABLES).map(|table| format!("custom-{table}"));
+        self.entries.iter().map(ResourceInfo::qualified_resource).chain(reserved).collect()
     }
 }

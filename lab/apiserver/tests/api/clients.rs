@@ -35,23 +35,23 @@ async fn paths(#[case] path: &str, #[case] code: u16) {
 #[rstest]
 #[case::known(
     "GET",
-    "/apis/batch/v1/jobs",
+    "/apis/storage.k8s.io/v1/csinodes",
     404,
     "NotFound",
-    "the server could not find the requested resource: the lab does not serve jobs.batch; docs/lab-api.md and `kubectl \
+    "the server could not find the requested resource: the lab does not serve csinodes.storage.k8s.io; docs/lab-api.md and `kubectl \
      api-resources` list what it serves"
 )]
 #[case::core(
     "GET",
-    "/api/v1/namespaces/default/persistentvolumeclaims/x",
+    "/api/v1/namespaces/default/podtemplates/x",
     404,
     "NotFound",
-    "the server could not find the requested resource: the lab does not serve persistentvolumeclaims; docs/lab-api.md and \
+    "the server could not find the requested resource: the lab does not serve podtemplates; docs/lab-api.md and \
      `kubectl api-resources` list what it serves"
 )]
 #[case::method(
     "PUT",
-    "/apis/apps/v1/namespaces/default/statefulsets",
+    "/apis/apps/v1/namespaces/default/controllerrevisions",
     405,
     "MethodNotAllowed",
     "the server does not allow this method on the requested resource"

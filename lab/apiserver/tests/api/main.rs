@@ -7,6 +7,7 @@ mod collecting;
 mod deletes;
 mod lists;
 mod reviews;
+mod stored;
 mod support;
 mod truth;
 mod watches;

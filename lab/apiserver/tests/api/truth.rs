@@ -185,7 +185,7 @@ async fn ranges_of_another_start_are_told() {
     let stored = |range| LabConfig { data_dir: Some(dir.path().to_owned()), ..config(range) };
     drop(client_of(&stored("10.96.0.0/16")));
     let client = client_of(&stored("10.200.0.0/16"));
-    let difference = "The default ServiceCIDR has 10.96.0.0/16, not --service-cluster-ip-range of this start, 10.200.0.0/16";
+    let difference = "The default ServiceCIDR has 10.96.0.0/16, not --service-cluster-ip-range 10.200.0.0/16";
     let ready = client.get("/readyz?verbose").await;
     assert_eq!(ready.code, 200);
     assert!(ready.text.contains(&format!("[+]service-ranges ok: {difference}")), "{}", ready.text);

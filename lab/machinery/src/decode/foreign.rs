@@ -111,7 +111,9 @@ pub(crate) fn is_version_of(kind: &KindSchema, api_version: &str) -> bool {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let older = |(g, v, name): &(&str, &str, &str)| *g == group && *v == version && *name == kind.kind;
     let gone = kind.group == "discovery.k8s.io";
-    api_version == kind.api_version || (!gone && OLDER.iter().any(older))
+    api_version == kind.api_version
+        || (kind.is_untyped() && group == kind.group)
+        || (!gone && OLDER.iter().any(older))
 }
 
 /// The Go package of the internal type.

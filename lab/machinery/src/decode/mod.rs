@@ -132,6 +132,12 @@ fn as_json<'a>(kind: &KindSchema, body: &'a [u8], media: Media) -> Result<Text<'
             let (json, duplicates) = yaml::to_json(body).map_err(|e| unrecognized(kind, body, &e))?;
             Ok((Cow::Owned(json), duplicates))
         }
+        Media::Protobuf if kind.is_untyped() || kind.kind == "CustomResourceDefinition" => {
+            Err(Box::new(service_api::status::unsupported_media_type(&[
+                "application/json",
+                "application/yaml",
+            ])))
+        }
         Media::Protobuf => {
             let value = protobuf::to_json(body, kind.api_version, kind.kind).map_err(|e| match e {
                 Unreadable::Envelope(fault) => unrecognized(kind, body, &fault),

@@ -201,6 +201,7 @@ fn same_type(ty: Type, other: &kinds::Type, path: &str) {
 
 /// Fields behind feature gates that are younger than the published messages.
 const YOUNGER: &[&str] = &[
+    "CSIDriverSpec.preventPodSchedulingIfMissing",
     "ClusterTrustBundleProjection.user",
     "ConfigMapVolumeSource.defaultUser",
     "DownwardAPIVolumeFile.user",
@@ -208,9 +209,12 @@ const YOUNGER: &[&str] = &[
     "EmptyDirVolumeSource.mode",
     "GRPCAction.mode",
     "HTTPGetAction.protocol",
+    "HorizontalPodAutoscalerCondition.observedGeneration",
+    "JobSpec.scheduling",
     "KeyToPath.user",
     "NodeSpec.podPreemptionPolicy",
     "NodeSystemInfo.runningInUserNamespace",
+    "PersistentVolumeClaimStatus.healthStatus",
     "PodCertificateProjection.user",
     "PodSpec.evictionResponders",
     "PodSpec.schedulingGroup",
@@ -248,8 +252,8 @@ fn same_fields(message: &Message, strukt: &'static StructType, path: &str) {
     for field in &strukt.fields {
         let known = fields.iter().any(|own| own.name == field.name);
         let key = format!("{}.{}", strukt.name, field.name);
-        // A kind inside another: the options of an eviction.
-        let is_kind = depth == 0 || strukt.name == "DeleteOptions";
+        // A kind inside another: the options of an eviction, or a claim template.
+        let is_kind = depth == 0 || matches!(strukt.name, "DeleteOptions" | "PersistentVolumeClaim");
         let is_type_meta = is_kind && matches!(field.name, "apiVersion" | "kind");
         assert!(known || is_type_meta || YOUNGER.contains(&key.as_str()), "{key} has no number");
     }
@@ -273,8 +277,10 @@ fn every_kind_of_the_server_can_be_read() {
         let own = !kind.group.is_empty() && !kind.group.ends_with("k8s.io") && kind.group.contains('.');
         // A Status is only ever an answer.
         let answer = kind.kind == "Status";
+        // Its schemas are kept as plain JSON.
+        let definition = kind.kind == "CustomResourceDefinition";
         assert!(
-            own || answer || of_kind(kind.group, kind.kind).is_some(),
+            own || answer || definition || of_kind(kind.group, kind.kind).is_some(),
             "{} of {:?}",
             kind.kind,
             kind.group

@@ -14,7 +14,10 @@ use service_api::crds;
 
 use super::custom;
 use super::facts::FACTS;
-use super::{Field, KindSchema, ListKind, ListType, MapType, Merge, Omit, Scalar, Schemas, StructType, Type};
+use super::stored::stored_kinds;
+use super::{
+    Field, KindSchema, ListKind, ListType, MapType, Merge, Omit, Root, Scalar, Schemas, StructType, Type,
+};
 
 /// The marks of one field or type, in the order of the table.
 type Marks = Vec<&'static str>;
@@ -99,6 +102,9 @@ pub fn definitions() -> Map<String, Value> {
     add::<authorization::v1::SelfSubjectAccessReview>(g);
     add::<authorization::v1::SelfSubjectRulesReview>(g);
     add::<authorization::v1::SubjectAccessReview>(g);
+    for kind in stored_kinds() {
+        (kind.define)(g);
+    }
     let mut definitions = generator.take_definitions(false);
     drop_younger(&mut definitions);
     custom::add(&mut definitions);
@@ -168,12 +174,21 @@ fn leak(text: &str) -> &'static str {
 pub(super) fn build() -> Schemas {
     let definitions = definitions();
     let facts = facts();
-    let mut builder =
-        Builder { definitions: &definitions, facts: &facts, structs: Vec::new(), known: HashMap::new() };
+    let mut builder = Builder {
+        definitions: &definitions,
+        facts: &facts,
+        structs: Vec::new(),
+        known: HashMap::new(),
+        keeps_zeros: false,
+    };
     let own = OWN.map(|kind| (crds::GROUP, kind, leak(&custom::id(kind))));
     let roots = KINDS.into_iter().chain([SCALE]).map(|kind| (kind, "v1"));
     let roots = roots.chain(own.into_iter().map(|kind| (kind, crds::VERSION)));
-    let roots: Vec<_> = roots.map(|(kind, version)| (kind, version, builder.strukt(kind.2))).collect();
+    let mut roots: Vec<_> = roots.map(|(kind, version)| (kind, version, builder.strukt(kind.2))).collect();
+    builder.keeps_zeros = true;
+    for stored in stored_kinds() {
+        roots.push(((stored.group, stored.kind, ""), stored.version, builder.strukt(&stored.id)));
+    }
     let mut structs: Vec<StructType> = builder.structs.into_iter().flatten().collect();
     fill_always(&mut structs);
     let kinds = roots
@@ -183,7 +198,7 @@ pub(super) fn build() -> Schemas {
             version,
             kind,
             api_version: if group.is_empty() { version } else { leak(&format!("{group}/{version}")) },
-            root,
+            root: Root::BuiltIn(root),
             zero: Value::Object(structs.get(root).map(|s| s.always.clone()).unwrap_or_default()),
         })
         .collect();
@@ -195,6 +210,8 @@ struct Builder<'a> {
     facts: &'a Facts<'static>,
     structs: Vec<Option<StructType>>,
     known: HashMap<String, usize>,
+    /// The table of facts does not list the pointers of stored kinds, so any `0` or `false` may be meaningful.
+    keeps_zeros: bool,
 }
 
 impl Builder<'_> {
@@ -234,9 +251,11 @@ impl Builder<'_> {
     fn field(&mut self, name: &str, schema: &Value, required: bool, marks: &Marks) -> Field {
         let ty = self.ty(schema, marks);
         let has = |mark: &str| marks.contains(&mark);
+        let keeps_zero = self.keeps_zeros
+            && ty.as_scalar().is_some_and(|scalar| !matches!(scalar, Scalar::String | Scalar::Bytes));
         let omit = if has("!") || has("v") || (required && !has("-")) {
             Omit::Never
-        } else if has("*") || matches!(ty, Type::Struct(_)) {
+        } else if has("*") || keeps_zero || matches!(ty, Type::Struct(_)) {
             Omit::Null
         } else {
             Omit::Zero
@@ -281,7 +300,9 @@ impl Builder<'_> {
             "Quantity" => Type::Scalar(Scalar::Quantity, "resource.Quantity"),
             "Time" => Type::Scalar(Scalar::Time, "string"),
             "MicroTime" => Type::Scalar(Scalar::MicroTime, "string"),
-            "FieldsV1" | "RawExtension" | "Patch" => Type::Scalar(Scalar::Any, "interface {}"),
+            "FieldsV1" | "RawExtension" | "Patch" | "JSONSchemaProps" => {
+                Type::Scalar(Scalar::Any, "interface {}")
+            }
             _ => Type::Struct(self.strukt(id)),
         }
     }

@@ -176,6 +176,13 @@ apps DeploymentStrategy type:=v1.DeploymentStrategyType rollingUpdate:*
 apps RollingUpdateDeployment maxUnavailable:* maxSurge:*
 apps DeploymentStatus conditions:map[type],merge[type] collisionCount:* terminatingReplicas:*
 apps DeploymentCondition type:=v1.DeploymentConditionType status:=v1.ConditionStatus lastUpdateTime:! lastTransitionTime:!
+apps StatefulSet metadata:v spec:v status:v
+apps StatefulSetSpec selector:* updateStrategy:v
+apps DaemonSet metadata:v spec:v status:v
+apps DaemonSetSpec selector:* updateStrategy:v
+batch Job metadata:v spec:v status:v
+admissionregistration MutatingWebhookConfiguration webhooks:map[name],merge[name]
+admissionregistration ValidatingWebhookConfiguration webhooks:map[name],merge[name]
 apps ReplicaSet metadata:v spec:v status:v
 apps ReplicaSetSpec replicas:* selector:* template:v
 apps ReplicaSetStatus conditions:map[type],merge[type] terminatingReplicas:*

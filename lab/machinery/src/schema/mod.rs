@@ -10,8 +10,12 @@ use serde_json::{Map, Value};
 mod build;
 mod custom;
 mod facts;
+mod stored;
+mod untyped;
 
 pub use build::definitions;
+pub use stored::{StoredKind, stored_kinds};
+pub use untyped::untyped;
 
 /// The schema of one kind in one API version.
 #[derive(Debug)]
@@ -24,16 +28,31 @@ pub struct KindSchema {
     pub kind: &'static str,
     /// `group/version`, or the version alone for core.
     pub api_version: &'static str,
-    /// Index of the kind's own struct.
-    root: usize,
+    root: Root,
     /// What an object of this kind without any field prints.
     zero: Value,
 }
 
+/// The struct of a kind itself.
+#[derive(Debug)]
+enum Root {
+    /// An index into the table of structs.
+    BuiltIn(usize),
+    Untyped(StructType),
+}
+
 impl KindSchema {
+    /// Whether a CustomResourceDefinition defines the kind.
+    pub(crate) fn is_untyped(&self) -> bool {
+        matches!(self.root, Root::Untyped(_))
+    }
+
     /// The struct of the kind itself.
     pub fn root(&'static self) -> &'static StructType {
-        structs(self.root)
+        match &self.root {
+            Root::BuiltIn(index) => structs(*index),
+            Root::Untyped(root) => root,
+        }
     }
 
     /// The object that Go prints for a new, empty value of the kind (without `apiVersion` and `kind`).

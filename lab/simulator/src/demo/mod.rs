@@ -38,7 +38,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 #[derive(Debug, Error)]
 pub enum DemoError {
     /// The lab refused an object.
-    #[error("create {what}: {reason}")]
+    #[error("cannot create {what}: {reason}")]
     Refused {
         /// GroupResource and name.
         what: String,
@@ -46,7 +46,7 @@ pub enum DemoError {
         reason: ApiError,
     },
     /// The text could not be printed.
-    #[error("print the demo: {0}")]
+    #[error("cannot print the demo: {0}")]
     Output(#[from] io::Error),
 }
 
@@ -117,10 +117,7 @@ pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Sen
     demo.tell_of_services(out)?;
     if access.nodes > 0 {
         let count = access.nodes;
-        writeln!(
-            out,
-            "\nA Deployment runs three pods on {count} simulated nodes (a small stand-in acts on it):\n"
-        )?;
+        writeln!(out, "\nA Deployment runs three pods on {count} simulated nodes:\n")?;
         demo.wait(PODS, Some(NAMESPACE), |pods| pods.iter().filter(|pod| is_ready(pod)).count() >= 3).await?;
         demo.show(out, &SHOWN_PODS)?;
         demo.story(out).await?;
@@ -213,7 +210,7 @@ impl Demo {
             writeln!(out, "Its externalTrafficPolicy is Local, so it has a health check node port: {port}.")?;
         }
         writeln!(out, "legacy-api has no selector: its EndpointSlice legacy-api-1 was written by hand.")?;
-        writeln!(out, "\nThe range their addresses come from, and who has which:\n")?;
+        writeln!(out, "\nTheir ServiceCIDR and IPAddresses:\n")?;
         self.show(out, &SHOWN_CIDRS)?;
         writeln!(out)?;
         self.show(out, &SHOWN_ADDRESSES)
@@ -233,7 +230,7 @@ impl Demo {
             self.tell_of_readiness(out, pod).await?;
         }
         if let Some(pod) = ready.next() {
-            writeln!(out, "\nA deleted pod serves on until it ends; another one takes its place:\n")?;
+            writeln!(out, "\nA deleted pod keeps serving until it terminates, and is replaced:\n")?;
             self.tell_of_deletion(out, pod).await?;
         }
         Ok(())

@@ -157,7 +157,7 @@ impl Kubelets {
             Ok(next) => return Ok(self.news(key, next)),
             Err(error) if error.code() == 404 => {}
             Err(error) => {
-                tracing::warn!(namespace = %key.0, pod = %key.1, %error, "a simulated pod's status was refused");
+                tracing::warn!(namespace = %key.0, pod = %key.1, %error, "failed to update the status of a simulated pod");
             }
         }
         Ok(None)

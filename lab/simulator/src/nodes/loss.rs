@@ -290,7 +290,7 @@ fn told<T>(name: &str, done: Result<T, ApiError>) {
     if let Err(error) = done
         && error.code() != 404
     {
-        tracing::warn!(name, %error, "what a lost node asks for was refused");
+        tracing::warn!(name, %error, "failed to handle the loss of a node");
     }
 }
 

@@ -25,7 +25,9 @@ mod tests;
 pub use loss::{Times, run as watch_over};
 pub use probing::{Ended, Found};
 pub use runner::{ProbeRequest, Prober, run};
+pub(crate) use scheduler::selects;
 pub use simulated_node::{Settings, SettingsError, SimulatedNode, simulated_nodes};
+pub(crate) use taints::repels;
 
 /// Namespace and name of a pod.
 type Key = (Arc<str>, Arc<str>);

@@ -31,11 +31,7 @@ pub(super) fn register(
     let wanted = |node: &Value| simulated_nodes.iter().any(|simulated| simulated.name == meta(node, "name"));
     for node in local.list(NODES, None).iter().filter(|node| is_simulated(node) && !wanted(node)) {
         let name = meta(node, "name");
-        tracing::warn!(
-            node = name,
-            nodes = simulated_nodes.len(),
-            "the node is not among those of --nodes: it is removed"
-        );
+        tracing::warn!(node = name, nodes = simulated_nodes.len(), "removing a node that exceeds --nodes");
         unless_gone(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
     }
     Ok(())
@@ -88,7 +84,7 @@ fn bring_in_line(
         // Ranges of a Node can not be changed.
         tracing::warn!(
             node = name,
-            "the node's pod ranges are not those of the Service ranges' families: it is made anew"
+            "recreating a node whose pod CIDRs do not match the cluster's IP families"
         );
         unless_gone(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
         return create(local, simulated, now);
@@ -98,7 +94,7 @@ fn bring_in_line(
             node = name,
             from = change.from,
             to = change.to,
-            "the node moves to another zone: --zones says so"
+            "moving a node to the zone set by --zones"
         );
         unless_gone(local.update(NODES, ("", name), |node| move_to_zone(simulated, node)))?;
     }

@@ -198,7 +198,7 @@ impl Simulation {
             // Somebody made it anew: its kubelet says what it is.
             let simulated = &self.kubelets.simulated_nodes[number];
             if let Err(error) = registration::report(&self.local, simulated, now) {
-                tracing::warn!(node = simulated.name, %error, "a simulated node could not report");
+                tracing::warn!(node = simulated.name, %error, "failed to update the status of a simulated node");
             }
         }
         let before = self.readiness(number);
@@ -286,7 +286,7 @@ impl Simulation {
                 // It takes its room at once, not when its event comes.
                 self.look(key, now);
             }
-            Err(error) => tracing::debug!(pod = %key.1, %error, "a pod could not be bound"),
+            Err(error) => tracing::debug!(pod = %key.1, %error, "failed to bind a pod"),
         }
     }
 
@@ -308,7 +308,7 @@ impl Simulation {
             mark_unschedulable(pod, message, now);
         });
         if let Err(error) = noted {
-            tracing::debug!(pod = %key.1, %error, "a pod could not be marked unschedulable");
+            tracing::debug!(pod = %key.1, %error, "failed to mark a pod unschedulable");
         }
     }
 }

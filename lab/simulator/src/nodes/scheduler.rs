@@ -75,16 +75,16 @@ fn obstacle(pod: &Value, candidate: &Candidate<'_>) -> Option<String> {
     if matches!(taints::readiness(node), Readiness::Unsaid) {
         return Some("node(s) were not ready".to_owned());
     }
-    let wanted = pod.pointer("/spec/nodeSelector").and_then(Value::as_object);
-    let labels = node.pointer("/metadata/labels");
-    let fits = wanted
-        .into_iter()
-        .flatten()
-        .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value));
-    if !fits || !affine(pod, node) {
+    if !selects(pod, node) {
         return Some("node(s) didn't match Pod's node affinity/selector".to_owned());
     }
     (candidate.pods >= room(node)).then(|| "Too many pods".to_owned())
+}
+
+/// Whether the pod's node selector and required node affinity allow the node.
+pub(crate) fn selects(pod: &Value, node: &Value) -> bool {
+    let mut wanted = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
+    wanted.all(|(key, value)| node["metadata"]["labels"].get(key) == Some(value)) && affine(pod, node)
 }
 
 /// Is the node one of those that the pod requires by its node affinity? Of the terms one must hold, of a term all.

@@ -138,7 +138,7 @@ fn stands(toleration: &Value, taint: &Value) -> bool {
 }
 
 /// The first taint that keeps the pod off the node, those included that the node should have and does not have yet.
-pub(super) fn repels(node: &Value, pod: &Value) -> Option<Value> {
+pub(crate) fn repels(node: &Value, pod: &Value) -> Option<Value> {
     let keeps_off = |taint: &Value| taint["effect"] == NO_SCHEDULE || taint["effect"] == NO_EXECUTE;
     let repelling = |taint: &&Value| keeps_off(taint) && tolerated(pod, taint).is_none();
     match corrected(node, Timestamp::UNIX_EPOCH) {

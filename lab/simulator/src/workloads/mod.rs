@@ -1,11 +1,10 @@
-//! A small stand-in for the Deployment and ReplicaSet controllers: enough for `kubectl apply`, `scale`, `rollout` and
-//! `patch` of a Deployment on the lab's simulated nodes.
+//! Small stand-ins for the workload controllers: enough to give Services their pods and to let kubectl and Helm finish.
 //!
-//! It is not upstream's controller. It knows rolling updates and recreation, revisions, rollback, clean-up of old
-//! ReplicaSets, and whose a pod is by owner and by selector; it knows no pausing of half-done rollouts by hand and no
-//! proportional scaling. The decisions are pure ([`rollout`], [`replicas`], `claims`); this module carries them out.
+//! `docs/simulated-nodes.md` lists how they differ from upstream's. The decisions are pure ([`rollout`], [`replicas`],
+//! `direct`, `claims`); `runner` applies them.
 
 mod claims;
+mod direct;
 pub mod replicas;
 pub mod rollout;
 mod runner;

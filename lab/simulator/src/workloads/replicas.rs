@@ -70,7 +70,7 @@ fn deletion_cost(pod: &Value) -> i64 {
 }
 
 /// How often the most restarted container of the pod was started again.
-fn restarts(pod: &Value) -> i64 {
+pub(super) fn restarts(pod: &Value) -> i64 {
     let statuses = pod.pointer("/status/containerStatuses").and_then(Value::as_array);
     statuses.into_iter().flatten().map(|status| number(status, "/restartCount")).max().unwrap_or_default()
 }
@@ -113,10 +113,11 @@ pub fn pod(set: &Value) -> Value {
     json!({"metadata": metadata, "spec": set.pointer("/spec/template/spec")})
 }
 
-/// A controlling owner reference to an object of `apps/v1`.
+/// A controlling owner reference to a workload.
 pub(super) fn owner(object: &Value, kind: &str) -> Value {
     json!({
-        "apiVersion": "apps/v1", "kind": kind, "name": meta(object, "name"), "uid": meta(object, "uid"),
+        "apiVersion": if kind == "Job" { "batch/v1" } else { "apps/v1" },
+        "kind": kind, "name": meta(object, "name"), "uid": meta(object, "uid"),
         "controller": true, "blockOwnerDeletion": true,
     })
 }
@@ -132,7 +133,7 @@ fn ready_condition(pod: &Value) -> Option<&Value> {
     conditions.iter().find(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-fn is_ready(pod: &Value) -> bool {
+pub(super) fn is_ready(pod: &Value) -> bool {
     ready_condition(pod).is_some()
 }
 
@@ -141,7 +142,7 @@ fn ready_since(pod: &Value) -> &str {
     ready_condition(pod).and_then(|condition| condition["lastTransitionTime"].as_str()).unwrap_or_default()
 }
 
-fn node(pod: &Value) -> &str {
+pub(super) fn node(pod: &Value) -> &str {
     pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! The one task behind the Deployments and ReplicaSets: it follows changes and carries out what the plans say.
+//! The one task behind all workloads: it watches for changes and applies the plans.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -9,13 +9,21 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::claims::{self, Claim, Key, Loose};
+use super::direct::{daemon_set, job, stateful_set};
 use super::replicas;
 use super::rollout::{self, COLLISIONS, REVISION};
 use crate::events::{self, About};
-use crate::local::{DEPLOYMENTS, GroupResource, Local, PODS, REPLICA_SETS};
+use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS, REPLICA_SETS};
 use crate::registry::error::ApiError;
-use crate::registry::object::{meta, parse};
+use crate::registry::object::{is_deleting, meta, parse, time_text};
 use crate::store::{Event, EventType, Stored};
+
+const STATEFUL_SETS: GroupResource = ("apps", "statefulsets");
+const DAEMON_SETS: GroupResource = ("apps", "daemonsets");
+const JOBS: GroupResource = ("batch", "jobs");
+const VOLUME_CLAIMS: GroupResource = ("", "persistentvolumeclaims");
+/// More replicas than the largest lab can schedule: 250 nodes with 110 pods each.
+const MAX_REPLICAS: u64 = 30_000;
 
 /// Runs the stand-in until `stop` comes about.
 ///
@@ -28,8 +36,19 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
         let (deployments, mut deployment_watch) = local.list_and_watch(DEPLOYMENTS)?;
         let (sets, mut set_watch) = local.list_and_watch(REPLICA_SETS)?;
         let (pods, mut pod_watch) = local.list_and_watch(PODS)?;
+        let (stateful_sets, mut stateful_watch) = local.list_and_watch(STATEFUL_SETS)?;
+        let (daemon_sets, mut daemon_watch) = local.list_and_watch(DAEMON_SETS)?;
+        let (jobs, mut job_watch) = local.list_and_watch(JOBS)?;
+        let (_, mut node_watch) = local.list_and_watch(NODES)?;
         let mut seen = Seen::default();
-        for (kind, objects) in [(DEPLOYMENTS, &deployments), (REPLICA_SETS, &sets), (PODS, &pods)] {
+        for (kind, objects) in [
+            (DEPLOYMENTS, &deployments),
+            (REPLICA_SETS, &sets),
+            (STATEFUL_SETS, &stateful_sets),
+            (DAEMON_SETS, &daemon_sets),
+            (JOBS, &jobs),
+            (PODS, &pods),
+        ] {
             for stored in objects {
                 seen.see(kind, stored, true);
             }
@@ -41,6 +60,10 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
                 batch = deployment_watch.next_batch() => batch.map(|events| seen.follow(DEPLOYMENTS, &events)),
                 batch = set_watch.next_batch() => batch.map(|events| seen.follow(REPLICA_SETS, &events)),
                 batch = pod_watch.next_batch() => batch.map(|events| seen.follow(PODS, &events)),
+                batch = stateful_watch.next_batch() => batch.map(|events| seen.follow(STATEFUL_SETS, &events)),
+                batch = daemon_watch.next_batch() => batch.map(|events| seen.follow(DAEMON_SETS, &events)),
+                batch = job_watch.next_batch() => batch.map(|events| seen.follow(JOBS, &events)),
+                batch = node_watch.next_batch() => batch.map(|_| seen.enqueue_daemon_sets(local)),
             };
             // Too far behind: look at everything again.
             if followed.is_err() {
@@ -55,11 +78,20 @@ pub async fn run(local: &Local, stop: impl Future<Output = ()>) -> Result<(), Ap
 struct Seen {
     deployments: BTreeSet<Key>,
     sets: BTreeSet<Key>,
+    /// StatefulSets, DaemonSets and Jobs.
+    direct: BTreeSet<(GroupResource, Key)>,
     loose_sets: Loose,
     loose_pods: Loose,
 }
 
 impl Seen {
+    fn enqueue_daemon_sets(&mut self, local: &Local) {
+        for set in local.list(DAEMON_SETS, None) {
+            self.direct
+                .insert((DAEMON_SETS, (meta(&set, "namespace").to_owned(), meta(&set, "name").to_owned())));
+        }
+    }
+
     fn follow(&mut self, kind: GroupResource, events: &[Arc<Event>]) {
         for event in events {
             self.see(kind, &event.object, event.ty != EventType::Deleted);
@@ -72,6 +104,17 @@ impl Seen {
         let namespace = meta(&object, "namespace");
         let own: Key = (namespace.to_owned(), meta(&object, "name").to_owned());
         let now = there.then_some(&object);
+        if matches!(kind, STATEFUL_SETS | DAEMON_SETS | JOBS) {
+            self.direct.insert((kind, own));
+            return;
+        }
+        // A pod that its StatefulSet released still occupies the name.
+        if let Some((set, _)) = object["metadata"]["labels"][stateful_set::POD_NAME_LABEL]
+            .as_str()
+            .and_then(|name| name.rsplit_once('-'))
+        {
+            self.direct.insert((STATEFUL_SETS, (namespace.to_owned(), set.to_owned())));
+        }
         if kind == DEPLOYMENTS {
             self.loose_sets.see_owner(&own, now);
             self.deployments.insert(own);
@@ -93,6 +136,9 @@ impl Seen {
             match reference["kind"].as_str() {
                 Some("ReplicaSet") => self.sets.insert(owner),
                 Some("Deployment") => self.deployments.insert(owner),
+                Some("StatefulSet") => self.direct.insert((STATEFUL_SETS, owner)),
+                Some("DaemonSet") => self.direct.insert((DAEMON_SETS, owner)),
+                Some("Job") => self.direct.insert((JOBS, owner)),
                 _ => false,
             };
         }
@@ -107,14 +153,78 @@ impl Runner<'_> {
     fn settle(&self, seen: &mut Seen) {
         for (namespace, name) in std::mem::take(&mut seen.deployments) {
             if let Err(error) = self.deployment(&namespace, &name, &seen.loose_sets) {
-                tracing::warn!(%namespace, deployment = %name, %error, "a Deployment could not be carried out");
+                tracing::warn!(%namespace, deployment = %name, %error, "failed to reconcile Deployment");
             }
         }
         for (namespace, name) in std::mem::take(&mut seen.sets) {
             if let Err(error) = self.replica_set(&namespace, &name, &seen.loose_pods) {
-                tracing::warn!(%namespace, replicaset = %name, %error, "a ReplicaSet could not be carried out");
+                tracing::warn!(%namespace, replicaset = %name, %error, "failed to reconcile ReplicaSet");
             }
         }
+        for (kind, (namespace, name)) in std::mem::take(&mut seen.direct) {
+            let Some(owner) = self.local.get(kind, &namespace, &name).filter(|owner| !is_deleting(owner))
+            else {
+                continue;
+            };
+            if let Err(error) = self.direct(kind, &owner, &seen.loose_pods) {
+                tracing::warn!(%namespace, kind = kind.1, %name, %error, "failed to reconcile workload");
+            }
+        }
+    }
+
+    /// Reconciles a StatefulSet, DaemonSet or Job.
+    fn direct(&self, resource: GroupResource, owner: &Value, loose: &Loose) -> Result<(), ApiError> {
+        let (namespace, kind) = (meta(owner, "namespace"), owner["kind"].as_str().unwrap_or_default());
+        let component = format!("{}-controller", kind.to_lowercase());
+        let about = About { object: owner, component: &component, host: "" };
+        self.check_size(&about)?;
+        let pods = self.claimed(PODS, owner, kind, loose)?;
+        let plan = match resource {
+            STATEFUL_SETS => stateful_set::plan(owner, &pods),
+            DAEMON_SETS => daemon_set::plan(owner, &pods, &self.local.list(NODES, None)),
+            _ => job::plan(owner, &pods, &time_text(Timestamp::now())),
+        };
+        self.report(resource, owner, &plan.status)?;
+        for pod in plan.delete {
+            self.delete_pod(&about, meta(pod, "name"))?;
+        }
+        for claim in &plan.claims {
+            if self.local.get(VOLUME_CLAIMS, namespace, meta(claim, "name")).is_none() {
+                self.local.create(VOLUME_CLAIMS, namespace, claim)?;
+            }
+        }
+        plan.create.iter().try_for_each(|pod| self.create_pod(&about, pod))
+    }
+
+    fn check_size(&self, owner: &About<'_>) -> Result<(), ApiError> {
+        if owner.object["spec"]["replicas"].as_u64().is_none_or(|replicas| replicas <= MAX_REPLICAS) {
+            return Ok(());
+        }
+        let text = format!("the lab simulates at most {MAX_REPLICAS} replicas per workload");
+        events::tell(self.local, owner, ("Warning", "FailedCreate"), &text, None);
+        Err(ApiError::bad_request(text))
+    }
+
+    fn create_pod(&self, owner: &About<'_>, pod: &Value) -> Result<(), ApiError> {
+        let created = self.local.create(PODS, meta(owner.object, "namespace"), pod);
+        let (reason, text) = match &created {
+            Ok(pod) => (("Normal", "SuccessfulCreate"), format!("Created pod: {}", meta(pod, "name"))),
+            Err(error) => (("Warning", "FailedCreate"), format!("Error creating: {error}")),
+        };
+        events::tell(self.local, owner, reason, &text, None);
+        created.map(drop)
+    }
+
+    fn delete_pod(&self, owner: &About<'_>, name: &str) -> Result<(), ApiError> {
+        found(self.local.delete(PODS, (meta(owner.object, "namespace"), name), None, None))?;
+        events::tell(
+            self.local,
+            owner,
+            ("Normal", "SuccessfulDelete"),
+            &format!("Deleted pod: {name}"),
+            None,
+        );
+        Ok(())
     }
 
     fn deployment(&self, namespace: &str, name: &str, loose: &Loose) -> Result<(), ApiError> {
@@ -197,15 +307,12 @@ impl Runner<'_> {
         let near = if replicas::is_too_large(&set, &pods) { self.pods_beside(&set) } else { Vec::new() };
         let plan = replicas::plan(&set, &pods, &near);
         let about = About { object: &set, component: "replicaset-controller", host: "" };
+        self.check_size(&about)?;
         for _ in 0..plan.create {
-            let pod = self.local.create(PODS, namespace, &replicas::pod(&set))?;
-            let text = format!("Created pod: {}", meta(&pod, "name"));
-            events::tell(self.local, &about, ("Normal", "SuccessfulCreate"), &text, None);
+            self.create_pod(&about, &replicas::pod(&set))?;
         }
         for pod in &plan.delete {
-            found(self.local.delete(PODS, (namespace, pod), None, None))?;
-            let text = format!("Deleted pod: {pod}");
-            events::tell(self.local, &about, ("Normal", "SuccessfulDelete"), &text, None);
+            self.delete_pod(&about, pod)?;
         }
         self.report(REPLICA_SETS, &set, &plan.status)
     }
@@ -236,7 +343,8 @@ impl Runner<'_> {
     ) -> Result<Vec<Value>, ApiError> {
         let (namespace, uid) = (meta(owner, "namespace"), meta(owner, "uid"));
         let mut found_objects: BTreeMap<String, Value> = BTreeMap::new();
-        let named = loose.chosen_by(owner);
+        let mut named = loose.chosen_by(owner);
+        named.retain(|name| owner_kind != "StatefulSet" || stateful_set::ordinal(owner, name).is_some());
         let near = named.iter().filter_map(|name| self.local.get(kind, namespace, name));
         for object in self.local.owned(kind, uid).into_iter().chain(near) {
             found_objects.insert(meta(&object, "name").to_owned(), object);

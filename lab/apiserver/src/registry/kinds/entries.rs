@@ -1,11 +1,14 @@
 //! The table of kinds, in the order of discovery.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde_json::Value;
 use service_api::crds;
 
+use super::crd::Crd;
 use super::event::{from_events_v1, to_events_v1};
+use super::generic::Generic;
+use super::pod_owner::PodOwner;
 use super::workload::{apply_scale, scale_of};
 use super::{
     configmap::ConfigMap, deployment::Deployment, endpoints::Endpoints, endpointslice::EndpointSlice,
@@ -18,12 +21,38 @@ use crate::registry::resource_info::{
 };
 use crate::registry::strategy::{Plain, Strategy, Subresource};
 use crate::registry::table::table_of;
+use crate::schema::{self, StoredKind};
 
 /// All kinds; the position of an info is its resource's number.
 pub fn entries() -> Vec<ResourceInfo> {
     let mut entries = stored();
     entries.extend(reviews());
+    entries.extend(GENERIC_KINDS.iter().map(|(kind, singular)| generic(kind, singular)));
     entries
+}
+
+/// Each with its singular name.
+static GENERIC_KINDS: LazyLock<Vec<(StoredKind, String)>> = LazyLock::new(|| {
+    schema::stored_kinds().iter().map(|kind| (kind.clone(), kind.kind.to_lowercase())).collect()
+});
+
+fn generic(stored: &StoredKind, singular: &'static str) -> ResourceInfo {
+    let StoredKind { group, version, kind, resource, short_names, namespaced, .. } = *stored;
+    let has_status =
+        schema::find(group, version, kind).is_some_and(|schema| schema.root().field("status").is_some());
+    let info = Group { group, version }
+        .kind(kind, resource, singular, Generic { namespaced, has_status })
+        .short(short_names)
+        .subresources(if has_status { &[Sub::STATUS] } else { &[] });
+    let info = if namespaced { info } else { info.cluster() };
+    match kind {
+        "StatefulSet" => info.ruled_by(PodOwner::StatefulSet).all().subresources(&[SCALE, Sub::STATUS]),
+        "DaemonSet" => info.ruled_by(PodOwner::DaemonSet).all(),
+        "Job" => info.ruled_by(PodOwner::Job).all(),
+        "CronJob" | "HorizontalPodAutoscaler" | "ReplicationController" => info.all(),
+        "CustomResourceDefinition" => info.ruled_by(Crd),
+        _ => info,
+    }
 }
 
 /// The kinds that are asked and not kept.
@@ -161,6 +190,10 @@ impl Group {
 }
 
 impl ResourceInfo {
+    fn ruled_by(self, strategy: impl Strategy + 'static) -> Self {
+        Self { strategy: Arc::new(strategy), ..self }
+    }
+
     fn short(self, short_names: &'static [&'static str]) -> Self {
         Self { short_names, ..self }
     }

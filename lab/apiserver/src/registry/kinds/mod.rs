@@ -3,6 +3,7 @@
 //! A kind's file never stores anything itself but through the transaction it is handed.
 
 pub mod configmap;
+pub(super) mod crd;
 mod deferred;
 pub mod deployment;
 pub mod endpoints;
@@ -11,6 +12,7 @@ mod entries;
 pub mod event;
 mod event_rules;
 mod fields;
+pub(super) mod generic;
 pub mod ipaddress;
 pub mod lease;
 mod meta;
@@ -20,6 +22,7 @@ pub mod nodeport;
 pub mod nodeportrange;
 mod own;
 pub mod pod;
+mod pod_owner;
 mod pod_parts;
 mod pod_spec;
 mod pod_status;

@@ -8,6 +8,7 @@ mod columns;
 mod duration;
 mod network;
 mod own;
+mod pod_owner;
 mod text;
 mod workload;
 
@@ -53,6 +54,9 @@ pub fn table_of(kind: &str) -> &'static Table {
         "Pod" => &workload::POD,
         "Deployment" => &workload::DEPLOYMENT,
         "ReplicaSet" => &workload::REPLICA_SET,
+        "StatefulSet" => &pod_owner::STATEFUL_SET,
+        "DaemonSet" => &pod_owner::DAEMON_SET,
+        "Job" => &pod_owner::JOB,
         "Node" => &cluster::NODE,
         "Namespace" => &cluster::NAMESPACE,
         "Event" => &cluster::EVENT,

@@ -1,0 +1,229 @@
+//! The resources that CustomResourceDefinitions add at run time.
+//!
+//! The store's tables are fixed when it opens, so some are reserved and each definition is assigned one. The assignment
+//! is not stored: after a restart, the objects in a table show which definition it belongs to.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::kinds::crd::CustomResource;
+use super::kinds::generic::Generic;
+use super::resource_info::{ResourceInfo, Scope, Sub, Verb};
+use super::table::table_of;
+use super::{View, object};
+use crate::schema::{self, KindSchema};
+use crate::store::{ResourceId, Stored};
+
+/// Reserved tables. A table keeps its definition's name until restart, so an open watch never sees another kind.
+pub(super) const TABLES: u16 = 512;
+
+/// One version of a custom resource. It is never freed, because requests and metrics hold static references to it.
+pub(crate) struct Served {
+    pub(crate) info: ResourceInfo,
+    pub(crate) schema: &'static KindSchema,
+}
+
+struct Assignment {
+    name: String,
+    /// The revision of the definition; `None` once it is deleted.
+    revision: Option<u64>,
+    spec: Spec,
+    storage: &'static Served,
+    /// The served versions, starting with the storage version.
+    versions: Vec<&'static Served>,
+}
+
+#[derive(Default)]
+pub(crate) struct CustomResources {
+    /// The first reserved table.
+    first: u16,
+    /// Locked after the store, never before it.
+    tables: RwLock<BTreeMap<u16, Assignment>>,
+}
+
+impl CustomResources {
+    pub(super) fn starting_at(first: u16) -> Self {
+        Self { first, ..Self::default() }
+    }
+
+    /// The reserved tables, assigned or not.
+    pub(crate) fn reserved(&self) -> impl Iterator<Item = ResourceId> + use<> {
+        (self.first..self.first.saturating_add(TABLES)).map(ResourceId)
+    }
+
+    /// The storage version of a table's resource; `None` for a built-in one.
+    pub(crate) fn storage(&self, id: ResourceId) -> Option<&'static Served> {
+        if id.0 < self.first { None } else { Some(self.tables.read().get(&id.0)?.storage) }
+    }
+
+    /// A served version of a table's resource; `None` for a built-in one.
+    pub(crate) fn version(&self, id: ResourceId, version: &str) -> Option<&'static Served> {
+        self.tables.read().get(&id.0)?.versions.iter().copied().find(|served| served.info.version == version)
+    }
+
+    pub(crate) fn id(&self, group: &str, resource: &str) -> Option<ResourceId> {
+        let tables = self.tables.read();
+        let mut defined = tables.iter().filter(|(_, table)| table.revision.is_some());
+        defined
+            .find(|(_, table)| table.spec.group == group && table.spec.names.plural == resource)
+            .map(|(id, _)| ResourceId(*id))
+    }
+
+    /// The assigned tables. Those of deleted definitions come last, so that their dependents are still collected.
+    pub(super) fn ids(&self) -> Vec<(ResourceId, &ResourceInfo)> {
+        let tables = self.tables.read();
+        let mut tables: Vec<_> = tables.iter().collect();
+        tables.sort_by_key(|(_, table)| table.revision.is_none());
+        tables.into_iter().map(|(id, table)| (ResourceId(*id), &table.storage.info)).collect()
+    }
+
+    /// Every served version of every definition.
+    pub(crate) fn served(&self) -> Vec<&ResourceInfo> {
+        let tables = self.tables.read();
+        let defined = tables.values().filter(|table| table.revision.is_some());
+        defined.flat_map(|table| table.versions.iter().copied()).map(|served| &served.info).collect()
+    }
+
+    /// Checks that a new definition can be served; the error says why not.
+    pub(crate) fn admit(&self, name: &str, group: &str, kind: &str) -> Result<(), String> {
+        let tables = self.tables.read();
+        let mut others = tables.values().filter(|table| table.name != name);
+        if others.clone().count() >= usize::from(TABLES) {
+            return Err(format!(
+                "the lab serves at most {TABLES} definitions; deleted ones count until it restarts"
+            ));
+        }
+        match others.find(|table| {
+            table.revision.is_some() && table.spec.group == group && table.spec.names.kind == kind
+        }) {
+            Some(other) => Err(format!("kind {kind} is already defined by {}", other.name)),
+            None => Ok(()),
+        }
+    }
+
+    /// Serves exactly these definitions. Only those that changed are parsed.
+    pub(super) fn sync(&self, view: &View<'_>, mut definitions: BTreeMap<&str, &Stored>) {
+        let mut tables = self.tables.write();
+        for table in tables.values_mut() {
+            match definitions.remove(table.name.as_str()) {
+                Some(stored) if table.revision != Some(stored.revision) => {
+                    table.revision = Some(stored.revision);
+                    let changed = Spec::of(stored).filter(|spec| *spec != table.spec);
+                    if let Some(changed) = changed.and_then(|spec| Assignment::new(stored, spec)) {
+                        *table = changed;
+                    }
+                }
+                Some(_) => {}
+                None => table.revision = None,
+            }
+        }
+        for new in definitions.into_values().filter_map(|stored| Assignment::new(stored, Spec::of(stored)?)) {
+            let free = || self.reserved().filter(|id| !tables.contains_key(&id.0));
+            let sample = |id: &ResourceId| view.list(*id, None, None).next();
+            let own = free()
+                .find(|id| sample(id).is_some_and(|stored| new.spec.defines(&object::parse(&stored.body))));
+            let table = own.or_else(|| free().find(|id| sample(id).is_none()));
+            tables.extend(table.map(|id| (id.0, new)));
+        }
+    }
+}
+
+impl Assignment {
+    fn new(stored: &Stored, spec: Spec) -> Option<Self> {
+        let name = stored.name.to_string();
+        let primary = spec.versions.iter().find(|version| version.storage)?;
+        let storage = spec.serve(&name, primary);
+        let others = spec.versions.iter().filter(|version| version.served && !version.storage);
+        let versions = primary
+            .served
+            .then_some(storage)
+            .into_iter()
+            .chain(others.map(|version| spec.serve(&name, version)))
+            .collect();
+        Some(Self { name, revision: Some(stored.revision), spec, storage, versions })
+    }
+}
+
+/// The parts of a definition that the lab reads.
+#[derive(Deserialize, PartialEq)]
+struct Spec {
+    group: String,
+    names: Names,
+    scope: String,
+    versions: Vec<Version>,
+}
+
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Names {
+    kind: String,
+    plural: String,
+    singular: String,
+    #[serde(rename = "shortNames")]
+    short: Vec<String>,
+    categories: Vec<String>,
+}
+
+#[derive(Default, Deserialize, PartialEq)]
+#[serde(default)]
+struct Version {
+    name: String,
+    served: bool,
+    storage: bool,
+    subresources: Value,
+    /// The top-level fields, and whether each is an object.
+    #[serde(rename = "schema", deserialize_with = "top_level_fields")]
+    fields: Vec<(String, bool)>,
+}
+
+fn top_level_fields<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<(String, bool)>, D::Error> {
+    let schema = Value::deserialize(deserializer)?;
+    let properties = schema["openAPIV3Schema"]["properties"].as_object().into_iter().flatten();
+    Ok(properties.map(|(name, property)| (name.clone(), property["type"] == "object")).collect())
+}
+
+impl Spec {
+    fn of(stored: &Stored) -> Option<Self> {
+        serde_json::from_value(object::parse(&stored.body).get_mut("spec")?.take()).ok()
+    }
+
+    fn defines(&self, object: &Value) -> bool {
+        let group = object["apiVersion"].as_str().and_then(|text| text.split('/').next());
+        group == Some(self.group.as_str()) && object["kind"] == self.names.kind
+    }
+
+    fn serve(&self, definition: &str, version: &Version) -> &'static Served {
+        let leak = |text: &String| -> &'static str { text.clone().leak() };
+        let fields: Vec<_> =
+            version.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
+        let schema = schema::untyped(&self.group, &version.name, &self.names.kind, &fields);
+        let generic = Generic {
+            namespaced: self.scope == "Namespaced",
+            has_status: version.subresources.get("status").is_some(),
+        };
+        let info = ResourceInfo {
+            group: schema.group,
+            version: schema.version,
+            kind: schema.kind,
+            resource: leak(&self.names.plural),
+            singular: leak(&self.names.singular),
+            short_names: self.names.short.iter().map(leak).collect::<Vec<_>>().leak(),
+            categories: self.names.categories.iter().map(leak).collect::<Vec<_>>().leak(),
+            scope: if generic.namespaced { Scope::Namespaced } else { Scope::Cluster },
+            verbs: Verb::ALL,
+            subresources: if generic.has_status { &[Sub::STATUS] } else { &[] },
+            fields: &[],
+            table: table_of(""),
+            strategy: Arc::new(CustomResource { definition: definition.to_owned(), generic }),
+            view_of: None,
+            review: None,
+        };
+        Box::leak(Box::new(Served { info, schema }))
+    }
+}

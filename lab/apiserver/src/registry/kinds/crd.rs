@@ -1,0 +1,142 @@
+//! CustomResourceDefinition, and the rules of the custom resources that it defines.
+
+use serde_json::{Value, json};
+use service_api::errors::{self, FieldErrors};
+use service_api::{names, status};
+
+use super::fields::{default_fields, list, text};
+use super::generic::Generic;
+use crate::registry::Tx;
+use crate::registry::error::ApiError;
+use crate::registry::object;
+use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
+
+pub(crate) const GROUP: &str = "apiextensions.k8s.io";
+pub(crate) const RESOURCE: &str = "customresourcedefinitions";
+const GENERIC: Generic = Generic { namespaced: false, has_status: true };
+
+/// A definition is established as soon as it is stored.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Crd;
+
+impl Strategy for Crd {
+    fn default(&self, obj: &mut Value) {
+        let kind = text(obj, "/spec/names/kind");
+        let derived = [("singular", json!(kind.to_lowercase())), ("listKind", json!(format!("{kind}List")))];
+        default_fields(&mut obj["spec"]["names"], derived);
+    }
+
+    fn prepare_create(&self, obj: &mut Value) {
+        GENERIC.prepare_create(obj);
+        establish(obj);
+    }
+
+    fn validate_create(&self, obj: &Value) -> FieldErrors {
+        let mut faults = GENERIC.validate_create(obj);
+        check_spec(obj, &mut faults);
+        faults
+    }
+
+    fn begin_create(&self, obj: &mut Value, _tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+        let name = text(obj, "/metadata/name");
+        let admitted =
+            ctx.registry.custom.admit(name, text(obj, "/spec/group"), text(obj, "/spec/names/kind"));
+        admitted.map_err(|why| status::forbidden(GROUP, RESOURCE, name, &why).into())
+    }
+
+    fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
+        GENERIC.prepare_update(new, old, sub);
+        establish(new);
+    }
+
+    fn validate_update(&self, new: &Value, old: &Value, sub: Subresource) -> FieldErrors {
+        let mut faults = GENERIC.validate_update(new, old, sub);
+        check_spec(new, &mut faults);
+        for (field, pointer) in [("spec.scope", "/spec/scope"), ("spec.names.kind", "/spec/names/kind")] {
+            if text(new, pointer) != text(old, pointer) {
+                faults.push(errors::invalid(field, text(new, pointer), "field is immutable"));
+            }
+        }
+        faults
+    }
+
+    /// Deletes the custom resources too. Their finalizers are ignored, since no operator runs in the lab.
+    fn after_delete(&self, old: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+        let Some(id) = ctx.registry.custom.id(text(old, "/spec/group"), text(old, "/spec/names/plural"))
+        else {
+            return Ok(());
+        };
+        for stored in tx.list(id, None) {
+            tx.delete(id, &stored.namespace, &stored.name, object::parse(&stored.body))?;
+        }
+        Ok(())
+    }
+}
+
+fn storage_versions(crd: &Value) -> Vec<&Value> {
+    list(crd, "/spec/versions")
+        .iter()
+        .filter(|version| version["storage"] == true)
+        .map(|version| &version["name"])
+        .collect()
+}
+
+fn establish(crd: &mut Value) {
+    let since = text(crd, "/metadata/creationTimestamp");
+    let conditions = [("NamesAccepted", "NoConflicts"), ("Established", "InitialNamesAccepted")]
+        .map(|(name, reason)| json!({"type": name, "status": "True", "reason": reason, "lastTransitionTime": since}));
+    crd["status"] = json!({"acceptedNames": crd["spec"]["names"], "conditions": conditions, "storedVersions": storage_versions(crd)});
+}
+
+/// Checks the fields that routing and discovery use.
+fn check_spec(crd: &Value, faults: &mut FieldErrors) {
+    let [name, group, plural, kind, scope] =
+        ["/metadata/name", "/spec/group", "/spec/names/plural", "/spec/names/kind", "/spec/scope"]
+            .map(|field| text(crd, field));
+    if name != format!("{plural}.{group}") {
+        faults.push(errors::invalid("metadata.name", name, r#"must be spec.names.plural+"."+spec.group"#));
+    }
+    if !group.contains('.') {
+        faults.push(errors::invalid("spec.group", group, "should be a domain with at least one dot"));
+    }
+    if !matches!(scope, "Cluster" | "Namespaced") {
+        faults.push(errors::not_supported("spec.scope", scope, &["Cluster", "Namespaced"]));
+    }
+    if storage_versions(crd).len() != 1 {
+        faults.push(errors::required(
+            "spec.versions",
+            "must have exactly one version marked as storage version",
+        ));
+    }
+    let mut label = |field: &str, value: &str| {
+        faults.extend(names::dns_label(value).into_iter().map(|why| errors::invalid(field, value, why)));
+    };
+    label("spec.names.plural", plural);
+    label("spec.names.kind", &kind.to_ascii_lowercase());
+    for (index, version) in list(crd, "/spec/versions").iter().enumerate() {
+        label(&format!("spec.versions[{index}].name"), text(version, "/name"));
+    }
+}
+
+/// The generic rules, as long as the definition exists.
+#[derive(Clone, Debug)]
+pub(crate) struct CustomResource {
+    pub(crate) definition: String,
+    pub(crate) generic: Generic,
+}
+
+impl Strategy for CustomResource {
+    fn check_create(&self, obj: &mut Value) -> Findings {
+        self.generic.check_create(obj)
+    }
+
+    fn check_update(&self, new: &mut Value, old: &Value, sub: Subresource) -> Findings {
+        self.generic.check_update(new, old, sub)
+    }
+
+    /// The definition may have been deleted since the request was routed.
+    fn begin_create(&self, _obj: &mut Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
+        let definition = ctx.registry.id(GROUP, RESOURCE).and_then(|id| tx.get(id, "", &self.definition));
+        definition.map(|_| ()).ok_or_else(|| status::no_such_resource().into())
+    }
+}

@@ -1,0 +1,45 @@
+//! A Job: pods that run to completion, so that Helm hooks and `kubectl wait` finish.
+
+use serde_json::{Value, json};
+
+use super::{BURST, Plan, count, new_pod};
+use crate::workloads::replicas::{is_active, restarts};
+
+/// Makes a simulated pod succeed after a while. The annotation `fail` takes precedence.
+const COMPLETE: &str = "lab.service-controller-manager.io/complete";
+
+pub(in crate::workloads) fn plan<'a>(job: &Value, pods: &'a [Value], now: &str) -> Plan<'a> {
+    let (spec, before) = (&job["spec"], &job["status"]);
+    let active: Vec<&Value> = pods.iter().filter(|pod| is_active(pod)).collect();
+    if matches!(before["conditions"][0]["type"].as_str(), Some("Complete" | "Failed")) {
+        return Plan { delete: active, status: before.clone(), ..Plan::default() };
+    }
+    let [succeeded, failed] = ["Succeeded", "Failed"]
+        .map(|phase| pods.iter().filter(|pod| pod["status"]["phase"] == phase).count());
+    let retries: usize = active.iter().filter_map(|pod| usize::try_from(restarts(pod)).ok()).sum();
+    let remaining = match spec.get("completions") {
+        Some(completions) => count(completions).saturating_sub(succeeded),
+        // A work queue is done when any pod succeeds.
+        None if succeeded > 0 => active.len(),
+        None => usize::MAX,
+    };
+    let mut status = json!({"startTime": before["startTime"].as_str().unwrap_or(now), "succeeded": succeeded, "failed": failed});
+    let condition = |name: &str, reason: &str| json!([{"type": name, "status": "True", "reason": reason, "lastProbeTime": now, "lastTransitionTime": now}]);
+    let mut wanted = 0;
+    if failed + retries > count(&spec["backoffLimit"]) {
+        status["conditions"] = condition("Failed", "BackoffLimitExceeded");
+    } else if remaining == 0 {
+        status["conditions"] = condition("Complete", "CompletionsReached");
+        status["completionTime"] = json!(now);
+    } else if spec["suspend"] != true {
+        wanted = remaining.min(count(&spec["parallelism"])).min(BURST);
+    }
+    status["active"] = json!(active.len().min(wanted));
+    let mut pod = new_pod(job, "Job");
+    let runs_for = &mut pod["metadata"]["annotations"][COMPLETE];
+    if runs_for.is_null() {
+        *runs_for = json!("1s");
+    }
+    let create = vec![pod; wanted.saturating_sub(active.len())];
+    Plan { claims: Vec::new(), create, delete: active.into_iter().skip(wanted).collect(), status }
+}
