@@ -108,7 +108,7 @@ pub fn pair(out: &mut impl fmt::Write, key: &str, value: &str) -> fmt::Result {
 
 /// Writes a value, in quotes if it needs them.
 pub fn quoted(out: &mut impl fmt::Write, value: &str) -> fmt::Result {
-    let plain = |c: char| c > ' ' && !c.is_whitespace() && !matches!(c, '"' | '=' | '\\' | '\u{7f}');
+    let plain = |c: char| !c.is_control() && !c.is_whitespace() && !matches!(c, '"' | '=' | '\\' | '\u{7f}');
     if !value.is_empty() && value.chars().all(plain) {
         return out.write_str(value);
     }
@@ -119,7 +119,7 @@ pub fn quoted(out: &mut impl fmt::Write, value: &str) -> fmt::Result {
             '\n' => out.write_str("\\n")?,
             '\r' => out.write_str("\\r")?,
             '\t' => out.write_str("\\t")?,
-            c if c < ' ' || c == '\u{7f}' => write!(out, "\\u{:04x}", u32::from(c))?,
+            c if c.is_control() => write!(out, "\\u{:04x}", u32::from(c))?,
             c => out.write_char(c)?,
         }
     }

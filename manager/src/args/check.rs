@@ -8,7 +8,7 @@ use service_api::labels::Selector;
 use service_controllers::check::CheckReport;
 use service_controllers::explain::report::Severity;
 
-use super::{ColorMode, ExplainFormat, LoggingArgs, PlaceArgs, selector};
+use super::{ColorMode, ExplainFormat, LinesFormat, LoggingArgs, OutputFormat, PlaceArgs, output, selector};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
@@ -114,6 +114,7 @@ pub(crate) struct AddedFlags {
     pub(crate) simulate: SimulateFlags,
     /// `--context` of `run` and `webhook`.
     pub(crate) context: Option<String>,
+    pub(crate) output: Option<ExplainFormat>,
 }
 
 impl AddedFlags {
@@ -122,6 +123,9 @@ impl AddedFlags {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
             "run" | "webhook" => subcommand.arg(super::place::context_flag()),
+            "diff" => output::add_flag(subcommand),
+            "logs" => output::add_yaml::<LinesFormat>(subcommand),
+            "ranges" => output::add_yaml::<OutputFormat>(subcommand),
             _ => subcommand,
         }
     }
@@ -134,6 +138,7 @@ impl AddedFlags {
             Some(("run" | "webhook", matches)) => {
                 flags.context = matches.get_one::<String>("context").cloned()
             }
+            Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
             _ => {}
         }
         Ok(flags)

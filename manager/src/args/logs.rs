@@ -10,35 +10,35 @@ use crate::logs::ObjectName;
 /// Arguments of `logs`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct LogsArgs {
-    /// Files with the log of `run` or `lab`, in any of its forms; `-` is the standard input.
+    /// Logs of `run` or `lab`, in any log format and optionally gzipped; `-` is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
-    /// Only lines about this object: the Service, a slice of it, or the pod that called for the reconcile; the name alone for
-    /// what is in no namespace.
+    /// Show only lines about this Service, EndpointSlice or pod, such as `shop/web` or `svc/web`. Use the name alone
+    /// for a cluster-scoped object.
     #[arg(long, env = "SCM_OBJECT", value_name = "[NAMESPACE/]NAME")]
     pub object: Option<ObjectName>,
-    /// Only lines about Services with these labels, and about pods with them: the API server is asked for their names.
+    /// Show only lines about Services and pods that match this label selector. Queries the API server.
     #[arg(short = 'l', long, env = "SCM_SELECTOR", value_name = "SELECTOR", value_parser = spelt, conflicts_with = "object")]
     pub selector: Option<String>,
-    /// The namespace of an object without one, and of what is selected; alone only lines about objects in it.
+    /// Show only lines about objects in this namespace.
     #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE")]
     pub namespace: Option<String>,
     /// The API server, for labels.
     #[command(flatten)]
     pub place: PlaceArgs,
-    /// Only lines of this controller.
+    /// Show only lines from this controller; the suffix `-controller` is optional.
     #[arg(long, env = "SCM_CONTROLLER", value_name = "NAME")]
     pub controller: Option<String>,
-    /// Only lines that are not older than this.
+    /// Show only lines newer than this duration.
     #[arg(long, env = "SCM_SINCE", value_name = "DURATION")]
     pub since: Option<GoDuration>,
-    /// Only lines as grave as this, or more.
+    /// Show only lines of this severity or higher.
     #[arg(long, env = "SCM_LEVEL", value_name = "LEVEL")]
     pub level: Option<LineLevel>,
-    /// Only lines of the reconcile with this number, as in the annotation of an Event or the number of a trace.
+    /// Show only lines with this reconcile ID, taken from an Event's annotation or a trace.
     #[arg(long, env = "SCM_ID", value_name = "ID")]
     pub id: Option<String>,
-    /// How lines are shown.
+    /// Output format.
     #[arg(long, short, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
     pub output: LinesFormat,
 }
@@ -46,26 +46,26 @@ pub struct LogsArgs {
 /// How grave a line is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LineLevel {
-    /// An object is passed over.
+    /// Errors only.
     Error,
-    /// Something does not work.
+    /// Also warnings.
     Warn,
-    /// Something changed.
+    /// Also changes.
     Info,
-    /// What led to that.
+    /// Also the steps that led to changes.
     Debug,
-    /// All.
+    /// Everything.
     Trace,
 }
 
 /// How lines are shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LinesFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Pairs of names and values.
+    /// `key=value` pairs.
     Logfmt,
 }
 

@@ -7,6 +7,7 @@ mod examples;
 mod explain;
 mod lab;
 mod logs;
+mod output;
 mod place;
 mod program;
 pub(crate) mod proxy;

@@ -3,13 +3,14 @@
 //! Owns the streams: a line at a time, so that a stream is shown as it comes and a file of any size takes little memory.
 
 use std::{
-    fs::File,
+    collections::BTreeSet,
     io::{self, BufRead, BufReader, BufWriter, IsTerminal as _, Read, Write},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 use jiff::Timestamp;
 use serde::Deserialize;
+use service_client::source::{open_text, printable};
 use service_controllers::explain::Kind;
 use tracing::Level;
 
@@ -27,6 +28,11 @@ use crate::{
 
 /// A longer line is none of the log's, and is taken in pieces.
 const LONGEST: u64 = 1 << 20;
+/// Controllers named in a hint.
+const HINTED_CONTROLLERS: usize = 20;
+/// What may precede the name in `--object`, as in kubectl.
+const KINDS: [&str; 10] =
+    ["svc", "service", "services", "po", "pod", "pods", "ep", "endpoints", "endpointslice", "endpointslices"];
 
 /// A log that cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +46,7 @@ pub struct ReadError {
 #[derive(Debug, thiserror::Error)]
 pub enum SelectError {
     /// Nothing has them.
-    #[error("no Service and no Pod in namespace {namespace} has labels that -l {selector} selects")]
+    #[error("no Services or pods in namespace {namespace} match the selector {selector}")]
     None {
         /// Where.
         namespace: String,
@@ -48,7 +54,7 @@ pub enum SelectError {
         selector: String,
     },
     /// It is not allowed to look.
-    #[error("cannot list {kind} for their labels: {why}")]
+    #[error("cannot list {kind} to resolve --selector: {why}")]
     Refused {
         /// What.
         kind: &'static str,
@@ -61,16 +67,18 @@ pub enum SelectError {
 }
 
 /// What became of the lines.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Default)]
 struct Counts {
     read: u64,
     shown: u64,
     unreadable: u64,
+    /// The controllers seen, for a hint if nothing matches.
+    controllers: BTreeSet<String>,
 }
 
 /// Shows the lines that are asked for.
 #[allow(clippy::print_stderr)]
-pub(super) async fn run(args: &LogsArgs) -> Result<(), CommandError> {
+pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError> {
     let (namespace, objects) = match &args.selector {
         Some(_) => {
             let (namespace, objects) = selected(args).await?;
@@ -79,12 +87,14 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), CommandError> {
         None => (args.namespace.clone(), named(args)),
     };
     let (selection, form) = (selection(args, namespace, objects, Timestamp::now()), form(args.output));
+    // A JSON object is a YAML document.
+    let prefix = if yaml { "--- " } else { "" };
     let mut out = BufWriter::new(io::stdout().lock());
     let (mut counts, progress) = (Counts::default(), Progress::new("lines read"));
     for file in &args.files {
         let failed = |source| ReadError { file: file.clone(), source };
-        let mut input = BufReader::with_capacity(1 << 16, open(file).map_err(failed)?);
-        match show(&mut input, &mut out, &selection, form, &mut counts, &progress) {
+        let mut input = BufReader::with_capacity(1 << 16, open_text(file).map_err(failed)?);
+        match show(&mut input, &mut out, &selection, (form, prefix), &mut counts, &progress) {
             Ok(()) => {}
             Err(Ended::Reading(source)) => return Err(failed(source).into()),
             // Whoever reads has enough.
@@ -94,9 +104,19 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), CommandError> {
     }
     drop(progress);
     if counts.unreadable > 0 {
-        let then =
-            if selection.is_about_something() { "they are left out" } else { "they are shown as they are" };
-        eprintln!("{} of {} lines are none of this log's; {then}", counts.unreadable, counts.read);
+        let action = if selection.is_about_something() { "skipped" } else { "passed through" };
+        let noun = if counts.unreadable == 1 { "line" } else { "lines" };
+        eprintln!("note: {action} {} unrecognized {noun} of {}", counts.unreadable, counts.read);
+    }
+    if counts.shown == 0 {
+        let hint = if args.controller.is_some() && !counts.controllers.is_empty() {
+            format!("; controllers in this log: {}", Vec::from_iter(counts.controllers).join(", "))
+        } else if args.object.is_some() && args.namespace.is_none() {
+            "; name a namespaced object as NAMESPACE/NAME, or add -n".to_owned()
+        } else {
+            String::new()
+        };
+        eprintln!("note: no lines matched ({} read){}", counts.read, printable(&hint));
     }
     Ok(())
 }
@@ -105,7 +125,11 @@ pub(super) async fn run(args: &LogsArgs) -> Result<(), CommandError> {
 fn named(args: &LogsArgs) -> Option<ObjectNames> {
     let mut object = args.object.clone()?;
     object.namespace = object.namespace.or_else(|| args.namespace.clone());
-    Some([object].into_iter().collect())
+    // `svc/web` may also be an object in the namespace `svc`, so both readings match.
+    let is_kind = object.namespace.as_deref().is_some_and(|prefix| KINDS.contains(&prefix));
+    let namespace = Some(args.namespace.as_deref().unwrap_or("default").to_owned());
+    let by_kind = is_kind.then(|| ObjectName { namespace, name: object.name.clone() });
+    Some(by_kind.into_iter().chain([object]).collect())
 }
 
 /// The namespace, and the Services and pods in it that labels select, by the API server.
@@ -168,10 +192,6 @@ fn form(output: LinesFormat) -> Form {
     }
 }
 
-fn open(file: &Path) -> io::Result<Box<dyn Read>> {
-    if file == Path::new("-") { Ok(Box::new(io::stdin())) } else { Ok(Box::new(File::open(file)?)) }
-}
-
 /// Which side ended it.
 enum Ended {
     Reading(io::Error),
@@ -182,7 +202,7 @@ fn show<R: Read>(
     input: &mut BufReader<R>,
     out: &mut impl Write,
     selection: &Selection,
-    form: Form,
+    (form, prefix): (Form, &str),
     counts: &mut Counts,
     progress: &Progress,
 ) -> Result<(), Ended> {
@@ -200,9 +220,10 @@ fn show<R: Read>(
         counts.read += 1;
         progress.set(counts.read);
         let line = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
+        let line = line.strip_suffix(b"\r").unwrap_or(line);
         if let Some(shown) = shown(line, selection, form, counts) {
             counts.shown += 1;
-            out.write_all(&shown).map_err(Ended::Writing)?;
+            out.write_all(prefix.as_bytes()).and_then(|()| out.write_all(&shown)).map_err(Ended::Writing)?;
         }
     }
 }
@@ -213,5 +234,8 @@ fn shown(bytes: &[u8], selection: &Selection, form: Form, counts: &mut Counts) -
         counts.unreadable += 1;
         return (!selection.is_about_something()).then(|| unreadable(bytes, form));
     };
+    if counts.shown == 0 && counts.controllers.len() < HINTED_CONTROLLERS {
+        counts.controllers.extend(line.field("controller").map(str::to_owned));
+    }
     selection.takes(&line).then(|| render(&line, form).into_bytes())
 }

@@ -29,7 +29,7 @@ use service_page::Reconciles;
 use crate::otlp::TracingError;
 use crate::{
     admin::{BindError, CertificateError},
-    args::{AddedFlags, Command, LabError, LeaseError},
+    args::{AddedFlags, Command, ExplainFormat, LabError, LeaseError},
     cluster::ClusterError,
     objects::dump::DumpError,
     trace::{self, TraceError},
@@ -157,7 +157,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
         }
         Command::Diff(args) => {
             trace::start(&args.logging, true, None)?;
-            shadow::diff(args).await
+            shadow::diff(args, flags.output.unwrap_or(ExplainFormat::Text)).await
         }
         Command::Explain(args) => {
             trace::start(&args.logging, true, None)?;
@@ -169,9 +169,9 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
         }
         Command::Ranges(args) => {
             trace::start(&args.logging, true, None)?;
-            ranges::run(args).await
+            ranges::run(args, flags.output).await
         }
-        Command::Logs(args) => logs::run(&args).await,
+        Command::Logs(args) => logs::run(&args, flags.output == Some(ExplainFormat::Yaml)).await,
         Command::Completion(args) => shell::completion(args),
         Command::Man(args) => shell::man(&args),
     }

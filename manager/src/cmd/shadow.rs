@@ -13,8 +13,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::{CommandError, controllers};
 use crate::{
-    args::DiffArgs,
+    args::{DiffArgs, ExplainFormat},
     cluster::{self, Watched},
+    output::{printed, to_stdout},
     progress::Progress,
     shadow::{Differences, OVER, Withheld, describe},
     shutdown,
@@ -94,7 +95,7 @@ async fn observe(differences: &Differences, client: &Client, grace: Duration) {
 }
 
 /// Prints what the controllers would write to a cluster; with anything to print that is an error.
-pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
+pub(super) async fn diff(args: DiffArgs, format: ExplainFormat) -> Result<(), CommandError> {
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     let watched =
@@ -149,14 +150,19 @@ pub(super) async fn diff(args: DiffArgs) -> Result<(), CommandError> {
         std::panic::resume_unwind(error.into_panic());
     }
     let progress = Progress::new("differences described");
-    let mut told = Vec::with_capacity(lasting.len());
+    let (mut text, mut described) = (String::new(), Vec::new());
     for write in &lasting {
-        told.push(in_words(&client, write).await);
+        let description = in_words(&client, write).await;
+        text.extend(
+            description.lines().map(|line| service_client::source::printable(line).into_owned() + "\n"),
+        );
+        described.push(serde_json::json!({
+            "method": write.method.as_str(), "path": write.path, "body": write.body, "description": description,
+        }));
         progress.add(1);
     }
     drop(progress);
-    for difference in told {
-        println!("{difference}");
-    }
+    let report = serde_json::json!({"differences": described});
+    to_stdout(&printed(format, &report, || text)).map_err(CommandError::Output)?;
     if lasting.is_empty() { Ok(()) } else { Err(CommandError::Differences(lasting.len())) }
 }

@@ -7,12 +7,7 @@ pub(crate) use service_client::source::{DumpError, Summary};
 
 use crate::progress::Progress;
 
-/// Passes every object to `sink`; `-` is standard input.
-pub(crate) fn read(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<(), DumpError> {
-    read_all(paths, sink).map(drop)
-}
-
-/// Like [`read`], and returns what the input covered.
+/// Passes every object to `sink`, and returns what the input covered; `-` is standard input.
 pub(crate) fn read_all(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
     let progress = Progress::new("objects read");
     let summary = source::read(paths, &mut |item| {

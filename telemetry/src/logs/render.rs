@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
+use service_client::source::printable;
 use tracing::Level;
 
 use super::Line;
@@ -38,7 +39,16 @@ pub fn render(line: &Line, form: Form) -> String {
 pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
     let said = String::from_utf8_lossy(bytes);
     match form {
-        Form::Text { .. } => [bytes, b"\n"].concat(),
+        Form::Text { .. } => {
+            let mut out = Vec::new();
+            for chunk in bytes.utf8_chunks() {
+                // Tabs indent stack traces.
+                out.extend(chunk.valid().split('\t').map(printable).collect::<Vec<_>>().join("\t").bytes());
+                out.extend(chunk.invalid());
+            }
+            out.push(b'\n');
+            out
+        }
         Form::Json => format!("{}\n", Value::from_iter([("unreadable", said.into_owned())])).into_bytes(),
         Form::Logfmt => {
             let mut out = String::from("unreadable=");
@@ -86,20 +96,21 @@ fn text(line: &Line, colours: bool) -> String {
     let time = line.time.strftime("%Y-%m-%dT%H:%M:%S.%3fZ").to_string();
     let mut out = format!("{} {level} ", paint(&time, "2"));
     if let Some(object) = line.object() {
-        out.push_str(&paint(&object, "1"));
+        out.push_str(&paint(&printable(&object), "1"));
         out.push(' ');
     }
-    out.push_str(&line.message);
+    let mut message = line.message.clone();
     if let Some(decision) = line.field("decision").filter(|_| line.field("writes").is_some()) {
-        let _ = write!(out, ": {decision}");
+        let _ = write!(message, ": {decision}");
     }
     for (name, value) in line.fields.iter().filter(|(name, _)| !PLACED.contains(&name.as_str())) {
-        let _ = logfmt::pair(&mut out, name, value);
+        let _ = logfmt::pair(&mut message, name, value);
     }
+    out.push_str(&printable(&message));
     out.push('\n');
     let behind = behind(line);
     if !behind.is_empty() {
-        let _ = writeln!(out, "{:26}{}", "", paint(&behind, "2"));
+        let _ = writeln!(out, "{:26}{}", "", paint(&printable(&behind), "2"));
     }
     out
 }

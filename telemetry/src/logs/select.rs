@@ -20,7 +20,7 @@ pub struct ObjectName {
 
 /// A text that names no object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("it must be NAMESPACE/NAME, or NAME for an object of the cluster such as a ServiceCIDR")]
+#[error("expected NAMESPACE/NAME, KIND/NAME or NAME")]
 pub struct ObjectNameError;
 
 impl FromStr for ObjectName {
@@ -69,6 +69,11 @@ fn namespaced(line: &Line) -> impl Iterator<Item = &str> {
     let written = line.field("slices").into_iter().flat_map(|slices| slices.split([',', ' ']));
     let called = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
     written.chain(called).chain(line.field("service")).chain(asked_of(line))
+}
+
+/// A controller's name as the web UI shows it.
+fn short_name(controller: &str) -> &str {
+    controller.strip_suffix("-controller").unwrap_or(controller)
 }
 
 /// Objects by their names.
@@ -127,7 +132,7 @@ impl Selection {
         self.since.is_none_or(|since| line.time >= since)
             // The graver one is the lesser one.
             && self.level.is_none_or(|level| line.level <= level)
-            && is(&self.controller, "controller")
+            && self.controller.as_deref().is_none_or(|wanted| line.field("controller").map(short_name) == Some(short_name(wanted)))
             && is(&self.id, "id")
             && is(&self.namespace, "namespace")
             && self.objects.as_ref().is_none_or(|objects| objects.are_in(line))

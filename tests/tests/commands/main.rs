@@ -4,5 +4,6 @@
 
 mod check;
 mod explain;
+mod input;
 mod ranges;
 mod simulate;

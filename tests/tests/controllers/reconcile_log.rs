@@ -128,10 +128,10 @@ async fn logs_shows_what_happened_to_an_object() {
     assert!(shown.contains("because: pod web-1 not ready; endpointslice-controller; hello-"), "{shown}");
     assert!(!shown.contains(&other), "{shown}");
     assert!(!shown.contains("panicked"), "it is about no object: {shown}");
-    assert!(said.contains("1 of ") && said.contains("left out"), "{said}");
+    assert!(said.contains("skipped 1 unrecognized line"), "{said}");
     let (shown, said) = logs(&log, &["--since", "1h"]);
     assert!(shown.ends_with("thread 'main' panicked: no line\n"), "nothing is lost: {shown}");
-    assert!(said.contains("1 of ") && said.contains("shown as they are"), "{said}");
+    assert!(said.contains("passed through 1 unrecognized line"), "{said}");
     let (shown, _) = logs(&log, &["--object", &here("web-1"), "-o", "json"]);
     let shown: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(shown.iter().any(|line| line["fields"]["trigger"] == "pod web-1 not ready"), "{shown:?}");

@@ -44,8 +44,9 @@ async fn a_difference_that_lasts_is_told_and_nothing_is_written() {
     assert!(writes.is_empty(), "{writes:?}");
     assert!(!beside.output().contains("overloaded"), "{}", beside.output());
 
-    let (code, said) = diff(&beside.server, &["-n", namespace]).await;
+    let (code, said) = diff(&beside.server, &["-n", namespace, "-o", "json"]).await;
     assert_eq!(code, Some(1), "{said}");
+    assert_eq!(serde_json::from_str::<Value>(&said).unwrap()["differences"][0]["method"], "POST");
     assert!(said.contains(&format!("would create /apis/discovery.k8s.io/v1/namespaces/{slices}")), "{said}");
     let (code, said) = diff(&beside.server, &["-n", "other"]).await;
     assert_eq!((code, said.as_str()), (Some(0), ""), "in another namespace there is nothing");

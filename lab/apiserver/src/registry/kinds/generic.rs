@@ -54,7 +54,7 @@ impl Strategy for Generic {
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {
-        let fields = [&*new, old].into_iter().filter_map(Value::as_object).flat_map(|object| object.keys());
+        let fields = [&*new, old].into_iter().filter_map(Value::as_object).flat_map(serde_json::Map::keys);
         let changed: Vec<String> = fields
             .filter(|field| match field.as_str() {
                 "apiVersion" | "metadata" => false,

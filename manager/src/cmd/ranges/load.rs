@@ -1,0 +1,134 @@
+//! The objects of a report, from files or from an API server, and which kinds are unknown.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
+use kube::{Client, Resource};
+use service_allocators::ranges::Objects;
+use service_api::crds::{self, NodePortRange, ServicePool};
+use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch};
+
+use crate::objects::dump;
+use crate::progress::Progress;
+
+/// Why the objects of a cluster cannot be listed.
+#[derive(Debug, thiserror::Error)]
+pub enum ListError {
+    /// A request failed.
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    /// Access to a required kind was denied, with the server's message.
+    #[error("{0}")]
+    Denied(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Input {
+    pub(super) objects: Objects,
+    pub(super) namespaces: Vec<Namespace>,
+    /// False if the input says nothing about Services, as opposed to having none.
+    pub(super) knows_services: bool,
+    pub(super) notes: Vec<String>,
+}
+
+pub(super) fn from_files(paths: &[PathBuf]) -> Result<Input, DumpError> {
+    let mut input = Input::default();
+    let summary = dump::read_all(paths, &mut |item| input.add(item))?;
+    Ok(input.finish(|group, kind| summary.has(group, kind)))
+}
+
+pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
+    let (mut input, mut listed, progress) = (Input::default(), Vec::new(), Progress::new("objects listed"));
+    for (kind, query) in [
+        ("Service", Query::all::<Service>()),
+        ("ServiceCIDR", Query::all::<ServiceCIDR>()),
+        ("IPAddress", Query::all::<IPAddress>()),
+        ("Node", Query::all::<Node>()),
+        ("NodePortRange", Query::all::<NodePortRange>()),
+        ("ServicePool", Query::all::<ServicePool>()),
+        ("Namespace", Query::all::<Namespace>()),
+    ] {
+        if kind == "Namespace" && input.objects.pools.is_empty() {
+            continue;
+        }
+        let mut sink = |item: Item<'_>| {
+            progress.add(1);
+            input.add(item)
+        };
+        match fetch(client, &query, &mut sink).await? {
+            Fetched::Whole => listed.push(kind),
+            Fetched::NotFound => {}
+            // These only add checks.
+            Fetched::Refused(message) if matches!(kind, "Node" | "Namespace") => input.notes.push(message),
+            Fetched::Refused(message) => return Err(ListError::Denied(message)),
+        }
+    }
+    Ok(input.finish(|_, kind| listed.contains(&kind)))
+}
+
+impl Input {
+    fn add(&mut self, item: Item<'_>) -> Result<(), serde_json::Error> {
+        use serde_json::from_slice;
+        let objects = &mut self.objects;
+        match (item.group, item.kind) {
+            ("", "Service") => objects.services.push(from_slice(item.json)?),
+            ("", "Node") => objects.nodes.push(from_slice(item.json)?),
+            ("", "Namespace") => self.namespaces.push(from_slice(item.json)?),
+            ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
+            ("networking.k8s.io", "IPAddress") => {
+                objects.addresses.get_or_insert_default().push(from_slice(item.json)?)
+            }
+            (crds::GROUP, "NodePortRange") => objects.port_ranges.push(from_slice(item.json)?),
+            (crds::GROUP, "ServicePool") => objects.pools.push(from_slice(item.json)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Gives Services without a namespace this one, and keeps only the last copy of each object.
+    pub(super) fn normalize(&mut self, namespace: &str) {
+        let objects = &mut self.objects;
+        for service in &mut objects.services {
+            service.metadata.namespace.get_or_insert_with(|| namespace.to_owned());
+        }
+        keep_last(&mut objects.services);
+        keep_last(&mut objects.nodes);
+        keep_last(&mut objects.cidrs);
+        keep_last(&mut objects.port_ranges);
+        keep_last(&mut objects.pools);
+    }
+
+    fn finish(mut self, covers: impl Fn(&str, &str) -> bool) -> Self {
+        if covers("networking.k8s.io", "IPAddress") {
+            self.objects.addresses.get_or_insert_default();
+        }
+        self.knows_services = covers("", "Service");
+        if !self.knows_services {
+            self.notes.push("the input has no Services: what they use is unknown".to_owned());
+        }
+        if !self.objects.pools.is_empty() && !covers("", "Namespace") {
+            self.notes.push("no Namespaces found: pools that select namespaces are not checked".to_owned());
+        }
+        let specs = self.objects.services.iter().filter_map(|service| service.spec.as_ref());
+        let addresses =
+            specs.filter_map(|spec| spec.cluster_ip.as_deref()).filter(|ip| !matches!(*ip, "" | "None"));
+        let unreadable = addresses.filter(|ip| ip.parse::<std::net::IpAddr>().is_err()).count();
+        if unreadable > 0 {
+            self.knows_services = false;
+            self.notes.push(format!(
+                "cluster IPs are redacted or invalid ({unreadable} found): what Services use is unknown"
+            ));
+        }
+        self
+    }
+}
+
+fn keep_last<K: Resource>(objects: &mut Vec<K>) {
+    let keyed = objects
+        .drain(..)
+        .map(|object| ((object.meta().namespace.clone(), object.meta().name.clone()), object));
+    let unique: BTreeMap<_, _> = keyed.collect();
+    objects.extend(unique.into_values());
+}

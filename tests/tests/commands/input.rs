@@ -1,0 +1,124 @@
+//! The commands on incomplete, unusual and hostile files.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use service_tests::person::has;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const CIDR: &str = "--- {apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, metadata: {name: main}, spec: {cidrs: [10.96.0.0/24]}}\n";
+const WEB: &str = "---
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: shop}
+spec: {type: NodePort, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ports: [{port: 80, nodePort: 31150, protocol: TCP}]}
+";
+
+/// Runs a command line that ends with a file, within 1 GB of data. Returns success, standard output and standard error.
+fn run(line: &str, content: impl AsRef<[u8]>) -> (bool, String, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, content).unwrap();
+    let capped = ["-c", "ulimit -d 1000000; exec \"$@\"", "sh", BINARY];
+    let output = Command::new("sh").args(capped).args(line.split(' ')).arg(file.path()).output().unwrap();
+    (
+        output.status.success(),
+        String::from_utf8(output.stdout).unwrap(),
+        String::from_utf8(output.stderr).unwrap(),
+    )
+}
+
+fn ok(line: &str, content: impl AsRef<[u8]>) -> String {
+    let (success, out, err) = run(line, content);
+    assert!(success, "{line}: {err}");
+    out
+}
+
+#[test]
+fn bad_input_is_rejected_in_one_line_under_a_memory_cap() {
+    let aliases = format!("{WEB}a: &a {}\nb: [{}]\n", "x".repeat(100_000), "*a,".repeat(20_000));
+    let nested = format!("{WEB}a:\n{}1\n", "- ".repeat(50_000));
+    for command in ["explain svc shop/web --dump", "simulate -f", "ranges -f"] {
+        for (content, cause) in
+            [(aliases.as_str(), "aliases expand"), (&nested, "nesting"), ("", "no Kubernetes objects")]
+        {
+            let (success, _, err) = run(command, content);
+            assert!(!success && err.lines().count() == 1 && err.contains(cause), "{command}: {err}");
+        }
+    }
+}
+
+#[test]
+fn ranges_prints_usage_blockers_and_the_effect_of_another_range() {
+    let expected = "\
+SERVICECIDR  CIDR          STATE  LOWER USED  UPPER USED
+main         10.96.0.0/24  Ready  1/16        0/238
+
+NODEPORTRANGE  PORTS        ROLE     LOWER USED  UPPER USED
+kubernetes     30000-32767  Dynamic  0/86        1/2682
+
+ServiceCIDR main (10.96.0.0/24) cannot be removed: it is used by shop/web (10.96.0.9).
+NodePortRange kubernetes (30000-32767) cannot be removed: it is used by shop/web (31150).
+With 10.100.0.0/16: 0/256 of the lower band and 0/65278 of the upper band are used.
+With 10.100.0.0/16: 1 would be out of range: shop/web (10.96.0.9).
+";
+    for copies in [1, 2] {
+        has(&ok("ranges --if-cidr 10.100.0.0/16 -f", [CIDR, WEB].concat().repeat(copies)), &[expected]);
+    }
+    has(&ok("ranges -o yaml --filename", CIDR), &["serviceCIDRs:\n"]);
+    has(&ok("ranges -f", CIDR.replace("main", r#""\e[31m""#)), &["\\u{1b}[31m"]);
+}
+
+#[test]
+fn ranges_draws_no_conclusion_from_missing_data() {
+    for services in [String::new(), WEB.replace("10.96.0.9", "'***HIDDEN***'")] {
+        let text = ok("ranges --if-cidr 10.200.0.0/16 -f", [CIDR, &services].concat());
+        has(&text, &["?/238", "the effect on Services is unknown"]);
+    }
+    let report: Value = serde_json::from_str(&ok("ranges -o json -f", WEB)).unwrap();
+    assert_eq!(
+        (&report["outside"]["count"], &report["unknown"]),
+        (&json!(0), &json!(["IPAddress", "ServiceCIDR"]))
+    );
+}
+
+#[test]
+fn ranges_keeps_the_server_range_next_to_an_excluded_one_and_names_violations() {
+    let report = |first: u16| -> Value {
+        let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
+            "metadata": {"name": "x"}, "spec": {"firstPort": first, "lastPort": first + 99, "role": "Excluded"}});
+        serde_json::from_str(&ok("ranges -o json -f", format!("{range}\n{CIDR}{WEB}"))).unwrap()
+    };
+    let clear = report(30100);
+    assert_eq!((&clear["outside"]["count"], &clear["violations"]["count"]), (&json!(0), &json!(0)));
+    assert_eq!(report(31100)["violations"]["first"][0]["service"], "shop/web");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn proxy_checks_api_groups_and_reports_missing_kinds() {
+    let command = "proxy --dry-run --hostname-override n1 --dump";
+    let dump = format!("{WEB}--- {{apiVersion: v1, kind: Node, metadata: {{name: n1}}}}\n");
+    let (success, rules, warnings) = run(command, &dump);
+    assert!(success && rules.contains("10.96.0.9") && warnings.contains("no EndpointSlices"), "{warnings}");
+    let knative =
+        "--- {apiVersion: serving.knative.dev/v1, kind: Service, metadata: {name: web, namespace: shop}}\n";
+    assert_eq!(ok(command, dump + knative), rules);
+}
+
+#[test]
+fn logs_reads_utf16_takes_short_names_and_escapes_control_characters() {
+    let fields = json!({"message": "wrote slices", "controller": "endpointslice-controller", "namespace": "shop",
+        "service": "web", "writes": "1", "decision": "\u{1b}[31mRED\nsecond", "trigger": "\u{9b}"});
+    let line = json!({"timestamp": "2026-01-01T00:00:00Z", "level": "INFO", "fields": fields});
+    let log: Vec<u8> =
+        format!("\u{feff}{line}\r\n\u{1b}c\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for command in ["logs", "logs --object svc/web -n shop", "logs --controller endpointslice"] {
+        let text = ok(command, &log);
+        assert!(
+            text.contains("RED\\nsecond") && !text.contains(['\u{1b}', '\u{9b}', '\r']),
+            "{command}: {text}"
+        );
+    }
+    assert!(ok("logs -o yaml", &log).starts_with("--- {"));
+    has(&run("logs --controller other", &log).2, &["no lines matched", "endpointslice-controller"]);
+}
