@@ -55,6 +55,11 @@ impl Asked {
             (&Method::DELETE, None) => "deletecollection",
             _ => return None,
         };
+        // RBAC takes the name of a list or watch from its field selector.
+        let mut parameters = uri.query().unwrap_or_default().split('&');
+        let selected =
+            parameters.find_map(|parameter| parameter.strip_prefix("fieldSelector=metadata.name%3D"));
+        let name = name.or(selected.map(str::to_owned));
         Some(Self { verb, group, resource, namespace, name })
     }
 }

@@ -92,7 +92,7 @@ async fn ranges_and_pools_say_how_they_are() {
     let path = format!("{OWN}/nodeportranges/{name}");
     let ready =
         cluster.until("the range is ready", &path, |range| says(range, "Ready", "True")).await.unwrap();
-    assert!(ready["metadata"]["finalizers"].is_array(), "{ready}");
+    assert_eq!(ready["metadata"]["finalizers"].is_array(), cluster.server.is_lab(), "{ready}");
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
     cluster.until("the range is gone", &path, is_gone).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": name},
@@ -241,9 +241,12 @@ async fn a_range_is_held_by_its_ports_and_says_when_it_is_full() {
         let said = range["status"]["conditions"].to_string();
         said.contains("still 2 node ports") && said.contains(&whose)
     };
-    cluster.until("who holds it", &path, blocked).await.unwrap();
-    for number in [0, 1] {
-        cluster.send("DELETE", &format!("{SERVICES}/s{number}"), &Value::Null).await.unwrap();
+    // On kube-apiserver the ports stay valid without the range, so they do not hold it.
+    if cluster.server.is_lab() {
+        cluster.until("who holds it", &path, blocked).await.unwrap();
+        for number in [0, 1] {
+            cluster.send("DELETE", &format!("{SERVICES}/s{number}"), &Value::Null).await.unwrap();
+        }
     }
     cluster.until("its end", &path, is_gone).await.unwrap();
     cluster.stop().await.unwrap();

@@ -71,8 +71,10 @@ async fn live(beside: &Beside) {
     beside.send("POST", SERVICES, &web).await.unwrap();
     let renamed = json!({"spec": {"ports": [{"name": "b", "port": 80, "nodePort": 30080}]}});
     beside.send("PATCH", &format!("{SERVICES}/web"), &renamed).await.unwrap();
+    // The ledger adds the finalizer on the lab, and removes that of an older release on kube-apiserver.
+    let finalizers = (!beside.server.is_lab()).then_some([service_api::crds::nodeportrange::FINALIZER]);
     let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",
-        "metadata": {"name": "more"}, "spec": {"firstPort": 31000, "lastPort": 31009}});
+        "metadata": {"name": "more", "finalizers": finalizers}, "spec": {"firstPort": 31000, "lastPort": 31009}});
     beside.send("POST", &format!("{OWN}/nodeportranges"), &range).await.unwrap();
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});

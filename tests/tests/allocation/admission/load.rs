@@ -39,8 +39,9 @@ async fn fill(cluster: &Cluster, numbers: std::ops::Range<usize>, with_port: boo
 async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value() {
     let (creates, restarts, replicas) =
         (scale("SCM_TEST_CREATES", 100), scale("SCM_TEST_RESTARTS", 1), scale("SCM_TEST_REPLICAS", 2));
-    let cluster = Cluster::start("KUBEBUILDER_ASSETS", replicas).await;
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 0).await;
     cluster.team("load", json!({"addresses": ["10.96.16.0/24"], "nodePorts": [span(31000, 31099)]})).await;
+    join_all((0..replicas).map(|_| cluster.add_replica())).await;
     cluster.synced().await;
 
     let (created, rolling) = (Cell::new(0_usize), Cell::new(true));

@@ -105,6 +105,14 @@ async fn rejected_creates_use_nothing(cluster: &Cluster) {
         cluster.rejects("tiny", name, &json!({}), "already exists").await;
     }
     cluster.rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
+
+    // Without an address, no watch shows that the create failed: the next request waits for the claim to expire.
+    cluster.team("port", json!({"nodePorts": [span(32300, 32300)], "coolDownSeconds": 600})).await;
+    cluster.synced().await;
+    cluster
+        .rejects("port", "x", &with(node_port(0), &json!({"clusterIP": "192.0.2.1"})), "does not match")
+        .await;
+    assert_eq!(port_of(&cluster.create("port", "a", &node_port(0)).await), 32300);
 }
 
 async fn new_namespaces_get_their_pool(cluster: &Cluster) {
