@@ -167,7 +167,8 @@ impl Round<'_> {
 
     async fn delete(&mut self, path: &str) {
         self.stored.remove(path);
-        tokio::join!(remove(self.real, path), remove(self.lab, path));
+        remove(self.real, path).await;
+        remove(self.lab, path).await;
     }
 
     /// Runs one random operation. Returns whether it was accepted.
