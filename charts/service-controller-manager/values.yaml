@@ -44,6 +44,8 @@ proxy:
     port: 6443
   # The pod CIDRs.
   clusterCIDRs: [10.244.0.0/16]
+  # shared or kube-proxy; see docs/proxy-rules.md. manifests/proxy uses kube-proxy.
+  ruleLayout: shared
 
 # Read-only controllers that report where they would differ from the active ones.
 shadow:
