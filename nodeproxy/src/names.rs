@@ -61,6 +61,11 @@ pub fn of_service(chain: &str) -> bool {
     chain.contains('/')
 }
 
+/// Whether a chain belongs to one endpoint. kube-proxy 1.34 does not rewrite such a chain if it exists, so none may be left empty.
+pub(crate) fn of_endpoint(chain: &str) -> bool {
+    chain.starts_with("endpoint-")
+}
+
 /// Whether a set remembers clients.
 pub fn is_affinity(set: &str) -> bool {
     set.starts_with("affinity-")

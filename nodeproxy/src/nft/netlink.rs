@@ -49,6 +49,7 @@ impl Netlink {
     }
 
     /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
+    #[must_use]
     pub fn with_buffer_size(self, bytes: usize) -> Self {
         self.socket.resize(bytes, bytes);
         self

@@ -65,6 +65,15 @@ impl Phases {
     }
 }
 
+/// What the kernel has and the plan does not, in the order of removal.
+pub(super) struct Leftovers {
+    /// Deletes the elements, and flushes `stale_chains`.
+    pub references: Vec<Step>,
+    pub endpoint_chains: Vec<Name>,
+    pub sets: Vec<Step>,
+    pub stale_chains: Vec<Name>,
+}
+
 /// The two tables. Applying `base`, each `service`, `leave_shared_layout` and `leftovers` in this order interrupts no Service.
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
@@ -201,8 +210,7 @@ impl Comparison<'_> {
         }
     }
 
-    /// The steps that remove what is not planned, and the chains that can be deleted afterwards.
-    pub(super) fn leftovers(self) -> (Vec<Step>, Vec<Name>) {
+    pub(super) fn leftovers(self) -> Leftovers {
         let elements = self.actual.elements.keys().filter(|slot| self.planned.element(**slot).is_none());
         let mut steps: Vec<Step> = elements
             .map(|&(container, key)| {
@@ -218,10 +226,15 @@ impl Comparison<'_> {
         let fixed = self.planned.capacity.into_iter().flat_map(Capacity::chains).map(|chain| chain.name);
         let chains: HashSet<Name> =
             self.planned.chains().map(|chain| chain.name.clone()).chain(fixed).collect();
-        let mut stale = Vec::new();
+        let (mut stale_chains, mut endpoint_chains) = (Vec::new(), Vec::new());
         for (name, chain) in &self.actual.chains {
-            if (names::of_service(name) || OBSOLETE_CHAINS.contains(&&**name)) && !chains.contains(name) {
-                stale.push(name.clone());
+            if chains.contains(name) || !(names::of_service(name) || OBSOLETE_CHAINS.contains(&&**name)) {
+                continue;
+            }
+            if names::of_endpoint(name) {
+                endpoint_chains.push(name.clone());
+            } else {
+                stale_chains.push(name.clone());
                 steps.extend(chain.rules.first().map(|_| Step::Op(Op::FlushChain(name.clone()))));
             }
         }
@@ -230,8 +243,8 @@ impl Comparison<'_> {
             Some(_) => !shared,
             None => names::is_affinity(name) && !sets.contains(name),
         });
-        steps.extend(unused.map(|name| Step::Op(Op::DeleteSet(name.clone()))));
-        (steps, stale)
+        let sets = unused.map(|name| Step::Op(Op::DeleteSet(name.clone()))).collect();
+        Leftovers { references: steps, endpoint_chains, sets, stale_chains }
     }
 }
 

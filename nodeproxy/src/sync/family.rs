@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     endpoint::ServiceKey,
-    names::Name,
+    names::{self, Name},
     nft::{
         diff::{Change, Table},
         model::Op,
@@ -163,7 +163,7 @@ impl FamilySync {
                     self.stale.remove(&chain.name);
                 }
             }
-            self.stale.extend(change.stale().iter().map(|name| (name.clone(), writer.now)));
+            self.retire(writer, change.stale());
             return Ok(());
         };
         self.table.revert(change);
@@ -210,6 +210,15 @@ impl FamilySync {
             Retry::after(self.stopped, writer.now, LONGEST_TABLE_RETRY)
         });
         writer.report.stopped.get_or_insert(error);
+    }
+
+    /// Schedules the deletion of chains that were just flushed. Endpoint chains are deleted now if the kernel allows it.
+    fn retire(&mut self, writer: &mut Writer<'_>, chains: &[Name]) {
+        let endpoints = chains.iter().filter(|name| names::of_endpoint(name));
+        let steps: Vec<Step> = endpoints.map(|name| Op::DeleteChain(name.clone()).into()).collect();
+        let deleted = writer.commit(&steps).is_ok();
+        let left = chains.iter().filter(|name| !(deleted && names::of_endpoint(name)));
+        self.stale.extend(left.map(|name| (name.clone(), writer.now)));
     }
 
     /// Deletes the chains that have been unused for long enough.

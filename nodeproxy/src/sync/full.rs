@@ -3,13 +3,14 @@
 use std::ops::Range;
 
 use super::{
-    compare::{Comparison, check_ours, set_types_match},
+    compare::{Comparison, Leftovers, check_ours, set_types_match},
     family::FamilySync,
     known::Known,
     writer::{STEPS, Writer},
 };
 use crate::{
     endpoint::ServiceKey,
+    names::Name,
     nft::{diff::Change, model::Op, run::RunError, step::Step, wire::Snapshot},
 };
 
@@ -27,10 +28,7 @@ impl FamilySync {
             }
         } else {
             writer.commit_or_split(&self.compare(&actual).leave_shared_layout())?;
-            let (leftovers, stale) = self.compare(&actual).leftovers();
-            leftovers.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
-            let since = |name| self.stale.get(name).copied().unwrap_or(writer.now);
-            self.stale = stale.iter().map(|name| (name.clone(), since(name))).collect();
+            self.remove_leftovers(writer, &actual)?;
             self.needs_full_sync = false;
         }
         if actual.table.is_some() || self.last_full_sync.is_some() {
@@ -92,6 +90,25 @@ impl FamilySync {
             }
             self.table.put(key, part);
         }
+    }
+
+    fn remove_leftovers(&mut self, writer: &mut Writer<'_>, actual: &Snapshot) -> Result<(), RunError> {
+        let Leftovers { references, endpoint_chains, sets, mut stale_chains } =
+            self.compare(actual).leftovers();
+        references.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
+        for names in endpoint_chains.chunks(STEPS / 2) {
+            let steps = |op: fn(Name) -> Op| names.iter().cloned().map(op).map(Step::Op).collect::<Vec<_>>();
+            let flush = steps(Op::FlushChain);
+            // An older kernel may still hold a reference to the chains.
+            if writer.commit(&[flush.clone(), steps(Op::DeleteChain)].concat()).is_err() {
+                writer.commit_or_split(&flush)?;
+                stale_chains.extend_from_slice(names);
+            }
+        }
+        sets.chunks(STEPS).try_for_each(|steps| writer.commit_or_split(steps))?;
+        let since = |name| self.stale.get(name).copied().unwrap_or(writer.now);
+        self.stale = stale_chains.iter().map(|name| (name.clone(), since(name))).collect();
+        Ok(())
     }
 
     /// Writes the Services in batches, holding the steps of only one batch in memory.

@@ -85,7 +85,25 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
         let mut syncer = start(&network.node, layout, &scene);
         apply(&mut syncer, &mut scene, |scene| scene.slice("sticky", "TCP", &endpoints));
         assert_sticks_to(name);
+        assert!(
+            listed(&network.node, "ip").matches("chain endpoint-").count()
+                <= endpoints.as_array().unwrap().len()
+        );
     }
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let network = Network::new();
+    start(&network.node, layout, &full());
+    ask(&network.client, "10.96.0.6:80", false);
+    let listing = listed(&network.node, "ip");
+    let clients: Vec<_> = listing.lines().filter(|line| line.contains("10.7.0.9")).collect();
+    assert!(
+        matches!(clients[..], [line] if line.contains("expires 1h") || line.contains("expires 2h")),
+        "{clients:?}"
+    );
 }
 
 /// One connection along each kind of path. Each must arrive with the right source address.
@@ -129,12 +147,10 @@ fn kube_proxy_hands_over_and_takes_back(#[values(KubeProxy, Shared)] layout: Rul
     repeating(
         || traffic(&network),
         || {
-            sweep(&mut start(&network.node, layout, &scene));
+            // No sweep follows, as if the proxy were killed.
+            start(&network.node, layout, &scene);
             let chains = network.node.run("nft", &["list", "chains"]);
-            assert!(
-                !chains.contains("demo/plain/tcp/http__") && !chains.contains("mark-for-masquerade"),
-                "{chains}"
-            );
+            assert!(!chains.contains("demo/plain/tcp/http__"), "{chains}");
             drop(kube_proxy::KubeProxy::start(&network, &scene));
         },
     );
