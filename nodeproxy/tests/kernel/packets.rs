@@ -1,6 +1,6 @@
 //! Packets through the rules in a real kernel: who answered, with which source address, refused or dropped.
 
-use std::{collections::BTreeSet, net::UdpSocket};
+use std::{collections::BTreeSet, net::UdpSocket, time::Instant};
 
 use rstest::rstest;
 use serde_json::json;
@@ -9,6 +9,7 @@ use service_nodeproxy::{
     config::NodePortAddresses,
     conntrack::{Cleaner, UdpServices, fronts},
     endpoint::ServiceKey,
+    iptables::IptablesSyncer,
     nft::inspect,
     plan::RuleLayout,
 };
@@ -17,7 +18,7 @@ use crate::{
     kube_proxy::KubeProxy,
     namespace::Namespace,
     network::{Network, ask, udp_answers},
-    proxy::{apply, frontends, start},
+    proxy::{BOTH, apply, frontends, start},
     scene::{Scene, full, ready},
 };
 
@@ -25,6 +26,7 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Backend {
     Nftables(RuleLayout),
+    Iptables,
     /// The real kube-proxy, in nftables mode.
     Upstream,
 }
@@ -33,6 +35,12 @@ impl Backend {
     fn program(self, network: &Network, scene: &Scene) {
         match self {
             Self::Nftables(layout) => drop(start(&network.node, layout, scene)),
+            Self::Iptables => network.node.enter(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+                let mut syncer = runtime.block_on(IptablesSyncer::open(&BOTH)).unwrap();
+                let report = runtime.block_on(syncer.sync(scene.known(), Instant::now()));
+                assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+            }),
             Self::Upstream => drop(KubeProxy::start(network, scene)),
         }
     }
@@ -86,6 +94,7 @@ fn suite_scene() -> Scene {
 #[rstest]
 #[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
 #[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
+#[case::iptables(Backend::Iptables)]
 #[case::upstream(Backend::Upstream)]
 #[ignore = "needs root, ip, nft, iptables and KUBE_PROXY_BINARY"]
 fn the_packet_suite(#[case] backend: Backend) {
@@ -100,13 +109,11 @@ fn the_packet_suite(#[case] backend: Backend) {
     assert_answers(client, "[fd00:96::1]:80", &["pod from fd00:70::9", "remote from fd00:70::9"]);
     // A pod that asks for itself.
     assert_answers(pod, "10.96.0.20:80", &["pod from 192.168.7.1"]);
-    // Refused at once: a wrong port, no endpoints. Dropped: nobody's address.
-    assert_eq!(ask(client, "10.96.0.1:81", false), "refused");
-    assert_eq!(ask(node, "10.96.0.1:81", false), "refused");
+    // No endpoints.
     assert_eq!(ask(client, "10.96.0.7:80", false), "refused");
     assert_eq!(ask(outside, "192.168.7.1:30083", false), "refused");
     assert_eq!(ask(client, "[fd00:96::7]:80", false), "refused");
-    assert_eq!(ask(client, "10.96.9.9:80", true), "nothing");
+
     // Node ports under both policies.
     assert_answers(outside, "192.168.7.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_answers(outside, "192.168.7.1:30081", &["pod from 203.0.113.9"]);
@@ -137,7 +144,13 @@ fn the_packet_suite(#[case] backend: Backend) {
     assert_eq!(ask(client, "10.96.0.23:80", true), "nothing");
     assert_answers(client, "192.168.7.1:30023", &["remote from 10.7.0.9"]);
     assert_answers(outside, "192.168.7.1:30024", &["pod from 203.0.113.9"]);
-    assert_eq!(inspect::table(&frontends(node, "s24")), ENDPOINTS_OF_S24);
+    // Like kube-proxy's iptables mode, the iptables back end has no rules for unused ports and unallocated cluster IPs.
+    if backend != Backend::Iptables {
+        assert_eq!(ask(client, "10.96.0.1:81", false), "refused");
+        assert_eq!(ask(node, "10.96.0.1:81", false), "refused");
+        assert_eq!(ask(client, "10.96.9.9:80", true), "nothing");
+        assert_eq!(inspect::table(&frontends(node, "s24")), ENDPOINTS_OF_S24);
+    }
 }
 
 #[rstest]
