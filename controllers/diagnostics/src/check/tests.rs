@@ -337,3 +337,13 @@ fn a_selector_that_spans_two_releases_is_reported() {
 fn replacing_failing_pods_does_not_hide_them() {
     assert_first(&[STORED, &POD.replace("True", "False")].join("\n"), DEPLOYMENT, "Warning PodsNotReady");
 }
+
+#[test]
+fn a_workload_that_labels_its_own_pods_is_not_a_problem() {
+    let workload = DEPLOYMENT.replace("name: c,", "args: [kubectl label pod web-0 id=a],");
+    assert_first(
+        &[SERVICE.replace("app: web", "app: web, id: a"), workload].join("\n"),
+        "",
+        "Warning NoPods: run time",
+    );
+}

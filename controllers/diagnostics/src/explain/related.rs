@@ -97,6 +97,8 @@ pub(crate) struct Related {
     pub namespace_labels: HashMap<String, BTreeMap<String, String>>,
     /// By namespace, a custom resource from which an operator may create pods.
     pub operated: HashMap<String, String>,
+    /// Workload manifests that run `kubectl label`, by namespace and as `Kind name`.
+    pub self_labeling: HashSet<(String, String)>,
     /// The API server's `--service-node-port-range`, if the user gave it.
     pub node_ports: Option<NodePortRange>,
     /// Related kinds that could not be listed, and why.

@@ -331,6 +331,12 @@ impl Input {
             &id,
             strict::unknown_port_fields(value, workload::template_path(&id.kind)),
         );
+        if memchr::memmem::find(object.json, b"kubectl label").is_some() {
+            self.snapshot
+                .related
+                .self_labeling
+                .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
+        }
         self.batch(change).workloads.insert(id, workload);
         Ok(())
     }

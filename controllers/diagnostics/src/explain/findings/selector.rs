@@ -75,11 +75,11 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
     let (namespace, name) = (&*case.service.namespace, &*case.service.name);
     let message = |cause: &str| format!("The selector {} matches no pods. {cause}", pairs(selector.iter()));
-    let size = |places: &Option<&Vec<usize>>| places.map_or(0, Vec::len);
     let matches = |candidate: &&Candidate<'_>| candidate.labels.contain_all(selector);
 
     let by_value = || selector.iter().map(|(_, value)| index.by_value.get(&(namespace, &**value)));
-    if let Some(workload) = index.at(by_value().min_by_key(size)?).find(matches)
+    if let Some(workload) =
+        index.at(by_value().min_by_key(|places| places.map_or(0, Vec::len))?).find(matches)
         && let Some(template) = workload.template
     {
         let workload = &workload.description;
@@ -92,12 +92,16 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     }
 
     let by_label = selector.iter().map(|(key, value)| index.by_label.get(&(&**key, &**value)));
-    let elsewhere = index.at(by_label.min_by_key(size)?).take(CANDIDATES).find(matches).map(|other| {
-        format!(
-            "It matches {} in namespace {}, but the Service is in {namespace}.",
-            other.description, other.namespace
-        )
-    });
+    let elsewhere = index
+        .at(by_label.min_by_key(|places| places.map_or(0, Vec::len))?)
+        .take(CANDIDATES)
+        .find(matches)
+        .map(|other| {
+            format!(
+                "It matches {} in namespace {}, but the Service is in {namespace}.",
+                other.description, other.namespace
+            )
+        });
     let local = index.by_namespace.get(namespace);
     let nearby = by_value().chain([index.by_value.get(&(namespace, name)), local]);
     let nearby = nearby.flat_map(|places| index.at(places).take(CANDIDATES));
@@ -126,11 +130,19 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
             elsewhere
         })));
     }
+    let labels_itself = |other: &Candidate<'_>| {
+        lacks_only_role(selector, other.labels)
+            || case
+                .snapshot
+                .related
+                .self_labeling
+                .contains(&(namespace.to_owned(), other.description.clone()))
+    };
     let has_cluster = case.snapshot.knows(Kind::Pod);
     Some(match case.snapshot.related.operated.get(namespace) {
         Some(resource) if case.is_new() && !likely => Code::NoPods
             .warning(message(&format!("An operator may create them, for example from {resource}. {hint}"))),
-        _ if case.is_new() && closest.is_some_and(|(_, other)| lacks_only_role(selector, other.labels)) => {
+        _ if case.is_new() && closest.is_some_and(|(_, other)| labels_itself(other)) => {
             Code::NoPods.warning(message(&format!("{hint} The application may set that label at run time.")))
         }
         _ if !has_cluster && local.is_none() => {
