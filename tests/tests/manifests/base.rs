@@ -389,7 +389,7 @@ async fn kubectl_takes_the_manifests() {
         let lab = Person::start(BINARY, program, &["--nodes", "2"]).await;
         let all = lab.ok(&format!("kustomize {manifests}")).await;
         assert_eq!(all.matches("\nkind: ").count(), 7, "{all}");
-        // The lab serves neither RBAC nor PodDisruptionBudgets.
+        // The lab enforces neither RBAC nor PodDisruptionBudgets.
         let known = all
             .split("---\n")
             .filter(|object| !object.contains("rbac.authorization.k8s.io") && !object.contains("policy/v1"));

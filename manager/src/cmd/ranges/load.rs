@@ -78,7 +78,7 @@ impl Input {
             ("", "Namespace") => self.namespaces.push(from_slice(item.json)?),
             ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
             ("networking.k8s.io", "IPAddress") => {
-                objects.addresses.get_or_insert_default().push(from_slice(item.json)?)
+                objects.addresses.get_or_insert_default().push(from_slice(item.json)?);
             }
             (crds::GROUP, "NodePortRange") => objects.port_ranges.push(from_slice(item.json)?),
             (crds::GROUP, "ServicePool") => objects.pools.push(from_slice(item.json)?),
