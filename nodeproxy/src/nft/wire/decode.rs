@@ -112,7 +112,7 @@ impl Snapshot {
             let milliseconds = u64::from_be(attrs.get_timeout().unwrap_or(0));
             let set = KernelSet {
                 flags: attrs.get_flags().unwrap_or(0),
-                key_type: attrs.get_key_type().unwrap_or(0),
+                key_type: datatype::canonical(attrs.get_key_type().unwrap_or(0)),
                 data_type: attrs.get_data_type().unwrap_or(0),
                 timeout: u32::try_from(milliseconds / 1000).unwrap_or(u32::MAX),
                 elements: Vec::new(),

@@ -31,8 +31,14 @@ pub(super) mod datatype {
     pub(super) const IPV6: u32 = 8;
     pub(super) const PROTOCOL: u32 = 12;
     pub(super) const SERVICE: u32 = 13;
+    pub(super) const MARK: u32 = 19;
     pub(crate) const VERDICT: u32 = 0xffff_ff00;
     pub(super) const BITS: u32 = 6;
+
+    /// A key type as the proxy declares it. A set that `nft` restored ends in an integer instead of a mark.
+    pub(crate) const fn canonical(kind: u32) -> u32 {
+        if kind % (1 << BITS) == INTEGER { kind - INTEGER + MARK } else { kind }
+    }
 }
 
 /// Flags of sets (`enum nft_set_flags`).
@@ -178,7 +184,8 @@ pub(crate) fn fields_type(fields: &[Field], family: Family) -> (u32, u32) {
             (Field::Source | Field::Destination, Family::V6) => (datatype::IPV6, 16),
             (Field::Protocol, _) => (datatype::PROTOCOL, 4),
             (Field::Port, _) => (datatype::SERVICE, 4),
-            (Field::Number, _) => (datatype::INTEGER, 4),
+            // nft 0.9.8 aborts on an integer in a concatenation. Newer versions use the `typeof` note instead.
+            (Field::Number, _) => (datatype::MARK, 4),
         };
         (kinds << datatype::BITS | kind, total + length)
     })
