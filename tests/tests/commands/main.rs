@@ -6,4 +6,5 @@ mod check;
 mod explain;
 mod input;
 mod ranges;
+mod release;
 mod simulate;
