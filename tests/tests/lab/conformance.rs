@@ -1,6 +1,6 @@
 //! Every recorded case passes, or is listed in `conformance/known-failures.txt` with a reason that the README allows.
 //!
-//! `CASES=part` runs only the cases whose name has that part, `KEEP_GOING=1` goes on in a case after a step that failed,
+//! `CASES=part` runs only the cases whose name has that part, `KEEP_GOING=1` continues after a failed step on kube-apiserver too,
 //! `CONTROL_PLANE_BINARY=FILE` runs another binary than the one cargo built.
 
 use std::{
@@ -14,7 +14,7 @@ use service_tests::{
     case::{Case, load_folder},
     known,
     launch::{GARBAGE_COLLECTOR, Launcher},
-    replay::{Options, Servers},
+    replay::{Options, Report, Servers},
     suite,
 };
 
@@ -48,7 +48,7 @@ async fn folder_passes(folder: &str, at_once: usize, assets: Option<&Path>) {
     let options = Options {
         servers: Servers::Fresh(Launcher::Binary(binary())),
         controllers: binary(),
-        keep_going: std::env::var_os("KEEP_GOING").is_some(),
+        keep_going: assets.is_none() || std::env::var_os("KEEP_GOING").is_some(),
     };
     let started = Instant::now();
     let reports = match assets {
@@ -60,6 +60,20 @@ async fn folder_passes(folder: &str, at_once: usize, assets: Option<&Path>) {
         reports.iter().map(|report| (report.name.clone(), report.passed())).collect();
     let complaints = known::complaints(&known, &went);
     assert!(complaints.is_empty(), "{complaints:#?}");
+    only_listed_steps_differ(&reports);
+}
+
+/// A case with an intended difference must match the recording in all its other steps.
+fn only_listed_steps_differ(reports: &[Report]) {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lab/differing-steps.yaml");
+    let listed: BTreeMap<String, Vec<usize>> =
+        serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
+    let unlisted: Vec<_> = reports
+        .iter()
+        .flat_map(|report| report.failures.iter().map(|failure| (&report.name, failure.step)))
+        .filter(|(name, step)| !listed.get(*name).is_some_and(|steps| steps.contains(step)))
+        .collect();
+    assert!(unlisted.is_empty(), "steps that differ and are not in differing-steps.yaml: {unlisted:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
