@@ -159,5 +159,5 @@ fn it_is_a_plugin_of_kubectl_by_its_name() {
     let (code, out, _) = call_as("kubectl-svcplane", &["ranges", "--help"]);
     assert!(code == Some(0) && out.contains("Usage: kubectl svcplane ranges"), "{out}");
     let (code, out, _) = call_as("kubectl_complete-svcplane", &["ranges", "--output", "j"]);
-    assert_eq!((code, out.lines().collect::<Vec<_>>()), (Some(0), vec!["json\tFor programs", ":4"]));
+    assert_eq!((code, out.lines().collect::<Vec<_>>()), (Some(0), vec!["json\tOne JSON object", ":4"]));
 }

@@ -22,7 +22,6 @@ pub(crate) fn read_all(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary
 }
 
 /// The paths of a comma-separated list, unless a file has exactly that name.
-#[cfg(target_os = "linux")]
 pub(crate) fn split_paths(list: &std::path::Path) -> Vec<PathBuf> {
     match list.to_str() {
         Some(text) if !list.exists() => text.split(',').map(PathBuf::from).collect(),

@@ -157,7 +157,7 @@ async fn the_verbosity_is_changed_by_a_put() {
     let own = put("4").replace("/flags/v", "/levels/endpoint-controller");
     let refused = send(address, &own).await;
     assert!(
-        refused.starts_with("HTTP/1.1 404") && refused.contains("there are endpointslice-controller"),
+        refused.starts_with("HTTP/1.1 404") && refused.contains("expected one of endpointslice-controller"),
         "{refused}"
     );
     assert!(ask(address, "/debug/levels").await.ends_with(r#"{"controllers":{},"v":0}"#));

@@ -250,7 +250,7 @@ impl Context {
                 kind = kind.resource(),
                 object,
                 error,
-                "an object cannot be read and is passed over"
+                "skipping an object that cannot be decoded"
             );
         }
     }

@@ -98,7 +98,7 @@ const CREATE: [Parameter; 3] = [DRY_RUN, FIELD_MANAGER, FIELD_VALIDATION];
 const PATCH: [Parameter; 4] = [DRY_RUN, FIELD_MANAGER, FIELD_VALIDATION, FORCE];
 const DELETE: [Parameter; 3] = [
     DRY_RUN,
-    ("gracePeriodSeconds", "integer", "Seconds until the object is deleted; 0 deletes at once."),
+    ("gracePeriodSeconds", "integer", "Seconds until the object is deleted; 0 deletes immediately."),
     ("propagationPolicy", "string", "What becomes of dependents: `Orphan`, `Background` or `Foreground`."),
 ];
 const LIST: [Parameter; 10] = [
@@ -107,7 +107,7 @@ const LIST: [Parameter; 10] = [
     ("fieldSelector", "string", "Only objects whose fields fit."),
     ("labelSelector", "string", "Only objects whose labels fit."),
     ("limit", "integer", "At most this many objects a page."),
-    ("resourceVersion", "string", "How old the answer may be."),
+    ("resourceVersion", "string", "How old the response may be."),
     ("resourceVersionMatch", "string", "How `resourceVersion` is meant."),
     ("sendInitialEvents", "boolean", "The watch begins with the objects that are there."),
     ("timeoutSeconds", "integer", "How long a list or watch may take."),
@@ -207,5 +207,5 @@ fn path_parameters(names: &[&str], dialect: Dialect) -> Value {
             }),
         }
     });
-    all.chain([query(&("pretty", "string", "Indent the answer."), dialect)]).collect()
+    all.chain([query(&("pretty", "string", "Indent the response."), dialect)]).collect()
 }

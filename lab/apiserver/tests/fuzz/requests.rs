@@ -72,7 +72,9 @@ impl Server {
             while let Some(frame) = futures::FutureExt::now_or_never(frames.next()).flatten() {
                 answer.extend(frame.unwrap());
             }
-            assert!(answer.len() < LONGEST, "an answer of {} bytes", answer.len());
+            // The OpenAPI document has a fixed size, which grows with the number of kinds.
+            let limit = if path.starts_with("/openapi/") { 2 * LONGEST } else { LONGEST };
+            assert!(answer.len() < limit, "an answer of {} bytes", answer.len());
             // Upstream's code for that one mistake.
             let told = String::from_utf8_lossy(&answer).contains("resourceVersion: Invalid value");
             assert!(code.as_u16() != 500 || told, "{method} {path}: {}", String::from_utf8_lossy(&answer));

@@ -77,7 +77,7 @@ fn a_slow_disk_holds_up_no_reader() {
     let another = store.write(|tx| tx.put(PODS, pod("d", "r", 1)));
     assert!(matches!(another, Err(WriteError::Storage(StoreError::Slow))));
     assert_eq!(see(&store), before, "reads go on, and nothing has happened yet");
-    assert!(store.trouble().unwrap().contains("not taken a write"), "{:?}", store.trouble());
+    assert!(store.trouble().unwrap().contains("waiting for a disk write"), "{:?}", store.trouble());
     drop(busy);
     assert!(waiting.join().unwrap());
     assert_eq!(store.trouble(), None);

@@ -47,6 +47,9 @@ const CONFIG_LIMIT: u64 = 1 << 20;
 /// Why the command fails.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
+    /// The system is not Linux.
+    #[error("programming the kernel requires Linux; use --dry-run to print the rules")]
+    NotLinux,
     /// A file cannot be read or written.
     #[error("{file}: {source}")]
     File {
@@ -143,8 +146,12 @@ fn load(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<(Resolved, String), Pro
         );
     }
     let mut families = vec![Family::V4];
-    families.extend(Path::new("/proc/net/if_inet6").exists().then_some(Family::V6));
+    let linux = cfg!(target_os = "linux");
+    families.extend((!linux || Path::new("/proc/net/if_inet6").exists()).then_some(Family::V6));
     let mut resolved = resolve(args, flags, document.as_ref(), families)?;
+    if !linux && !matches!(resolved.action, Action::DryRun | Action::Version | Action::WriteConfig(..)) {
+        return Err(ProxyError::NotLinux);
+    }
     if resolved.settings.node_name.is_empty() && matches!(resolved.action, Action::Run | Action::DryRun) {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").map_err(ProxyError::Hostname)?;
         resolved.settings.node_name = name.trim().to_lowercase();
