@@ -56,6 +56,7 @@ fn row(page: &mut String, flag: &Arg) {
     let possible: Vec<String> = flag
         .get_possible_values()
         .iter()
+        .filter(|value| !value.is_hide_set())
         .filter(|_| takes_value)
         .map(|value| format!("`{}`", value.get_name()))
         .collect();
