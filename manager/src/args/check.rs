@@ -136,7 +136,7 @@ impl AddedFlags {
             Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
             Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,
             Some(("run" | "webhook", matches)) => {
-                flags.context = matches.get_one::<String>("context").cloned()
+                flags.context = matches.get_one::<String>("context").cloned();
             }
             Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
             _ => {}
