@@ -23,7 +23,9 @@ pub use fields::{
     needs_health_check, needs_node_port, policy, ports, protocol, spec_of, type_of,
 };
 pub use node_ports::carry_over_node_ports;
-pub use prepare::{carry_over, drop_type_dependent, prepare_create, prepare_status_update, prepare_update};
+pub use prepare::{
+    carry_over, drop_type_dependent, fill_cluster_ips, prepare_create, prepare_status_update, prepare_update,
+};
 pub use status_rules::{status_warnings, validate_load_balancer_status, validate_status_update};
 pub use validate::validate_create;
 pub(crate) use validate_ports::PROTOCOLS;

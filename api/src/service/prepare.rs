@@ -17,7 +17,11 @@ use crate::meta;
 pub fn prepare_create(service: &mut Service) {
     meta::prepare_create(&mut service.metadata);
     service.status = Some(empty_status());
-    let spec = service.spec.get_or_insert_default();
+    fill_cluster_ips(service.spec.get_or_insert_default());
+}
+
+/// Treats `clusterIP` alone, the usual spelling in manifests, as `clusterIPs` with that address.
+pub fn fill_cluster_ips(spec: &mut ServiceSpec) {
     if !cluster_ip(spec).is_empty() && cluster_ips(spec).is_empty() {
         spec.cluster_ips = Some(vec![cluster_ip(spec).to_owned()]);
     }

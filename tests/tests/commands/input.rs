@@ -82,6 +82,14 @@ fn ranges_draws_no_conclusion_from_missing_data() {
 }
 
 #[test]
+fn ranges_reads_a_cluster_ip_without_cluster_ips() {
+    let manifest = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {clusterIP: 10.96.0.50, ports: [{port: 80}]}\n";
+    let report: Value =
+        serde_json::from_str(&ok("ranges --if-cidr 10.1.0.0/16 -o json -f", manifest)).unwrap();
+    assert_eq!(report["outlook"][0]["moves"]["count"], 1);
+}
+
+#[test]
 fn ranges_keeps_the_server_range_next_to_an_excluded_one_and_names_violations() {
     let report = |first: u16| -> Value {
         let range = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "NodePortRange",

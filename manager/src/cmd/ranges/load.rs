@@ -73,7 +73,11 @@ impl Input {
         use serde_json::from_slice;
         let objects = &mut self.objects;
         match (item.group, item.kind) {
-            ("", "Service") => objects.services.push(from_slice(item.json)?),
+            ("", "Service") => {
+                let mut service: k8s_openapi::api::core::v1::Service = from_slice(item.json)?;
+                service.spec.iter_mut().for_each(service_api::service::fill_cluster_ips);
+                objects.services.push(service);
+            }
             ("", "Node") => objects.nodes.push(from_slice(item.json)?),
             ("", "Namespace") => self.namespaces.push(from_slice(item.json)?),
             ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
