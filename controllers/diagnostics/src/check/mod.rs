@@ -87,6 +87,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         unknown: Vec::new(),
     };
     let (mut without_pods, mut new) = (0, 0);
+    let mut knows_namespaces = true;
     for (key, object) in &snapshot.services {
         let labels = || object.metadata.labels.clone().unwrap_or_default();
         let wanted = related.changed.contains(key)
@@ -101,6 +102,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
             service.is_some_and(|service| service.has_slices() && !snapshot.knows_pods_of(service)),
         );
         new += usize::from(related.created.contains(key));
+        knows_namespaces &= snapshot.labels_for_pools(&key.0).is_some();
         report.services += 1;
         report.add(snapshot, &ObjectId::service(key), explanation.findings);
     }
@@ -119,6 +121,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     }
     report.findings.sort_by_cached_key(|finding| (finding.severity, Code::named(finding.code)));
     report.unknown = unknown(snapshot, without_pods, new == report.services);
+    report.unknown.retain(|gap| gap.kind != "Namespace" || !knows_namespaces);
     report
 }
 

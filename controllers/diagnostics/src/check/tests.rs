@@ -347,3 +347,29 @@ fn a_workload_that_labels_its_own_pods_is_not_a_problem() {
         "Warning NoPods: run time",
     );
 }
+
+#[rstest]
+#[case("containerPort: 80", "containerPort: 80, protocol: tcp", "Rejected")]
+#[case("containerPort: 80", "containerPort: 80, name: http-metrics-exporter", "Rejected")]
+#[case("name: c", "name: c, readinessProbe: {httpGet: {port: http}}", "ProbePortMissing")]
+#[case("ports: [{", "readinessProbe: {httpGet: {port: http}}, ports: [{name: http, ", "")]
+#[case("apps/v1", "extensions/v1beta1", "RemovedApiVersion")]
+fn a_workload_that_cannot_start_is_reported(#[case] from: &str, #[case] to: &str, #[case] code: &str) {
+    let report = report(&format!("{SERVICE}\n{}", DEPLOYMENT.replace(from, to)), "");
+    assert_eq!(report.findings.first().map_or("", |found| found.code), code, "{report:#?}");
+}
+
+#[rstest]
+#[case("{name: web, port: 80}", "")]
+#[case("{name: web, port: 8080}", "IngressPortMissing")]
+#[case("{name: wbe, port: 80}", "ServiceMissing")]
+#[case("{name: web, port: 8080, namespace: elsewhere}", "")]
+fn the_backends_of_a_route_are_checked(#[case] backend: &str, #[case] code: &str) {
+    let route = object(
+        "gateway.networking.k8s.io/v1",
+        "HTTPRoute",
+        &format!("{{rules: [{{backendRefs: [{backend}]}}]}}"),
+    );
+    let report = report(&format!("{SERVICE}\n{DEPLOYMENT}\n{route}"), "");
+    assert_eq!(report.findings.first().map_or("", |found| found.code), code, "{report:#?}");
+}

@@ -7,6 +7,7 @@ pub(crate) mod admission;
 pub(crate) mod apply;
 mod references;
 pub(crate) mod strict;
+mod template;
 pub(crate) mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -273,7 +274,8 @@ impl Input {
         }
         let misspelled = strict::misspelled_kind(group, kind);
         let networking =
-            matches!((group, kind), ("networking.k8s.io" | "extensions", "Ingress" | "NetworkPolicy"));
+            matches!((group, kind), ("networking.k8s.io" | "extensions", "Ingress" | "NetworkPolicy"))
+                || (group == "gateway.networking.k8s.io" && kind.ends_with("Route"));
         if misspelled.is_none()
             && !networking
             && strict::is_built_in(group)
@@ -331,6 +333,10 @@ impl Input {
             &id,
             strict::unknown_port_fields(value, workload::template_path(&id.kind)),
         );
+        for (finding, path) in template::findings(&id.kind, value) {
+            let findings = self.snapshot.related.findings.entry(id.clone()).or_default();
+            findings.push((finding, Some((object.line_of)(&path))));
+        }
         if memchr::memmem::find(object.json, b"kubectl label").is_some() {
             self.snapshot
                 .related

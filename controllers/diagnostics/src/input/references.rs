@@ -13,10 +13,15 @@ struct PolicyWire {
     spec: Option<NetworkPolicySpec>,
 }
 
-/// Reads an Ingress or a NetworkPolicy.
+/// Reads an Ingress, a Gateway API route or a NetworkPolicy.
 pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value, json: &[u8]) -> Result<(), Error> {
     if id.kind == "Ingress" {
         related.references.insert(id, backends(&object["spec"]));
+        return Ok(());
+    }
+    if id.kind.ends_with("Route") {
+        let references = route_backends(&object["spec"], &id.key.0);
+        related.references.insert(id, references);
         return Ok(());
     }
     let spec = serde_json::from_slice::<PolicyWire>(json)?.spec.unwrap_or_default();
@@ -48,6 +53,22 @@ fn backends(spec: &Value) -> Vec<Reference> {
             // The AWS load balancer controller uses this name for a backend that is an action, not a Service.
             (port != "use-annotation")
                 .then(|| Reference { service: service.to_owned(), port: IntOrText::deserialize(port).ok() })
+        })
+        .collect()
+}
+
+/// The backends of a Gateway API route that are Services in its own namespace.
+fn route_backends(spec: &Value, namespace: &str) -> Vec<Reference> {
+    let defaults = [("group", ""), ("kind", "Service"), ("namespace", namespace)];
+    let rules = spec["rules"].as_array().into_iter().flatten();
+    rules
+        .flat_map(|rule| rule["backendRefs"].as_array().into_iter().flatten())
+        .filter(|backend| {
+            defaults.iter().all(|(field, default)| backend[field].as_str().is_none_or(|set| set == *default))
+        })
+        .filter_map(|backend| {
+            let port = IntOrText::deserialize(&backend["port"]).ok();
+            Some(Reference { service: backend["name"].as_str()?.to_owned(), port })
         })
         .collect()
 }

@@ -85,10 +85,13 @@ fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             _ => continue,
         };
         let have = listed(ports().map(|port| spelt(&port.name, &port.port.to_string(), &port.protocol)));
-        let message =
-            format!("Ingress {name} routes to port {wanted}, which is not a port of the Service ({have}).");
+        let message = format!(
+            "{} {name} routes to port {wanted}, which is not a port of the Service ({have}).",
+            from.kind
+        );
         // Some Ingress controllers also accept the target port.
-        let is_target = ports().any(|port| port.target_port.as_ref() == Some(&wanted));
+        let is_target =
+            from.kind == "Ingress" && ports().any(|port| port.target_port.as_ref() == Some(&wanted));
         let code = Code::IngressPortMissing;
         found.push(if is_target { code.warning(message) } else { code.problem(message) });
     }

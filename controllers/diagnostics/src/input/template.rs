@@ -1,0 +1,68 @@
+//! Mistakes in a workload manifest that leave its Services without ready pods.
+
+use serde_json::Value;
+use service_api::names;
+
+use super::{admission, workload};
+use crate::explain::code::Code;
+use crate::explain::report::Finding;
+
+/// The most findings reported for one workload.
+const MAX_FINDINGS: usize = 20;
+
+/// Returns each finding with the path of its field.
+pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
+    let mut found = Vec::new();
+    if let Some(version @ ("extensions/v1beta1" | "apps/v1beta1" | "apps/v1beta2")) =
+        object["apiVersion"].as_str()
+    {
+        let message = format!("Kubernetes 1.16 and later reject a {kind} with apiVersion {version}.");
+        found.push((Code::RemovedApiVersion.warning(message), "apiVersion".to_owned()));
+    }
+    let path = [workload::template_path(kind), &["spec", "containers"]].concat();
+    let containers = path.iter().fold(object, |value, name| &value[name]);
+    for (index, container) in containers.as_array().into_iter().flatten().enumerate() {
+        let path = format!("{}[{index}]", path.join("."));
+        let ports = || container["ports"].as_array().into_iter().flatten();
+        let invalid = ports().enumerate().filter_map(|(place, port)| {
+            let (field, why) = port_error(port)?;
+            let path = format!("{path}.ports[{place}].{field}");
+            Some((
+                admission::rejection(kind, &format!("{path}: Invalid value: {}: {why}", port[field])),
+                path,
+            ))
+        });
+        found.extend(invalid.take(MAX_FINDINGS));
+        for probe in ["startupProbe", "readinessProbe"] {
+            for action in ["httpGet", "tcpSocket"] {
+                // The kubelet resolves the name in the probed container only.
+                if let Some(name) = container[probe][action]["port"].as_str()
+                    && !ports().any(|port| port["name"] == name)
+                {
+                    let message = format!(
+                        "The {probe} uses port \"{name}\", which its container does not declare, so the pods never become ready."
+                    );
+                    found.push((
+                        Code::ProbePortMissing.problem(message),
+                        format!("{path}.{probe}.{action}.port"),
+                    ));
+                }
+            }
+        }
+        found.truncate(MAX_FINDINGS);
+    }
+    found
+}
+
+/// The first invalid field of a container port, and the rule that it breaks.
+fn port_error(port: &Value) -> Option<(&'static str, String)> {
+    let text = |field: &str| port[field].as_str().filter(|text| !text.is_empty());
+    if text("protocol").is_some_and(|protocol| !["SCTP", "TCP", "UDP"].contains(&protocol)) {
+        return Some(("protocol", r#"supported values: "SCTP", "TCP", "UDP""#.to_owned()));
+    }
+    if let Some(why) = text("name").and_then(|name| names::port_name(name).pop()) {
+        return Some(("name", why));
+    }
+    let number = i32::try_from(port["containerPort"].as_i64()?).unwrap_or_default();
+    Some(("containerPort", names::port_number(number).pop()?))
+}
