@@ -34,6 +34,28 @@ async fn fill(cluster: &Cluster, numbers: std::ops::Range<usize>, with_port: boo
     join_all(clients).await.concat()
 }
 
+/// kube-apiserver's repair controller works from a cache, and can recreate the IPAddress of a Service that was just deleted.
+/// It records an Event when it does. Any other remaining address is a leak, and fails the test.
+async fn remove_addresses_that_the_server_recreated(client: &Client) {
+    let addresses = succeed(client, "GET", IP_ADDRESSES, &Value::Null).await;
+    for address in addresses["items"].as_array().unwrap() {
+        let (ip, parent) = (address["metadata"]["name"].as_str().unwrap(), &address["spec"]["parentRef"]);
+        if parent["namespace"] != "load" {
+            continue;
+        }
+        let name = parent["name"].as_str().unwrap();
+        let events = format!(
+            "/api/v1/namespaces/load/events?fieldSelector=reason=ClusterIPNotAllocated,involvedObject.name={name}"
+        );
+        eventually(&format!("an Event that accounts for {address}"), async || {
+            succeed(client, "GET", &events, &Value::Null).await["items"][0].is_object().then_some(())
+        })
+        .await;
+        println!("kube-apiserver recreated {ip} for the deleted Service {name}");
+        client.call("DELETE", &format!("{IP_ADDRESSES}/{ip}"), &Value::Null).await.unwrap();
+    }
+}
+
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value() {
@@ -65,10 +87,7 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
     };
     tokio::join!(churn, roll);
     println!("{} creates and deletes", created.get());
-    assert!(
-        !cluster.server.client.get(IP_ADDRESSES).await.unwrap().1.to_string().contains("10.96.16."),
-        "an address leaked"
-    );
+    remove_addresses_that_the_server_recreated(&cluster.server.client).await;
 
     // A leaked value of either kind would make one of these creates fail.
     let mut specs = fill(&cluster, 0..100, true).await;
