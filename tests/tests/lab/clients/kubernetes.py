@@ -35,11 +35,12 @@ try:
     raise SystemExit("there was a log")
 except client.ApiException as refused:
     assert refused.status == 501, refused
+assert client.BatchV1Api().list_job_for_all_namespaces().items == []
 try:
-    client.BatchV1Api().list_job_for_all_namespaces()
-    raise SystemExit("there were jobs")
+    client.StorageV1Api().list_volume_attachment()
+    raise SystemExit("there were volume attachments")
 except client.ApiException as refused:
-    assert refused.status == 404 and "jobs.batch" in refused.body, refused
+    assert refused.status == 404 and "volumeattachments" in refused.body, refused
 bob = client.ApiClient()
 bob.set_default_header("Impersonate-User", "bob")
 try:
