@@ -10,6 +10,8 @@ use super::error::{Problem, without_position};
 use super::head::Head;
 use super::{block, library, limits, locate};
 
+const REDACTED: &str = "***HIDDEN***";
+
 /// A file, an archive member or a response.
 #[derive(Debug, Default)]
 pub(super) struct Origin {
@@ -171,7 +173,12 @@ impl Converter {
         if let Some(at) = memchr::memchr(0, bytes) {
             return Err(not_text(at));
         }
-        let json = library::parse(text)?.to_string().into_bytes();
+        let parsed = match library::parse(text) {
+            // Support bundles redact without adding quotes, and a leading `*` makes an alias.
+            Err(_) if text.contains(REDACTED) => library::parse(&text.replace(REDACTED, "___HIDDEN___")),
+            parsed => parsed,
+        };
+        let json = parsed?.to_string().into_bytes();
         // Quotes and escapes alone can double the length.
         let added = json.len().saturating_sub(2 * text.len());
         if added > 0 && self.expanded.fetch_add(added, Ordering::Relaxed) + added > limits::ALIAS_BYTES {

@@ -57,6 +57,7 @@ fn archive(files: &[(&str, &str)]) -> Vec<u8> {
 }
 
 #[rstest]
+#[case::redacted("$Ystatus:\n  podIP: ***HIDDEN***\n  peers:\n  - ***HIDDEN***:80\n", "Pod/a@1")]
 #[case::documents("%YAML 1.1\n---\n# one\n\n$Y--- # two\n\n---\nnull\n---\n$Y...\n", "Pod/a@5 Pod/a@13")]
 #[case::on_the_separator("--- $F\n--- $J", "Pod/a@1 Pod/a@2")]
 #[case::list(
