@@ -29,7 +29,7 @@ def document(tree: Path) -> dict[str, Json]:
         stale.unlink()
     flags = "-Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow"
     env = os.environ | {"RUSTC_BOOTSTRAP": "1", "RUSTDOCFLAGS": flags, "CARGO_TARGET_DIR": str(TARGET)}
-    command = "cargo doc --profile quick --quiet --no-deps --lib --workspace --exclude service-tests"
+    command = "cargo doc --quiet --no-deps --lib --workspace --exclude service-tests"
     subprocess.run(command.split(), cwd=tree, env=env, check=True)
     return {file.stem: json.loads(file.read_text()) for file in TARGET.glob("doc/service_*.json")}
 
