@@ -93,6 +93,10 @@ class Api:
                 yield f"{path} (member list)", sorted(index[str(member)]["name"] for member in ids)
             yield from self.members(crate, ids, path)
             for impl in (index[str(impl)]["inner"]["impl"] for impl in body.get("impls", [])):
+                # rustdoc also lists `impl From<T> for U` under T. If U is ours, it is compared there.
+                subject = impl["for"].get("resolved_path", {}).get("id", id_)
+                if subject != id_ and str(subject) in index:
+                    continue
                 if impl["trait"] is None:
                     yield from self.members(crate, impl["items"], path)
                 elif not impl["blanket_impl"] and not impl["is_negative"]:
