@@ -51,6 +51,8 @@ impl RealServer {
         etcd.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
         // As envtest starts it.
         etcd.args(["--listen-peer-urls", "http://127.0.0.1:0"]);
+        // A benchmark turns kube-apiserver's garbage collection off. etcd 3.4 ignores GOMEMLIMIT and would grow without bound.
+        etcd.env_remove("GOGC");
         let etcd = Process::start(etcd, &at("etcd.log"))?;
         // Any key and certificate will do for the tokens of service accounts; an authority has both.
         Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
