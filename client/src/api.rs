@@ -67,7 +67,7 @@ impl Resource {
         };
         let plural = self.plural();
         match namespace {
-            Some(namespace) => format!("{prefix}/namespaces/{namespace}/{plural}"),
+            Some(namespace) => [prefix, "/namespaces/", namespace, "/", plural].concat(),
             None => format!("{prefix}/{plural}"),
         }
     }

@@ -6,7 +6,7 @@ use prost::Message;
 use super::{ContentType, DecodeError};
 use crate::error::in_a_line;
 
-pub(super) const MAGIC: &[u8] = b"k8s\0";
+pub(crate) const MAGIC: &[u8] = b"k8s\0";
 
 /// `runtime.Unknown`.
 #[derive(Message)]

@@ -2,7 +2,7 @@
 //!
 //! tokio-util's `LengthDelimitedCodec` is not used because it reserves the length that a frame claims.
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use prost::Message;
 
 use super::DecodeError;
@@ -29,31 +29,49 @@ pub(crate) struct RawExtension {
 
 /// Splits a stream into events. It holds only bytes that have arrived.
 #[derive(Debug, Default)]
-pub(crate) struct Frames(BytesMut);
+pub(crate) struct Frames {
+    /// A chunk that begins with a frame. Usually it is exactly one, which then needs no copy.
+    chunk: Bytes,
+    /// Used instead while frames span chunks.
+    joined: BytesMut,
+}
 
 impl Frames {
-    pub(crate) fn push(&mut self, data: &[u8]) {
-        self.0.extend_from_slice(data);
+    pub(crate) fn push(&mut self, data: Bytes) {
+        if self.is_empty() {
+            self.chunk = data;
+        } else {
+            self.joined.extend_from_slice(&std::mem::take(&mut self.chunk));
+            self.joined.extend_from_slice(&data);
+        }
     }
 
-    /// The next event, if it is complete.
-    pub(crate) fn pop(&mut self) -> Result<Option<Event>, DecodeError> {
-        let Some(header) = self.0.first_chunk::<HEADER>() else { return Ok(None) };
-        let length = u32::from_be_bytes(*header) as usize;
-        if length > LONGEST_EVENT {
-            return Err(DecodeError::Oversized);
-        }
-        if self.0.len() < HEADER + length {
-            return Ok(None);
-        }
-        self.0.advance(HEADER);
-        Ok(Some(Event::decode(self.0.split_to(length).freeze())?))
+    /// The next encoded [`Event`], if it is complete.
+    pub(crate) fn pop(&mut self) -> Result<Option<Bytes>, DecodeError> {
+        if self.joined.is_empty() { pop(&mut self.chunk) } else { pop(&mut self.joined) }
     }
 
     /// Checks that the stream ended between two frames.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        if self.0.is_empty() { Ok(()) } else { Err(DecodeError::Truncated) }
+        if self.is_empty() { Ok(()) } else { Err(DecodeError::Truncated) }
     }
+
+    fn is_empty(&self) -> bool {
+        self.chunk.is_empty() && self.joined.is_empty()
+    }
+}
+
+fn pop(data: &mut impl Buf) -> Result<Option<Bytes>, DecodeError> {
+    let Some(header) = data.chunk().first_chunk::<HEADER>() else { return Ok(None) };
+    let length = u32::from_be_bytes(*header) as usize;
+    if length > LONGEST_EVENT {
+        return Err(DecodeError::Oversized);
+    }
+    if data.remaining() < HEADER + length {
+        return Ok(None);
+    }
+    data.advance(HEADER);
+    Ok(Some(data.copy_to_bytes(length)))
 }
 
 #[cfg(test)]
@@ -66,10 +84,10 @@ mod tests {
     #[case(u32::MAX, Err(DecodeError::Oversized))]
     fn a_claimed_length_is_not_allocated(#[case] length: u32, #[case] expected: Result<bool, DecodeError>) {
         let mut frames = Frames::default();
-        frames.push(&length.to_be_bytes());
-        frames.push(b"abc");
+        frames.push(length.to_be_bytes().to_vec().into());
+        frames.push("abc".into());
         assert_eq!(frames.pop().map(|event| event.is_some()), expected);
-        assert!(frames.0.capacity() < 1024);
+        assert!(frames.joined.capacity() < 1024);
         assert_eq!(frames.finish(), Err(DecodeError::Truncated));
     }
 }

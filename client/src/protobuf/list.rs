@@ -5,11 +5,10 @@
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::Message;
 
-use super::{DecodeError, Envelope, LONGEST_EVENT, envelope::MAGIC};
+use super::{DecodeError, Envelope, LONGEST_EVENT, MAGIC, delimited, fields::Extent};
 
-/// The key of `Unknown.raw`: field 2, length-delimited.
-const RAW: usize = 2 << 3 | 2;
-const LONGEST_VARINT: usize = 10;
+/// The key of `Unknown.raw`.
+const RAW: usize = delimited(2);
 /// Items borrow the buffer, so growing it copies the incomplete one. It grows by at least this much.
 const BLOCK: usize = 64 << 10;
 
@@ -57,7 +56,7 @@ impl ListReader {
             }
             self.has_magic = true;
         }
-        while let Some(Field { key, header, content }) = Field::peek(&self.buffer)? {
+        while let Some(Extent { key, header, content }) = Extent::peek(&self.buffer)? {
             if self.raw_left == 0 && key == RAW {
                 self.buffer.advance(header);
                 self.raw_left = content;
@@ -83,33 +82,4 @@ impl ListReader {
             self.envelope.check()
         }
     }
-}
-
-/// The key of a field, and the lengths of its two parts.
-struct Field {
-    key: usize,
-    header: usize,
-    content: usize,
-}
-
-impl Field {
-    /// `None` until the header is complete.
-    fn peek(data: &[u8]) -> Result<Option<Self>, DecodeError> {
-        let mut rest = data;
-        let Some(key) = varint(&mut rest)? else { return Ok(None) };
-        // The low bits are the wire type. prost rejects the remaining ones.
-        let content = match key & 7 {
-            0 => varint(&mut rest)?.map(|_| 0),
-            1 => Some(size_of::<u64>()),
-            2 => varint(&mut rest)?,
-            5 => Some(size_of::<u32>()),
-            _ => Some(0),
-        };
-        Ok(content.map(|content| Self { key, header: data.len() - rest.len(), content }))
-    }
-}
-
-fn varint(data: &mut &[u8]) -> Result<Option<usize>, DecodeError> {
-    let incomplete = data.len() < LONGEST_VARINT && data.iter().all(|byte| byte & 0x80 != 0);
-    Ok(if incomplete { None } else { Some(prost::decode_length_delimiter(data)?) })
 }

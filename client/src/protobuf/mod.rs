@@ -7,15 +7,19 @@
 
 mod content_type;
 mod envelope;
+mod fields;
 mod frames;
 mod list;
+mod writer;
 
 pub use content_type::{ContentType, UnknownContentType};
 pub(crate) use content_type::{accept_both, accept_json_only};
-pub(crate) use envelope::Envelope;
 pub use envelope::encode;
+pub(crate) use envelope::{Envelope, MAGIC};
+pub(crate) use fields::{Field, delimited, only};
 pub(crate) use frames::{Event, Frames, LONGEST_EVENT};
 pub(crate) use list::ListReader;
+pub use writer::Writer;
 
 /// Decodes an object that has no envelope.
 pub type Decoder<T> = fn(&[u8]) -> Result<T, DecodeError>;

@@ -11,6 +11,7 @@ use kube::{
     core::{ClusterResourceScope, ObjectMeta},
 };
 use parking_lot::Mutex;
+use prost::Message as _;
 use serde::{
     Deserialize, Deserializer,
     de::{
@@ -48,7 +49,8 @@ impl Bypass {
     }
 
     /// Queues the object of an event. Returns the line for the watcher.
-    pub(super) fn event(&self, event: &Event) -> Result<Bytes, DecodeError> {
+    pub(super) fn event(&self, event: Bytes) -> Result<Bytes, DecodeError> {
+        let event = Event::decode(event)?;
         let envelope = Envelope::open(&event.object.raw)?;
         let version = Identified::salvage(&envelope.raw).resource_version;
         let object = match event.r#type.as_str() {

@@ -13,3 +13,4 @@ pub mod outage;
 mod protobuf_tests;
 mod request;
 pub mod stream;
+mod unchanged;

@@ -16,11 +16,13 @@ use super::{
     guard::{Guard, Observer},
     outage::Outage,
     stream::{WatchEvent, follow},
+    unchanged::Digests,
 };
 use crate::{
     api::{RequestError, WatchError},
     objects::{
         EndpointsWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read, ServiceWire, SliceWire,
+        Watched as _,
     },
     status::request_error,
 };
@@ -249,6 +251,66 @@ fn an_oversized_item_fails_the_list() {
     assert_eq!(transcript(&[(200, body)], 1), ["list", "invalid response: an object exceeds 64 MiB", "list"]);
 }
 
+/// The pod `n/p`, with extra fields in its metadata, spec and status.
+fn pod_with(version: &str, [metadata, spec, status]: [&[u8]; 3]) -> Vec<u8> {
+    let metadata = [&field(1, "p"), &field(3, "n"), &field(6, version), metadata].concat();
+    [field(1, metadata), field(2, spec), field(3, status)].concat()
+}
+
+fn update(kind: &str, version: &str, status: &[u8]) -> Vec<u8> {
+    frame(kind, &envelope("Pod", &pod_with(version, [&[], &[], status])))
+}
+
+/// What follows the list of the plain pod `n/p`, when unchanged pods are skipped.
+fn after_list(responses: &[(u16, Vec<u8>)]) -> String {
+    let first = list("5", "", &[pod_with("1", [&[]; 3])]);
+    let log = transcript_with(Guard::skip_unchanged_pods, &[&[first], responses].concat(), 7).join(", ");
+    log.strip_prefix("list, seen n/p, watch 5, ").unwrap().to_owned()
+}
+
+#[test]
+fn an_unchanged_pod_is_skipped_and_the_watch_resumes_after_it() {
+    let (restarted, failed) = (field(8, number(5, 1)), field(1, "Failed"));
+    assert_eq!(after_list(&[(200, update("MODIFIED", "6", &restarted))]), "watch 6");
+    let events = [("6", &failed), ("7", &failed), ("8", &restarted), ("9", &Vec::new())];
+    let events = events.map(|(version, status)| update("MODIFIED", version, status)).concat();
+    assert_eq!(after_list(&[(200, events)]), "seen n/p, seen n/p, watch 9");
+}
+
+#[test]
+fn a_skipped_event_still_reveals_a_restored_server() {
+    let log = after_list(&[(200, [update("MODIFIED", "8", &[]), update("MODIFIED", "7", &[])].concat())]);
+    assert!(log.ends_with(", list") && !log.contains("seen"), "{log}");
+}
+
+#[rstest]
+#[case::deletion(vec![(200, update("DELETED", "6", &[]))])]
+#[case::relist_without_it(vec![(200, frame("ERROR", &status(410, &[]))), list("6", "", &[])])]
+#[case::json(vec![(200, br#"{"type":"MODIFIED","object":{"metadata":{"name":"p","namespace":"n","resourceVersion":"6"}}}"#.to_vec())])]
+#[case::undecodable(vec![(200, update("MODIFIED", "6", &[0x12, 0x7f]))])]
+fn a_pod_that_returns_to_an_earlier_state_is_not_skipped(#[case] between: Vec<(u16, Vec<u8>)>) {
+    let log = after_list(&[between, vec![(200, update("MODIFIED", "7", &[]))]].concat());
+    assert!(log.ends_with("watch 6, seen n/p, watch 7"), "{log}");
+}
+
+/// Fails if `PodWire` gains a field that the digest ignores.
+#[test]
+fn every_skipped_field_is_one_that_is_not_decoded() {
+    let decoded = |raw: &[u8]| format!("{:?}", Lenient::<PodWire>::of_protobuf(raw, false));
+    let mut skipped = Vec::new();
+    for (part, tag) in (0..3).flat_map(|part| (1..50).map(move |tag| (part, tag))) {
+        let (extra, mut parts): (_, [&[u8]; 3]) = (field(tag, field(1, "x")), [&[]; 3]);
+        parts[part] = &extra;
+        let changed = pod_with("6", parts);
+        let log = after_list(&[(200, frame("MODIFIED", &envelope("Pod", &changed)))]);
+        if log == "watch 6" {
+            assert_eq!(decoded(&changed), decoded(&pod_with("6", [&[]; 3])), "field {tag} of part {part}");
+            skipped.push((part, tag));
+        }
+    }
+    assert!(skipped.contains(&(0, 17)) && skipped.contains(&(2, 8)), "{skipped:?}");
+}
+
 #[test]
 fn error_responses_keep_their_details() {
     let error = |code: u16, details: &[u8]| {
@@ -287,6 +349,23 @@ proptest! {
             }
         }
         prop_assert_eq!(transcript(&responses, chunk), transcript(&responses, 4096));
+    }
+
+    #[test]
+    fn a_fuzzed_event_is_skipped_only_if_it_decodes_as_before(edits in vec(any::<(Index, u8)>(), 1..4)) {
+        let pod = pod_with("6", [&field(17, "managed"), &field(10, "node"), &field(8, "containers")]);
+        let (mut digests, mut changed) = (Digests::default(), pod.clone());
+        digests.record(&pod, true);
+        for (at, byte) in edits {
+            *at.get_mut(&mut changed) = byte;
+        }
+        let event = frame("MODIFIED", &envelope("Pod", &changed));
+        if let Some(version) = digests.unchanged(&event[4..]) {
+            let decode = PodWire::PROTOBUF.unwrap();
+            let mut expected = decode(&pod).unwrap();
+            version.clone_into(&mut expected.metadata.resource_version);
+            prop_assert_eq!(format!("{:?}", decode(&changed).unwrap()), format!("{expected:?}"));
+        }
     }
 
     #[test]

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 use super::bypass::{Batch, Item};
 use super::guard::{Guard, WATCH};
 use super::outage::Outage;
+use super::unchanged::Digests;
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::error::{in_a_line, with_causes};
@@ -243,9 +244,15 @@ pub fn events<O: Followed>(
 
 /// Replaces a placeholder by the objects that it stands for. Stops and returns true at one that needs JSON.
 fn resolve<O: Followed>(guard: &Guard, event: Event<Item<O>>, emit: &mut dyn FnMut(Event<O>)) -> bool {
+    let kept = !matches!(event, Event::Delete(_)) && !guard.is_cut();
     let (item, wrap): (_, fn(O) -> Event<O>) = match event {
-        Event::Init | Event::InitDone => {
-            emit(if matches!(event, Event::Init) { Event::Init } else { Event::InitDone });
+        Event::Init => {
+            guard.update_digests(Digests::clear);
+            emit(Event::Init);
+            return false;
+        }
+        Event::InitDone => {
+            emit(Event::InitDone);
             return false;
         }
         Event::InitApply(item) => (item, Event::InitApply),
@@ -253,11 +260,14 @@ fn resolve<O: Followed>(guard: &Guard, event: Event<Item<O>>, emit: &mut dyn FnM
         Event::Delete(item) => (item, Event::Delete),
     };
     if let Item::Object(object) = item {
+        // A JSON object has no digest, and outdates the one that it may have had.
+        guard.update_digests(Digests::clear);
         emit(wrap(object));
     } else if let Some(decode) = O::FROM_PROTOBUF {
         let Batch { objects, partial } = guard.bypass.pop();
         for raw in objects {
             let Some(object) = decode(&raw, partial) else { return true };
+            guard.update_digests(|digests| digests.record(&raw, kept));
             emit(wrap(object));
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{Method, Request, StatusCode, header};
+use http::{HeaderValue, Method, Request, StatusCode, header};
 use http_body_util::BodyExt;
 use kube::client::Body;
 use parking_lot::Mutex;
@@ -37,6 +37,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Which trace and span a request belongs to (W3C Trace Context).
 const TRACEPARENT: &str = "traceparent";
+
+const JSON: HeaderValue = HeaderValue::from_static(ContentType::Json.as_str());
+const ACCEPT_METADATA: HeaderValue = HeaderValue::from_static(PROTOBUF_METADATA);
+const USER_AGENT: HeaderValue = HeaderValue::from_static(keys::USER_AGENT);
 
 /// An API server reached through kube's client.
 pub struct KubeApi {
@@ -83,22 +87,18 @@ impl KubeApi {
         Self { metrics, ..self }
     }
 
-    async fn send(&self, method: Method, path: &str, kind: &str, body: Bytes) -> Answer<Bytes> {
+    async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
         if let Some(limit) = &self.limit {
             self.metrics.limited(&method, limit.wait().await);
         }
-        let accept = if method == Method::POST || method == Method::PUT {
-            PROTOBUF_METADATA
-        } else {
-            "application/json"
-        };
+        let accept = if method == Method::POST || method == Method::PUT { ACCEPT_METADATA } else { JSON };
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::ACCEPT, accept)
-            .header(header::USER_AGENT, keys::USER_AGENT);
+            .header(header::USER_AGENT, USER_AGENT);
         if !body.is_empty() {
-            request = request.header(header::CONTENT_TYPE, kind);
+            request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(kind));
         }
         if let Some(parent) = look::traceparent() {
             request = request.header(TRACEPARENT, parent);
@@ -128,7 +128,7 @@ impl KubeApi {
         if status.is_success() { Ok(body) } else { Err(request_error(status, after, &body)) }
     }
 
-    async fn read<T: DeserializeOwned>(&self, path: &str) -> Answer<T> {
+    async fn read<T: DeserializeOwned>(&self, path: String) -> Answer<T> {
         let body = self.send(Method::GET, path, "", Bytes::new()).await?;
         serde_json::from_slice(&body).map_err(unreadable)
     }
@@ -140,7 +140,7 @@ impl KubeApi {
             items: Vec<SliceWire>,
         }
         let path = Resource::Slices.path(Some(namespace));
-        let list: List = self.read(&format!("{path}?{selector}")).await?;
+        let list: List = self.read(format!("{path}?{selector}")).await?;
         Ok(list.items)
     }
 
@@ -169,7 +169,7 @@ impl ApiServer for KubeApi {
         async move {
             let mut path = write.resource.path(write.namespace.as_deref());
             if let Some(name) = &write.name {
-                path = format!("{path}/{name}");
+                path.extend(["/", name]);
             }
             if write.status {
                 path += "/status";
@@ -181,7 +181,7 @@ impl ApiServer for KubeApi {
                 Verb::Merge => (Method::PATCH, "application/merge-patch+json"),
                 Verb::Delete => (Method::DELETE, "application/json"),
             };
-            let response = match self.send(method, &path, kind, write.body.clone()).await {
+            let response = match self.send(method, path, kind, write.body.clone()).await {
                 Err(RequestError::Rejected { code: 415, message }) if sent == ContentType::Protobuf => {
                     if !self.rejects_protobuf.swap(true, Relaxed) {
                         tracing::info!("the API server rejects protobuf requests; sending JSON");
@@ -226,7 +226,7 @@ impl ApiServer for KubeApi {
     fn endpoints<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>> {
         async move {
             let path = format!("{}/{name}", Resource::Endpoints.path(Some(namespace)));
-            self.read(&path).await
+            self.read(path).await
         }
         .boxed()
     }

@@ -120,6 +120,7 @@ impl Set {
         let guard = self.guard(K::KIND, echoes.then(|| Arc::clone(&self.leads)));
         if K::KIND == ObjectKind::Pods {
             guard.list_from_cache();
+            guard.skip_unchanged_pods();
         }
         if echoes {
             self.echoes.lock().push(Arc::clone(&guard));

@@ -61,7 +61,9 @@ impl WatchBody {
         if let Framing::Protobuf(frames) = &mut self.framing
             && let Some(event) = frames.pop()?
         {
-            return Poll::Ready(Ok(self.guard.bypass.event(&event)?));
+            let line =
+                if self.guard.skips(&event) { Bytes::new() } else { self.guard.bypass.event(event)? };
+            return Poll::Ready(Ok(line));
         }
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
             return self.poll_timers(context).map(|()| Err("the watch outlived its timeout".into()));
@@ -77,7 +79,7 @@ impl WatchBody {
 
     /// Ready when the watch is overdue.
     fn poll_timers(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        *self.guard.waker.lock() = Some(context.waker().clone());
+        self.guard.waker.lock().get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
         if self.proves.as_mut().is_some_and(|proves| proves.as_mut().poll(context).is_ready()) {
             self.proves = None;
             self.guard.works();
@@ -96,7 +98,7 @@ impl Framing {
             }
             (Self::Json { lines, .. }, None) => Ok(lines.rest()),
             (Self::Protobuf(frames), Some(data)) => {
-                frames.push(&data);
+                frames.push(data);
                 Ok(Bytes::new())
             }
             (Self::Protobuf(frames), None) => frames.finish().map(|()| Bytes::new()),

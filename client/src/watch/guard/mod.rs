@@ -26,6 +26,7 @@ use self::body::WatchBody;
 use self::list::{Listing, list_meta};
 use super::bypass::Bypass;
 use super::request::{self, JSON};
+use super::unchanged::Digests;
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 use crate::protobuf::accept_both;
@@ -94,6 +95,8 @@ pub struct Guard {
     pub(super) protobuf: AtomicBool,
     pub(super) bypass: Bypass,
     listing: Mutex<Listing>,
+    /// Present if unchanged pods are skipped.
+    digests: Mutex<Option<Digests>>,
 }
 
 impl std::fmt::Debug for Guard {
@@ -125,7 +128,29 @@ impl Guard {
             protobuf: AtomicBool::new(false),
             bypass: Bypass::default(),
             listing: Mutex::default(),
+            digests: Mutex::default(),
         })
+    }
+
+    /// Drops protobuf updates of a Pod in which [`PodWire`](crate::objects::PodWire) would differ only in its resource version.
+    ///
+    /// It has no effect on other kinds.
+    pub fn skip_unchanged_pods(&self) {
+        *self.digests.lock() = (self.kind == ObjectKind::Pods).then(Digests::default);
+    }
+
+    pub(super) fn update_digests(&self, update: impl FnOnce(&mut Digests)) {
+        self.digests.lock().as_mut().map(update);
+    }
+
+    /// Whether a protobuf event can be dropped. If so, the watch advances to its version.
+    fn skips(&self, event: &[u8]) -> bool {
+        let version = self.digests.lock().as_ref().and_then(|digests| digests.unchanged(event));
+        if let Some(version) = version {
+            self.works();
+            self.saw(version);
+        }
+        version.is_some()
     }
 
     /// The client for the watch: `client` with this layer around it.
@@ -244,7 +269,7 @@ impl Guard {
         let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or(JSON);
         match query.split('&').find_map(|part| part.strip_prefix("resourceVersion=")) {
             Some(version) if query.split('&').any(|part| part == "watch=true") => {
-                let (asked, version) = (version, self.go_on_from(version));
+                let (asked, version) = (version, self.resume_version(version));
                 let query = query.replacen(
                     &format!("resourceVersion={asked}"),
                     &format!("resourceVersion={version}"),
@@ -256,10 +281,11 @@ impl Guard {
         }
     }
 
-    /// The version that a watch goes on from which kube's watcher wants to open at this one: before a line that was lost.
-    fn go_on_from(&self, version: &str) -> String {
+    /// Corrects the version at which kube's watcher resumes: back to before a lost event, or forward past skipped ones.
+    fn resume_version(&self, version: &str) -> String {
         let mut known = self.known.lock();
-        if std::mem::take(&mut known.lost) && known.expired.is_none() {
+        let lost = std::mem::take(&mut known.lost);
+        if (lost || is_before(version, &known.version)) && known.expired.is_none() {
             return known.version.clone();
         }
         version.to_owned()

@@ -66,7 +66,7 @@ pub fn put_as(
         finalizers: known.map_or(&[], |k| &k.finalizers),
     };
     let body = if content_type == ContentType::Protobuf {
-        protobuf::endpoints(metadata, subsets)
+        protobuf::endpoints(&metadata, subsets)
     } else {
         let subsets = SubsetsBody { namespace, subsets };
         serde_json::to_vec(&Body { api_version: "v1", kind: "Endpoints", metadata, subsets })?

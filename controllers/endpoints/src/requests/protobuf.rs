@@ -1,74 +1,100 @@
 //! The protobuf bodies of slices and Endpoints. They carry the same fields as the JSON ones.
+//!
+//! The field numbers are those of Kubernetes' `generated.proto` files, as in [`service_client::objects::messages`].
 
-use service_client::objects::messages::{
-    EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Entry, ObjectMeta,
-};
-use service_client::protobuf::encode;
+use service_client::protobuf::Writer;
 
 use super::Meta;
 use crate::cache::{Endpoint, Owner, Port, RefBody, Slice};
-use crate::objects::{
-    AddressWire, EndpointConditionsWire, EndpointWire, HintsWire, NamedWire, OwnerWire, PortWire,
-};
 use crate::subsets::{Subset, SubsetAddress};
-use crate::text::{Labels, Text};
+use crate::text::Text;
 
-pub(super) fn slice(meta: Meta<'_>, slice: &Slice) -> Vec<u8> {
-    let port = |port: &Port| PortWire {
-        name: Some(owned(&port.name)),
-        protocol: Some(port.protocol.name().to_owned()),
-        port: port.port,
-        app_protocol: port.app_protocol.as_ref().map(owned),
-    };
-    let message = EndpointSlice {
-        endpoints: slice.endpoints.iter().map(|one| endpoint(one, meta.namespace)).collect(),
-        ports: slice.ports.iter().map(port).collect(),
-        address_type: slice.family.name().to_owned(),
-        metadata: metadata(meta),
-    };
-    encode("discovery.k8s.io/v1", "EndpointSlice", &message)
+pub(super) fn slice(meta: &Meta<'_>, slice: &Slice) -> Vec<u8> {
+    Writer::body("discovery.k8s.io/v1", "EndpointSlice", |out| {
+        out.message(1, |out| metadata(out, meta));
+        for one in slice.endpoints.iter() {
+            out.message(2, |out| endpoint(out, one, meta.namespace));
+        }
+        for port in slice.ports.iter() {
+            out.message(3, |out| slice_port(out, port));
+        }
+        out.text(4, slice.family.name());
+    })
 }
 
-fn endpoint(endpoint: &Endpoint, namespace: &str) -> EndpointWire {
-    let named = |names: &[Text]| names.iter().map(|name| NamedWire { name: owned(name) }).collect();
-    let Endpoint { ready, serving, terminating, .. } = *endpoint;
-    EndpointWire {
-        addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
-        conditions: EndpointConditionsWire { ready, serving, terminating },
-        hostname: endpoint.hostname.as_ref().map(owned),
-        target_ref: endpoint.target.as_ref().map(|target| RefBody::new(target, namespace).into()),
-        node_name: endpoint.node.as_ref().map(owned),
-        zone: endpoint.zone.as_ref().map(owned),
-        hints: endpoint
-            .hints
-            .as_ref()
-            .map(|hints| HintsWire { for_zones: named(&hints.zones), for_nodes: named(&hints.nodes) }),
+fn endpoint(out: &mut Writer, endpoint: &Endpoint, namespace: &str) {
+    for address in &endpoint.addresses {
+        out.bytes(1, &address.spelling());
+    }
+    out.message(2, |conditions| {
+        conditions.number(1, endpoint.ready);
+        conditions.number(2, endpoint.serving);
+        conditions.number(3, endpoint.terminating);
+    });
+    out.optional(3, endpoint.hostname.as_deref());
+    if let Some(target) = &endpoint.target {
+        out.message(4, |out| RefBody::new(target, namespace).write(out));
+    }
+    out.optional(6, endpoint.node.as_deref());
+    out.optional(7, endpoint.zone.as_deref());
+    if let Some(hints) = &endpoint.hints {
+        out.message(8, |out| {
+            named(out, 1, &hints.zones);
+            named(out, 2, &hints.nodes);
+        });
     }
 }
 
-pub(super) fn endpoints(meta: Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
-    let address = |address: &SubsetAddress| AddressWire {
-        ip: address.ip.to_string(),
-        hostname: address.hostname.as_ref().map(owned).unwrap_or_default(),
-        node_name: address.node.as_ref().map(owned),
-        target_ref: address.target.as_ref().map(|target| RefBody::new(target, meta.namespace).into()),
-    };
-    let port = |port: &Port| EndpointPort {
-        name: owned(&port.name),
-        port: port.port.unwrap_or_default(),
-        protocol: port.protocol.name().to_owned(),
-        app_protocol: port.app_protocol.as_ref().map(owned),
-    };
-    let subset = |subset: &Subset| EndpointSubset {
-        addresses: subset.ready.iter().map(address).collect(),
-        not_ready_addresses: subset.not_ready.iter().map(address).collect(),
-        ports: subset.ports.iter().map(port).collect(),
-    };
-    let subsets = subsets.iter().map(subset).collect();
-    encode("v1", "Endpoints", &Endpoints { metadata: metadata(meta), subsets })
+fn named(out: &mut Writer, field: usize, names: &[Text]) {
+    for name in names {
+        out.message(field, |out| out.text(1, name));
+    }
 }
 
-fn metadata(meta: Meta<'_>) -> ObjectMeta {
+fn slice_port(out: &mut Writer, port: &Port) {
+    out.text(1, &port.name);
+    out.text(2, port.protocol.name());
+    out.number(3, port.port);
+    out.optional(4, port.app_protocol.as_deref());
+}
+
+pub(super) fn endpoints(meta: &Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
+    Writer::body("v1", "Endpoints", |out| {
+        out.message(1, |out| metadata(out, meta));
+        for one in subsets {
+            out.message(2, |out| subset(out, one, meta.namespace));
+        }
+    })
+}
+
+fn subset(out: &mut Writer, subset: &Subset, namespace: &str) {
+    for (field, addresses) in [(1, &subset.ready), (2, &subset.not_ready)] {
+        for one in addresses {
+            out.message(field, |out| address(out, one, namespace));
+        }
+    }
+    for port in &subset.ports {
+        out.message(3, |out| subset_port(out, port));
+    }
+}
+
+fn address(out: &mut Writer, address: &SubsetAddress, namespace: &str) {
+    out.bytes(1, &address.ip.spelling());
+    if let Some(target) = &address.target {
+        out.message(2, |out| RefBody::new(target, namespace).write(out));
+    }
+    out.optional(3, address.hostname.as_deref());
+    out.optional(4, address.node.as_deref());
+}
+
+fn subset_port(out: &mut Writer, port: &Port) {
+    out.text(1, &port.name);
+    out.number(2, port.port);
+    out.text(3, port.protocol.name());
+    out.optional(4, port.app_protocol.as_deref());
+}
+
+fn metadata(out: &mut Writer, meta: &Meta<'_>) {
     let Meta {
         name,
         generate_name,
@@ -80,31 +106,34 @@ fn metadata(meta: Meta<'_>) -> ObjectMeta {
         owner_references,
         finalizers,
     } = meta;
-    let entries = |map: &Labels| {
-        map.iter().map(|(key, value)| Entry { key: owned(key), value: value.as_bytes().to_vec() }).collect()
-    };
-    let owner = |owner: &Owner| OwnerWire {
-        api_version: owned(&owner.api_version),
-        kind: owned(&owner.kind),
-        name: owned(&owner.name),
-        uid: owner.uid.to_string(),
-        controller: owner.controller,
-        block_owner_deletion: owner.block,
-    };
-    ObjectMeta {
-        name: name.to_owned(),
-        generate_name: generate_name.unwrap_or_default().to_owned(),
-        namespace: namespace.to_owned(),
-        uid: uid.map(ToString::to_string).unwrap_or_default(),
-        resource_version: resource_version.unwrap_or_default(),
-        labels: entries(labels),
-        annotations: entries(annotations),
-        owner_references: owner_references.iter().map(owner).collect(),
-        finalizers: finalizers.iter().map(owned).collect(),
-        ..ObjectMeta::default()
+    out.text(1, name);
+    out.optional(2, *generate_name);
+    out.text(3, namespace);
+    if let Some(uid) = uid {
+        out.display(5, uid);
+    }
+    out.optional(6, resource_version.as_deref());
+    for (field, map) in [(11, labels), (12, annotations)] {
+        for (key, value) in map.iter() {
+            out.message(field, |entry| {
+                entry.text(1, key);
+                entry.text(2, value);
+            });
+        }
+    }
+    for one in *owner_references {
+        out.message(13, |out| owner(out, one));
+    }
+    for finalizer in *finalizers {
+        out.text(14, finalizer);
     }
 }
 
-fn owned(text: &Text) -> String {
-    String::from(&**text)
+fn owner(out: &mut Writer, owner: &Owner) {
+    out.text(1, &owner.kind);
+    out.text(3, &owner.name);
+    out.display(4, &owner.uid);
+    out.text(5, &owner.api_version);
+    out.number(6, owner.controller);
+    out.number(7, owner.block);
 }

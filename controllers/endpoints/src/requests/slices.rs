@@ -86,7 +86,7 @@ fn body(
         finalizers: &slice.finalizers,
     };
     if content_type == ContentType::Protobuf {
-        return Ok(protobuf::slice(metadata, slice));
+        return Ok(protobuf::slice(&metadata, slice));
     }
     let mut out = Vec::with_capacity(512 + slice.endpoints.len() * 256);
     serde_json::to_writer(

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::Serialize;
+use service_client::protobuf::Writer;
 
 use super::Interners;
 use crate::objects::RefWire;
@@ -121,6 +122,22 @@ impl<'a> RefBody<'a> {
         }
     }
 
+    /// Writes the fields of an `ObjectReference`.
+    pub fn write(&self, out: &mut Writer) {
+        let Self { kind, namespace, name, uid, api_version, resource_version, field_path } = self;
+        out.optional(1, *kind);
+        out.optional(2, *namespace);
+        out.optional(3, *name);
+        match uid {
+            Some(UidText::Uid(uid)) => out.display(4, uid),
+            Some(UidText::Text(text)) => out.text(4, text),
+            None => {}
+        }
+        out.optional(5, *api_version);
+        out.optional(6, *resource_version);
+        out.optional(7, *field_path);
+    }
+
     fn pod(name: &'a str, uid: &'a Uid, version: Option<&'a str>, namespace: &'a str) -> Self {
         Self {
             kind: Some("Pod"),
@@ -142,23 +159,6 @@ impl<'a> RefBody<'a> {
             api_version: wire.api_version.as_deref(),
             resource_version: wire.resource_version.as_deref(),
             field_path: wire.field_path.as_deref(),
-        }
-    }
-}
-
-impl From<RefBody<'_>> for RefWire {
-    fn from(body: RefBody<'_>) -> Self {
-        Self {
-            uid: body.uid.map(|uid| match uid {
-                UidText::Uid(uid) => uid.to_string(),
-                UidText::Text(text) => text.to_owned(),
-            }),
-            kind: body.kind.map(str::to_owned),
-            namespace: body.namespace.map(str::to_owned),
-            name: body.name.map(str::to_owned),
-            api_version: body.api_version.map(str::to_owned),
-            resource_version: body.resource_version.map(str::to_owned),
-            field_path: body.field_path.map(str::to_owned),
         }
     }
 }
