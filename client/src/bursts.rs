@@ -1,51 +1,46 @@
 //! Fewer wake-ups while responses arrive in quick succession.
 //!
-//! kube-apiserver sends a list in pieces of about one object, and waking for each costs more than decoding it. A timer
-//! would not help, because epoll still wakes the thread for each packet. So during a burst, an idle runtime sleeps
-//! before it polls its sockets.
+//! kube-apiserver sends a list in pieces of about one object, and waking for each costs more than decoding it. The same
+//! holds for the responses to a backlog of writes. A timer would not help, because epoll still wakes the thread for each
+//! packet. So during a burst, an idle runtime sleeps before it polls its sockets.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::runtime::Builder;
 
-/// The sleep, and the longest wait that continues a burst.
-const PAUSE: Duration = Duration::from_millis(1);
-/// Short waits in a row that make a burst: more than the responses and echoes of one change.
+/// The longest sleep, and the longest time between two wake-ups that continues a burst.
+const LONGEST: Duration = Duration::from_millis(4);
+/// Wake-ups in a row that make a burst: more than the responses and watch events of one change.
 const BURST: u32 = 8;
+/// The sleep grows by this much with each further wake-up, so that short bursts are hardly delayed.
+const STEP: Duration = Duration::from_micros(250);
 
-#[derive(Default)]
-struct ShortWaits(u32);
+struct Burst {
+    length: u32,
+    /// It ends unless the runtime is idle again by then.
+    ends: Instant,
+}
 
-impl ShortWaits {
-    fn record(&mut self, wait: Duration) {
-        self.0 = if wait < PAUSE { self.0.saturating_add(1) } else { 0 };
-    }
-
-    fn is_burst(&self) -> bool {
-        self.0 >= BURST
+impl Burst {
+    /// How long a runtime that becomes idle `now` sleeps.
+    fn pause(&mut self, now: Instant) -> Duration {
+        self.length = if now < self.ends { self.length.saturating_add(1) } else { 0 };
+        let pause = (STEP * self.length.saturating_sub(BURST)).min(LONGEST);
+        self.ends = now + pause + LONGEST;
+        pause
     }
 }
 
-/// Makes a current-thread runtime poll at most once a millisecond during bursts.
+/// Makes a current-thread runtime sleep for up to 4 ms between polls during bursts.
 pub fn coalesce(runtime: &mut Builder) -> &mut Builder {
-    let parking = Arc::new(Mutex::new((ShortWaits::default(), Instant::now())));
-    let waking = Arc::clone(&parking);
-    runtime
-        .on_thread_park(move || {
-            let (waits, parked) = &mut *parking.lock();
-            if waits.is_burst() {
-                std::thread::sleep(PAUSE);
-            }
-            *parked = Instant::now();
-        })
-        .on_thread_unpark(move || {
-            let (waits, parked) = &mut *waking.lock();
-            waits.record(parked.elapsed());
-        })
+    let burst = Mutex::new(Burst { length: 0, ends: Instant::now() });
+    runtime.on_thread_park(move || {
+        let pause = burst.lock().pause(Instant::now());
+        if !pause.is_zero() {
+            std::thread::sleep(pause);
+        }
+    })
 }
 
 #[cfg(test)]
@@ -53,14 +48,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_needs_many_short_waits_and_ends_with_a_long_one() {
-        let mut waits = ShortWaits::default();
-        for _ in 0..BURST {
-            assert!(!waits.is_burst());
-            waits.record(PAUSE / 2);
-        }
-        assert!(waits.is_burst());
-        waits.record(PAUSE);
-        assert!(!waits.is_burst());
+    fn the_pause_starts_late_grows_to_its_limit_and_ends_with_a_long_wait() {
+        let mut now = Instant::now();
+        let mut burst = Burst { length: 0, ends: now };
+        let mut after = |wait| {
+            now += wait;
+            let pause = burst.pause(now);
+            now += pause;
+            pause
+        };
+        let pauses: Vec<_> = (0..100).map(|_| after(LONGEST / 2)).collect();
+        assert_eq!(pauses[..9], [Duration::ZERO; 9]);
+        assert_eq!([pauses[9], pauses[99]], [STEP, LONGEST]);
+        assert_eq!([after(LONGEST), after(Duration::ZERO)], [Duration::ZERO; 2]);
     }
 }
