@@ -279,8 +279,10 @@ fn an_unchanged_pod_is_skipped_and_the_watch_resumes_after_it() {
 
 #[test]
 fn a_skipped_event_still_reveals_a_restored_server() {
-    let log = after_list(&[(200, [update("MODIFIED", "8", &[]), update("MODIFIED", "7", &[])].concat())]);
-    assert!(log.ends_with(", list") && !log.contains("seen"), "{log}");
+    assert_eq!(
+        after_list(&[(200, update("MODIFIED", "4", &[]))]),
+        "resource version went back from 5 to 4, list"
+    );
 }
 
 #[rstest]

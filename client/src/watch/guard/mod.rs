@@ -182,6 +182,8 @@ impl Guard {
         let mut known = self.known.lock();
         if is_before(version, &known.version) {
             known.back = Some((known.version.clone(), version.to_owned()));
+            // The client ends this watch, so it does not count as one that closed immediately.
+            known.opened = None;
             self.cut.store(true, Ordering::Relaxed);
         } else if !version.is_empty() {
             version.clone_into(&mut known.version);
