@@ -154,11 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn what_came_of_it_is_told_by_a_word() {
+    fn connect_reports_its_outcome_in_one_word() {
         let listener = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let to = listener.local_addr().unwrap();
         assert_eq!(run(&words(&format!("connect {to}"))), Ok(String::new()));
-        drop(listener);
+        let (_socket, to) = crate::testing::refusing_address();
         assert_eq!(run(&words(&format!("connect {to}"))), Err("REFUSED\n".to_owned()));
         assert!(run(&words("connect here")).unwrap_err().starts_with("UNKNOWN"));
         assert!(run(&words("netexec")).is_err());

@@ -36,6 +36,8 @@ mod server;
 mod serving;
 mod sight;
 mod spdy;
+#[cfg(test)]
+mod testing;
 mod tls;
 mod upload;
 pub mod wget;

@@ -90,10 +90,8 @@ mod tests {
     }
 
     #[test]
-    fn nobody_at_a_port_is_a_refusal() {
-        let listener = listen_by(ipproto::TCP, "127.0.0.1:0".parse().unwrap()).unwrap();
-        let at = listener.local_addr().unwrap();
-        drop(listener);
+    fn a_port_without_a_listener_refuses_connections() {
+        let (_socket, at) = crate::testing::refusing_address();
         let refused = connect_by(ipproto::TCP, at, PATIENCE).unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }

@@ -172,7 +172,7 @@ mod tests {
         let bad = serve("HTTP/1.1 404 Not Found\r\n\r\nno\n");
         let told = run(&words(&format!("-qO- http://{bad}/"))).unwrap_err();
         assert_eq!(told, "wget: server returned error: HTTP/1.1 404 Not Found\n");
-        let nobody = TcpListener::bind(("127.0.0.1", 0)).unwrap().local_addr().unwrap();
+        let (_socket, nobody) = crate::testing::refusing_address();
         let told = run(&words(&format!("-qO- -T 3 http://{nobody}/"))).unwrap_err();
         assert_eq!(told, "wget: can't connect to remote host (127.0.0.1): Connection refused\n");
     }

@@ -193,7 +193,7 @@ mod tests {
 
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
-        net::TcpListener,
+        net::{TcpListener, TcpSocket},
     };
 
     use super::*;
@@ -206,14 +206,19 @@ mod tests {
         answer
     }
 
-    async fn free_port() -> u16 {
-        TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().port()
+    /// A port that a listener can bind, and that the kernel gives to no other test while the socket lives.
+    fn reserved_port() -> (TcpSocket, u16) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let port = socket.local_addr().unwrap().port();
+        (socket, port)
     }
 
     #[tokio::test]
     async fn an_unavailable_address_does_not_close_the_others() {
         let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
-        let (key, port) = (ServiceKey::new("demo", "web"), free_port().await);
+        let (key, (_socket, port)) = (ServiceKey::new("demo", "web"), reserved_port());
         let addresses = |family| {
             Some(vec![if family == Family::V4 { "127.0.0.1" } else { "2001:db8::1" }.parse().unwrap()])
         };
@@ -228,7 +233,7 @@ mod tests {
     #[tokio::test]
     async fn a_port_answers_with_the_number_of_endpoints() {
         let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
-        let (key, port) = (ServiceKey::new("demo", "hello-lb"), free_port().await);
+        let (key, (_socket, port)) = (ServiceKey::new("demo", "hello-lb"), reserved_port());
         let local =
             |family| Some(if family == Family::V4 { vec![Ipv4Addr::LOCALHOST.into()] } else { vec![] });
         let wanted = |count| Some(Wanted { port, endpoints: [(Family::V4, count)].into() });
@@ -243,16 +248,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_that_is_taken_is_told_and_tried_again() {
-        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = taken.local_addr().unwrap().port();
+    async fn a_port_in_use_is_reported_and_retried() {
+        let (_socket, port) = reserved_port();
+        let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.unwrap();
         let mut ports = HealthPorts::new(Health::new(Duration::from_mins(1)));
         let key = ServiceKey::new("demo", "web");
         let local = |_| Some(vec![Ipv4Addr::LOCALHOST.into()]);
         let wanted = Wanted { port, endpoints: [(Family::V4, 1)].into() };
         let (address, _) = ports.set(&key, Some(wanted), local).await.unwrap_err();
         assert_eq!(address.port(), port);
-        drop(taken);
+        // Closing is not enough if another test has forked with the listener open.
+        rustix::net::shutdown(&taken, rustix::net::Shutdown::Read).unwrap();
         let (key, wanted) = ports.again().remove(0);
         ports.set(&key, Some(wanted), local).await.unwrap();
         assert!(ports.again().is_empty() && ports.len() == 1);
