@@ -10,4 +10,5 @@ pub mod logfmt;
 pub mod logs;
 pub mod otlp;
 pub mod process_metrics;
+mod text_fields;
 pub mod trace;

@@ -19,6 +19,7 @@ use crate::args::{LogFormat, LoggingArgs};
 use crate::levels::Levels;
 use crate::lines;
 use crate::logfmt::Logfmt;
+use crate::text_fields::TextFields;
 
 /// Overrides the levels, for instance `service_lab=debug`.
 const FILTER_VARIABLE: &str = "SCM_LOG";
@@ -105,7 +106,7 @@ pub fn start(logging: &LoggingArgs, quiet: bool, page: Option<&Reconciles>) -> R
     let page = page.cloned();
     let started = match logging.log_format {
         LogFormat::Text => {
-            let layer = layer.with_ansi(io::stderr().is_terminal()).with_target(false);
+            let layer = layer.with_ansi(io::stderr().is_terminal()).with_target(false).fmt_fields(TextFields);
             registry.with(layer.with_filter(filter)).with(page.map(lines::layer)).try_init()
         }
         LogFormat::Json => {
