@@ -173,11 +173,10 @@ impl Labels {
     /// The same pairs with `key` set to `value`.
     #[must_use]
     pub fn with(&self, key: &str, value: &str) -> Labels {
-        self.iter()
-            .filter(|(k, _)| &**k != key)
-            .cloned()
-            .chain([(Text::from(key), Text::from(value))])
-            .collect()
+        let (before, rest) = self.pairs.split_at(self.pairs.partition_point(|(k, _)| **k < *key));
+        let after = &rest[rest.partition_point(|(k, _)| **k == *key)..];
+        let pair = (Text::from(key), Text::from(value));
+        Self::new(before.iter().cloned().chain([pair]).chain(after.iter().cloned()).collect())
     }
 }
 
@@ -296,7 +295,10 @@ impl Address {
     /// The bytes of its spelling, by which the API sorts addresses.
     #[must_use]
     pub fn spelling(&self) -> SmallVec<[u8; 40]> {
-        self.spelt(|text| SmallVec::from_slice(text.as_bytes()))
+        match self {
+            Self::V4(ip) => dotted(*ip),
+            _ => self.spelt(|text| SmallVec::from_slice(text.as_bytes())),
+        }
     }
 
     fn spelt<T>(&self, then: impl FnOnce(&str) -> T) -> T {
@@ -322,21 +324,18 @@ impl Serialize for Address {
 }
 
 /// What `Display` writes, in a tenth of its time: slices are full of these.
-fn dotted(ip: Ipv4Addr) -> SmallVec<[u8; 16]> {
-    let mut out = SmallVec::new();
-    for (i, octet) in ip.octets().into_iter().enumerate() {
-        if i > 0 {
-            out.push(b'.');
+fn dotted(ip: Ipv4Addr) -> SmallVec<[u8; 40]> {
+    let (mut text, mut length) = ([b'.'; 40], 0);
+    for octet in ip.octets() {
+        for (least, digit) in [(100, octet / 100), (10, octet / 10 % 10), (0, octet % 10)] {
+            if octet >= least {
+                text[length] = b'0' + digit;
+                length += 1;
+            }
         }
-        if octet >= 100 {
-            out.push(b'0' + octet / 100);
-        }
-        if octet >= 10 {
-            out.push(b'0' + octet / 10 % 10);
-        }
-        out.push(b'0' + octet % 10);
+        length += 1;
     }
-    out
+    SmallVec::from_buf_and_len(text, length - 1)
 }
 
 #[cfg(test)]
@@ -391,6 +390,15 @@ mod tests {
         }
         assert!(interner.len() < 3000, "{} strings held", interner.len());
         assert!(Arc::ptr_eq(&kept, &interner.text("kept")));
+    }
+
+    #[test]
+    fn setting_a_label_keeps_the_keys_sorted_and_unique() {
+        let labels =
+            |pairs: &[(&str, &str)]| pairs.iter().map(|&(k, v)| (k.into(), v.into())).collect::<Labels>();
+        let set =
+            labels(&[("b", "1"), ("d", "2")]).with("c", "3").with("a", "4").with("e", "5").with("b", "6");
+        assert_eq!(set, labels(&[("a", "4"), ("b", "6"), ("c", "3"), ("d", "2"), ("e", "5")]));
     }
 
     #[test]

@@ -74,15 +74,13 @@ impl Writer {
     }
 
     /// Replaces the byte at `start` by the length of what follows it.
-    fn set_length(&mut self, start: usize) {
-        let length = self.0.len() - start - 1;
-        if let Ok(short @ ..0x80) = u8::try_from(length) {
-            self.0[start] = short;
-        } else {
-            let mut long = Self(Vec::new());
-            long.varint(length);
-            self.0.splice(start..=start, long.0);
+    fn set_length(&mut self, mut start: usize) {
+        let mut length = self.0.len() - start - 1;
+        while length >= 0x80 {
+            self.0.insert(start, length.to_le_bytes()[0] | 0x80);
+            (start, length) = (start + 1, length >> 7);
         }
+        self.0[start] = length.to_le_bytes()[0];
     }
 }
 
