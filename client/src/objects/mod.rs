@@ -3,6 +3,7 @@
 //! A pod is some 5 KB of JSON of which an endpoint needs a twentieth: everything else is skipped by
 //! the parser and never allocated. These types live for one event; the caches keep smaller ones.
 
+mod endpoint_pod;
 pub mod kind;
 pub(crate) mod lenient;
 pub mod messages;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::protobuf::{Decoder, decode};
 
+pub use self::endpoint_pod::EndpointPodWire;
 pub use self::kind::ObjectKind;
 pub use self::lenient::{Lenient, Read, Watched};
 pub use self::pod::{
@@ -199,10 +201,10 @@ impl<'de> Deserialize<'de> for KindWire {
 }
 
 macro_rules! watched {
-    ($($wire:ty: $kind:ident as $message:ident $(, $alone:ident)?);* $(;)?) => {
+    ($($wire:ty: $kind:ident by $decoder:expr $(, $alone:ident)?);* $(;)?) => {
         $(impl Watched for $wire {
             const KIND: ObjectKind = ObjectKind::$kind;
-            const PROTOBUF: Option<Decoder<Self>> = Some(decode::<messages::$message, Self>);
+            const PROTOBUF: Option<Decoder<Self>> = Some($decoder);
 
             fn version(&self) -> &str {
                 &self.metadata.resource_version
@@ -226,10 +228,10 @@ macro_rules! watched {
 }
 
 watched! {
-    NodeWire: Nodes as Node;
-    ServiceWire: Services as Service;
-    PodWire: Pods as Pod;
-    SliceWire: Slices as EndpointSlice, metadata_alone;
-    EndpointsWire: Endpoints as Endpoints, metadata_alone;
-    IpAddressWire: Addresses as IpAddress;
+    NodeWire: Nodes by decode::<messages::Node, _>;
+    ServiceWire: Services by decode::<messages::Service, _>;
+    PodWire: Pods by |raw| messages::pod(raw, None);
+    SliceWire: Slices by decode::<messages::EndpointSlice, _>, metadata_alone;
+    EndpointsWire: Endpoints by decode::<messages::Endpoints, _>, metadata_alone;
+    IpAddressWire: Addresses by decode::<messages::IpAddress, _>;
 }

@@ -18,7 +18,8 @@ pub(super) struct Extent {
 
 impl Extent {
     /// `None` until the header is complete.
-    #[inline]
+    #[inline(always)]
+    #[allow(clippy::inline_always, reason = "builds that optimise for size make this a call for each field")]
     pub(super) fn peek(data: &[u8]) -> Result<Option<Self>, DecodeError> {
         let mut rest = data;
         let Some(key) = varint(&mut rest)? else { return Ok(None) };
@@ -36,9 +37,13 @@ impl Extent {
 
 #[inline]
 fn varint(data: &mut &[u8]) -> Result<Option<usize>, DecodeError> {
-    let [byte @ ..0x80, rest @ ..] = *data else { return long_varint(data) };
+    let (value, rest) = match *data {
+        [byte @ ..0x80, rest @ ..] => ((*byte).into(), rest),
+        [low, high @ ..0x80, rest @ ..] => (usize::from(low & 0x7f) | usize::from(*high) << 7, rest),
+        _ => return long_varint(data),
+    };
     *data = rest;
-    Ok(Some((*byte).into()))
+    Ok(Some(value))
 }
 
 #[inline(never)]
@@ -63,6 +68,13 @@ impl<'a> Field<'a> {
         let encoded = message.split_off(..header.checked_add(content)?)?;
         Some(Self { key, encoded, content: &encoded[header..] })
     }
+}
+
+/// The contents of a repeated length-delimited field, up to any malformed one.
+pub(crate) fn repeated(mut message: &[u8], number: usize) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || Field::take(&mut message))
+        .filter(move |field| field.key == delimited(number))
+        .map(|field| field.content)
 }
 
 /// The content of a length-delimited field. `None` if the field is absent or repeated, or the message is malformed.

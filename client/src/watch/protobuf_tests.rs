@@ -21,8 +21,8 @@ use super::{
 use crate::{
     api::{RequestError, WatchError},
     objects::{
-        EndpointsWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read, ServiceWire, SliceWire,
-        Watched as _,
+        EndpointPodWire, EndpointsWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read,
+        ServiceWire, SliceWire, Watched as _,
     },
     status::request_error,
 };
@@ -375,6 +375,7 @@ proptest! {
         let raw = [field(1, field(1, "name")), field(2, spec), field(3, status)].concat();
         for identity in [
             Lenient::<PodWire>::of_protobuf(&raw, false).identity(),
+            Lenient::<EndpointPodWire>::of_protobuf(&raw, false).identity(),
             Lenient::<NodeWire>::of_protobuf(&raw, false).identity(),
             Lenient::<ServiceWire>::of_protobuf(&raw, false).identity(),
             Lenient::<SliceWire>::of_protobuf(&raw, false).identity(),
@@ -384,4 +385,16 @@ proptest! {
             prop_assert_eq!(identity.name, "name");
         }
     }
+}
+
+#[test]
+fn an_endpoint_pod_has_only_its_ready_condition() {
+    let condition =
+        |kind| field(2, [field(1, kind), field(2, "True"), field(4, number(1, 1 << 30))].concat());
+    let raw = pod_with("1", [&[], &[], &["ContainersReady", "Ready", "ReadyToo"].map(condition).concat()]);
+    let (whole, lean) =
+        (PodWire::PROTOBUF.unwrap()(&raw).unwrap(), EndpointPodWire::PROTOBUF.unwrap()(&raw).unwrap());
+    assert_eq!((whole.status.conditions.len(), lean.0.status.conditions.len()), (3, 1));
+    assert_eq!(lean.0.status.conditions[0].last_transition_time.as_deref(), Some("2004-01-10T13:37:04Z"));
+    assert_eq!(format!("{lean:?}"), format!("{:?}", EndpointPodWire::from(whole)));
 }

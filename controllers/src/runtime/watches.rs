@@ -15,8 +15,8 @@ use crate::controller::Controller;
 use crate::feed::Feed;
 use crate::index::events::{EndpointsEvent, SliceEvent};
 use crate::objects::{
-    EndpointsWire, IdentityWire, IpAddressWire, Lenient, NodeWire, ObjectKind, PodWire, Read, ServiceWire,
-    SliceWire, Watched,
+    EndpointPodWire, EndpointsWire, IdentityWire, IpAddressWire, Lenient, NodeWire, ObjectKind, Read,
+    ServiceWire, SliceWire, Watched,
 };
 use crate::servicecidr;
 use crate::watch::guard::{Guard, Observer};
@@ -226,9 +226,9 @@ fn services() -> Handlers<ServiceWire> {
     }
 }
 
-fn pods() -> Handlers<PodWire> {
+fn pods() -> Handlers<EndpointPodWire> {
     Handlers {
-        seen: |feed, pod| feed.pod(&pod),
+        seen: |feed, pod| feed.pod(&pod.0),
         gone: |feed, id| feed.pod_deleted(&id.namespace, &id.name),
         changed: never,
     }

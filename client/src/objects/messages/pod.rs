@@ -7,9 +7,10 @@ use crate::objects::{
     AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
     PodStatusWire, PodWire,
 };
+use crate::protobuf::{DecodeError, decode, repeated};
 
 #[derive(Message)]
-pub(crate) struct Pod {
+struct Pod {
     #[prost(message, required, tag = 1)]
     metadata: PodMeta,
     #[prost(message, required, tag = 2)]
@@ -34,35 +35,36 @@ struct PodMeta {
     labels: Vec<Entry>,
 }
 
+/// Without the conditions, which [`pod`] selects before it decodes them.
 #[derive(Message)]
 struct PodStatus {
     #[prost(string, tag = 1)]
     phase: String,
-    #[prost(message, repeated, tag = 2)]
-    conditions: Vec<Condition>,
     #[prost(string, tag = 6)]
     pod_ip: String,
     #[prost(message, repeated, tag = 12)]
     pod_ips: Vec<IpWire>,
 }
 
-impl From<Pod> for PodWire {
-    fn from(Pod { metadata, spec, status }: Pod) -> Self {
-        let metadata = PodMetaWire {
-            name: metadata.name,
-            namespace: metadata.namespace,
-            uid: metadata.uid,
-            resource_version: metadata.resource_version,
-            deletion_timestamp: metadata.deletion_timestamp.map(|_| IgnoredValue),
-            labels: pairs(metadata.labels),
-        };
-        let PodStatus { phase, conditions, pod_ip, pod_ips } = status;
-        Self {
-            metadata,
-            spec,
-            status: PodStatusWire { phase, pod_ip, pod_ips, conditions: convert(conditions) },
-        }
-    }
+/// Decodes a pod with all its conditions, or with those of one type.
+pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, DecodeError> {
+    let Pod { metadata, spec, status: PodStatus { phase, pod_ip, pod_ips } } = Pod::decode(raw)?;
+    let metadata = PodMetaWire {
+        name: metadata.name,
+        namespace: metadata.namespace,
+        uid: metadata.uid,
+        resource_version: metadata.resource_version,
+        deletion_timestamp: metadata.deletion_timestamp.map(|_| IgnoredValue),
+        labels: pairs(metadata.labels),
+    };
+    let conditions = repeated(raw, 3)
+        .flat_map(|status| repeated(status, 2))
+        .filter(|condition| {
+            condition_type.is_none_or(|wanted| repeated(condition, 1).next() == Some(wanted.as_bytes()))
+        })
+        .map(decode::<Condition, ConditionWire>)
+        .collect::<Result<_, _>>()?;
+    Ok(PodWire { metadata, spec, status: PodStatusWire { phase, pod_ip, pod_ips, conditions } })
 }
 
 /// `PodCondition` or `NodeCondition`.

@@ -98,6 +98,7 @@ async fn lists_and_watches_agree() {
     compare::<objects::IpAddressWire>(&server, false).await;
     compare::<Lean<IPAddress>>(&server, false).await;
     compare::<objects::PodWire>(&server, false).await;
+    compare::<objects::EndpointPodWire>(&server, false).await;
     compare::<objects::NodeWire>(&server, false).await;
     compare::<objects::ServiceWire>(&server, false).await;
     compare::<Lean<Service>>(&server, false).await;

@@ -1,0 +1,33 @@
+//! A pod as the endpoint controllers read it.
+
+use serde::Deserialize;
+
+use super::{IdentityWire, ObjectKind, PodWire, Watched, messages};
+use crate::protobuf::Decoder;
+
+const READY: &str = "Ready";
+
+/// A pod with only its `Ready` condition. Decoding the others takes a third of the time for a pod.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "PodWire")]
+pub struct EndpointPodWire(pub PodWire);
+
+impl From<PodWire> for EndpointPodWire {
+    fn from(mut pod: PodWire) -> Self {
+        pod.status.conditions.retain(|condition| condition.r#type == READY);
+        Self(pod)
+    }
+}
+
+impl Watched for EndpointPodWire {
+    const KIND: ObjectKind = ObjectKind::Pods;
+    const PROTOBUF: Option<Decoder<Self>> = Some(|raw| messages::pod(raw, Some(READY)).map(Self));
+
+    fn version(&self) -> &str {
+        self.0.version()
+    }
+
+    fn identity(&self) -> IdentityWire {
+        self.0.identity()
+    }
+}
