@@ -3,6 +3,7 @@
 //! Owns status codes, `Retry-After`, the rate limit, and that nothing is written without the lease; never decides what to
 //! write.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -50,7 +51,7 @@ pub struct KubeApi {
     deadlines: Deadlines,
     leadership: Leadership,
     metrics: RequestMetrics,
-    /// Whether the server has responded to a write in protobuf.
+    /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
     /// Whether the server, or a gateway, has rejected a protobuf body all the same.
     rejects_protobuf: AtomicBool,
@@ -87,6 +88,11 @@ impl KubeApi {
         Self { metrics, ..self }
     }
 
+    /// Sends protobuf from the first write on, for a server that has already responded in it.
+    pub fn expect_protobuf(&self) {
+        self.offers_protobuf.store(true, Relaxed);
+    }
+
     async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
         if let Some(limit) = &self.limit {
             self.metrics.limited(&method, limit.wait().await);
@@ -107,15 +113,19 @@ impl KubeApi {
             .body(Body::from(body))
             .map_err(|e| RequestError::Rejected { code: 0, message: e.to_string() })?;
         let mut permit = self.concurrency.acquire().await;
-        let answer = if request.method() == Method::GET {
-            self.deadlines.within(TIMEOUT, self.exchange(request)).await
+        let is_read = request.method() == Method::GET;
+        // Each future that took it by value would hold and copy its several kilobytes.
+        let exchange = pin!(self.exchange(request));
+        let exchange = self.deadlines.within(TIMEOUT, exchange);
+        let answer = if is_read {
+            exchange.await
         } else {
             // The last moment before it goes: what it waited for until here may have taken long.
             self.leadership.check()?;
             tokio::select! {
                 biased;
                 () = self.leadership.lost() => return Err(NotLeading.into()),
-                answer = self.deadlines.within(TIMEOUT, self.exchange(request)) => answer,
+                answer = exchange => answer,
             }
         };
         let (status, after, body) =
