@@ -6,6 +6,7 @@
 use crate::api::RequestError;
 use crate::api::WITHHELD;
 use crate::api::WatchError;
+use crate::protobuf::PROTOBUF_REJECTED;
 
 /// What a failure is about. Failures with the same cause are the same trouble.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -62,6 +63,9 @@ impl Cause {
                 None => Self::Rejected(outline(message)),
             },
             RequestError::Busy { message, .. } if message.contains(WITHHELD) => Self::Withheld,
+            RequestError::Busy { message, .. } if message.starts_with(PROTOBUF_REJECTED) => {
+                Self::Rejected(PROTOBUF_REJECTED.to_owned())
+            }
             RequestError::Busy { message, .. } | RequestError::Unknown(message) => {
                 Self::Unwell(outline(message))
             }
@@ -106,12 +110,13 @@ impl Cause {
             || matches!(self, Self::Unauthorized | Self::Denied(_) | Self::Unwell(_) | Self::NotLeading)
     }
 
-    /// With which failure in a row it becomes worth telling. One broken connection is mostly followed
-    /// by a good one, and who is overtaken looks again. What shadow mode withholds is never a trouble.
+    /// The number of consecutive failures at which a warning is logged. A retry usually resolves a broken connection,
+    /// a rejected encoding or a conflict. A write that shadow mode withholds is not a failure.
     #[must_use]
     pub fn worth_telling(&self) -> u64 {
         match self {
             Self::Broken => 2,
+            Self::Rejected(outline) if outline == PROTOBUF_REJECTED => 2,
             Self::Overtaken => 8,
             Self::Withheld => u64::MAX,
             _ => 1,

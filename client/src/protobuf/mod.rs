@@ -21,6 +21,9 @@ pub(crate) use frames::{Event, Frames, LONGEST_EVENT};
 pub(crate) use list::ListReader;
 pub use writer::Writer;
 
+/// Starts the error of a protobuf write that got status 415, and is retried in JSON.
+pub const PROTOBUF_REJECTED: &str = "the API server rejects protobuf requests";
+
 /// Decodes an object that has no envelope.
 pub type Decoder<T> = fn(&[u8]) -> Result<T, DecodeError>;
 

@@ -16,7 +16,7 @@ use kube::client::Body;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use service_client::protobuf::ContentType;
+use service_client::protobuf::{ContentType, PROTOBUF_REJECTED};
 use service_client::status::PROTOBUF_METADATA;
 use tokio::time::Instant;
 
@@ -194,8 +194,9 @@ impl ApiServer for KubeApi {
             let response = match self.send(method, path, kind, write.body.clone()).await {
                 Err(RequestError::Rejected { code: 415, message }) if sent == ContentType::Protobuf => {
                     if !self.rejects_protobuf.swap(true, Relaxed) {
-                        tracing::info!("the API server rejects protobuf requests; sending JSON");
+                        tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
                     }
+                    let message = format!("{PROTOBUF_REJECTED}: {message}");
                     return Err(RequestError::Busy { message, after: None });
                 }
                 response => response?,
@@ -360,7 +361,9 @@ mod tests {
         assert_eq!(api.content_type(), ContentType::Json);
         api.write(&update()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Protobuf);
-        assert!(matches!(api.write(&in_protobuf).await, Err(RequestError::Busy { .. })));
+        let error = api.write(&in_protobuf).await.unwrap_err();
+        assert!(matches!(error, RequestError::Busy { .. }), "it is retried: {error}");
+        assert!(crate::report::cause::Cause::of(&error).worth_telling() > 1, "it is not an outage: {error}");
         api.write(&update()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Json);
     }
