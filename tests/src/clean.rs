@@ -29,6 +29,9 @@ pub enum CleanError {
     /// No request gets through.
     #[error(transparent)]
     Http(#[from] HttpError),
+    /// The server has not created its own Service.
+    #[error("the Service default/kubernetes does not exist")]
+    NoService,
     /// It stays.
     #[error("{path} of the case before stays: {seen}")]
     Stays {
@@ -41,8 +44,8 @@ pub enum CleanError {
 
 /// Removes all that cases make, whatever holds it.
 pub async fn clean(client: &Client) -> Result<(), CleanError> {
-    let own = client.get("/api/v1/namespaces/default/services/kubernetes").await?.1;
-    let own = [OWN, own["spec"]["clusterIP"].as_str().unwrap_or_default()];
+    let address = own_address(client).await?;
+    let own = [OWN, &address];
     for list in MADE {
         let start = Instant::now();
         loop {
@@ -64,4 +67,17 @@ pub async fn clean(client: &Client) -> Result<(), CleanError> {
         }
     }
     Ok(())
+}
+
+/// The cluster IP of the server's own Service, which it may create only after it reports ready.
+async fn own_address(client: &Client) -> Result<String, CleanError> {
+    let start = Instant::now();
+    while start.elapsed() < PATIENCE {
+        let (_, service) = client.get("/api/v1/namespaces/default/services/kubernetes").await?;
+        if let Some(address) = service["spec"]["clusterIP"].as_str() {
+            return Ok(address.to_owned());
+        }
+        sleep(POLL).await;
+    }
+    Err(CleanError::NoService)
 }
