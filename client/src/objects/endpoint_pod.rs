@@ -7,7 +7,7 @@ use crate::protobuf::Decoder;
 
 const READY: &str = "Ready";
 
-/// A pod with only its `Ready` condition. Decoding the others takes a third of the time for a pod.
+/// A pod with only its `Ready` condition. Endpoints do not depend on the others, so they are not decoded.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "PodWire")]
 pub struct EndpointPodWire(pub PodWire);

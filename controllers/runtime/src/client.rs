@@ -51,7 +51,7 @@ pub struct KubeApi {
     deadlines: Deadlines,
     leadership: Leadership,
     metrics: RequestMetrics,
-    /// Whether the server has responded in protobuf.
+    /// Whether the server has responded to a write in protobuf. Shadow mode relies on this staying false: it reads JSON bodies.
     offers_protobuf: AtomicBool,
     /// Whether the server, or a gateway, has rejected a protobuf body all the same.
     rejects_protobuf: AtomicBool,
@@ -86,11 +86,6 @@ impl KubeApi {
     #[must_use]
     pub fn counted(self, metrics: RequestMetrics) -> Self {
         Self { metrics, ..self }
-    }
-
-    /// Sends protobuf from the first write on, for a server that has already responded in it.
-    pub fn expect_protobuf(&self) {
-        self.offers_protobuf.store(true, Relaxed);
     }
 
     async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {

@@ -55,3 +55,17 @@ async fn a_difference_that_lasts_is_told_and_nothing_is_written() {
     assert_eq!((code, said.as_str()), (Some(0), ""));
     beside.stop().await.unwrap();
 }
+
+/// The Service of a create is known only from the body of the request, whichever encoding the lists have.
+#[tokio::test]
+async fn each_missing_slice_is_reported_with_its_service() {
+    let flags = [CONTROLLERS, "--shadow", "--shadow-grace=1s"];
+    let beside = Beside::start(BINARY, Account::Shadow, &[], &flags).await.unwrap();
+    for name in ["frontend", "database"] {
+        let object = service(name, &json!({"selector": {"app": name}, "ports": [{"port": 80}]}));
+        beside.send("POST", SERVICES, &object).await.unwrap();
+        beside.until_logged(&[name]).await.unwrap();
+    }
+    assert_eq!(beside.output().matches("would create").count(), 2, "{}", beside.output());
+    beside.stop().await.unwrap();
+}
