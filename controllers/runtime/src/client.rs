@@ -20,7 +20,7 @@ use service_client::protobuf::{ContentType, PROTOBUF_REJECTED};
 use service_client::status::PROTOBUF_METADATA;
 use tokio::time::Instant;
 
-use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, Write};
+use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, WITHHELD, Write};
 use crate::concurrency::ConcurrencyLimit;
 use crate::deadline::Deadlines;
 use crate::error::with_causes;
@@ -51,9 +51,9 @@ pub struct KubeApi {
     deadlines: Deadlines,
     leadership: Leadership,
     metrics: RequestMetrics,
-    /// Whether the server has responded to a write in protobuf. Shadow mode relies on this staying false: it reads JSON bodies.
+    /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
-    /// Whether the server, or a gateway, has rejected a protobuf body all the same.
+    /// Whether the server, a gateway or shadow mode has rejected a protobuf body all the same.
     rejects_protobuf: AtomicBool,
 }
 
@@ -86,6 +86,11 @@ impl KubeApi {
     #[must_use]
     pub fn counted(self, metrics: RequestMetrics) -> Self {
         Self { metrics, ..self }
+    }
+
+    /// Sends protobuf from the first write on, for a server that has already responded in it.
+    pub fn expect_protobuf(&self) {
+        self.offers_protobuf.store(true, Relaxed);
     }
 
     async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
@@ -188,7 +193,7 @@ impl ApiServer for KubeApi {
             };
             let response = match self.send(method, path, kind, write.body.clone()).await {
                 Err(RequestError::Rejected { code: 415, message }) if sent == ContentType::Protobuf => {
-                    if !self.rejects_protobuf.swap(true, Relaxed) {
+                    if !self.rejects_protobuf.swap(true, Relaxed) && !message.contains(WITHHELD) {
                         tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
                     }
                     let message = format!("{PROTOBUF_REJECTED}: {message}");

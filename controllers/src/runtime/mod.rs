@@ -18,7 +18,6 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use self::settings::Settings;
-use crate::api::ApiServer;
 use crate::api::WatchError;
 use crate::client::KubeApi;
 use crate::controller::Controller;
@@ -86,7 +85,7 @@ pub async fn start(
 
 /// What the watches and controllers of a set share.
 struct Set {
-    api: Arc<dyn ApiServer>,
+    api: Arc<KubeApi>,
     index: Arc<Mutex<Index>>,
     feed: Arc<Feed>,
     queues: [Arc<Queue>; 4],
@@ -138,9 +137,9 @@ impl Set {
         };
         let (qps, burst) = (settings.kube_api_qps, settings.kube_api_burst);
         let api = KubeApi::new(client.clone(), qps, burst, leadership.clone());
-        let api: Arc<dyn ApiServer> = Arc::new(api.counted(settings.metrics.requests().clone()));
+        let api = Arc::new(api.counted(settings.metrics.requests().clone()));
         let failures = Arc::clone(&settings.failures);
-        let (reporter, events) = Reporter::new(Arc::clone(&api), Arc::clone(&failures));
+        let (reporter, events) = Reporter::new(api.clone(), Arc::clone(&failures));
         let index = Arc::new(Mutex::new(Index::default()));
         let (queues, requests) = queues(&settings);
         let (recheck, called) = Recheck::new();
@@ -208,6 +207,9 @@ impl Set {
     /// Lets the controllers work until `stop`. All that there is calls for a look; nothing has to be listed.
     async fn lead(self: &Arc<Self>, requests: [Requests; 4], stop: CancellationToken) -> Result<(), Error> {
         self.leads.store(true, Ordering::Relaxed);
+        if self.echoes.lock().iter().any(|guard| guard.listed_in_protobuf()) {
+            self.api.expect_protobuf();
+        }
         let mut runners = JoinSet::new();
         let states = self.start_controllers(requests, &stop, &mut runners);
         if runners.is_empty() {
@@ -315,7 +317,7 @@ impl Set {
             controller,
             index: Arc::clone(&self.index),
             state: Arc::clone(state),
-            api: Arc::clone(&self.api),
+            api: self.api.clone(),
             queue: Arc::clone(&self.queues[controller as usize]),
             delivery,
             failures: Arc::clone(&self.failures),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::api::WITHHELD;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use http::{Method, Request, Response, header};
+use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use kube::Client;
 use kube::client::Body;
@@ -21,6 +21,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
+use service_client::protobuf::ContentType;
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 
@@ -241,12 +242,16 @@ impl Differences {
                 }
                 let (parts, body) = request.into_parts();
                 let body: Bytes = body.collect().await?.to_bytes();
+                // Differences are computed in JSON. This status makes the controllers switch to it.
+                if ContentType::of(&body) == ContentType::Protobuf {
+                    return rejection(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType");
+                }
                 let path = parts.uri.path().to_owned();
                 if !path.ends_with("/events") {
                     let body = serde_json::from_slice(&body).unwrap_or_default();
                     differences.note(Withheld { method: parts.method, path, body }, Instant::now());
                 }
-                not_now()
+                rejection(StatusCode::TOO_MANY_REQUESTS, "TooManyRequests")
             }
         });
         Client::new(service, client.default_namespace())
@@ -270,12 +275,12 @@ fn subject(write: &Withheld) -> String {
     }
 }
 
-fn not_now() -> Result<Response<Body>, BoxError> {
+fn rejection(code: StatusCode, reason: &str) -> Result<Response<Body>, BoxError> {
     let status = serde_json::json!({
-        "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": "TooManyRequests", "code": 429,
+        "apiVersion": "v1", "kind": "Status", "status": "Failure", "reason": reason, "code": code.as_u16(),
         "message": WITHHELD, "details": {"retryAfterSeconds": 1},
     });
-    let response = Response::builder().status(429).header(header::RETRY_AFTER, "1");
+    let response = Response::builder().status(code).header(header::RETRY_AFTER, "1");
     Ok(response
         .header(header::CONTENT_TYPE, "application/json")
         .body(Body::from(status.to_string().into_bytes()))?)

@@ -67,5 +67,6 @@ async fn each_missing_slice_is_reported_with_its_service() {
         beside.until_logged(&[name]).await.unwrap();
     }
     assert_eq!(beside.output().matches("would create").count(), 2, "{}", beside.output());
+    assert!(!beside.output().contains("protobuf"), "{}", beside.output());
     beside.stop().await.unwrap();
 }

@@ -45,6 +45,11 @@ impl Guard {
         *self.listing.lock() = Listing::FromCache;
     }
 
+    /// Whether the server's last response to a list request was protobuf.
+    pub fn listed_in_protobuf(&self) -> bool {
+        matches!(*self.listing.lock(), Listing::Protobuf | Listing::Reading(..))
+    }
+
     /// The next page for the watcher.
     pub(super) async fn list(
         &self,

@@ -1,18 +1,26 @@
 //! A write stores the same object in both encodings.
 
-use serde_json::Value;
+use std::time::Duration;
+
+use http::{Method, Request, header};
+use kube::client::Body;
+use serde_json::{Value, json};
 use service_client::protobuf::ContentType;
 use service_controllers::{
     api::{ApiServer as _, RequestError, Write},
     cache::{Interners, Slice},
+    controller::Controller,
     leadership::Leadership,
     objects::{EndpointsWire, ObjectKind},
     requests::{
         endpoints,
         slices::{self, SliceWrite},
     },
+    runtime::{Settings, start},
 };
 use service_controllers_runtime::{client::KubeApi, subsets::Subset};
+use tokio::{sync::mpsc, time::timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{ENCODINGS, client, samples, server};
 
@@ -77,14 +85,35 @@ async fn stored_objects_and_errors_agree() {
                     }
                 }
                 stored.push((content(created), exists));
-                server
-                    .send("PATCH", &path, &serde_json::json!({"metadata": {"finalizers": null}}))
-                    .await
-                    .unwrap();
+                server.send("PATCH", &path, &json!({"metadata": {"finalizers": null}})).await.unwrap();
                 server.send("DELETE", &path, &Value::Null).await.unwrap();
             }
         }
         results.push(stored);
     }
     assert_eq!(results[0], results[1]);
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn the_first_writes_use_the_encoding_of_the_lists() {
+    let server = server().await;
+    for (encoding, name) in ENCODINGS.into_iter().zip(["first", "second"]) {
+        let spec = json!({"selector": {"app": name}, "ports": [{"port": 80}]});
+        let service = json!({"metadata": {"name": name}, "spec": spec});
+        server.send("POST", "/api/v1/namespaces/default/services", &service).await.unwrap();
+        let (inner, (sender, mut sent)) = (client(&server, encoding).await.0, mpsc::unbounded_channel());
+        let recording = tower::service_fn(move |request: Request<Body>| {
+            if request.method() == Method::POST {
+                sender.send(request.headers()[header::CONTENT_TYPE].clone()).unwrap();
+            }
+            let inner = inner.clone();
+            async move { inner.send(request).await }
+        });
+        let settings = Settings { controllers: [Controller::Slices].into(), ..Settings::default() };
+        tokio::select! {
+            ended = start(kube::Client::new(recording, "default"), settings, CancellationToken::new()) => panic!("{ended:?}"),
+            first = timeout(Duration::from_mins(2), sent.recv()) => assert_eq!(first.unwrap().unwrap(), encoding.as_str()),
+        }
+    }
 }
