@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jiff::Zoned;
+use jiff::{Timestamp, tz::TimeZone};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType, date_time_ymd,
@@ -170,7 +170,7 @@ fn authority_params() -> CertificateParams {
 
 /// From the start of last year for so many whole years; clocks differ.
 fn set_validity(params: &mut CertificateParams, years: i32) {
-    let year = i32::from(Zoned::now().year());
+    let year = i32::from(Timestamp::now().to_zoned(TimeZone::UTC).year());
     params.not_before = date_time_ymd(year - 1, 1, 1);
     params.not_after = date_time_ymd(year + 1 + years, 1, 1);
 }
