@@ -107,6 +107,9 @@ impl SliceSet {
         }
         let slice = &self.slices[position];
         let index = &mut self.by_pod[family_index(slice.family)];
+        if index.is_empty() {
+            index.reserve(slice.endpoints.len());
+        }
         for pod in slice.endpoints.iter().filter_map(|e| e.pod()) {
             let before = index.insert(Arc::clone(pod), position as u32);
             self.doubled |= before.is_some_and(|b| b as usize != position);

@@ -63,6 +63,7 @@ pub(crate) fn groups(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType
     let mut resolver = Resolver::default();
     match scope {
         Scope::All(pods) => {
+            resolver.expected = pods.len();
             for pod in pods {
                 want(inputs, family, pod, &mut resolver, &mut wanted);
             }
@@ -80,6 +81,8 @@ pub(crate) fn groups(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType
 #[derive(Default)]
 struct Resolver {
     known: Vec<(NamedPorts, usize)>,
+    /// The room to reserve in the first group, which usually gets all pods.
+    expected: usize,
 }
 
 /// Named ports of pods; none where all pods count alike.
@@ -96,6 +99,9 @@ impl Resolver {
         }
         let named = (!target_ports::all_by_number(service)).then(|| Arc::clone(&pod.named_ports));
         let group = group_of(groups, &target_ports::resolve(service, pod));
+        let room = std::mem::take(&mut self.expected);
+        groups[group].wanted.reserve(room);
+        groups[group].by_pod.reserve(room);
         self.known.push((named, group));
         group
     }
