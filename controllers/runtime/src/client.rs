@@ -193,7 +193,11 @@ impl ApiServer for KubeApi {
             };
             let response = match self.send(method, path, kind, write.body.clone()).await {
                 Err(RequestError::Rejected { code: 415, message }) if sent == ContentType::Protobuf => {
-                    if !self.rejects_protobuf.swap(true, Relaxed) && !message.contains(WITHHELD) {
+                    let is_first = !self.rejects_protobuf.swap(true, Relaxed);
+                    if message.contains(WITHHELD) {
+                        return Err(RequestError::Busy { message, after: None });
+                    }
+                    if is_first {
                         tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
                     }
                     let message = format!("{PROTOBUF_REJECTED}: {message}");
@@ -365,6 +369,21 @@ mod tests {
         assert!(matches!(error, RequestError::Busy { .. }), "it is retried: {error}");
         assert!(crate::report::cause::Cause::of(&error).worth_telling() > 1, "it is not an outage: {error}");
         api.write(&update()).await.unwrap();
+        assert_eq!(api.content_type(), ContentType::Json);
+    }
+
+    #[tokio::test]
+    async fn shadow_mode_switches_to_json_without_blaming_the_server() {
+        let service = tower::service_fn(|_: Request<Body>| {
+            let status = serde_json::json!({"message": WITHHELD}).to_string().into_bytes();
+            std::future::ready(http::Response::builder().status(415).body(Body::from(status)))
+        });
+        let api = KubeApi::new(kube::Client::new(service, "default"), 0.0, 0, Leadership::without_election());
+        api.expect_protobuf();
+        let object = crate::objects::messages::Endpoints::default();
+        let body = Bytes::from(service_client::protobuf::encode("v1", "Endpoints", &object));
+        let response = api.write(&Write { body, ..update() }).await;
+        assert_eq!(response, Err(RequestError::Busy { message: WITHHELD.into(), after: None }));
         assert_eq!(api.content_type(), ContentType::Json);
     }
 
