@@ -8,7 +8,6 @@ FROM ${BUILD_IMAGE} AS build
 WORKDIR /src
 # rust-toolchain.toml is left out, so that the image's toolchain is used.
 COPY Cargo.toml Cargo.lock ./
-COPY .cargo .cargo
 COPY api api
 COPY allocators allocators
 COPY client client
