@@ -10,4 +10,4 @@ resources:
 images:
   - name: service-controller-manager
     newName: service-controller-manager
-    newTag: 0.1.0
+    newTag: 0.2.0
