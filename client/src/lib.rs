@@ -51,8 +51,8 @@
 pub mod api;
 pub mod backoff;
 pub mod bounded;
-pub mod bursts;
 pub mod cause;
+mod compat;
 pub mod connect;
 pub mod deadline;
 pub mod error;
@@ -66,3 +66,5 @@ pub mod source;
 pub mod status;
 pub mod text;
 pub mod watch;
+
+pub use compat::bursts;

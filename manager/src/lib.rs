@@ -148,11 +148,8 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
 fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> {
     match command {
         args::Command::Lab(_) | args::Command::Webhook(_) => tokio::runtime::Runtime::new(),
-        args::Command::Run(_) => {
-            service_client::bursts::coalesce(tokio::runtime::Builder::new_current_thread().enable_all())
-                .build()
-        }
-        args::Command::Diff(_)
+        args::Command::Run(_)
+        | args::Command::Diff(_)
         | args::Command::Explain(_)
         | args::Command::Simulate(_)
         | args::Command::Ranges(_)

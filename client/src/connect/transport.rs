@@ -1,7 +1,7 @@
 //! The HTTP stack under every request: TCP, proxies, TLS and the detection of dead connections.
 //!
-//! Reads, watches and protobuf writes share one HTTP/2 connection, checked with pings. Other writes and cached
-//! lists use a pool of HTTP/1.1 connections. All have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
+//! Reads, watches and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
+//! use a pool of HTTP/1.1 connections. All have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -186,8 +186,7 @@ impl Connections {
             .get(header::CONTENT_TYPE)
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
         let stream = is_protobuf.then(|| self.streams.try_acquire().ok()).flatten();
-        let multiplexed =
-            stream.is_some() || (request.method() == Method::GET && !is_cached_list(request.uri()));
+        let multiplexed = stream.is_some() || request.method() == Method::GET;
         let (response, generation) = {
             let state = self.state.lock();
             ((state.pool)(request, multiplexed), state.generation)
@@ -224,12 +223,6 @@ impl Connections {
             tracing::warn!(why = with_causes(error), "lost the connection to the API server; reconnecting");
         }
     }
-}
-
-/// A list from the watch cache comes in thousands of small pieces, which cost the server less in HTTP/1.1.
-fn is_cached_list(uri: &Uri) -> bool {
-    let has = |wanted| uri.query().unwrap_or_default().split('&').any(|parameter| parameter == wanted);
-    has("resourceVersion=0") && !has("watch=true")
 }
 
 /// A request without a response. Callers have their own timeouts, which show here only as a drop.

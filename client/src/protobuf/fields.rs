@@ -55,8 +55,6 @@ fn long_varint(data: &mut &[u8]) -> Result<Option<usize>, DecodeError> {
 /// One field of a message.
 pub(crate) struct Field<'a> {
     pub(crate) key: usize,
-    /// The key, the length and the content.
-    pub(crate) encoded: &'a [u8],
     pub(crate) content: &'a [u8],
 }
 
@@ -66,7 +64,7 @@ impl<'a> Field<'a> {
     pub(crate) fn take(message: &mut &'a [u8]) -> Option<Self> {
         let Extent { key, header, content } = Extent::peek(message).ok()??;
         let encoded = message.split_off(..header.checked_add(content)?)?;
-        Some(Self { key, encoded, content: &encoded[header..] })
+        Some(Self { key, content: &encoded[header..] })
     }
 }
 
@@ -75,16 +73,4 @@ pub(crate) fn repeated(mut message: &[u8], number: usize) -> impl Iterator<Item 
     std::iter::from_fn(move || Field::take(&mut message))
         .filter(move |field| field.key == delimited(number))
         .map(|field| field.content)
-}
-
-/// The content of a length-delimited field. `None` if the field is absent or repeated, or the message is malformed.
-pub(crate) fn only(mut message: &[u8], number: usize) -> Option<&[u8]> {
-    let mut found = None;
-    while !message.is_empty() {
-        let field = Field::take(&mut message)?;
-        if field.key == delimited(number) && found.replace(field.content).is_some() {
-            return None;
-        }
-    }
-    found
 }

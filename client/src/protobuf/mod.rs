@@ -16,7 +16,7 @@ pub use content_type::{ContentType, UnknownContentType};
 pub(crate) use content_type::{accept_both, accept_json_only};
 pub use envelope::encode;
 pub(crate) use envelope::{Envelope, MAGIC};
-pub(crate) use fields::{Field, delimited, only, repeated};
+pub(crate) use fields::{delimited, repeated};
 pub(crate) use frames::{Event, Frames, LONGEST_EVENT};
 pub(crate) use list::ListReader;
 pub use writer::Writer;

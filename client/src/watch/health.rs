@@ -108,10 +108,13 @@ impl WatchHealth {
 
     /// Reopens every watch at its last version, without a list.
     pub fn reopen_all(&self) {
-        let guards: Vec<_> = self.0.lock().watches.iter().filter_map(|watch| watch.guard.upgrade()).collect();
-        for guard in guards {
+        for guard in self.guards() {
             guard.reopen();
         }
+    }
+
+    fn guards(&self) -> Vec<Arc<Guard>> {
+        self.0.lock().watches.iter().filter_map(|watch| watch.guard.upgrade()).collect()
     }
 }
 
@@ -137,6 +140,24 @@ impl Collector for WatchHealth {
             for (kind, value) in values {
                 family.encode_family(&[("kind", kind.resource())])?.encode_gauge(&value)?;
             }
+        }
+        drop(state);
+        // Of several watches of one kind, the one that is furthest behind counts.
+        let mut versions = BTreeMap::new();
+        for guard in self.guards() {
+            let version = guard.resource_version().unwrap_or_default();
+            let lowest = versions.entry(guard.kind()).or_insert(version);
+            *lowest = version.min(*lowest);
+        }
+        let mut family = encoder.encode_descriptor(
+            "service_controller_watch_resource_version",
+            "The resource version that a cache has reached, or 0 during a list",
+            None,
+            MetricType::Gauge,
+        )?;
+        for (kind, version) in versions {
+            let version = i64::try_from(version).unwrap_or(i64::MAX);
+            family.encode_family(&[("resource", kind.resource())])?.encode_gauge(&version)?;
         }
         Ok(())
     }

@@ -13,4 +13,3 @@ pub mod outage;
 mod protobuf_tests;
 mod request;
 pub mod stream;
-mod unchanged;

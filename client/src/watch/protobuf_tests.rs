@@ -8,7 +8,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use kube::client::Body;
 use parking_lot::Mutex;
-use proptest::{collection::vec, prelude::*, sample::Index, test_runner::RngSeed};
+use proptest::{collection::vec, prelude::*, sample::Index};
 use rstest::rstest;
 use tokio::sync::Notify;
 
@@ -16,7 +16,6 @@ use super::{
     guard::{Guard, Observer},
     outage::Outage,
     stream::{WatchEvent, follow},
-    unchanged::Digests,
 };
 use crate::{
     api::{RequestError, WatchError},
@@ -90,13 +89,14 @@ impl Observer for Log {
     }
 }
 
+/// The events, the errors, and the last parameter of each request.
 fn transcript(responses: &[(u16, Vec<u8>)], chunk: usize) -> Vec<String> {
-    transcript_with(|_| {}, responses, chunk)
+    follow_responses(responses, chunk).0
 }
 
-/// Follows pods until the responses run out. Returns the events, the errors, and the last parameter of each request.
+/// Follows pods until the responses run out. Returns the transcript, and the guard's resource version during each event.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn transcript_with(prepare: fn(&Guard), responses: &[(u16, Vec<u8>)], chunk: usize) -> Vec<String> {
+async fn follow_responses(responses: &[(u16, Vec<u8>)], chunk: usize) -> (Vec<String>, Vec<Option<u64>>) {
     let (log, done) = (Arc::new(Log::default()), Arc::new(Notify::new()));
     let (requests, finished, mut responses) = (log.clone(), done.clone(), VecDeque::from(responses.to_vec()));
     let server = tower::service_fn(move |request: Request<Body>| {
@@ -107,10 +107,7 @@ async fn transcript_with(prepare: fn(&Guard), responses: &[(u16, Vec<u8>)], chun
             if request.headers()[header::ACCEPT] == "application/json" {
                 requests.0.lock().push("JSON".to_owned());
             }
-            requests
-                .0
-                .lock()
-                .push(last.replace("resourceVersion=0", "cached list").replace("resourceVersion=", "watch "));
+            requests.0.lock().push(last.replace("resourceVersion=", "watch "));
             responses.pop_front()
         };
         let finished = finished.clone();
@@ -132,7 +129,9 @@ async fn transcript_with(prepare: fn(&Guard), responses: &[(u16, Vec<u8>)], chun
                 .body(StreamBody::new(futures::stream::iter(chunks)))
         }
     });
+    let (guard, mut versions) = (Guard::new(ObjectKind::Pods, log.clone(), None), Vec::new());
     let take = |event: WatchEvent<Lenient<PodWire>>| {
+        versions.push(guard.resource_version());
         let (word, pod) = match &event {
             WatchEvent::Seen(pod @ Lenient { read: Read::Unreadable(_), .. }) => ("skipped", pod),
             WatchEvent::Seen(pod @ Lenient { read: Read::Partial(_), .. }) => ("partial", pod),
@@ -142,18 +141,16 @@ async fn transcript_with(prepare: fn(&Guard), responses: &[(u16, Vec<u8>)], chun
         };
         log.0.lock().push(format!("{word} {}", pod.identity().key()));
     };
-    let (client, guard, outage) =
-        (kube::Client::new(server, "n"), Guard::new(ObjectKind::Pods, log.clone(), None), Outage::default());
-    prepare(&guard);
+    let (client, outage) = (kube::Client::new(server, "n"), Outage::default());
     tokio::select! {
         () = follow(&client, &guard, &outage, take) => {}
         () = done.notified() => {}
     }
-    log.0
-        .lock()
-        .iter()
-        .map(|line| if line == "limit=200" { "list".to_owned() } else { line.clone() })
-        .collect()
+    let lines = std::mem::take(&mut *log.0.lock());
+    (
+        lines.into_iter().map(|line| if line == "limit=200" { "list".to_owned() } else { line }).collect(),
+        versions,
+    )
 }
 
 fn session() -> [(u16, Vec<u8>); 5] {
@@ -221,28 +218,11 @@ fn a_truncated_list_is_never_taken_for_a_shorter_one() {
 }
 
 #[test]
-fn a_cached_list_is_decoded_as_it_arrives_and_retried_as_a_consistent_one() {
-    let large = |version| [pod(version), field(900, vec![0; 300_000])].concat();
-    let whole = list("5", "", &[large("1"), large("2"), large("3")]);
-    let cut = (200, whole.1[..550_000].to_vec());
-    assert_eq!(
-        transcript_with(Guard::list_from_cache, &[list("5", "x", &[]), cut, whole], 4096).join(", "),
-        "limit=1, cached list, seen n/p1, invalid response: the response is truncated, list, seen n/p1, seen n/p2, seen n/p3, watch 5"
-    );
-}
-
-#[test]
 fn invalid_utf8_causes_a_json_list_instead_of_a_lost_object() {
     let bad = [pod("6"), field(2, field(10, [0xff]))].concat();
     let watch = (200, frame("ADDED", &envelope("Pod", &bad)));
     assert_eq!(transcript(&[list("5", "", &[]), watch], 4096), ["list", "watch 5", "JSON", "list"]);
     assert_eq!(transcript(&[list("7", "", &[bad, pod("7")])], 4096), ["list", "JSON", "list"]);
-}
-
-#[test]
-fn a_json_list_is_always_paged() {
-    let probe = (200, br#"{"metadata":{"resourceVersion":"5"}}"#.to_vec());
-    assert_eq!(transcript_with(Guard::list_from_cache, &[probe], 4096), ["limit=1", "list"]);
 }
 
 #[test]
@@ -257,60 +237,12 @@ fn pod_with(version: &str, [metadata, spec, status]: [&[u8]; 3]) -> Vec<u8> {
     [field(1, metadata), field(2, spec), field(3, status)].concat()
 }
 
-fn update(kind: &str, version: &str, status: &[u8]) -> Vec<u8> {
-    frame(kind, &envelope("Pod", &pod_with(version, [&[], &[], status])))
-}
-
-/// What follows the list of the plain pod `n/p`, when unchanged pods are skipped.
-fn after_list(responses: &[(u16, Vec<u8>)]) -> String {
-    let first = list("5", "", &[pod_with("1", [&[]; 3])]);
-    let log = transcript_with(Guard::skip_unchanged_pods, &[&[first], responses].concat(), 7).join(", ");
-    log.strip_prefix("list, seen n/p, watch 5, ").unwrap().to_owned()
-}
-
 #[test]
-fn an_unchanged_pod_is_skipped_and_the_watch_resumes_after_it() {
-    let (restarted, failed) = (field(8, number(5, 1)), field(1, "Failed"));
-    assert_eq!(after_list(&[(200, update("MODIFIED", "6", &restarted))]), "watch 6");
-    let events = [("6", &failed), ("7", &failed), ("8", &restarted), ("9", &Vec::new())];
-    let events = events.map(|(version, status)| update("MODIFIED", version, status)).concat();
-    assert_eq!(after_list(&[(200, events)]), "seen n/p, seen n/p, watch 9");
-}
-
-#[test]
-fn a_skipped_event_still_reveals_a_restored_server() {
-    assert_eq!(
-        after_list(&[(200, update("MODIFIED", "4", &[]))]),
-        "resource version went back from 5 to 4, list"
-    );
-}
-
-#[rstest]
-#[case::deletion(vec![(200, update("DELETED", "6", &[]))])]
-#[case::relist_without_it(vec![(200, frame("ERROR", &status(410, &[]))), list("6", "", &[])])]
-#[case::json(vec![(200, br#"{"type":"MODIFIED","object":{"metadata":{"name":"p","namespace":"n","resourceVersion":"6"}}}"#.to_vec())])]
-#[case::undecodable(vec![(200, update("MODIFIED", "6", &[0x12, 0x7f]))])]
-fn a_pod_that_returns_to_an_earlier_state_is_not_skipped(#[case] between: Vec<(u16, Vec<u8>)>) {
-    let log = after_list(&[between, vec![(200, update("MODIFIED", "7", &[]))]].concat());
-    assert!(log.ends_with("watch 6, seen n/p, watch 7"), "{log}");
-}
-
-/// Fails if `PodWire` gains a field that the digest ignores.
-#[test]
-fn every_skipped_field_is_one_that_is_not_decoded() {
-    let decoded = |raw: &[u8]| format!("{:?}", Lenient::<PodWire>::of_protobuf(raw, false));
-    let mut skipped = Vec::new();
-    for (part, tag) in (0..3).flat_map(|part| (1..50).map(move |tag| (part, tag))) {
-        let (extra, mut parts): (_, [&[u8]; 3]) = (field(tag, field(1, "x")), [&[]; 3]);
-        parts[part] = &extra;
-        let changed = pod_with("6", parts);
-        let log = after_list(&[(200, frame("MODIFIED", &envelope("Pod", &changed)))]);
-        if log == "watch 6" {
-            assert_eq!(decoded(&changed), decoded(&pod_with("6", [&[]; 3])), "field {tag} of part {part}");
-            skipped.push((part, tag));
-        }
-    }
-    assert!(skipped.contains(&(0, 17)) && skipped.contains(&(2, 8)), "{skipped:?}");
+fn the_resource_version_is_unknown_during_a_list_and_never_ahead_of_the_consumer() {
+    let (_, versions) = follow_responses(&session(), 4096);
+    // The first list, three events, and the second list.
+    let expected = [None, None, None, None, Some(5), Some(5), Some(6), Some(7), None, None, Some(12)];
+    assert_eq!(versions, expected);
 }
 
 #[test]
@@ -338,8 +270,6 @@ fn message() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn fuzzed_responses_have_one_result_for_all_chunks(edits in vec(any::<(Index, Index, Option<u8>)>(), 1..6), chunk in 1..200_usize) {
         let mut responses = session();
@@ -351,23 +281,6 @@ proptest! {
             }
         }
         prop_assert_eq!(transcript(&responses, chunk), transcript(&responses, 4096));
-    }
-
-    #[test]
-    fn a_fuzzed_event_is_skipped_only_if_it_decodes_as_before(edits in vec(any::<(Index, u8)>(), 1..4)) {
-        let pod = pod_with("6", [&field(17, "managed"), &field(10, "node"), &field(8, "containers")]);
-        let (mut digests, mut changed) = (Digests::default(), pod.clone());
-        digests.record(&pod, true);
-        for (at, byte) in edits {
-            *at.get_mut(&mut changed) = byte;
-        }
-        let event = frame("MODIFIED", &envelope("Pod", &changed));
-        if let Some(version) = digests.unchanged(&event[4..]) {
-            let decode = PodWire::PROTOBUF.unwrap();
-            let mut expected = decode(&pod).unwrap();
-            version.clone_into(&mut expected.metadata.resource_version);
-            prop_assert_eq!(format!("{:?}", decode(&changed).unwrap()), format!("{expected:?}"));
-        }
     }
 
     #[test]

@@ -17,7 +17,6 @@ use tokio::time::sleep;
 use super::bypass::{Batch, Item};
 use super::guard::{Guard, WATCH};
 use super::outage::Outage;
-use super::unchanged::Digests;
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::error::{in_a_line, with_causes};
@@ -244,10 +243,8 @@ pub fn events<O: Followed>(
 
 /// Replaces a placeholder by the objects that it stands for. Stops and returns true at one that needs JSON.
 fn resolve<O: Followed>(guard: &Guard, event: Event<Item<O>>, emit: &mut dyn FnMut(Event<O>)) -> bool {
-    let kept = !matches!(event, Event::Delete(_)) && !guard.is_cut();
     let (item, wrap): (_, fn(O) -> Event<O>) = match event {
         Event::Init => {
-            guard.update_digests(Digests::clear);
             emit(Event::Init);
             return false;
         }
@@ -260,14 +257,11 @@ fn resolve<O: Followed>(guard: &Guard, event: Event<Item<O>>, emit: &mut dyn FnM
         Event::Delete(item) => (item, Event::Delete),
     };
     if let Item::Object(object) = item {
-        // A JSON object has no digest, and outdates the one that it may have had.
-        guard.update_digests(Digests::clear);
         emit(wrap(object));
     } else if let Some(decode) = O::FROM_PROTOBUF {
         let Batch { objects, partial } = guard.bypass.pop();
         for raw in objects {
             let Some(object) = decode(&raw, partial) else { return true };
-            guard.update_digests(|digests| digests.record(&raw, kept));
             emit(wrap(object));
         }
     }
@@ -283,6 +277,7 @@ fn taken<O: Followed>(guard: &Guard, event: Event<O>, take: &mut impl FnMut(Watc
     };
     match event {
         Event::Init => {
+            guard.set_listed(false);
             guard.observer().listed(guard.kind());
             take(WatchEvent::ListBegins);
         }
@@ -292,6 +287,7 @@ fn taken<O: Followed>(guard: &Guard, event: Event<O>, take: &mut impl FnMut(Watc
         }
         Event::InitDone => {
             restored(take);
+            guard.set_listed(true);
             take(WatchEvent::ListEnds);
         }
         Event::Apply(_) | Event::Delete(_) if guard.is_cut() => {}

@@ -118,10 +118,6 @@ impl Set {
         let listed = self.await_list(K::KIND, tasks);
         let (set, done) = (Arc::clone(self), listed.clone());
         let guard = self.guard(K::KIND, echoes.then(|| Arc::clone(&self.leads)));
-        if K::KIND == ObjectKind::Pods {
-            guard.list_from_cache();
-            guard.skip_unchanged_pods();
-        }
         if echoes {
             self.echoes.lock().push(Arc::clone(&guard));
         }

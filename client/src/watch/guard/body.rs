@@ -61,9 +61,7 @@ impl WatchBody {
         if let Framing::Protobuf(frames) = &mut self.framing
             && let Some(event) = frames.pop()?
         {
-            let line =
-                if self.guard.skips(&event) { Bytes::new() } else { self.guard.bypass.event(event)? };
-            return Poll::Ready(Ok(line));
+            return Poll::Ready(Ok(self.guard.bypass.event(event)?));
         }
         let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
             return self.poll_timers(context).map(|()| Err("the watch outlived its timeout".into()));

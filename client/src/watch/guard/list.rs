@@ -12,7 +12,7 @@ use super::{Guard, is_before};
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::objects::partial;
-use crate::protobuf::{ContentType, ListReader};
+use crate::protobuf::ListReader;
 use crate::watch::request::{self, Page};
 
 /// A protobuf response reaches the watcher in pages of this many bytes.
@@ -28,8 +28,6 @@ pub(super) enum Listing {
     /// Nothing: the list has not begun, or is in JSON.
     #[default]
     Plain,
-    /// The list may begin at the server's watch cache.
-    FromCache,
     /// The last response was protobuf.
     Protobuf,
     /// A protobuf response is partly read.
@@ -37,14 +35,6 @@ pub(super) enum Listing {
 }
 
 impl Guard {
-    /// Lets the first list come from the server's watch cache, as client-go's does, instead of from etcd.
-    ///
-    /// That cache may lag, so use this only where acting on slightly old objects destroys nothing. It has no effect on
-    /// JSON lists, because the cache ignores page limits. If the first attempt fails, the next ones are consistent reads.
-    pub fn list_from_cache(&self) {
-        *self.listing.lock() = Listing::FromCache;
-    }
-
     /// Whether the server's last response to a list request was protobuf.
     pub fn listed_in_protobuf(&self) -> bool {
         matches!(*self.listing.lock(), Listing::Protobuf | Listing::Reading(..))
@@ -88,13 +78,6 @@ impl Guard {
         let query = match listing {
             Listing::Reading(body, reader) if continues => return self.next_part(body, reader).await,
             Listing::Protobuf if continues => larger(),
-            // The probe is a consistent read, so it also fails on a server that has lost etcd.
-            Listing::FromCache => {
-                match ContentType::of(&request::probe(client, path, query, accept).await?) {
-                    ContentType::Protobuf => larger() + "&resourceVersion=0",
-                    ContentType::Json => query.to_owned(),
-                }
-            }
             _ => query.to_owned(),
         };
         let (uri, mut backoff) = (format!("{path}?{}", query.trim_start_matches('&')), Backoff::default());

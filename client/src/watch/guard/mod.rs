@@ -26,7 +26,6 @@ use self::body::WatchBody;
 use self::list::{Listing, list_meta};
 use super::bypass::Bypass;
 use super::request::{self, JSON};
-use super::unchanged::Digests;
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 use crate::protobuf::accept_both;
@@ -74,6 +73,8 @@ struct Known {
     back: Option<(String, String)>,
     /// The list under way is the first of a server that was put back.
     restored: bool,
+    /// The consumer has received the whole of the last list.
+    listed: bool,
 }
 
 /// The state of one kind's watch, and who is told of it.
@@ -95,8 +96,6 @@ pub struct Guard {
     pub(super) protobuf: AtomicBool,
     pub(super) bypass: Bypass,
     listing: Mutex<Listing>,
-    /// Present if unchanged pods are skipped.
-    digests: Mutex<Option<Digests>>,
 }
 
 impl std::fmt::Debug for Guard {
@@ -128,29 +127,21 @@ impl Guard {
             protobuf: AtomicBool::new(false),
             bypass: Bypass::default(),
             listing: Mutex::default(),
-            digests: Mutex::default(),
         })
     }
 
-    /// Drops protobuf updates of a Pod in which [`PodWire`](crate::objects::PodWire) would differ only in its resource version.
+    /// The resource version that the consumer's cache has reached, or `None` while a list is incomplete.
     ///
-    /// It has no effect on other kinds.
-    pub fn skip_unchanged_pods(&self) {
-        *self.digests.lock() = (self.kind == ObjectKind::Pods).then(Digests::default);
+    /// It is the list's version from the delivery of [`ListEnds`](super::stream::WatchEvent::ListEnds) on. An event or a
+    /// bookmark counts once the consumer has processed it and all earlier events.
+    #[must_use]
+    pub fn resource_version(&self) -> Option<u64> {
+        let known = self.known.lock();
+        known.version.parse().ok().filter(|_| known.listed)
     }
 
-    pub(super) fn update_digests(&self, update: impl FnOnce(&mut Digests)) {
-        self.digests.lock().as_mut().map(update);
-    }
-
-    /// Whether a protobuf event can be dropped. If so, the watch advances to its version.
-    fn skips(&self, event: &[u8]) -> bool {
-        let version = self.digests.lock().as_ref().and_then(|digests| digests.unchanged(event));
-        if let Some(version) = version {
-            self.works();
-            self.saw(version);
-        }
-        version.is_some()
+    pub(super) fn set_listed(&self, listed: bool) {
+        self.known.lock().listed = listed;
     }
 
     /// The client for the watch: `client` with this layer around it.

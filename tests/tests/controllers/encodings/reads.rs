@@ -114,39 +114,6 @@ async fn lists_and_watches_agree() {
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn only_pod_updates_that_change_nothing_are_skipped() {
-    let server = server().await;
-    let (collection, path, pod) = samples(ObjectKind::Pods).pop().unwrap();
-    server.send("POST", &collection, &pod).await.unwrap();
-    let (client, _) = client(&server, ContentType::Protobuf).await;
-    let guard = Guard::new(ObjectKind::Pods, Arc::new(()), None);
-    guard.skip_unchanged_pods();
-    let mut pods = events::<Lenient<objects::PodWire>>(client, guard, Selectors::default());
-    while !matches!(pods.next().await, Some(WatchEvent::ListEnds)) {}
-
-    let status = format!("{path}/status");
-    let changes = [
-        (&status, json!({"status": pod["status"]})),
-        (&status, json!({"status": {"conditions": [{"type": "Ready", "status": "False"}]}})),
-        (&status, json!({"status": {"podIP": "10.1.0.3", "podIPs": [{"ip": "10.1.0.3"}]}})),
-        (&status, json!({"status": {"phase": "Failed"}})),
-        (&path, json!({"metadata": {"labels": {"app": "other"}}})),
-    ];
-    for (round, (target, change)) in changes.iter().enumerate() {
-        let containers = |name| json!([{"name": name, "image": "x", "imageID": "", "ready": false, "restartCount": round}]);
-        let text = round.to_string();
-        let unread = json!({"metadata": {"annotations": {"round": text}}, "status": {"message": text, "reason": text,
-            "containerStatuses": containers("c"), "initContainerStatuses": containers("i")}});
-        server.send("PATCH", &status, &unread).await.unwrap();
-        let changed = server.send("PATCH", target, change).await.unwrap();
-        let next = tokio::time::timeout(Duration::from_mins(2), pods.next()).await.unwrap();
-        let Some(WatchEvent::Seen(seen)) = &next else { panic!("{next:?}") };
-        assert_eq!(seen.version(), changed["metadata"]["resourceVersion"], "{change}");
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs KUBEBUILDER_ASSETS"]
 async fn an_object_with_invalid_utf8_is_not_lost() {
     let server = server().await;
     let mut object = messages::Endpoints::default();
