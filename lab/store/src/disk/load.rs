@@ -145,11 +145,11 @@ fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreErro
     Ok(())
 }
 
-fn corrupted(path: &Path, what: String) -> StoreError {
+pub(super) fn corrupted(path: &Path, what: String) -> StoreError {
     StoreError::Corrupted { path: path.to_owned(), what }
 }
 
-fn panic_text(cause: &(dyn std::any::Any + Send)) -> String {
+pub(super) fn panic_text(cause: &(dyn std::any::Any + Send)) -> String {
     let text = cause.downcast_ref::<&str>().map(|text| (*text).to_owned());
     let text = text.or_else(|| cause.downcast_ref::<String>().cloned());
     format!("the database panicked: {}", text.unwrap_or_default())

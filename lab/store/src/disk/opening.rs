@@ -1,81 +1,81 @@
-//! Opening the database, and letting go of it, when it may be broken: it asserts its own invariants, and a panic of it
-//! must end in an error.
+//! Opens and closes a database that may be damaged.
 
-use std::{
-    cell::RefCell,
-    fs, io, panic,
-    path::Path,
-    sync::{
-        Once,
-        mpsc::{Sender, channel},
-    },
-    thread,
-    time::Duration,
-};
+use std::{ffi::OsStr, fs, io, panic, path::Path, sync::mpsc::channel, thread, time::Duration};
 
 use fjall::{Database, Keyspace};
+use xxhash_rust::xxh3::xxh3_128;
 
-use super::open_database;
+use super::{
+    load::{corrupted, panic_text},
+    open_database,
+};
 use crate::error::StoreError;
 
 /// How long the database may take to end its threads.
 const LETTING_GO: Duration = Duration::from_secs(10);
+/// The format of fjall 3.
+const FJALL_FORMAT: u8 = 3;
 
-type Opened = fjall::Result<(Database, Keyspace)>;
-
-thread_local! {
-    /// Where a panic of this thread is told of, in place of unwinding.
-    static TOLD: RefCell<Option<Sender<Result<Opened, String>>>> = const { RefCell::new(None) };
+/// Opens a database. If fjall panics, the database counts as corrupted.
+pub(super) fn open(path: &Path) -> Result<(Database, Keyspace), StoreError> {
+    if let Some(error) = unsupported_format(path) {
+        return Err(error);
+    }
+    verify_keyspaces(&path.join("keyspaces"))?;
+    panic::catch_unwind(|| open_database(path))
+        .map_err(|cause| corrupted(path, panic_text(&*cause)))?
+        .map_err(|error| StoreError::database(path, "open", error))
 }
 
-/// Opens a database.
+/// Checks the parts of the keyspaces that fjall reads without a check.
 ///
-/// # Errors
-/// What the database says, or what it panics with. It panics holding locks that its destructors need, so that unwinding
-/// would end the process: the thread that opens it is stopped where it is instead, and stays so.
-pub(super) fn open(path: &Path) -> Result<(Database, Keyspace), StoreError> {
-    static HOOK: Once = Once::new();
-    HOOK.call_once(stop_in_place_of_unwinding);
-    let (sender, answer) = channel();
-    let database = path.to_owned();
-    thread::Builder::new()
-        .name("store-open".to_owned())
-        .spawn(move || {
-            TOLD.with_borrow_mut(|told| *told = Some(sender.clone()));
-            // Nobody waits any more if this fails.
-            let _ = sender.send(Ok(open_database(&database)));
-        })
-        .map_err(|error| StoreError::io(path, "open", error))?;
-    let corrupted = |what: String| StoreError::Corrupted { path: path.to_owned(), what };
-    match answer.recv() {
-        Ok(Ok(Err(error @ fjall::Error::InvalidVersion(_)))) => {
-            Err(unsupported_format(path).unwrap_or_else(|| StoreError::database(path, "open", error)))
+/// Damage to them makes it panic while it holds a lock that its destructor needs, which aborts the process.
+fn verify_keyspaces(keyspaces: &Path) -> Result<(), StoreError> {
+    // A new database has none, and fjall reports a directory that cannot be read.
+    for entry in fs::read_dir(keyspaces).into_iter().flatten().flatten() {
+        let keyspace = entry.path();
+        if !keyspace.is_dir() {
+            continue;
         }
-        Ok(Ok(opened)) => opened.map_err(|error| StoreError::database(path, "open", error)),
-        Ok(Err(panicked)) => Err(corrupted(panicked)),
-        Err(_) => Err(corrupted("the database could not be opened".to_owned())),
+        if keyspace.file_name().and_then(OsStr::to_str).is_none_or(|id| id.parse::<u64>().is_err()) {
+            return Err(corrupted(&keyspace, "this directory does not belong to the database".to_owned()));
+        }
+        verify_manifest(&keyspace)?;
     }
+    Ok(())
+}
+
+/// The file `current` holds the number of a keyspace's manifest, and then its checksum.
+fn verify_manifest(keyspace: &Path) -> Result<(), StoreError> {
+    let read = |path: &Path| fs::read(path).map_err(|error| StoreError::database(path, "read", error.into()));
+    let path = keyspace.join("current");
+    if !path.exists() {
+        // The process died while it created the keyspace. fjall removes it.
+        return Ok(());
+    }
+    let current = read(&path)?;
+    let Some((number, checksum)) =
+        current.split_first_chunk().and_then(|(number, rest)| Some((*number, *rest.first_chunk()?)))
+    else {
+        return Err(corrupted(&path, "the file is truncated".to_owned()));
+    };
+    let manifest = keyspace.join(format!("v{}", u64::from_le_bytes(number)));
+    if xxh3_128(&read(&manifest)?) != u128::from_le_bytes(checksum) {
+        return Err(corrupted(&manifest, "checksum mismatch".to_owned()));
+    }
+    Ok(())
 }
 
 /// The error for an intact version marker of another format. fjall reports a future format and a damaged marker alike.
 fn unsupported_format(path: &Path) -> Option<StoreError> {
     let marker = fs::read(path.join("version")).ok()?;
     let [b'F', b'J', b'L', format @ 1..=u8::MAX, ..] = marker[..] else { return None };
+    if format == FJALL_FORMAT {
+        return None;
+    }
     let message =
         format!("unsupported database format {format}; use the version of this program that wrote it");
     Some(StoreError::io(path, "open", io::Error::new(io::ErrorKind::Unsupported, message)))
-}
-
-fn stop_in_place_of_unwinding() {
-    let before = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        let Some(told) = TOLD.with_borrow_mut(Option::take) else { return before(info) };
-        let text = info.payload_as_str().unwrap_or("the database panicked");
-        let _ = told.send(Err(text.to_owned()));
-        loop {
-            thread::park();
-        }
-    }));
 }
 
 /// Closes a database that failed. Whether it can end its threads is not certain; nobody waits for ever.

@@ -309,6 +309,37 @@ fn grown() -> TempDir {
     dead
 }
 
+/// fjall does not verify its manifests. Some of these flips make it panic while it holds a lock that its destructor needs.
+#[test]
+fn a_damaged_manifest_is_rejected() {
+    let directory = killed(3);
+    let path = directory.path().join("objects/keyspaces/1/v0");
+    let whole = fs::read(&path).unwrap();
+    for at in 0..whole.len() {
+        let mut bytes = whole.clone();
+        bytes[at] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        let error = refusal(directory.path());
+        assert!(
+            matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path),
+            "{at}: {error}"
+        );
+    }
+    fs::write(&path, whole).unwrap();
+    assert_eq!(contents(&open(directory.path()).unwrap()).len(), 3);
+    // This blocks for ever if a thread is parked in a panic hook.
+    std::panic::set_hook(std::panic::take_hook());
+}
+
+#[test]
+fn a_foreign_directory_among_the_keyspaces_is_rejected() {
+    let directory = killed(3);
+    let path = directory.path().join("objects/keyspaces/1.bak");
+    fs::create_dir(&path).unwrap();
+    let error = refusal(directory.path());
+    assert!(matches!(&error, StoreError::Corrupted { path: named, .. } if *named == path), "{error}");
+}
+
 /// What becomes of a file.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
