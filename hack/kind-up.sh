@@ -6,7 +6,8 @@
 #   proxy      replaces kube-proxy
 #   shadow     runs read-only alongside the active controllers
 #   all        proxy, endpoints, ledger and webhook (default)
-# Needs docker, kind and kubectl. KIND_NODE_IMAGE selects another Kubernetes version. See docs/kind.md for what to try.
+# Needs Docker or Podman, kind and kubectl, and makes the cluster kubectl's current context. KIND_NODE_IMAGE selects another
+# Kubernetes version, and KIND_EXPERIMENTAL_PROVIDER the container engine. See docs/kind.md for what to try.
 set -euo pipefail
 mode=${1:-all}
 case $mode in
@@ -21,7 +22,21 @@ node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 
 kube() { kubectl --context "kind-$name" "$@"; }
 wants() { [[ " ${components[*]} " == *" $1 "* ]]; }
-unsuitable() { echo "error: cluster $name $1; run 'kind delete cluster --name $name' and try again" >&2; exit 1; }
+installed() { [ -n "$(kube -n kube-system get "$1" --ignore-not-found -o name)" ]; }
+die() { echo "error: $*" >&2; exit 1; }
+unsuitable() { die "cluster $name $1; run 'kind delete cluster --name $name' and try again"; }
+
+# As kind does, prefers Docker unless `docker` is Podman's wrapper.
+find_engine() {
+    if command -v podman >/dev/null && [[ $(docker -v 2>/dev/null) != Docker* ]]; then echo podman; else echo docker; fi
+}
+
+upstream_endpoints_disabled() {
+    local manager
+    manager=$("$engine" exec "$name-control-plane" cat /etc/kubernetes/manifests/kube-controller-manager.yaml) ||
+        die "cannot read the control plane's manifest; is the container $name-control-plane running?"
+    [[ $manager == *-endpointslice-controller* ]]
+}
 
 # Disables only the upstream components that this mode replaces.
 cluster_config() {
@@ -30,36 +45,60 @@ cluster_config() {
 }
 
 check_cluster() {
-    local minor manager
+    local minor
     minor=$(kube get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*/\1/p')
     [ "$minor" -ge 30 ] || unsuitable "runs Kubernetes 1.$minor, but 1.30 or later is required"
     [ "$minor" -ge 33 ] || echo "warning: the examples in docs/kind.md need Kubernetes 1.33 or later, not 1.$minor" >&2
-    manager=$(docker exec "$name-control-plane" cat /etc/kubernetes/manifests/kube-controller-manager.yaml)
-    if wants endpoints && [[ $manager != *-endpointslice-controller* ]]; then
-        unsuitable "still runs upstream's endpoint controllers"
-    fi
-    if wants proxy && [ -n "$(kube -n kube-system get daemonset/kube-proxy --ignore-not-found -o name)" ]; then
-        unsuitable "still runs kube-proxy"
+    if wants endpoints && ! upstream_endpoints_disabled; then unsuitable "still runs upstream's endpoint controllers"; fi
+    if wants proxy && installed daemonset/kube-proxy; then unsuitable "still runs kube-proxy"; fi
+}
+
+# An existing cluster may lack an upstream component that nothing replaces yet. The proxy needs no other component.
+check_prerequisites() {
+    ! wants proxy || return 0
+    installed daemonset/kube-proxy || installed daemonset/service-node-proxy ||
+        die "cluster $name has no Service proxy; run '$0 proxy' first"
+    wants endpoints || ! upstream_endpoints_disabled || installed deployment/service-controller-manager ||
+        die "cluster $name has no endpoint controllers; run '$0 endpoints' first"
+}
+
+load_image() {
+    if [ "$engine" = docker ]; then
+        docker build -t "$image" .
+        kind load docker-image "$image" --name "$name"
+    else
+        # Podman would put a short name under localhost/, where the kubelet does not look for it.
+        "$engine" build -t "docker.io/library/$image" .
+        archive=$(mktemp -d)
+        trap 'rm -rf "$archive"' EXIT
+        "$engine" save -o "$archive/image.tar" "docker.io/library/$image"
+        kind load image-archive "$archive/image.tar" --name "$name"
     fi
 }
 
 # deploy FOLDER WORKLOAD
 deploy() {
-    local existing
-    existing=$(kube -n kube-system get "$2" --ignore-not-found -o name)
+    local existing=
+    ! installed "$2" || existing=yes
     kube kustomize "$1" | sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/" | kube apply -f -
     # The tag stays the same, so only a restart picks up a rebuilt image.
     [ -z "$existing" ] || kube -n kube-system rollout restart "$2"
     kube -n kube-system rollout status "$2" --timeout 300s
 }
 
-for program in docker kind kubectl; do
-    command -v $program >/dev/null || { echo "error: $program is required but is not on PATH" >&2; exit 1; }
+engine=${KIND_EXPERIMENTAL_PROVIDER:-$(find_engine)}
+for program in "$engine" kind kubectl; do
+    command -v "$program" >/dev/null || die "$program is required but is not on PATH"
 done
-kind get clusters | grep -x "$name" >/dev/null || cluster_config | kind create cluster --image "$node_image" --config -
-check_cluster
-docker build -t "$image" .
-kind load docker-image "$image" --name "$name"
+if kind get clusters | grep -x "$name" >/dev/null; then
+    kind export kubeconfig --name "$name"
+    check_cluster
+    check_prerequisites
+else
+    cluster_config | kind create cluster --image "$node_image" --config -
+    check_cluster
+fi
+load_image
 for component in "${components[@]}"; do
     case $component in
         proxy) deploy manifests/proxy daemonset/service-node-proxy ;;

@@ -20,9 +20,20 @@ connect() {
     kind get kubeconfig --name "$name" >"$KUBECONFIG"
 }
 
+# set_controllers VALUE: returns when kube-controller-manager is Ready with this --controllers value.
+set_controllers() {
+    local manifest=/etc/kubernetes/manifests/kube-controller-manager.yaml end=$((SECONDS + 300))
+    local state='{range .items[*]}{.spec.containers[0].command} {.status.conditions[?(@.type=="Ready")].status}{end}'
+    # The kubelet would read a temporary file in the manifest's directory as another pod.
+    docker exec "$(container n1)" sh -ec "sed 's/--controllers=.*/--controllers=$1/' $manifest >/etc/edited; mv /etc/edited $manifest"
+    until [[ $(kubectl -n kube-system get pods -l component=kube-controller-manager -o jsonpath="$state") == *"\"--controllers=$1\""*" True" ]]; do
+        [ $SECONDS -lt $end ] || { echo "error: kube-controller-manager is not Ready with --controllers=$1" >&2; exit 1; }
+        sleep 0.5
+    done
+}
+
 reset() {
     local folder range
-    local controllers=${CONTROLLERS:-*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller}
     helm uninstall service-controller-manager --namespace kube-system --ignore-not-found
     for folder in webhook ledger shadow . proxy; do kubectl delete -k "$manifests/$folder" --ignore-not-found --cascade=foreground; done
     kubectl -n kube-system delete daemonset kube-proxy --ignore-not-found
@@ -32,7 +43,7 @@ reset() {
         kubectl patch "$range" --type merge -p '{"metadata":{"finalizers":null}}'
     done
     kubectl delete -k "$manifests/crds" --ignore-not-found
-    docker exec "$(container n1)" sed -i "s/--controllers=.*/--controllers=$controllers/" /etc/kubernetes/manifests/kube-controller-manager.yaml
+    set_controllers "${CONTROLLERS:-*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller}"
     echo 'FROM busybox:1.37' | docker build -t busybox:local -
     kind load docker-image busybox:local --name "$name"
 }

@@ -1,4 +1,4 @@
-//! The decisions of `hack/kind-up.sh`, with shell functions in place of docker, kind and kubectl.
+//! The decisions of the kind scripts, with shell functions in place of the programs that they call.
 
 use rstest::rstest;
 
@@ -7,19 +7,28 @@ use crate::files::sh;
 /// Each fake logs its arguments to descriptor 3. The variables describe the cluster.
 const FAKES: &str = r#"
 exec 3>&1
-docker() { echo "docker $*" >&3; if [ "$1" = exec ]; then echo "${FLAGS--endpointslice-controller}"; fi; }
+engine() {
+    echo "$*" >&3
+    case $2 in exec) echo "${FLAGS--endpointslice-controller}" ;; -v) echo "${DOCKER-Docker} version 1" ;; esac
+}
+docker() { engine docker "$@"; }
+podman() { engine podman "$@"; }
 kind() { echo "kind $*" >&3; case $1 in get) echo "${EXISTS:+service-controllers}" ;; create) cat >&3 ;; esac; }
 kubectl() {
     echo "kubectl $*" >&3
     case $* in
         */version) echo "\"minor\": \"${MINOR-34}\"" ;;
         *kube-proxy*) echo "${PROXY-}" ;;
+        *"get ${MISSING-nothing} "*) ;;
+        *component=kube-controller-manager*) head -1 "$STATES"; sed -i 1d "$STATES" ;;
         *--ignore-not-found*) echo "${EXISTS-}" ;;
         *kustomize*) cat "$4/kustomization.yaml" ;;
         *apply*) cat >&3 ;;
     esac
 }
-export -f docker kind kubectl
+helm() { :; }
+unset KIND_EXPERIMENTAL_PROVIDER
+export -f engine docker podman kind kubectl helm
 "#;
 
 fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
@@ -54,14 +63,18 @@ fn a_mode_disables_only_what_it_replaces(#[case] mode: &str, #[case] folders: &[
 }
 
 #[test]
-fn a_second_run_restarts_the_pods() {
+fn a_second_run_selects_the_context_and_restarts_the_pods() {
     let log = kind_up("EXISTS=yes", "all").unwrap();
+    let before_kubectl = log.split_once("kubectl ").unwrap().0;
+    assert!(before_kubectl.contains("kind export kubeconfig --name service-controllers"), "{log}");
     assert_eq!((log.matches("rollout restart").count(), log.contains("kind create")), (4, false), "{log}");
 }
 
 #[rstest]
 #[case("EXISTS=yes FLAGS=", "all", "still runs upstream's endpoint controllers")]
 #[case("EXISTS=yes PROXY=yes", "proxy", "still runs kube-proxy")]
+#[case("EXISTS=yes MISSING=deployment/service-controller-manager", "webhook", "kind-up.sh endpoints' first")]
+#[case("EXISTS=yes MISSING=daemonset/service-node-proxy", "endpoints", "kind-up.sh proxy' first")]
 #[case("MINOR=29", "ledger", "1.30 or later")]
 #[case("", "everything", "[endpoints|ledger|webhook|proxy|shadow|all]")]
 fn an_unsuitable_cluster_or_mode_is_rejected(
@@ -71,4 +84,35 @@ fn an_unsuitable_cluster_or_mode_is_rejected(
 ) {
     let error = kind_up(cluster, mode).unwrap_err();
     assert!(error.contains(expected), "{error}");
+}
+
+#[rstest]
+#[case("MISSING=deployment/service-controller-manager", "proxy")]
+#[case("MISSING=deployment/service-controller-manager", "endpoints")]
+#[case("MISSING=deployment/service-controller-manager FLAGS=", "webhook")]
+#[case("MISSING=daemonset/service-node-proxy PROXY=yes", "ledger")]
+fn a_cluster_with_what_the_mode_needs_is_accepted(#[case] cluster: &str, #[case] mode: &str) {
+    let log = kind_up(&format!("EXISTS=yes {cluster}"), mode).unwrap();
+    assert_eq!(log.matches("rollout status").count(), 1, "{log}");
+}
+
+#[rstest]
+fn podman_loads_an_archive(#[values("DOCKER=podman", "KIND_EXPERIMENTAL_PROVIDER=podman")] machine: &str) {
+    let log = kind_up(machine, "all").unwrap();
+    for expected in ["podman exec", "podman build -t docker.io/library/service-", "kind load image-archive"] {
+        assert!(log.contains(expected), "{log}");
+    }
+    assert!(!log.contains("docker build") && !log.contains("docker-image"), "{log}");
+}
+
+#[test]
+fn a_reset_waits_for_the_new_controller_manager() {
+    let states = tempfile::NamedTempFile::new().unwrap();
+    let lines =
+        [r#"["--controllers=*,-a"] True"#, r#"["--controllers=*"] False"#, r#"["--controllers=*"] True"#];
+    std::fs::write(&states, lines.join("\n")).unwrap();
+    let variables = format!("STATES={} CONTROLLERS='*' SCM_TEST_KIND_CLUSTER=test", states.path().display());
+    let log = sh(&format!("{FAKES} {variables} hack/cluster/kind.sh up")).unwrap();
+    assert_eq!(log.matches("component=kube-controller-manager").count(), lines.len(), "{log}");
+    assert!(log.contains("mv /etc/edited /etc/kubernetes/manifests/"), "{log}");
 }
