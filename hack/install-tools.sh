@@ -9,6 +9,7 @@
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
+#   promtool        promtool from Debian
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete from conda-forge
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
@@ -89,18 +90,25 @@ apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends "${missing[@]}" >/dev/null
 }
 
-# Unpacked rather than installed, so that no service starts on the host.
-unpack_runtime() {
-    local package
-    command -v apt-get >/dev/null || die "apt-get is required; or set CONTAINER_RUNTIME_ROOT to a directory with Debian's layout"
+# unpack DIRECTORY PACKAGE...: unpacks rather than installs, so that no service starts on the host.
+unpack() {
+    local directory=$1 package
+    shift
+    command -v apt-get >/dev/null || die "apt-get is required for $*; or name your own binaries (see $0 --help)"
     apt_update
-    mkdir -p "$1"
-    (cd "$1" && apt-get -qq download containerd runc containernetworking-plugins busybox-static)
-    for package in "$1"/*.deb; do
-        dpkg -x "$package" "$1"
+    mkdir -p "$directory"
+    (cd "$directory" && apt-get -qq download "$@")
+    for package in "$directory"/*.deb; do
+        dpkg -x "$package" "$directory"
         rm "$package"
     done
-    [ -e "$1/bin" ] || ln -s usr/bin "$1/bin"
+    [ -e "$directory/bin" ] || ln -s usr/bin "$directory/bin"
+}
+
+# Up to Debian 12, promtool is part of the package prometheus.
+unpack_promtool() {
+    unpack "$1" prometheus
+    [ -x "$1/bin/promtool" ] || unpack "$1" promtool
 }
 
 # pip_create DIRECTORY PROGRAM VERSION: only the program goes into DIRECTORY/path, so the user's python3 stays first on PATH.
@@ -130,11 +138,18 @@ install_group() {
             kubernetes_directory KUBE_BIN_1_32 "kubernetes-server=$kubernetes_1_32" "etcd=$etcd"
             ;;
         runtime)
-            [ -n "${CONTAINER_RUNTIME_ROOT:-}" ] || once "$cache/runtime" unpack_runtime "$cache/runtime"
+            [ -n "${CONTAINER_RUNTIME_ROOT:-}" ] ||
+                once "$cache/runtime" unpack "$cache/runtime" containerd runc containernetworking-plugins busybox-static
             print_export CONTAINER_RUNTIME_ROOT "${CONTAINER_RUNTIME_ROOT:-$cache/runtime}"
             ;;
         network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq xxd:xxd ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
+        promtool)
+            if ! command -v promtool >/dev/null; then
+                once "$cache/promtool" unpack_promtool "$cache/promtool"
+                path_prefix+=$cache/promtool/bin:
+            fi
+            ;;
         linters)
             apt_install shellcheck:shellcheck
             pip_install ruff "$ruff"
@@ -149,7 +164,7 @@ install_group() {
     esac
 }
 
-[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser linters
+[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser promtool linters
 mkdir -p "$cache"
 exec 4>"$cache/.lock"
 flock 4
