@@ -302,6 +302,23 @@ impl ApiServer {
         Ok(kubeconfig_as(url, account.user()?.as_deref()))
     }
 
+    /// Saves a snapshot of a kube-apiserver's etcd.
+    pub async fn snapshot(&mut self) -> Result<(), ServerError> {
+        Ok(self.real_server()?.snapshot().await?)
+    }
+
+    /// Restores that snapshot with a revision bump; see [`RealServer::restore`].
+    pub async fn restore(&mut self) -> Result<(), ServerError> {
+        Ok(self.real_server()?.restore().await?)
+    }
+
+    fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
+        match &mut self.held {
+            Held::Real(server) => Ok(server),
+            Held::Lab(_) => Err(std::io::Error::other("the lab has no etcd")),
+        }
+    }
+
     /// Removes what the test made and ends what was started.
     pub async fn stop(self) -> Result<(), ServerError> {
         let mut made = self.made.into_inner();

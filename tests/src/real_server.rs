@@ -2,15 +2,17 @@
 //!
 //! Owns how they are started and ended; knows nothing of what is tested.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use serde_json::json;
 use service_tls::Authority;
 use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::{
     case::ServerOptions,
-    http::Target,
+    eventually::eventually,
+    http::{Client, Target},
     launch::{LaunchError, STARTS, TOKEN, announced, free_port, wait_ready},
     process::{Process, ProcessError},
     tls,
@@ -26,7 +28,59 @@ pub struct RealServer {
     pub target: Target,
     /// In the order in which they are ended.
     processes: Vec<Process>,
+    setup: Option<Setup>,
     _dir: TempDir,
+}
+
+/// How etcd and kube-apiserver are started.
+#[derive(Debug, Clone)]
+struct Setup {
+    assets: PathBuf,
+    options: ServerOptions,
+    dir: PathBuf,
+    etcd_url: String,
+    port: u16,
+}
+
+impl Setup {
+    fn etcd(&self) -> Result<Process, ProcessError> {
+        let mut etcd = Command::new(self.assets.join("etcd"));
+        etcd.arg("--data-dir").arg(self.dir.join("etcd")).arg("--unsafe-no-fsync");
+        etcd.args(["--listen-client-urls", &self.etcd_url, "--advertise-client-urls", &self.etcd_url]);
+        // As envtest starts it.
+        etcd.args(["--listen-peer-urls", "http://127.0.0.1:0"]);
+        // A benchmark turns kube-apiserver's garbage collection off. etcd 3.4 ignores GOMEMLIMIT and would grow without bound.
+        etcd.env_remove("GOGC");
+        Process::start(etcd, &self.dir.join("etcd.log"))
+    }
+
+    fn api_server(&self) -> Result<Process, ProcessError> {
+        let at = |name: &str| self.dir.join(name);
+        let mut server = Command::new(self.assets.join("kube-apiserver"));
+        server.args(["--etcd-servers", &self.etcd_url, "--bind-address", "127.0.0.1", "--secure-port"]);
+        server.arg(self.port.to_string()).arg("--cert-dir").arg(at("certs"));
+        server.args(["--authorization-mode", "RBAC", "--service-cluster-ip-range"]);
+        server.arg(self.options.service_cidrs.join(","));
+        server.args(["--service-node-port-range", &self.options.node_port_range]);
+        server.arg("--token-auth-file").arg(at("tokens.csv"));
+        server.arg("--service-account-key-file").arg(at("ca.crt"));
+        server.arg("--service-account-signing-key-file").arg(at("ca.key"));
+        server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
+        // Nobody makes service accounts here. The other one asks whether a writer may block the deletion of an owner.
+        server.args(["--disable-admission-plugins", "ServiceAccount"]);
+        server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
+        Process::start(server, &at("kube-apiserver.log"))
+    }
+
+    async fn etcdctl(&self, args: &[&str]) -> Result<(), LaunchError> {
+        let mut command = Command::new(self.assets.join("etcdctl"));
+        let output =
+            command.args(["--endpoints", &self.etcd_url]).args(args).current_dir(&self.dir).output().await?;
+        if output.status.success() {
+            return Ok(());
+        }
+        Err(std::io::Error::other(format!("etcdctl {args:?}: {output:?}")).into())
+    }
 }
 
 impl RealServer {
@@ -44,37 +98,53 @@ impl RealServer {
 
     async fn try_start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
         let dir = tempfile::tempdir()?;
-        let at = |name: &str| dir.path().join(name);
-        let (clients, port) = (format!("http://127.0.0.1:{}", free_port()?), free_port()?);
-        let mut etcd = Command::new(assets.join("etcd"));
-        etcd.arg("--data-dir").arg(at("etcd")).arg("--unsafe-no-fsync");
-        etcd.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
-        // As envtest starts it.
-        etcd.args(["--listen-peer-urls", "http://127.0.0.1:0"]);
-        // A benchmark turns kube-apiserver's garbage collection off. etcd 3.4 ignores GOMEMLIMIT and would grow without bound.
-        etcd.env_remove("GOGC");
-        let etcd = Process::start(etcd, &at("etcd.log"))?;
+        let setup = Setup {
+            assets: assets.to_owned(),
+            options: options.clone(),
+            dir: dir.path().to_owned(),
+            etcd_url: format!("http://127.0.0.1:{}", free_port()?),
+            port: free_port()?,
+        };
+        let etcd = setup.etcd()?;
         // Any key and certificate will do for the tokens of service accounts; an authority has both.
         Authority::load_or_generate(dir.path()).map_err(|error| std::io::Error::other(error.to_string()))?;
-        std::fs::write(at("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
-        let mut server = Command::new(assets.join("kube-apiserver"));
-        server.args(["--etcd-servers", &clients, "--bind-address", "127.0.0.1", "--secure-port"]);
-        server.arg(port.to_string()).arg("--cert-dir").arg(at("certs"));
-        server.args(["--authorization-mode", "RBAC", "--service-cluster-ip-range"]);
-        server.arg(options.service_cidrs.join(","));
-        server.args(["--service-node-port-range", &options.node_port_range]);
-        server.arg("--token-auth-file").arg(at("tokens.csv"));
-        server.arg("--service-account-key-file").arg(at("ca.crt"));
-        server.arg("--service-account-signing-key-file").arg(at("ca.key"));
-        server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
-        // Nobody makes service accounts here. The other one asks whether a writer may block the deletion of an owner.
-        server.args(["--disable-admission-plugins", "ServiceAccount"]);
-        server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);
-        let mut server = Process::start(server, &at("kube-apiserver.log"))?;
-        let url = format!("https://127.0.0.1:{port}");
+        std::fs::write(dir.path().join("tokens.csv"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
+        let mut server = setup.api_server()?;
+        let url = format!("https://127.0.0.1:{}", setup.port);
         let target = Target::new(&url, tls::trusting_anyone()?, Some(TOKEN.to_owned()))?;
         wait_ready(&mut server, &target).await?;
-        Ok(Self { target, processes: vec![server, etcd], _dir: dir })
+        Ok(Self { target, processes: vec![server, etcd], setup: Some(setup), _dir: dir })
+    }
+
+    fn setup(&self) -> Result<Setup, LaunchError> {
+        Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is out of reach"))?)
+    }
+
+    /// Saves a snapshot of etcd for [`Self::restore`].
+    pub async fn snapshot(&self) -> Result<(), LaunchError> {
+        self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await
+    }
+
+    /// Kills the server and restores the snapshot as etcd recommends for Kubernetes: with the revision raised past the old one,
+    /// and compacted. The server returns on the same port.
+    pub async fn restore(&mut self) -> Result<(), LaunchError> {
+        let setup = self.setup()?;
+        let etcd = Client::new(Target::new(&setup.etcd_url, tls::trusting_anyone()?, None)?);
+        // etcd 3.4 has no --bump-revision, so writes raise it.
+        let write = async || {
+            let (_, written) = etcd.call("POST", "/v3/kv/put", &json!({"key": "YnVtcA=="})).await.ok()?;
+            written["header"]["revision"].as_str()?.parse::<u64>().ok()
+        };
+        self.processes.remove(0).kill().await?;
+        let before = eventually("etcd's revision", write).await;
+        self.processes.remove(0).kill().await?;
+        std::fs::remove_dir_all(setup.dir.join("etcd"))?;
+        setup.etcdctl(&["snapshot", "restore", "snapshot", "--data-dir=etcd"]).await?;
+        self.processes.push(setup.etcd()?);
+        let after = eventually("a higher revision", async || write().await.filter(|now| *now > before)).await;
+        setup.etcdctl(&["compact", &after.to_string()]).await?;
+        self.processes.insert(0, setup.api_server()?);
+        wait_ready(&mut self.processes[0], &self.target).await
     }
 
     /// A way to a cluster: kubectl knows every kind of credentials.
@@ -86,7 +156,7 @@ impl RealServer {
         let port = announced(&mut process, &[PROXIES]).await?;
         let target = Target::new(&format!("http://127.0.0.1:{port}"), tls::trusting_anyone()?, None)?;
         wait_ready(&mut process, &target).await?;
-        Ok(Self { target, processes: vec![process], _dir: dir })
+        Ok(Self { target, processes: vec![process], setup: None, _dir: dir })
     }
 
     /// The process ID of kube-apiserver, or of `kubectl proxy`.

@@ -219,6 +219,19 @@ async fn a_server_that_was_put_back_is_believed() {
     followed.until("its address neither", |k| k.entry(EntryKind::Address, "10.96.0.9").is_none()).await;
 }
 
+/// With a revision bump, only the objects are older; the list is not.
+#[tokio::test(start_paused = true)]
+async fn a_newer_list_of_older_objects_replaces_the_cache() {
+    let relisted = |before: Value, after: Value| [list(100, &[before]), expired(), list(500, &[after])];
+    let script =
+        Script::of("services", relisted(service("a", 90, "10.96.0.7"), service("a", 40, "10.96.0.6")))
+            .and("ipaddresses", relisted(address("10.96.0.8", 99, "a"), address("10.96.0.8", 30, "c")))
+            .and("nodeports", relisted(node_port(30005, 99, "a"), node_port(30005, 30, "c")));
+    let followed = Followed::new(&script);
+    followed.until("the restored Service", |k| known(k, "a") == Some((40, "10.96.0.6".to_owned()))).await;
+    followed.until("the restored entries", |k| k.entries_of(&of("c")).count() == 2).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_object_that_cannot_be_read_does_no_harm_to_others() {
     let mut broken = service("broken", 8, "10.96.0.6");

@@ -1,10 +1,9 @@
-//! Watches that make the ledger know a cluster.
+//! The watches that fill the ledger, one for each kind.
 //!
-//! Owns one watch per kind and what its events mean: what a list does not have is gone, what cannot be read stays as it was
-//! known, and after the return of a server to an earlier state younger versions say nothing any more. A kind that the server
-//! does not have is said once and waited for; everything else works without it. How a watch is kept alive is `watch`'s.
+//! A completed list replaces the cached objects, whatever their versions; only writes that are newer than the list survive it.
+//! An object that cannot be decoded stays as it was cached. Everything else works without a kind that the server lacks.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,22 +29,32 @@ use crate::report::cause::Cause;
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::metrics::WatchMetrics;
-use crate::watch::guard::Observer;
+use crate::watch::guard::{Guard, Observer};
 use crate::watch::outage::Outage;
 use crate::watch::stream::{WatchEvent, follow};
 
 /// The namespace and name of an object; no namespace for one of the cluster.
 type Name = (String, String);
 
-/// How an object of a kind becomes known, and how one is forgotten.
+/// How the objects of a kind are cached.
 struct Handlers<K> {
-    /// Those that are known.
-    names: fn(&Known) -> HashSet<Name>,
+    /// The cached objects and their resource versions. The version is 0 for kinds that only the watch writes.
+    cached: fn(&Known) -> HashMap<Name, u64>,
     set: fn(&mut Known, K),
-    /// The version is that at which it was seen to go.
+    /// Removes an object that did not exist at this resource version.
     remove: fn(&mut Known, &Name, Option<u64>),
-    /// Versions that are known say nothing about those to come.
-    doubt: fn(&mut Known),
+    /// Lets any version replace the cached objects.
+    begin_list: fn(&mut Known),
+}
+
+/// A list in progress.
+#[derive(Default)]
+struct List {
+    /// What was cached when it began.
+    before: HashMap<Name, u64>,
+    listed: HashSet<Name>,
+    /// How many listed objects are older than the cached ones were.
+    older: usize,
 }
 
 /// What [`feed`] starts.
@@ -118,79 +127,94 @@ fn now() -> i64 {
     Timestamp::now().as_second()
 }
 
-fn of_cluster<'a>(names: impl Iterator<Item = &'a str>) -> HashSet<Name> {
-    names.map(|name| (String::new(), name.to_owned())).collect()
+fn of_cluster<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<Name, u64> {
+    names.map(|name| ((String::new(), name.to_owned()), 0)).collect()
+}
+
+fn entries(known: &Known, kind: EntryKind) -> HashMap<Name, u64> {
+    let of_kind = known.entries().filter(|entry| entry.kind == kind);
+    of_kind.map(|entry| ((String::new(), entry.name.to_string()), entry.version)).collect()
+}
+
+/// Lists are consistent reads, so only a restore of etcd makes one return older objects.
+fn report_restore(kind: ObjectKind, older: usize) {
+    tracing::warn!(
+        kind = kind.resource(),
+        older,
+        "the API server lists older objects than before, so etcd was restored from a backup; the ledger now has the restored objects"
+    );
 }
 
 fn services() -> Handlers<Lean<Service>> {
     Handlers {
-        names: |known| {
-            known.services().map(|(key, _)| (key.namespace().to_owned(), key.name().to_owned())).collect()
+        cached: |known| {
+            let name = |key: &ServiceKey| (key.namespace().to_owned(), key.name().to_owned());
+            known.services().map(|(key, facts)| (name(key), facts.version)).collect()
         },
         set: |known, Lean(service)| known.set_service(&service, now()),
         remove: |known, (namespace, name), version| {
             known.service_gone(&ServiceKey::new(namespace.as_str(), name.as_str()), version, now());
         },
-        doubt: Known::doubt_services,
+        begin_list: Known::relist_services,
     }
 }
 
 fn namespaces() -> Handlers<Namespace> {
     Handlers {
-        names: |known| of_cluster(known.namespaces()),
+        cached: |known| of_cluster(known.namespaces()),
         set: |known, namespace| {
             known.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
         },
         remove: |known, (_, name), _| known.remove_namespace(name),
-        doubt: |_| {},
+        begin_list: |_| {},
     }
 }
 
 fn addresses() -> Handlers<Lean<IPAddress>> {
     Handlers {
-        names: |known| of_cluster(known.names_of(EntryKind::Address)),
+        cached: |known| entries(known, EntryKind::Address),
         set: |known, Lean(address)| known.set_address(&address, now()),
         remove: |known, (_, name), version| known.entry_gone(EntryKind::Address, name, version, now()),
-        doubt: |known| known.doubt_entries(EntryKind::Address),
+        begin_list: |known| known.relist_entries(EntryKind::Address),
     }
 }
 
 fn cidrs() -> Handlers<ServiceCIDR> {
     Handlers {
-        names: |known| of_cluster(known.cidrs().keys().map(String::as_str)),
+        cached: |known| of_cluster(known.cidrs().keys().map(String::as_str)),
         set: |known, cidr| known.set_cidr(&cidr),
         remove: |known, (_, name), _| known.remove_cidr(name),
-        doubt: |_| {},
+        begin_list: |_| {},
     }
 }
 
 fn ports() -> Handlers<NodePort> {
     Handlers {
-        names: |known| of_cluster(known.names_of(EntryKind::Port)),
+        cached: |known| entries(known, EntryKind::Port),
         set: |known, port| known.set_port(&port, now()),
         remove: |known, (_, name), version| known.entry_gone(EntryKind::Port, name, version, now()),
-        doubt: |known| known.doubt_entries(EntryKind::Port),
+        begin_list: |known| known.relist_entries(EntryKind::Port),
     }
 }
 
 fn port_ranges() -> Handlers<NodePortRange> {
     Handlers {
-        names: |known| of_cluster(known.port_ranges().keys().map(String::as_str)),
+        cached: |known| of_cluster(known.port_ranges().keys().map(String::as_str)),
         set: |known, range| known.set_port_range(&range),
         remove: |known, (_, name), _| known.remove_port_range(name),
-        doubt: |_| {},
+        begin_list: |_| {},
     }
 }
 
 fn pools() -> Handlers<WatchedPool> {
     Handlers {
-        names: |known| of_cluster(known.pools().keys().map(String::as_str)),
+        cached: |known| of_cluster(known.pools().keys().map(String::as_str)),
         set: |known, WatchedPool(pool, ports)| {
             known.set_pool(pool);
             known.live.pools.restore_ports(ports);
         },
         remove: |known, (_, name), _| known.remove_pool(name),
-        doubt: |_| {},
+        begin_list: |_| {},
     }
 }
 
@@ -212,9 +236,8 @@ impl Source {
         Box::pin(async move {
             let observer: Arc<dyn Observer> = source.clone();
             let guard = source.metrics.health().guard(K::KIND, observer, None);
-            // What was known when a list began and has not come in it yet.
-            let mut missing = HashSet::new();
-            let take = |event| source.take(&handlers, event, &mut missing);
+            let mut list = None;
+            let take = |event| source.take(&handlers, event, &mut list, &guard);
             follow(&source.client, &guard, &source.outage, take).await;
         })
     }
@@ -223,22 +246,34 @@ impl Source {
         &self,
         handlers: &Handlers<K>,
         event: WatchEvent<Lenient<K>>,
-        missing: &mut HashSet<Name>,
+        list: &mut Option<List>,
+        guard: &Guard,
     ) {
         match event {
-            WatchEvent::ListBegins => *missing = self.ledger.with(|known| (handlers.names)(known)),
-            WatchEvent::Restored => self.ledger.with(|known| (handlers.doubt)(known)),
+            WatchEvent::ListBegins => self.ledger.with(|known| {
+                (handlers.begin_list)(known);
+                *list = Some(List { before: (handlers.cached)(known), ..List::default() });
+            }),
+            // Resource versions start again, so those of earlier releases mean nothing.
+            WatchEvent::Restored => self.ledger.with(|known| known.releases.forget_versions()),
             WatchEvent::ListEnds => {
+                let (List { listed, older, .. }, version) =
+                    (list.take().unwrap_or_default(), guard.resource_version());
                 self.ledger.with(|known| {
-                    for name in std::mem::take(missing) {
-                        (handlers.remove)(known, &name, None);
+                    for name in (handlers.cached)(known).keys().filter(|name| !listed.contains(name)) {
+                        (handlers.remove)(known, name, version);
                     }
                 });
+                if older > 0 {
+                    report_restore(K::KIND, older);
+                }
                 self.settle(K::KIND, Known::has);
             }
             WatchEvent::Seen(object) => {
-                if !missing.is_empty() {
-                    missing.remove(&name_of(object.identity()));
+                if let Some(list) = list {
+                    let (name, version) = (name_of(object.identity()), version_in(object.version()));
+                    list.older += usize::from(list.before.get(&name).is_some_and(|cached| version < *cached));
+                    list.listed.insert(name);
                 }
                 match object.read {
                     Read::Whole(whole) => self.ledger.with(|known| (handlers.set)(known, *whole)),

@@ -2,6 +2,7 @@
 
 mod differential;
 mod load;
+mod restore;
 mod rules;
 
 use std::collections::VecDeque;

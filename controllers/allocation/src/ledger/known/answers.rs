@@ -1,6 +1,7 @@
-//! What answers to requests say, which come beside the watches and may be older than what those told.
+//! Responses to our own requests, as an overlay on the watches.
 //!
-//! Owns what an answer counts for: it changes what is known, and never brings back what a watch saw go.
+//! A response updates a cached object until the watch delivers a newer version or begins a list. It never restores an object
+//! whose deletion the watch has delivered.
 
 use std::collections::HashSet;
 
@@ -15,21 +16,21 @@ use crate::text::Uid;
 /// Uid and version of an object as it is known, to see later whether it is still known as that.
 pub type Mark = Option<(Uid, u64)>;
 
-/// Objects whose version counts for nothing.
+/// The objects that were cached when the current list began. Whatever comes next replaces them, even an older version: etcd may
+/// have been restored.
 #[derive(Debug, Default)]
-pub(super) struct Doubted {
+pub(super) struct Stale {
     pub(super) services: HashSet<ServiceKey>,
     entries: HashSet<EntryId>,
 }
 
-impl Doubted {
-    /// Whether the version of an entry counts for nothing.
-    pub(super) fn is_of(&self, kind: EntryKind, name: &str) -> bool {
+impl Stale {
+    pub(super) fn has_entry(&self, kind: EntryKind, name: &str) -> bool {
         !self.entries.is_empty() && self.entries.contains(&(kind, name.into()))
     }
 
-    /// From now on it counts; says whether it did not.
-    pub(super) fn forget(&mut self, kind: EntryKind, name: &str) -> bool {
+    /// Returns whether the entry was stale.
+    pub(super) fn remove_entry(&mut self, kind: EntryKind, name: &str) -> bool {
         !self.entries.is_empty() && self.entries.remove(&(kind, name.into()))
     }
 }
@@ -62,10 +63,9 @@ impl Known {
         is_as_before
     }
 
-    /// The server was put back: of the Services that are known any version may come.
-    pub(in crate::ledger) fn doubt_services(&mut self) {
-        self.releases = super::Releases::default();
-        self.doubted.services = self.services.keys().cloned().collect();
+    /// A list of Services begins.
+    pub(in crate::ledger) fn relist_services(&mut self) {
+        self.stale.services = self.services.keys().cloned().collect();
     }
 
     /// The answer to a request says that an entry is like this. Of one that is not known, nor expected, it says nothing: the
@@ -93,10 +93,10 @@ impl Known {
         is_as_before
     }
 
-    /// The server was put back: of the entries of a kind that are known any version may come.
-    pub(in crate::ledger) fn doubt_entries(&mut self, kind: EntryKind) {
-        let all = self.entries.iter().filter(|entry| entry.kind == kind);
-        self.doubted.entries.extend(all.map(|entry| (kind, entry.name.clone())));
+    /// A list of entries begins. Those whose create awaits its response are newer than any list.
+    pub(in crate::ledger) fn relist_entries(&mut self, kind: EntryKind) {
+        let stored = self.entries.iter().filter(|entry| entry.kind == kind && entry.version > 0);
+        self.stale.entries.extend(stored.map(|entry| (kind, entry.name.clone())));
     }
 }
 
@@ -175,14 +175,14 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_doubted_any_version_counts() {
+    fn a_list_replaces_newer_objects() {
         ledger().with(|known| {
             known.set_service(&service(50), NOW);
             known.set_entry(entry("e", 50), NOW);
             known.set_service(&service(8), NOW);
             assert_eq!(known.service(&key()).map(|facts| facts.version), Some(50));
-            known.doubt_services();
-            known.doubt_entries(EntryKind::Address);
+            known.relist_services();
+            known.relist_entries(EntryKind::Address);
             known.set_service(&service(8), NOW);
             known.set_entry(entry("e", 7), NOW);
             let entry = known.entry(EntryKind::Address, "10.96.0.5");
@@ -196,12 +196,36 @@ mod tests {
     }
 
     #[test]
+    fn a_write_survives_a_list_only_if_it_is_newer() {
+        ledger().with(|known| {
+            known.set_service(&service(5), NOW);
+            known.set_entry(entry("", 0), NOW);
+            known.relist_services();
+            known.relist_entries(EntryKind::Address);
+            known.answer_service(&service(21), NOW);
+            known.answer_entry(entry("e", 22), NOW);
+            // The list is at version 20.
+            known.set_service(&service(5), NOW);
+            known.entry_gone(EntryKind::Address, "10.96.0.5", Some(20), NOW);
+            assert_eq!(known.service(&key()).map(|facts| facts.version), Some(21));
+            assert!(known.entry(EntryKind::Address, "10.96.0.5").is_some());
+            // A late response is about an object that was deleted before the next list.
+            known.relist_services();
+            known.answer_service(&service(23), NOW);
+            known.service_gone(&key(), Some(30), NOW);
+            assert!(known.service(&key()).is_none());
+        });
+    }
+
+    #[test]
     fn what_is_known_already_calls_for_nothing_and_else_the_first_event_is_told() {
         ledger().with(|known| {
             known.set_service(&service(5), NOW);
             known.set_entry(entry("e", 6), NOW);
             let changes = known.take_changes();
             assert_eq!(changes.services[&key()], (Event::ServiceAdded, None));
+            known.relist_services();
+            known.relist_entries(EntryKind::Address);
             known.set_service(&service(5), NOW);
             known.set_entry(entry("e", 6), NOW);
             assert!(known.take_changes().is_empty());

@@ -84,8 +84,7 @@ pub struct Known {
     entries: Entries,
     /// Entries of living Services that went, until they are there again.
     lost: BTreeSet<EntryId>,
-    /// What is known from before the server was put back to an earlier state: its version counts for nothing.
-    doubted: answers::Doubted,
+    stale: answers::Stale,
     /// Services that lack a value, and which of them is told next when one comes free.
     lacking: BTreeSet<ServiceKey>,
     woken: Option<ServiceKey>,
@@ -119,7 +118,7 @@ impl Known {
             services: HashMap::default(),
             entries: Entries::default(),
             lost: BTreeSet::new(),
-            doubted: answers::Doubted::default(),
+            stale: answers::Stale::default(),
             lacking: BTreeSet::new(),
             woken: None,
             cidrs: BTreeMap::new(),
@@ -237,12 +236,13 @@ impl Known {
         let meta = &service.metadata;
         let text = |field: &Option<String>| field.clone().unwrap_or_default();
         let key = ServiceKey::new(text(&meta.namespace), text(&meta.name));
-        let is_doubted = self.doubted.services.remove(&key);
+        let is_stale = self.stale.services.remove(&key);
         let (version, uid) = (version_of(meta), Uid::from(meta.uid.as_deref().unwrap_or_default()));
+        self.releases.cursor.services = self.releases.cursor.services.max(version);
         // An answer is mostly there before the watch tells of the same.
         let is_same = |old: &Facts| old.version == version && version < u64::MAX && old.uid == uid;
         let says_nothing = |old: &Facts| old.version > version || is_same(old);
-        if !is_doubted && self.service(&key).is_some_and(says_nothing) {
+        if !is_stale && self.service(&key).is_some_and(says_nothing) {
             return;
         }
         // A key that is shared is there once.
@@ -252,7 +252,9 @@ impl Known {
             labels.share_keys(&mut self.label_keys);
         }
         let old = self.services.get(&key);
-        self.releases.cursor.services = self.releases.cursor.services.max(version);
+        if is_stale && old == Some(&facts) {
+            return;
+        }
         if let Some(old) = old {
             for value in old.values().filter(|value| !facts.values().any(|kept| kept == *value)) {
                 self.releases.record(value).services = old.version;
@@ -274,8 +276,8 @@ impl Known {
 
     /// The version of a Service is gone that a watch or a list tells of; a younger one of that name stays.
     pub(super) fn service_gone(&mut self, key: &ServiceKey, version: Option<u64>, now: Seconds) {
-        let is_doubted = self.doubted.services.contains(key);
-        let is_older = |known: &Facts| is_doubted || version.is_none_or(|gone| known.version <= gone);
+        let is_stale = self.stale.services.contains(key);
+        let is_older = |known: &Facts| is_stale || version.is_none_or(|gone| known.version <= gone);
         if self.service(key).is_some_and(is_older) {
             self.remove_service(key, now);
         }
@@ -283,7 +285,7 @@ impl Known {
 
     /// A Service is gone.
     pub fn remove_service(&mut self, key: &ServiceKey, now: Seconds) {
-        self.doubted.services.remove(key);
+        self.stale.services.remove(key);
         let Some(old) = self.services.remove(key) else { return };
         self.users.follow(&self.live.pools, key, Some(&old), None);
         self.live.set_service(old.held(), None, now);
@@ -396,9 +398,12 @@ impl Known {
                 *parent = key.clone();
             }
         }
-        let is_doubted = self.doubted.forget(entry.kind, &entry.name);
+        if entry.kind == EntryKind::Address {
+            self.releases.cursor.addresses = self.releases.cursor.addresses.max(entry.version);
+        }
+        let is_stale = self.stale.remove_entry(entry.kind, &entry.name);
         let old = self.entries.get(entry.kind, &entry.name);
-        if old.is_some_and(|old| *old == entry || (!is_doubted && old.version > entry.version)) {
+        if old.is_some_and(|old| *old == entry || (!is_stale && old.version > entry.version)) {
             return;
         }
         let is_new = old.is_none();
@@ -412,7 +417,6 @@ impl Known {
         }
         match entry.kind {
             EntryKind::Address => {
-                self.releases.cursor.addresses = self.releases.cursor.addresses.max(entry.version);
                 self.live.set_address(&entry.name, now);
                 if let Some(address) = entry.address() {
                     self.call_those_with(address, &happened);
@@ -446,9 +450,9 @@ impl Known {
     /// The version of an entry is gone that a watch or a list tells of; a younger one of that name stays, and so does one that
     /// is being made, as long as its answer is awaited.
     pub(super) fn entry_gone(&mut self, kind: EntryKind, name: &str, version: Option<u64>, now: Seconds) {
-        let is_doubted = self.doubted.is_of(kind, name);
+        let is_stale = self.stale.has_entry(kind, name);
         let is_older = |known: &Entry| {
-            is_doubted || (known.version > 0 && version.is_none_or(|gone| known.version <= gone))
+            is_stale || (known.version > 0 && version.is_none_or(|gone| known.version <= gone))
         };
         if self.entry(kind, name).is_some_and(is_older) {
             self.remove_entry(kind, name, now);
@@ -457,7 +461,7 @@ impl Known {
 
     /// An entry is gone.
     pub fn remove_entry(&mut self, kind: EntryKind, name: &str, now: Seconds) {
-        self.doubted.forget(kind, name);
+        self.stale.remove_entry(kind, name);
         let Some(old) = self.entries.remove(kind, name) else { return };
         let happened = (kind.event(Became::Gone), Some(name.into()));
         if let Some(parent) = &old.parent {

@@ -30,6 +30,12 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
+    /// Resource versions start again from a lower one.
+    pub(crate) fn forget_versions(&mut self) {
+        self.cursor = Cursor::default();
+        self.recent.clear();
+    }
+
     /// For how much longer the API server might still hold a value that looks free.
     pub(crate) fn unsettled_for(&self, value: Value) -> Duration {
         self.last_used.get(&value).map_or(Duration::ZERO, |at| UNSETTLED.saturating_sub(at.elapsed()))
