@@ -25,9 +25,9 @@ use crate::{
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
 };
 
-/// The label that gives a Service to another proxy.
+/// The label that gives a Service to another proxy. It has no effect on a slice.
 pub const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
-/// The label of a Service that no proxy serves.
+/// The label of a slice of a headless Service. It has no effect on a Service.
 pub const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 /// The label that ties a slice to its Service.
 pub const SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -173,7 +173,8 @@ impl Cluster {
                 if let Some(listed) = &mut self.services_listed {
                     listed.insert(key.clone());
                 }
-                let info = self.ours(&wire.metadata).then(|| ServiceInfo::read(&wire)).flatten();
+                let ours = label(&wire.metadata, PROXY_NAME_LABEL) == self.proxy_name.as_deref();
+                let info = ours.then(|| ServiceInfo::read(&wire)).flatten();
                 self.uids.extend(wire.metadata.uid.map(|uid| (key.clone(), uid.into())));
                 if self.put_service(key.clone(), info) {
                     touched.services.insert(key);
@@ -210,7 +211,7 @@ impl Cluster {
                 if let Some(listed) = &mut self.slices_listed {
                     listed.insert(Arc::clone(&path));
                 }
-                let owner = owner_of(&wire).filter(|_| self.ours(&wire.metadata));
+                let owner = owner_of(&wire).filter(|_| label(&wire.metadata, HEADLESS_LABEL).is_none());
                 // A slice that changes hands leaves its former Service.
                 if self.owners.get(&path) != owner.as_ref() {
                     self.drop_slice(&path, &mut touched);
@@ -301,12 +302,6 @@ impl Cluster {
         Touched { base: before != self.cidrs, ..Touched::default() }
     }
 
-    /// Whether the labels leave an object to this proxy.
-    fn ours(&self, meta: &kube::core::ObjectMeta) -> bool {
-        let label = |name: &str| meta.labels.as_ref().and_then(|labels| labels.get(name));
-        label(PROXY_NAME_LABEL) == self.proxy_name.as_ref() && label(HEADLESS_LABEL).is_none()
-    }
-
     /// Whether it changed.
     fn put_service(&mut self, key: ServiceKey, info: Option<ServiceInfo>) -> bool {
         match info {
@@ -348,8 +343,12 @@ fn key_of(meta: &kube::core::ObjectMeta) -> Option<ServiceKey> {
     Some(ServiceKey::new(meta.namespace.as_deref()?, meta.name.as_deref()?))
 }
 
+fn label<'a>(meta: &'a kube::core::ObjectMeta, name: &str) -> Option<&'a str> {
+    meta.labels.as_ref()?.get(name).map(String::as_str)
+}
+
 fn owner_of(wire: &SliceWire) -> Option<ServiceKey> {
-    let name = wire.metadata.labels.as_ref()?.get(SERVICE_LABEL).filter(|name| !name.is_empty())?;
+    let name = label(&wire.metadata, SERVICE_LABEL).filter(|name| !name.is_empty())?;
     Some(ServiceKey::new(wire.metadata.namespace.as_deref()?, name))
 }
 

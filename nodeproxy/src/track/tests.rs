@@ -34,13 +34,28 @@ fn only_services_with_an_address_count(#[case] spec: Value, #[case] counts: bool
 #[rstest]
 #[case(PROXY_NAME_LABEL, None, false)]
 #[case(PROXY_NAME_LABEL, Some("mine"), true)]
-#[case(HEADLESS_LABEL, None, false)]
+#[case(HEADLESS_LABEL, None, true)]
+#[case("other", Some("mine"), false)]
 #[case("other", None, true)]
 fn labels_give_services_to_others(#[case] label: &str, #[case] name: Option<&str>, #[case] counts: bool) {
     let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
     let mut wire = service(&json!({"clusterIPs": ["10.0.0.1"]}));
     wire.metadata.labels = Some([(label.to_owned(), "mine".to_owned())].into());
     assert_eq!(!cluster.on_service(Seen::Object(wire)).is_empty(), counts);
+}
+
+#[rstest]
+#[case(HEADLESS_LABEL, false)]
+#[case(PROXY_NAME_LABEL, true)]
+fn only_the_headless_label_hides_a_slice(
+    #[case] label: &str,
+    #[case] counts: bool,
+    #[values(None, Some("mine"))] name: Option<&str>,
+) {
+    let mut cluster = Cluster::new("one").for_proxy(name.map(str::to_owned));
+    let mut wire = slice("web-1", Some("web"), &["10.1.0.1"]);
+    wire.metadata.labels.get_or_insert_default().insert(label.to_owned(), "other".to_owned());
+    assert_eq!(!cluster.on_slice(Seen::Object(wire)).is_empty(), counts);
 }
 
 #[test]
