@@ -3,13 +3,16 @@
 //! Only `/proc/sys` is written. There the machine-wide conntrack limits are read-only outside the host's network namespace,
 //! so a proxy on a nested node cannot change them.
 
-use std::{fs, io, path::Path, time::Duration};
+use std::{fs, io, os::unix::fs::FileExt as _, path::Path, time::Duration};
+
+/// The most conntrack entries that the number of CPUs can yield. Only `conntrack_min` can exceed it.
+const SCALED_CONNTRACK_LIMIT: u64 = 1 << 20;
 
 /// The settings; a zero or `false` leaves the kernel's value unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sysctls {
-    /// Conntrack entries per CPU. Zero also disables `conntrack_min`.
+    /// Conntrack entries per CPU, up to 1,048,576 in total. Zero also disables `conntrack_min`.
     pub conntrack_max_per_core: u32,
     /// Lower bound of the conntrack limit.
     pub conntrack_min: u32,
@@ -53,7 +56,7 @@ impl Sysctls {
     fn apply_under(&self, root: &Path, cpus: u64) -> Result<(), SysctlError> {
         let max = match u64::from(self.conntrack_max_per_core) {
             0 => 0,
-            per_core => (per_core * cpus).max(self.conntrack_min.into()),
+            per_core => (per_core * cpus).min(SCALED_CONNTRACK_LIMIT).max(self.conntrack_min.into()),
         };
         let mut failed = None;
         for (name, value, machine_wide) in [
@@ -96,12 +99,33 @@ impl Sysctls {
     }
 }
 
+/// A boolean sysctl that the rules depend on, in the network namespace of the thread that opened it.
+#[derive(Debug)]
+pub(crate) struct Switch(Option<fs::File>);
+
+impl Switch {
+    pub(crate) fn route_localnet() -> Self {
+        Self(fs::File::open("/proc/sys/net/ipv4/conf/all/route_localnet").ok())
+    }
+
+    pub(crate) fn tcp_be_liberal() -> Self {
+        Self(fs::File::open("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").ok())
+    }
+
+    /// Reads the current value. A sysctl that the kernel lacks is off.
+    pub(crate) fn is_on(&self) -> bool {
+        let mut digit = [0];
+        self.0.as_ref().is_some_and(|file| file.read_exact_at(&mut digit, 0).is_ok()) && digit != *b"0"
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[rstest::rstest]
     #[case::scaled(32_768, 8, "1000", ["262144", "65536"])]
+    #[case::capped(32_768, 96, "1000", ["1048576", "262144"])]
     #[case::minimum(32_768, 2, "1000", ["131072", "32768"])]
     #[case::never_lowered(32_768, 2, "999999", ["999999", "999999"])]
     #[case::disabled(0, 2, "1000", ["1000", "1000"])]

@@ -62,7 +62,8 @@ fn find(
 ) -> BTreeMap<Key, Frontend> {
     let empty = |key| Frontend { family, key, endpoints: BTreeSet::new(), external: None };
     let mut found = BTreeMap::new();
-    let routes = snapshot.entries.iter().filter_map(|(key, entries)| Route::from_entries(*key, entries));
+    let entries = snapshot.uses_shared_maps().then_some(&snapshot.entries).into_iter().flatten();
+    let routes = entries.filter_map(|(key, entries)| Route::from_entries(*key, entries));
     for route in routes.filter(|route| route.service == *service) {
         let external = (!route.local.is_empty()).then(|| route.local.into_iter().collect());
         let endpoints = route.endpoints.into_iter().collect();

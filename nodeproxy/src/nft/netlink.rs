@@ -16,7 +16,7 @@ use super::{
         message, of_family,
     },
 };
-use crate::names::TABLE;
+use crate::{names::TABLE, sysctl::Switch};
 
 /// `NLM_F_DUMP`.
 const DUMP: u16 = 0x300;
@@ -31,6 +31,7 @@ pub struct Netlink {
     monitor: Option<Monitor>,
     /// Names for the anonymous sets of each family's table.
     names: HashMap<Family, OwnNames>,
+    route_localnet: Switch,
 }
 
 fn request_error(error: SocketError) -> RunError {
@@ -45,7 +46,7 @@ impl Netlink {
             Err(SocketError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => None,
             opened => Some(opened.map_err(request_error)?),
         };
-        Ok(Self { socket, monitor, names: HashMap::new() })
+        Ok(Self { socket, monitor, names: HashMap::new(), route_localnet: Switch::route_localnet() })
     }
 
     /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
@@ -161,5 +162,9 @@ impl Kernel for Netlink {
     fn interference(&mut self, family: Family) -> Option<Interference> {
         self.drain_notifications(false);
         self.monitor.as_mut().map(|monitor| monitor.take(family))
+    }
+
+    fn routes_loopback(&self) -> bool {
+        self.route_localnet.is_on()
     }
 }

@@ -36,6 +36,11 @@ pub trait Kernel: Send {
     fn interference(&mut self, _family: Family) -> Option<Interference> {
         None
     }
+
+    /// Whether `route_localnet` is on, so that neighbours could reach 127.0.0.0/8.
+    fn routes_loopback(&self) -> bool {
+        false
+    }
 }
 
 /// Steps that a kernel applies atomically.

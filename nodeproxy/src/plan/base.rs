@@ -1,6 +1,6 @@
 //! What is the same for all Services: base chains, the way through them, checks, masquerading.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use service_api::address::Family;
@@ -11,7 +11,9 @@ use crate::nft::model::{
     Base, BaseKind, Chain, Container, Element, Fragment, Hook, Key, PRIORITY_DSTNAT, PRIORITY_FILTER,
     PRIORITY_SRCNAT, Rule, Side, Statement,
 };
-use crate::nft::shared::{ENTRY_CHAIN, FrontendKind, List, Policy, SharedSet};
+use crate::nft::shared::{
+    ENTRY_CHAIN, FrontendKind, List, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, Policy, SharedSet,
+};
 
 /// The chain that refuses with an answer.
 pub(super) const REJECT: &str = "reject-chain";
@@ -25,15 +27,20 @@ const BEFORE: i32 = 10;
 
 /// The chains that every table has, with the ranges that cluster IPs come from.
 pub fn plan_base(view: View<'_>, cidrs: &[IpNet]) -> Fragment {
-    plan_base_in(RuleLayout::KubeProxy, view, cidrs)
+    plan_base_in(RuleLayout::KubeProxy, view, cidrs, false)
 }
 
-/// [`plan_base`] for either layout.
-pub(crate) fn plan_base_in(layout: RuleLayout, view: View<'_>, cidrs: &[IpNet]) -> Fragment {
+/// [`plan_base`] for either layout. `routes_loopback` is the value of `route_localnet`, which outlives the proxy that set it.
+pub(crate) fn plan_base_in(
+    layout: RuleLayout,
+    view: View<'_>,
+    cidrs: &[IpNet],
+    routes_loopback: bool,
+) -> Fragment {
     let node_port_ips = view.node.node_port_ips(view.settings, view.family);
     let mut chains = base_chains();
     chains.extend([
-        services(view, node_port_ips.is_none()),
+        services(layout, view, node_port_ips.is_none()),
         masquerading(view),
         cluster_ips_check(cidrs),
         Chain::new(
@@ -47,8 +54,9 @@ pub(crate) fn plan_base_in(layout: RuleLayout, view: View<'_>, cidrs: &[IpNet]) 
             ..Chain::new(REJECT, [Rule::new([Statement::Reject])])
         },
     ]);
+    let guard_loopback = serves_loopback(view) || (routes_loopback && view.family == Family::V4);
     for chain in &mut chains {
-        if &*chain.name == PRE_DNAT && serves_loopback(view) {
+        if &*chain.name == PRE_DNAT && guard_loopback {
             chain.rules.insert(0, loopback_guard());
         }
         if layout == RuleLayout::Shared && NAT_ENTRY_CHAINS.contains(&&*chain.name) {
@@ -56,7 +64,7 @@ pub(crate) fn plan_base_in(layout: RuleLayout, view: View<'_>, cidrs: &[IpNet]) 
         }
     }
     if layout == RuleLayout::Shared {
-        chains.extend(shared_chains(view, node_port_ips.is_none()));
+        chains.extend(shared_chains(view, node_port_ips.as_deref()));
     }
     // Rules can only lead to chains that are there.
     chains.sort_by_key(|chain| chain.base.is_some());
@@ -70,12 +78,23 @@ pub(crate) fn plan_base_in(layout: RuleLayout, view: View<'_>, cidrs: &[IpNet]) 
 }
 
 /// The chains of the shared layout that depend on the node and the settings.
-fn shared_chains(view: View<'_>, all_addresses: bool) -> Vec<Chain> {
-    let entry = [
-        Rule::new([Statement::Jump(FrontendKind::Address.chain())]),
-        node_ports(all_addresses, true, view, Statement::Goto(FrontendKind::NodePort.chain())),
+///
+/// None may use the set `nodeport-ips`: when kube-proxy takes over, it can delete that set before it flushes these chains.
+fn shared_chains(view: View<'_>, node_port_ips: Option<&[IpAddr]>) -> Vec<Chain> {
+    let look_up = Statement::Goto(FrontendKind::NodePort.chain());
+    let to_node = match node_port_ips {
+        None => vec![node_ports(true, true, view, look_up)],
+        Some([]) => Vec::new(),
+        Some(ips) => {
+            let nets = ips.iter().copied().map(IpNet::from).collect();
+            vec![Rule::new([Statement::AddressIn { side: Side::Destination, negated: false, nets }, look_up])]
+        }
+    };
+    let mut chains = vec![
+        Chain::new(NODE_IPS_CHAIN, to_node),
+        Chain::new(OWN_NODE_PORTS_CHAIN, [Rule::new([by_port(Container::ServiceNodePorts)])]),
+        Chain::new(ALLOW, []),
     ];
-    let mut chains = vec![Chain::new(ENTRY_CHAIN, entry), Chain::new(ALLOW, [])];
     for kind in FrontendKind::ALL {
         let [cluster, local] = [false, true].map(|local| List { kind, local }.chain());
         for &policy in kind.policies() {
@@ -170,7 +189,7 @@ fn to_cluster_ips() -> Statement {
 }
 
 /// From the first packet of a connection to the chain of its Service.
-fn services(view: View<'_>, all_addresses: bool) -> Chain {
+fn services(layout: RuleLayout, view: View<'_>, all_addresses: bool) -> Chain {
     let mark = Statement::Mark(view.settings.mark);
     let mut rules = Vec::new();
     if view.settings.masquerade_all {
@@ -182,7 +201,10 @@ fn services(view: View<'_>, all_addresses: bool) -> Chain {
         );
     }
     rules.push(by_address(Container::ServiceIps));
-    rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
+    // Addresses precede node ports, and the shared layout has more of them to look up.
+    if layout == RuleLayout::KubeProxy {
+        rules.push(node_ports(all_addresses, true, view, by_port(Container::ServiceNodePorts)));
+    }
     Chain::new("services", rules)
 }
 

@@ -46,13 +46,15 @@ pub(crate) fn plan_service_in(
         let choice = choose(&endpoints, service, port, &view.node.info);
         members.insert((Container::ClusterIps, Key::Address(cluster_ip)));
         // An endpoint that is sent to itself must be masqueraded, or its replies would bypass the node.
-        for place in choice.cluster.iter().filter(|place| unplaced.contains(&place.ip)).chain(&choice.here) {
+        let maybe_here = choice.cluster.iter().filter(|place| unplaced.contains(&place.ip));
+        let hairpins: BTreeSet<Place> = maybe_here.chain(&choice.here).copied().collect();
+        for place in &hairpins {
             members.insert((
                 Container::HairpinConnections,
                 Key::Connection(place.ip, port.protocol, place.port),
             ));
         }
-        PortPlan { layout, key, service, port, cluster_ip, view, choice, names: OnceCell::new() }
+        PortPlan { layout, key, service, port, cluster_ip, view, choice, hairpins, names: OnceCell::new() }
             .write(&mut fragment, &mut shared);
     }
     fragment.elements.extend(members.into_iter().map(|(container, key)| Element {
@@ -97,6 +99,8 @@ struct PortPlan<'a> {
     cluster_ip: IpAddr,
     view: View<'a>,
     choice: Choice,
+    /// The endpoints that may be on this node, and so may be sent to themselves.
+    hairpins: BTreeSet<Place>,
     /// Computed on demand: most ports have no chain in the shared layout.
     names: OnceCell<PortNames>,
 }
@@ -189,13 +193,17 @@ impl PortPlan<'_> {
         places.dedup();
         for place in places {
             let (chain, set) = self.endpoint_names(place);
-            fragment.chains.push(Chain::new(
-                chain,
-                [
-                    Rule::new([Statement::Remember(set.clone())]),
-                    Rule::new([Statement::ProtocolIs(self.port.protocol), Statement::SendTo(place)]),
-                ],
-            ));
+            // kube-proxy 1.34 keeps this chain when it takes over, but does not use `hairpin-connections`.
+            let hairpin = self.hairpins.contains(&place).then(|| {
+                let nets = vec![place.ip.into()];
+                let from_itself = Statement::AddressIn { side: Side::Source, negated: false, nets };
+                Rule::new([from_itself, Statement::Mark(self.view.settings.mark)])
+            });
+            let rules = hairpin.into_iter().chain([
+                Rule::new([Statement::Remember(set.clone())]),
+                Rule::new([Statement::ProtocolIs(self.port.protocol), Statement::SendTo(place)]),
+            ]);
+            fragment.chains.push(Chain::new(chain, rules.collect::<Vec<_>>()));
             fragment.affinity.push(AffinitySet { name: set, timeout });
         }
     }
@@ -216,7 +224,7 @@ impl PortPlan<'_> {
                 fragment.chains.push(Chain::new(name.clone(), []));
                 // The table assigns the IDs.
                 let endpoints = places.iter().map(|place| (*place, 0)).collect();
-                let port = (self.port.protocol, self.port.port);
+                let port = (self.port.protocol, self.port.name.clone());
                 shared.affinity.push(AffinityChain { name: name.clone(), port, timeout, endpoints });
             } else {
                 fragment.chains.push(Chain::new(name.clone(), self.spread(places)));

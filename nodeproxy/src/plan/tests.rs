@@ -8,9 +8,10 @@ use super::{Owners, RuleLayout};
 use crate::{
     config::{LocalTraffic, NodePortAddresses, NodeView, RuleSettings},
     endpoint::{Protocol, ServiceKey},
+    names,
     nft::{
-        diff::Table,
-        model::Key,
+        diff::{Change, Table},
+        model::{Container, Key, Side, Statement},
         trace::{Landing, Packet, Tracer},
     },
     sync::Known,
@@ -66,10 +67,15 @@ impl Scene {
 
     /// Adds a younger Service `demo/a` at 10.96.0.2:80 and 192.0.2.5:80, with the endpoint 10.7.5.5.
     fn add_younger(&mut self, source_range: &str) {
+        self.add(&json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}],
+            "loadBalancerSourceRanges": [source_range]}));
+    }
+
+    fn add(&mut self, spec: &Value) {
         let metadata = json!({"namespace": "demo", "name": "a", "creationTimestamp": "2026-01-01T00:00:00Z",
             "labels": {"kubernetes.io/service-name": "a"}});
         let service = json!({"metadata": metadata, "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}},
-            "spec": {"type": "LoadBalancer", "clusterIPs": ["10.96.0.2"], "ports": [{"port": 80}], "loadBalancerSourceRanges": [source_range]}});
+            "spec": spec});
         let slice = json!({"metadata": metadata, "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.7.5.5"]}]});
         self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
         self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
@@ -354,4 +360,64 @@ fn a_ready_duplicate_wins(#[values(["rs", ""], ["", "rs"], ["st", "t"], ["t", "s
 fn an_endpoint_without_a_node_reaches_itself() {
     let scene = scene(&json!({}), &json!([{"addresses": ["10.7.0.2"]}]));
     assert_eq!(scene.landings("10.7.0.2", "10.96.0.1:80"), ["10.7.0.2 masqueraded"]);
+}
+
+#[rstest]
+#[case("Cluster", "10.7.1.2 masqueraded")]
+#[case("Local", "dropped")]
+fn an_address_precedes_a_node_port(
+    #[case] policy: &str,
+    #[case] lands: &str,
+    #[values("None", "ClientIP")] of_address: &str,
+    #[values("None", "ClientIP")] of_node_port: &str,
+) {
+    let service = json!({"externalIPs": [NODE], "ports": [{"name": "http", "port": 30081}],
+        "externalTrafficPolicy": policy, "sessionAffinity": of_address});
+    let mut scene = scene(&service, &elsewhere());
+    scene.add(&json!({"type": "NodePort", "clusterIPs": ["10.96.0.2"], "sessionAffinity": of_node_port,
+        "ports": [{"port": 80, "nodePort": 30081}]}));
+    assert_eq!(scene.landings(OUTSIDE, "192.168.7.1:30081"), [lands]);
+}
+
+#[test]
+fn no_chain_that_kube_proxy_flushes_late_uses_nodeport_ips() {
+    let lookup =
+        Statement::AddressInSet { side: Side::Destination, set: Container::NodePortIps.name().into() };
+    let table = scene(&json!({"type": "NodePort"}), &two()).table(RuleLayout::Shared);
+    for chain in table.chains().filter(|chain| names::of_service(&chain.name)) {
+        assert!(chain.rules.iter().all(|rule| !rule.statements.contains(&lookup)), "{}", chain.name);
+    }
+}
+
+#[test]
+fn only_the_chain_of_a_local_endpoint_marks_hairpin_traffic() {
+    let scene = scene(&json!({"sessionAffinity": "ClientIP"}), &two());
+    let (table, mark) = (scene.table(RuleLayout::KubeProxy), Statement::Mark(scene.settings.mark));
+    let endpoints = table.chains().filter(|chain| names::of_endpoint(&chain.name));
+    let marking: Vec<_> = endpoints.filter(|chain| chain.rules[0].statements.contains(&mark)).collect();
+    assert!(matches!(marking[..], [chain] if chain.name.ends_with("10.7.0.2/8080")), "{marking:?}");
+}
+
+#[test]
+fn affinity_ids_do_not_depend_on_the_port_number() {
+    let at = |port| {
+        scene(&json!({"sessionAffinity": "ClientIP", "ports": [{"name": "http", "port": port}]}), &two())
+    };
+    let mut table = at(80).table(RuleLayout::Shared);
+    let before: Vec<_> = table.shared_chains().collect();
+    let Scene { cluster, node, settings } = &at(81);
+    Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
+    assert_eq!(table.shared_chains().collect::<Vec<_>>(), before);
+}
+
+#[rstest]
+#[case(false, "unchanged")]
+#[case(true, "dropped")]
+fn loopback_is_guarded_while_it_is_routed(#[case] routes_loopback: bool, #[case] lands: &str) {
+    let Scene { cluster, node, settings } = &scene(&json!({"type": "NodePort"}), &two());
+    let mut table = Table::default();
+    table.routes_loopback = routes_loopback;
+    Known { cluster, node, settings }.plan_into(&mut table, &mut Change::default(), Family::V4);
+    assert_eq!(land(&mut tracer(&table), OUTSIDE, "127.0.0.1:2222", 0), lands);
+    assert_eq!(land(&mut tracer(&table), "127.0.0.1", "127.0.0.1:30080", 0), "unchanged");
 }

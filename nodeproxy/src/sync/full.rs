@@ -18,6 +18,7 @@ impl FamilySync {
     pub(super) fn full_sync(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
         let (steps, refused) = (writer.report.steps, writer.report.refused.len());
         let actual = self.read(writer)?;
+        self.table.routes_loopback = writer.kernel.routes_loopback();
         self.plan_all(known, &actual);
         writer.commit_or_split(&self.compare(&actual).base())?;
         self.write_services(writer, &actual)?;

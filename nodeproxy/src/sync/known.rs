@@ -49,7 +49,7 @@ impl<'a> Known<'a> {
     }
 
     pub(super) fn base(self, table: &Table, family: Family) -> Fragment {
-        plan_base_in(layout_of(table), self.view(family), &self.cluster.cidrs(family))
+        plan_base_in(layout_of(table), self.view(family), &self.cluster.cidrs(family), table.routes_loopback)
     }
 
     pub(super) fn part(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {

@@ -144,6 +144,8 @@ impl<K: Kernel> Syncer<K> {
     }
 
     /// Queues an immediate full sync of each table that another process may have changed. Returns whether there is one.
+    ///
+    /// Also queues an update if `route_localnet` changed.
     pub fn suspect(&mut self) -> Result<bool, RunError> {
         let mut any = false;
         for sync in &mut self.families {
@@ -153,6 +155,9 @@ impl<K: Kernel> Syncer<K> {
             };
             sync.needs_full_sync |= changed;
             any |= changed;
+            let routes_loopback = self.kernel.routes_loopback();
+            sync.base_changed |=
+                std::mem::replace(&mut sync.table.routes_loopback, routes_loopback) != routes_loopback;
         }
         Ok(any)
     }

@@ -32,6 +32,8 @@ pub struct Table {
     pub(crate) capacity: Option<Capacity>,
     /// The affinity ID that was assigned last.
     pub(crate) last_id: u32,
+    /// Whether `route_localnet` is on, which needs a guard whatever the settings are.
+    pub(crate) routes_loopback: bool,
 }
 
 /// What all sets and maps hold for one key.

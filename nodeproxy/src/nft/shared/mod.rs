@@ -9,7 +9,7 @@ mod sets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use rules::{Capacity, ENTRY_CHAIN, SharedChain, Term};
+pub(crate) use rules::{Capacity, ENTRY_CHAIN, NODE_IPS_CHAIN, OWN_NODE_PORTS_CHAIN, SharedChain, Term};
 pub(crate) use sets::{AFFINITY_CLIENTS, Field, FrontendKind, List, Policy, SharedSet};
 
 use super::model::{Key, Statement};
@@ -108,8 +108,8 @@ impl Route {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct AffinityChain {
     pub name: Name,
-    /// Identifies the Service port. Its `service-` and `local-` chains share their clients.
-    pub port: (Protocol, u16),
+    /// The protocol and name of the Service port. Its `service-` and `local-` chains share their clients.
+    pub port: (Protocol, Name),
     /// In seconds.
     pub timeout: u32,
     /// Each endpoint, with the ID under which [`SharedSet::Affinity`] records its clients.
@@ -165,12 +165,15 @@ impl SharedPart {
         let mut ids = BTreeMap::new();
         for chain in &previous.affinity {
             ids.extend(
-                chain.endpoints.iter().map(|&(endpoint, id)| ((chain.port, chain.timeout, endpoint), id)),
+                chain
+                    .endpoints
+                    .iter()
+                    .map(|&(endpoint, id)| ((chain.port.clone(), chain.timeout, endpoint), id)),
             );
         }
         for chain in &mut self.affinity {
             for (endpoint, id) in &mut chain.endpoints {
-                *id = *ids.entry((chain.port, chain.timeout, *endpoint)).or_insert_with(|| {
+                *id = *ids.entry((chain.port.clone(), chain.timeout, *endpoint)).or_insert_with(|| {
                     *last_id = last_id.wrapping_add(1);
                     *last_id
                 });

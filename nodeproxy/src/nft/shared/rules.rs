@@ -5,6 +5,10 @@ use crate::{names::Name, nft::model::Statement};
 
 /// The chain through which packets enter the shared layout.
 pub(crate) const ENTRY_CHAIN: &str = "shared/services";
+/// Takes the packets that match no address and port, and passes on those for the node's addresses.
+pub(crate) const NODE_IPS_CHAIN: &str = "shared/node-ips";
+/// Looks up the node ports of Services that have chains of their own.
+pub(crate) const OWN_NODE_PORTS_CHAIN: &str = "shared/own-nodeports";
 /// Draws per connection. More than half of the slots are filled, so fewer than one connection in 65,536 misses every time.
 const DRAWS: usize = 16;
 
@@ -82,9 +86,18 @@ impl Capacity {
         }
         for kind in FrontendKind::ALL {
             let sets = kind.policies().iter().map(|policy| SharedSet::Frontends(kind, *policy));
-            let rules =
-                sets.map(|set| vec![Term::FrontendIn(set), Term::Plain(Statement::Goto(set.chain()))]);
-            chains.push(SharedChain { name: kind.chain(), rules: rules.collect() });
+            let mut rules: Vec<_> = sets
+                .map(|set| vec![Term::FrontendIn(set), Term::Plain(Statement::Goto(set.chain()))])
+                .collect();
+            match kind {
+                FrontendKind::Address => {
+                    rules.push(vec![Term::Plain(Statement::Goto(NODE_IPS_CHAIN.into()))]);
+                }
+                FrontendKind::NodePort => {
+                    rules.insert(0, vec![Term::Plain(Statement::Jump(OWN_NODE_PORTS_CHAIN.into()))]);
+                }
+            }
+            chains.push(SharedChain { name: kind.chain(), rules });
         }
         chains
     }

@@ -22,7 +22,7 @@ impl FrontendKind {
     /// The chain that looks up the policy of a frontend.
     pub(crate) fn chain(self) -> Name {
         match self {
-            Self::Address => "shared/ips".into(),
+            Self::Address => super::ENTRY_CHAIN.into(),
             Self::NodePort => "shared/nodeports".into(),
         }
     }

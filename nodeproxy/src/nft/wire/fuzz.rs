@@ -30,7 +30,7 @@ fn corpus(family: Family) -> Vec<Step> {
     let chain = Chain { base, ..Chain::new("c", rules) };
     let affinity = AffinityChain {
         name: "c".into(),
-        port: (Protocol::Udp, 53),
+        port: (Protocol::Udp, "dns".into()),
         timeout: 9,
         endpoints: vec![(place, 7)],
     };

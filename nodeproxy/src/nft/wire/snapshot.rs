@@ -12,7 +12,7 @@ use crate::{
     names::Name,
     nft::{
         model::{Container, Key},
-        shared::{AffinityChain, Entry, Route, SharedPart},
+        shared::{AffinityChain, ENTRY_CHAIN, Entry, Route, SharedPart},
     },
 };
 
@@ -158,6 +158,13 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// Whether packets reach the shared maps. kube-proxy leaves them behind when it takes the table over.
+    pub(crate) fn uses_shared_maps(&self) -> bool {
+        let jump = Expr::Verdict(RawVerdict::Jump(ENTRY_CHAIN.into()));
+        let hooked = self.chains.values().filter(|chain| chain.base.is_some());
+        hooked.flat_map(|chain| &chain.rules).any(|rule| rule.rule.exprs.last() == Some(&jump))
+    }
+
     pub(crate) fn entries_of(&self, frontend: Key) -> &[Entry] {
         self.entries.get(&frontend).map_or(&[], Vec::as_slice)
     }
@@ -171,7 +178,7 @@ impl Snapshot {
         let affinity = planned.affinity.iter().filter_map(|chain| {
             let rules = &self.chains.get(&chain.name)?.rules;
             let endpoints = rules.iter().filter_map(|rule| rule.affinity_id(chain.timeout)).collect();
-            Some(AffinityChain { name: chain.name.clone(), endpoints, ..*chain })
+            Some(AffinityChain { name: chain.name.clone(), port: chain.port.clone(), endpoints, ..*chain })
         });
         SharedPart { routes: routes.collect(), affinity: affinity.collect() }
     }
