@@ -169,6 +169,7 @@ pub fn rules_with(
     let variant = iptables::Variant {
         localhost_node_ports: Some(localhost),
         forward_invalid: options.sysctls.tcp_be_liberal,
+        routes_loopback: localhost,
     };
     let mut cluster = Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone());
     for node in &objects.nodes {

@@ -2,7 +2,10 @@
 
 use std::{collections::HashSet, fmt::Write as _};
 
-use super::ruleset::{Chains, Ruleset, is_built_in, is_proxy_chain, target};
+use super::{
+    effect::same_effect,
+    ruleset::{Chains, Ruleset, is_built_in, is_proxy_chain, target},
+};
 
 /// Rewrites only the chains that differ; empty if none does.
 pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
@@ -45,18 +48,23 @@ pub(super) fn script(current: &Ruleset, desired: &Ruleset) -> String {
     text
 }
 
-/// `iptables-save` rewords rules, so a saved chain counts as intact if it has the targets that were written to it.
+/// `iptables-save` rewords rules, so a saved chain counts as intact if its rules have the effect of those that were written.
 /// Gives those chains their written text, and returns how many others there are.
 pub(super) fn recognize(saved: &mut Ruleset, written: &Ruleset) -> usize {
     let mut damaged = 0;
     for (table, chains) in written {
         for (chain, rules) in chains {
-            let mut targets = rules.iter().map(|rule| target(rule));
             match saved.get_mut(table).and_then(|chains| chains.get_mut(chain)) {
                 Some(found) if is_built_in(chain) => {
+                    let mut targets = rules.iter().map(|rule| target(rule));
                     damaged += usize::from(!targets.all(|to| found.iter().any(|rule| target(rule) == to)));
                 }
-                Some(found) if targets.eq(found.iter().map(|rule| target(rule))) => found.clone_from(rules),
+                Some(found)
+                    if found.len() == rules.len()
+                        && rules.iter().zip(&*found).all(|(a, b)| same_effect(a, b)) =>
+                {
+                    found.clone_from(rules);
+                }
                 _ => damaged += 1,
             }
         }
@@ -85,7 +93,9 @@ mod tests {
     fn a_lost_jump_is_restored_and_foreign_rules_stay() {
         let foreign =
             "-A OUTPUT -m comment --comment \"not -j KUBE-SERVICES \" -j KUBE-ROUTER\n:KUBE-ROUTER - [0:0]";
-        let text = BEFORE.replace("-A OUTPUT -j KUBE-SERVICES", foreign).replace("-j DNAT", "-m tcp -j DNAT");
+        let text = BEFORE
+            .replace("-A OUTPUT -j KUBE-SERVICES", foreign)
+            .replace("-j DNAT", "-m comment --comment x -j DNAT");
         let mut saved = parse(&text);
         assert_eq!(recognize(&mut saved, &parse(BEFORE)), 1);
         assert_eq!(script(&saved, &parse(BEFORE)), "*nat\n-I OUTPUT -j KUBE-SERVICES\nCOMMIT\n");

@@ -1,6 +1,7 @@
 //! The iptables back end, for nodes without usable nftables, in the layout of kube-proxy's iptables mode.
 
 mod diff;
+mod effect;
 mod render;
 mod ruleset;
 mod syncer;

@@ -29,6 +29,8 @@ pub(crate) struct Variant {
     pub(crate) localhost_node_ports: Option<bool>,
     /// Do not drop packets that conntrack considers invalid.
     pub(crate) forward_invalid: bool,
+    /// `route_localnet` is on, which needs a guard even without node ports on 127.0.0.1.
+    pub(crate) routes_loopback: bool,
 }
 
 /// The tables `filter` and `nat` of a family.
@@ -101,7 +103,10 @@ impl<'a> Text<'a> {
             LocalTraffic::InterfacePrefix(name) => Some(format!("{not}-i {name}+")),
             _ => {
                 let nets = self.known.node.pod_nets(self.known.settings, self.family);
-                nets.first().map(|net| format!("{not}-s {net}"))
+                // iptables-nft rejects "not any address", which would match nothing anyway.
+                nets.first()
+                    .filter(|net| !negated || net.prefix_len() > 0)
+                    .map(|net| format!("{not}-s {net}"))
             }
         }
     }
@@ -122,7 +127,7 @@ impl<'a> Text<'a> {
             "KUBE-SERVICES",
         ];
         table(&mut out, "filter", &own);
-        if localhost == Some(true) {
+        if localhost == Some(true) || (variant.routes_loopback && self.family == Family::V4) {
             // route_localnet would expose loopback to neighbours (CVE-2020-8558). The kubelet writes the same rule.
             out.push_str(
                 ":KUBE-FIREWALL - [0:0]\n-A INPUT -j KUBE-FIREWALL\n-A OUTPUT -j KUBE-FIREWALL\n\

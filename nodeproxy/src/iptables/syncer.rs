@@ -1,7 +1,7 @@
 //! Keeps the kernel's iptables rules equal to the rendered ones.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io,
     time::{Duration, Instant},
 };
@@ -11,22 +11,72 @@ use service_api::address::Family;
 use super::{
     diff,
     render::{Variant, render},
-    ruleset::{Ruleset, parse},
+    ruleset::{Ruleset, is_built_in, parse},
     tool::Tool,
 };
 use crate::{
     endpoint::ServiceKey,
     nft::run::RunError,
     sync::{Known, Report},
+    sysctl::Switch,
 };
 
 const RETRY: Duration = Duration::from_secs(2);
 
+/// What is known about one family's tables.
+#[derive(Debug)]
+struct Tables {
+    family: Family,
+    /// What was last written.
+    written: Ruleset,
+    /// The tables that the last read could not list, each with the cause and the remedy.
+    unreadable: BTreeMap<&'static str, String>,
+}
+
+impl Tables {
+    /// Lists the tables that the proxy writes, and counts the chains that another program changed.
+    ///
+    /// In a table that cannot be listed, the proxy's chains are taken to be empty, so that they are all written again.
+    async fn read(&mut self) -> (Ruleset, usize) {
+        let (tool, mut saved) = (Tool::system(self.family), Ruleset::new());
+        for table in ["filter", "nat"] {
+            match tool.save_table(table).await {
+                Ok(text) => {
+                    saved.extend(parse(&text));
+                    self.unreadable.remove(table);
+                }
+                Err(cause) => {
+                    let problem = format!(
+                        "cannot read the table {table}, so missing jumps to the proxy's chains are not added to it: {cause}; \
+                         move rules that were written with nft to a table of another name, or use --backend=nftables"
+                    );
+                    if table != "nat" && !self.unreadable.contains_key(table) {
+                        tracing::warn!(family = %self.family, "{problem}");
+                    }
+                    self.unreadable.insert(table, problem);
+                    let chains = self.written.remove(table).unwrap_or_default().into_keys();
+                    saved.insert(table.to_owned(), chains.map(|chain| (chain, Vec::new())).collect());
+                }
+            }
+        }
+        let damaged = diff::recognize(&mut saved, &self.written);
+        (saved, damaged)
+    }
+
+    /// Removes the jumps from the tables in which they may exist unseen.
+    fn omit_unseen_jumps(&self, desired: &mut Ruleset) {
+        for (_, chains) in
+            desired.iter_mut().filter(|(table, _)| self.unreadable.contains_key(table.as_str()))
+        {
+            chains.retain(|chain, _| !is_built_in(chain));
+        }
+    }
+}
+
 /// The iptables rules of the calling thread's network namespace.
 #[derive(Debug)]
 pub struct IptablesSyncer {
-    /// What was last written for each family.
-    written: Vec<(Family, Ruleset)>,
+    families: Vec<Tables>,
     variant: Variant,
     rejected: BTreeSet<ServiceKey>,
     pending: bool,
@@ -38,25 +88,35 @@ pub struct IptablesSyncer {
 impl IptablesSyncer {
     /// Checks the tools. A family that is unusable is logged and skipped; it is an error if all are.
     pub async fn open(families: &[Family]) -> Result<Self, RunError> {
-        let (mut written, mut unusable) = (Vec::new(), Vec::new());
+        let (mut usable, mut unusable) = (Vec::new(), Vec::new());
         for &family in families {
             match Tool::system(family).check().await {
-                Ok(()) => written.push((family, Ruleset::new())),
+                Ok(()) => {
+                    usable.push(Tables { family, written: Ruleset::new(), unreadable: BTreeMap::new() });
+                }
                 Err(error) => unusable.push((family, error)),
             }
         }
         for (family, error) in unusable {
-            if written.is_empty() {
+            if usable.is_empty() {
                 return Err(RunError::Refused { step: "access iptables".to_owned(), source: error });
             }
             tracing::warn!(%family, %error, "iptables is unavailable for this family; skipping its Services");
         }
         let variant = Variant { localhost_node_ports: Some(false), ..Variant::default() };
-        Ok(Self { written, variant, rejected: BTreeSet::new(), pending: true, reread: true, retry_at: None })
+        Ok(Self {
+            families: usable,
+            variant,
+            rejected: BTreeSet::new(),
+            pending: true,
+            reread: true,
+            retry_at: None,
+        })
     }
 
     pub(crate) fn configured(mut self, localhost_node_ports: bool, forward_invalid: bool) -> Self {
-        self.variant = Variant { localhost_node_ports: Some(localhost_node_ports), forward_invalid };
+        self.variant =
+            Variant { localhost_node_ports: Some(localhost_node_ports), forward_invalid, ..self.variant };
         self
     }
 
@@ -66,7 +126,7 @@ impl IptablesSyncer {
     }
 
     /// Makes the next sync check for external changes and retry rejected Services.
-    pub(crate) fn resync(&mut self) {
+    pub fn resync(&mut self) {
         self.rejected.clear();
         (self.pending, self.reread) = (true, true);
     }
@@ -86,7 +146,7 @@ impl IptablesSyncer {
     /// Writes the chains that changed. A Service whose rule iptables rejects is left out and reported.
     pub async fn sync(&mut self, known: Known<'_>, now: Instant) -> Report {
         let mut report = Report::default();
-        for index in 0..self.written.len() {
+        for index in 0..self.families.len() {
             if let Err(error) = self.sync_family(index, known, &mut report).await {
                 report.stopped = Some(failure(error));
             }
@@ -97,20 +157,27 @@ impl IptablesSyncer {
     }
 
     async fn sync_family(&mut self, index: usize, known: Known<'_>, report: &mut Report) -> io::Result<()> {
-        let (family, written) = &mut self.written[index];
-        let (tool, mut reread) = (Tool::system(*family), self.reread);
+        let tables = &mut self.families[index];
+        let (tool, mut reread) = (Tool::system(tables.family), self.reread);
+        let variant = Variant {
+            forward_invalid: self.variant.forward_invalid || Switch::tcp_be_liberal().is_on(),
+            routes_loopback: Switch::route_localnet().is_on(),
+            ..self.variant
+        };
         let mut damaged = 0;
         loop {
             let mut saved = None;
             if reread {
-                damaged = diff::recognize(saved.insert(parse(&tool.save().await?)), written);
+                let (rules, changed) = tables.read().await;
+                (saved, damaged) = (Some(rules), changed);
             }
-            let desired = parse(&render(known, *family, self.variant, &self.rejected));
-            let script = diff::script(saved.as_ref().unwrap_or(written), &desired);
+            let mut desired = parse(&render(known, tables.family, variant, &self.rejected));
+            tables.omit_unseen_jumps(&mut desired);
+            let script = diff::script(saved.as_ref().unwrap_or(&tables.written), &desired);
             if !script.is_empty() {
                 if let Err(error) = tool.restore(&script).await {
                     // Tables commit in turn, so `filter` may have been written.
-                    written.remove("filter");
+                    tables.written.remove("filter");
                     // The first failure may only mean that another program removed a chain.
                     if std::mem::replace(&mut reread, true) {
                         match culprit(&script, &error.to_string()) {
@@ -127,8 +194,12 @@ impl IptablesSyncer {
                 report.largest = report.largest.max(script.len());
                 report.put_right += damaged;
             }
-            *written = desired;
-            return Ok(());
+            tables.written = desired;
+            // Without the jumps in `nat`, no Service works.
+            return tables
+                .unreadable
+                .get("nat")
+                .map_or(Ok(()), |problem| Err(io::Error::other(problem.clone())));
         }
     }
 }

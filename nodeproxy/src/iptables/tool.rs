@@ -44,6 +44,16 @@ impl Tool {
         self.run("save", &[], "").await
     }
 
+    /// Lists one table. iptables-nft cannot list a table that has rules in nft's own syntax.
+    pub(super) async fn save_table(self, table: &str) -> io::Result<String> {
+        let text = self.run("save", &["-t", table], "").await?;
+        // For some of those rules it prints only this comment, and succeeds.
+        match text.lines().find(|line| line.starts_with("# Table") && line.contains("incompatible")) {
+            Some(comment) => Err(io::Error::other(format!("{}-save printed \"{comment}\"", self.0))),
+            None => Ok(text),
+        }
+    }
+
     /// Applies a script, waiting up to five seconds for the xtables lock.
     pub(crate) async fn restore(self, script: &str) -> io::Result<()> {
         self.run("restore", &["-w", "5", "--noflush"], script).await.map(drop)

@@ -1,0 +1,64 @@
+//! Compares a rule with what `iptables-save` prints for it, which reorders options, adds defaults and rewords values. Pure.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+
+/// Whether two rules match the same packets and do the same to them, as far as the options that the proxy writes can tell.
+pub(super) fn same_effect(a: &str, b: &str) -> bool {
+    a == b || effect(a) == effect(b)
+}
+
+/// The options that affect packets, sorted, as whether they are negated, their name and their value.
+fn effect(rule: &str) -> Vec<(bool, &str, String)> {
+    // Quoted text is a comment.
+    let words: Vec<&str> = rule.split('"').step_by(2).flat_map(str::split_whitespace).collect();
+    let mut options = Vec::new();
+    for (index, pair) in words.windows(2).enumerate() {
+        if let Some((name, value)) = canonical(pair[0], pair[1]) {
+            options.push((words[..index].last() == Some(&"!"), name, value));
+        }
+    }
+    options.sort_unstable();
+    options
+}
+
+/// One spelling for an option and its value. `None` if they can be left out.
+fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
+    Some(match name {
+        "-m" if value == "comment" => return None,
+        "-s" | "-d" => match value.parse().or_else(|_| value.parse::<IpAddr>().map(IpNet::from)) {
+            Ok(net) if net.prefix_len() == 0 => return None,
+            Ok(net) => (name, net.trunc().to_string()),
+            Err(_) => (name, value.to_owned()),
+        },
+        "--to-destination" => (name, value.parse().map_or(value.to_owned(), |to: SocketAddr| to.to_string())),
+        // The kernel rounds a probability. The proxy's are all one in so many.
+        "--probability" => (name, format!("{:.0}", value.parse().map_or(f64::NAN, f64::recip))),
+        "--or-mark" => ("--set-xmark", format!("{value}/{value}")),
+        "--xor-mark" => ("--set-xmark", format!("{value}/0x0")),
+        "-m" | "-p" | "-i" | "-o" | "-j" | "-g" | "--dport" | "--sport" | "--src-type" | "--dst-type"
+        | "--ctstate" | "--mark" | "--set-xmark" | "--name" | "--seconds" => (name, value.to_owned()),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[rstest::rstest]
+    #[case("-m tcp -p tcp -d 10.0.0.1 --dport 80 -j A", "-d 10.0.0.1/32 -p tcp -m tcp --dport 80 -j A", true)]
+    #[case("-j REJECT", "-m comment --comment \"-d x\" -j REJECT --reject-with icmp-port-unreachable", true)]
+    #[case("--probability 0.3333333333", "--probability 0.33333333349", true)]
+    #[case("--probability 0.3333333333", "--probability 0.50000000000", false)]
+    #[case("-j MARK --or-mark 0x4000", "-j MARK --set-xmark 0x4000/0x4000", true)]
+    #[case("-j MARK --xor-mark 0x4000", "-j MARK --set-xmark 0x4000/0x4000", false)]
+    #[case("--dport 30080 -j A", "--dport 30090 -j A", false)]
+    #[case("-s 192.0.2.3/32 -j A", "-s 192.0.2.4/32 -j A", false)]
+    #[case("-s 10.0.0.0/8 -j A", "! -s 10.0.0.0/8 -j A", false)]
+    #[case("-j A", "-m limit --limit 1/sec -j A", false)]
+    fn only_the_effect_counts(#[case] written: &str, #[case] saved: &str, #[case] same: bool) {
+        assert_eq!(same_effect(written, saved), same);
+    }
+}
