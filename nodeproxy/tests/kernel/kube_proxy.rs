@@ -13,7 +13,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::{network::Network, scene::Scene};
+use crate::{
+    network::Network,
+    scene::{Objects, Scene},
+};
 
 const VARIABLE: &str = "KUBE_PROXY_BINARY";
 /// How long it may take to write its rules.
@@ -87,7 +90,7 @@ fn serve(network: &Network, scene: &Scene) -> u16 {
 }
 
 /// Lists, and watches in which nothing happens.
-fn answer(mut stream: TcpStream, objects: &[(&'static str, Value)]) {
+fn answer(mut stream: TcpStream, objects: &Objects) {
     let mut reader = BufReader::new(stream.try_clone().unwrap());
     loop {
         let (mut first, mut line) = (String::new(), String::new());
@@ -116,7 +119,7 @@ fn answer(mut stream: TcpStream, objects: &[(&'static str, Value)]) {
     }
 }
 
-fn answer_to(path: &str, objects: &[(&'static str, Value)]) -> (u16, Value) {
+fn answer_to(path: &str, objects: &Objects) -> (u16, Value) {
     let refused = |code: u16, reason: &str| {
         (
             code,
@@ -140,17 +143,14 @@ fn answer_to(path: &str, objects: &[(&'static str, Value)]) -> (u16, Value) {
     let (last, before) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     if let Some((_, version, kind)) = kinds.iter().find(|(plural, ..)| *plural == last) {
         let items: Vec<&Value> =
-            objects.iter().filter(|(of, _)| of == kind).map(|(_, object)| object).collect();
+            objects.iter().filter(|((of, _), _)| of == kind).map(|(_, object)| object).collect();
         return (
             200,
             json!({"kind": format!("{kind}List"), "apiVersion": version, "metadata": {"resourceVersion": "1"}, "items": items}),
         );
     }
-    let named = objects
-        .iter()
-        .find(|(kind, object)| *kind == "Node" && before == "nodes" && object["metadata"]["name"] == last);
-    match named {
-        Some((_, object)) => {
+    match objects.get(&("Node", last.to_owned())).filter(|_| before == "nodes") {
+        Some(object) => {
             let mut object = object.clone();
             (object["kind"], object["apiVersion"]) = (json!("Node"), json!("v1"));
             (200, object)

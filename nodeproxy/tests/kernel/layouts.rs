@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use rstest::rstest;
 use serde_json::json;
-use service_nodeproxy::plan::RuleLayout::{self, KubeProxy, Shared};
+use service_nodeproxy::{
+    endpoint::{Protocol, ServiceKey},
+    names::port_base,
+    plan::RuleLayout::{self, KubeProxy, Shared},
+};
 
 use crate::{
     kube_proxy,
@@ -94,6 +98,38 @@ fn affinity_survives_changes_and_restarts(#[values(KubeProxy, Shared)] layout: R
 
 #[rstest]
 #[ignore = "needs root, ip and nft"]
+fn affinity_survives_a_change_of_the_port_number(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), full());
+    let mut syncer = start(&network.node, layout, &scene);
+    let first = ask(&network.client, "10.96.0.6:80", false);
+    for port in 81..100 {
+        let spec = json!({"clusterIPs": ["10.96.0.6"], "ports": [{"name": "http", "port": port}],
+            "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 7200}}});
+        apply(&mut syncer, &mut scene, |scene| scene.service("sticky", &spec));
+        assert_eq!(ask(&network.client, &format!("10.96.0.6:{port}"), false), first);
+    }
+}
+
+/// When `affinity-clients` is full, no rule of a Service's own chain matches a new client.
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn the_shared_maps_serve_clients_that_affinity_does_not() {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    scene.service(
+        "sticky",
+        &json!({"type": "NodePort", "clusterIPs": ["10.96.0.6"], "sessionAffinity": "ClientIP",
+        "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}),
+    );
+    scene.slice("sticky", "TCP", &json!([ready("10.7.0.2", "one")]));
+    start(&network.node, Shared, &scene);
+    let port = port_base(&ServiceKey::new("demo", "sticky"), Protocol::Tcp, "http");
+    network.node.load(&format!("flush chain ip kube-proxy service-{port}"));
+    assert_eq!(ask(&network.client, "10.96.0.6:80", false), "pod from 10.7.0.9");
+    assert_eq!(ask(&network.outside, "192.168.7.1:30080", false), "pod from 192.168.7.1");
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
 fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: RuleLayout) {
     let network = Network::new();
     start(&network.node, layout, &full());
@@ -107,7 +143,7 @@ fn affinity_has_the_timeout_of_the_service(#[values(KubeProxy, Shared)] layout: 
 }
 
 /// One connection along each kind of path. Each must arrive with the right source address.
-fn traffic(network: &Network) {
+pub(crate) fn traffic(network: &Network) {
     for (from, to, source) in [
         (&network.client, "10.96.0.1:80", "10.7.0.9"),
         (&network.client, "10.96.0.6:80", "10.7.0.9"),

@@ -4,6 +4,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod hand_back;
+mod iptables;
 mod kube_proxy;
 mod layouts;
 mod namespace;

@@ -9,16 +9,17 @@ use service_nodeproxy::{
     config::NodePortAddresses,
     conntrack::{Cleaner, UdpServices, fronts},
     endpoint::ServiceKey,
-    iptables::IptablesSyncer,
     nft::inspect,
     plan::RuleLayout,
+    track::{HEADLESS_LABEL, PROXY_NAME_LABEL, SERVICE_LABEL, Seen},
 };
 
 use crate::{
+    iptables::Iptables,
     kube_proxy::KubeProxy,
     namespace::Namespace,
     network::{Network, ask, udp_answers},
-    proxy::{BOTH, apply, frontends, start},
+    proxy::{apply, frontends, settle, start},
     scene::{Scene, full, ready},
 };
 
@@ -35,12 +36,7 @@ impl Backend {
     fn program(self, network: &Network, scene: &Scene) {
         match self {
             Self::Nftables(layout) => drop(start(&network.node, layout, scene)),
-            Self::Iptables => network.node.enter(|| {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-                let mut syncer = runtime.block_on(IptablesSyncer::open(&BOTH)).unwrap();
-                let report = runtime.block_on(syncer.sync(scene.known(), Instant::now()));
-                assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
-            }),
+            Self::Iptables => drop(Iptables::start(&network.node, scene)),
             Self::Upstream => drop(KubeProxy::start(network, scene)),
         }
     }
@@ -153,6 +149,86 @@ fn the_packet_suite(#[case] backend: Backend) {
     }
 }
 
+/// Turns `route_localnet` on, and routes 127.0.0.9 from the neighbour's namespace to the node.
+fn route_loopback(Network { node, outside, .. }: &Network) {
+    for namespace in [node, outside] {
+        namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
+    }
+    outside.ip(&["route", "add", "127.0.0.9", "via", "192.168.7.1", "table", "local"]);
+    assert_eq!(ask(outside, "127.0.0.9:1", false), "refused");
+}
+
+#[rstest]
+#[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
+#[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
+#[case::iptables(Backend::Iptables)]
+#[ignore = "needs root, ip, nft and iptables"]
+fn loopback_stays_guarded_without_localhost_node_ports(#[case] backend: Backend) {
+    let network = Network::new();
+    route_loopback(&network);
+    backend.program(&network, &full());
+    assert_eq!(ask(&network.outside, "127.0.0.9:1", true), "nothing");
+    assert_eq!(ask(&network.node, "127.0.0.1:30080", false), "refused");
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn the_loopback_guard_follows_the_sysctl() {
+    let (network, scene) = (Network::new(), full());
+    let mut syncer = start(&network.node, RuleLayout::KubeProxy, &scene);
+    route_loopback(&network);
+    syncer.suspect().unwrap();
+    settle(&mut syncer, &scene, Instant::now());
+    assert_eq!(ask(&network.outside, "127.0.0.9:1", true), "nothing");
+}
+
+/// `first` has the node's address as its external IP, on the number of the node port of `second`.
+#[rstest]
+#[case::kube_proxy_layout(Backend::Nftables(RuleLayout::KubeProxy))]
+#[case::shared_layout(Backend::Nftables(RuleLayout::Shared))]
+#[case::upstream(Backend::Upstream)]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn an_address_precedes_a_node_port(#[case] backend: Backend) {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let cases = [(1, "Cluster", "ClientIP"), (2, "Local", "None"), (3, "Local", "ClientIP")];
+    for (n, policy, affinity) in cases {
+        let (first, second) = (format!("first-{n}"), format!("second-{n}"));
+        scene.service(
+            &first,
+            &json!({"clusterIPs": [format!("10.96.1.{n}")], "externalIPs": ["192.168.7.1"],
+            "externalTrafficPolicy": policy, "ports": [{"name": "http", "port": 30_000 + n}]}),
+        );
+        scene.slice(&first, "TCP", &json!([ready("10.7.1.2", "two")]));
+        scene.service(
+            &second,
+            &json!({"type": "NodePort", "clusterIPs": [format!("10.96.2.{n}")],
+            "sessionAffinity": affinity, "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}},
+            "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}]}),
+        );
+        scene.slice(&second, "TCP", &json!([ready("10.7.0.2", "one")]));
+    }
+    backend.program(&network, &scene);
+    let answers = [1, 2, 3].map(|n| ask(&network.outside, &format!("192.168.7.1:3000{n}"), n > 1));
+    assert_eq!(answers, ["remote from 192.168.7.1", "nothing", "nothing"]);
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn each_label_hides_one_kind_of_object() {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let service = json!({"metadata": {"namespace": "demo", "name": "web", "labels": {HEADLESS_LABEL: ""}},
+        "spec": {"clusterIPs": ["10.96.0.1"], "ports": [{"port": 80}]}});
+    scene.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+    for (name, label, ip) in [("a", PROXY_NAME_LABEL, "10.7.0.2"), ("b", HEADLESS_LABEL, "10.7.1.2")] {
+        let slice = json!({"metadata": {"namespace": "demo", "name": name, "labels": {SERVICE_LABEL: "web", label: "x"}},
+            "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": [ready(ip, "two")]});
+        scene.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+    }
+    start(&network.node, RuleLayout::KubeProxy, &scene);
+    assert_eq!(frontends(&network.node, "web").len(), 1);
+    assert_answers(&network.client, "10.96.0.1:80", &["pod from 10.7.0.9"]);
+}
+
 #[rstest]
 #[ignore = "needs root, ip and nft"]
 fn localhost_node_ports_do_not_expose_loopback(
@@ -162,12 +238,7 @@ fn localhost_node_ports_do_not_expose_loopback(
     let Network { node, outside, .. } = &network;
     scene.settings.node_port_addresses =
         NodePortAddresses::In(["0.0.0.0/0", "127.0.0.0/8"].map(|net| net.parse().unwrap()).to_vec());
-    // The neighbour's namespace routes one loopback address to the node.
-    for namespace in [node, outside] {
-        namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
-    }
-    outside.ip(&["route", "add", "127.0.0.9", "via", "192.168.7.1", "table", "local"]);
-    assert_eq!(ask(outside, "127.0.0.9:1", false), "refused");
+    route_loopback(&network);
     start(node, layout, &scene);
     assert_answers(node, "127.0.0.1:30080", &["pod from 192.168.7.1", "remote from 192.168.7.1"]);
     assert_eq!(ask(outside, "127.0.0.9:1", true), "nothing");

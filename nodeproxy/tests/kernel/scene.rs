@@ -1,5 +1,7 @@
 //! Clusters for tests: a few Services and slices as JSON, and a node that sees them.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use service_nodeproxy::{
     config::{LocalTraffic, NodeView, RuleSettings},
@@ -9,34 +11,47 @@ use service_nodeproxy::{
 
 use crate::kube_proxy::completed;
 
+/// Objects by kind and name.
+pub(crate) type Objects = BTreeMap<(&'static str, String), Value>;
+
 /// A cluster as the node `one` sees it.
 pub(crate) struct Scene {
     pub(crate) cluster: Cluster,
     pub(crate) node: NodeView,
     pub(crate) settings: RuleSettings,
-    /// Everything in it, with its kind, for who asks an API server.
-    pub(crate) objects: Vec<(&'static str, Value)>,
+    /// What an API server would hold.
+    pub(crate) objects: Objects,
 }
 
 impl Scene {
     /// Nothing but the node, at 192.168.7.1 and fd00:7::1, with pods in 10.7.0.0/16 and fd00:70::/64.
     pub(crate) fn new() -> Self {
         let mut cluster = Cluster::new("one");
-        let node = json!({"metadata": {"name": "one"}, "status": {"addresses": [
-            {"type": "InternalIP", "address": "192.168.7.1"}, {"type": "InternalIP", "address": "fd00:7::1"}]}});
-        let mut objects = vec![("Node", node.clone())];
-        cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
         let cidr =
             json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/12", "fd00:96::/112"]}});
-        objects.push(("ServiceCIDR", cidr.clone()));
+        let objects = [(("ServiceCIDR", "kubernetes".to_owned()), cidr.clone())].into();
         cluster.on_cidr(Seen::Object(serde_json::from_value(cidr).unwrap()));
-        let node = NodeView { info: cluster.node().unwrap().clone(), interfaces: Vec::new() };
         let pods = ["10.7.0.0/16", "fd00:70::/64"].map(|net| net.parse().unwrap());
         let settings = RuleSettings {
             local_traffic: LocalTraffic::ClusterCidrs(pods.to_vec()),
             ..RuleSettings::default()
         };
-        Self { cluster, node, settings, objects }
+        let mut scene = Self { cluster, node: NodeView::default(), settings, objects };
+        scene.node_at(&["192.168.7.1", "fd00:7::1"]);
+        scene
+    }
+
+    /// Sets the addresses of the Node.
+    pub(crate) fn node_at(&mut self, ips: &[&str]) {
+        let addresses: Vec<_> = ips.iter().map(|ip| json!({"type": "InternalIP", "address": ip})).collect();
+        let node = json!({"metadata": {"name": "one"}, "status": {"addresses": addresses}});
+        self.store("Node", node.clone());
+        self.cluster.on_node(Seen::Object(serde_json::from_value(node).unwrap()));
+        self.node.info = self.cluster.node().unwrap().clone();
+    }
+
+    fn store(&mut self, kind: &'static str, object: Value) {
+        self.objects.insert((kind, object["metadata"]["name"].as_str().unwrap().to_owned()), object);
     }
 
     pub(crate) fn known(&self) -> Known<'_> {
@@ -48,7 +63,7 @@ impl Scene {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
         let service =
             json!({"metadata": {"namespace": "demo", "name": name}, "spec": spec, "status": status});
-        self.objects.push(("Service", completed(&service)));
+        self.store("Service", completed(&service));
         self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()))
     }
 
@@ -63,7 +78,7 @@ impl Scene {
         let slice = json!({"metadata": {"namespace": "demo", "name": format!("{name}-{suffix}"),
             "labels": {"kubernetes.io/service-name": name}}, "addressType": family,
             "ports": [{"name": "http", "protocol": protocol, "port": port}], "endpoints": endpoints});
-        self.objects.push(("EndpointSlice", slice.clone()));
+        self.store("EndpointSlice", slice.clone());
         self.cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()))
     }
 
@@ -83,6 +98,7 @@ impl Scene {
     }
 
     pub(crate) fn gone(&mut self, name: &str) -> Touched {
+        self.objects.remove(&("Service", name.to_owned()));
         let service = json!({"metadata": {"namespace": "demo", "name": name}});
         self.cluster.on_service(Seen::Gone(serde_json::from_value(service).unwrap()))
     }

@@ -1,0 +1,71 @@
+//! The real kube-proxy takes over a table that this proxy wrote.
+
+use rstest::rstest;
+use serde_json::json;
+use service_nodeproxy::plan::RuleLayout::{self, KubeProxy, Shared};
+
+use crate::{
+    kube_proxy,
+    layouts::traffic,
+    namespace::repeating,
+    network::{Network, ask},
+    proxy::{frontends, start, sweep},
+    rules::{listed, normal},
+    scene::{full, ready},
+};
+
+/// kube-proxy deletes the set `nodeport-ips` of a family in which the Node has no address.
+#[rstest]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn kube_proxy_syncs_both_families_on_a_single_stack_node(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+    #[values("192.168.7.1", "fd00:7::1")] address: &str,
+) {
+    let (network, mut scene) = (Network::new(), full());
+    scene.node_at(&[address]);
+    start(&network.node, layout, &scene);
+    for ip in ["10.7.0.9", "fd00:70::9"] {
+        scene.slice("plain", "TCP", &json!([ready(ip, "one")]));
+    }
+    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    assert_eq!(ask(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
+    assert_eq!(ask(&network.pod, "[fd00:96::1]:80", false), "client from fd00:70::2");
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn the_shared_layout_of_the_last_release_is_upgraded_in_place() {
+    let (network, scene) = (Network::new(), full());
+    start(&network.node, Shared, &scene);
+    let chains = || normal(&network.node.run("nft", &["--terse", "list table ip kube-proxy"]));
+    let wanted = chains();
+    network.node.load(include_str!("released-shared-layout.nft"));
+    repeating(|| traffic(&network), || sweep(&mut start(&network.node, Shared, &scene)));
+    assert_eq!(chains(), wanted);
+    let table = normal(&listed(&network.node, "ip"));
+    let users: Vec<_> = table.iter().filter(|chain| chain.contains("@nodeport-ips")).collect();
+    assert!(users.iter().all(|chain| !chain.starts_with("chain shared/")), "{users:?}");
+}
+
+#[rstest]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn a_pod_with_affinity_still_reaches_itself(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), full());
+    scene.slice("sticky", "TCP", &json!([ready("10.7.0.2", "one")]));
+    scene.slice("sticky", "TCP", &json!([{"addresses": ["fd00:70::2"]}]));
+    start(&network.node, layout, &scene);
+    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    assert_eq!(ask(&network.pod, "10.96.0.6:80", false), "pod from 192.168.7.1");
+    assert_eq!(ask(&network.pod, "[fd00:96::6]:80", false), "pod from fd00:7::1");
+}
+
+#[test]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn the_abandoned_maps_are_not_shown() {
+    let (network, mut scene) = (Network::new(), full());
+    start(&network.node, Shared, &scene);
+    scene.gone("plain");
+    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    assert_eq!(frontends(&network.node, "plain"), []);
+    assert_eq!(frontends(&network.node, "np").len(), 4);
+}

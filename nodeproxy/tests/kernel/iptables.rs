@@ -1,0 +1,171 @@
+//! The iptables back end on a node that has a firewall.
+
+use std::time::Instant;
+
+use rstest::rstest;
+use serde_json::json;
+use service_nodeproxy::{
+    config::{LocalTraffic, NodePortAddresses},
+    iptables::IptablesSyncer,
+    sync::Report,
+};
+
+use crate::{
+    namespace::Namespace,
+    network::{Network, ask},
+    proxy::BOTH,
+    scene::{Scene, full, ready, remote_endpoints},
+};
+
+/// The back end in a namespace.
+pub(crate) struct Iptables<'a> {
+    namespace: &'a Namespace,
+    syncer: IptablesSyncer,
+}
+
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+}
+
+impl<'a> Iptables<'a> {
+    /// Programs the scene.
+    pub(crate) fn start(namespace: &'a Namespace, scene: &Scene) -> Self {
+        let syncer = namespace.enter(|| block_on(IptablesSyncer::open(&BOTH)).unwrap());
+        let mut started = Self { namespace, syncer };
+        started.resync(scene);
+        started
+    }
+
+    fn try_resync(&mut self, scene: &Scene) -> Report {
+        self.syncer.resync();
+        self.namespace.enter(|| block_on(self.syncer.sync(scene.known(), Instant::now())))
+    }
+
+    /// The periodic sync, which must succeed.
+    fn resync(&mut self, scene: &Scene) -> Report {
+        let report = self.try_resync(scene);
+        assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
+        report
+    }
+}
+
+/// iptables prints nothing for a table with this rule.
+const INCOMPATIBLE: &str = "ct state established,related accept";
+/// iptables fails on a table with this rule.
+const UNPARSABLE: &str = "meta mark set meta mark xor 0x10";
+
+#[test]
+#[ignore = "needs root, ip, nft and iptables"]
+fn other_tables_are_not_read() {
+    let network = Network::new();
+    network.node.load(&format!(
+        "table ip mangle {{ chain FORWARD {{ type filter hook forward priority -150; {UNPARSABLE}; }}; }}"
+    ));
+    Iptables::start(&network.node, &full());
+    assert!(ask(&network.client, "10.96.0.1:80", false).ends_with("from 10.7.0.9"));
+}
+
+/// Without its jumps in `nat` the back end does nothing, so only that table fails the sync.
+#[rstest]
+#[ignore = "needs root, ip, nft and iptables"]
+fn an_unreadable_table_gets_no_more_jumps(
+    #[values("filter", "nat")] table: &str,
+    #[values(INCOMPATIBLE, UNPARSABLE)] rule: &str,
+) {
+    let (network, mut scene) = (Network::new(), full());
+    let mut proxy = Iptables::start(&network.node, &scene);
+    network.node.load(&format!("add rule ip {table} OUTPUT {rule}"));
+    let jumps = || network.node.run("nft", &["list table ip", table]).matches("jump KUBE-SERVICES").count();
+    let before = jumps();
+    scene.slice("plain", "TCP", &json!([ready("10.7.0.9", "one")]));
+    for _ in 0..2 {
+        let report = proxy.try_resync(&scene);
+        assert_eq!((jumps(), report.put_right), (before, 0));
+        let error = report.stopped.map(|error| error.to_string());
+        assert_eq!(error.is_some(), table == "nat", "{error:?}");
+        assert!(
+            error.is_none_or(|error| error.contains("table nat") && error.contains("--backend=nftables"))
+        );
+    }
+    assert_eq!(ask(&network.pod, "10.96.0.1:80", false), "client from 10.7.0.2");
+    // The firewall is reloaded without that rule.
+    network.node.load("flush ruleset");
+    proxy.resync(&scene);
+    assert_eq!(jumps(), before);
+}
+
+#[test]
+#[ignore = "needs root, ip, nft and iptables"]
+fn a_reloaded_older_ruleset_is_repaired() {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let put = |scene: &mut Scene, n: u16, range: &str| {
+        scene.settings.mark = 1 << n;
+        scene.service(
+            "web",
+            &json!({"type": "LoadBalancer", "clusterIPs": [format!("10.96.0.{n}")], "loadBalancerSourceRanges": [range],
+            "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}],
+            "sessionAffinity": "ClientIP", "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": n}},
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.5"}]}}}),
+        );
+        scene.slice("web", "TCP", &json!([ready("10.7.0.2", "one")]));
+    };
+    let rules = || -> Vec<String> {
+        let saved = network.node.run("iptables-save", &[]);
+        saved.lines().filter(|line| line.starts_with("-A")).map(str::to_owned).collect()
+    };
+    put(&mut scene, 1, "203.0.113.9/32");
+    let mut proxy = Iptables::start(&network.node, &scene);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, network.node.run("iptables-save", &[])).unwrap();
+    put(&mut scene, 2, "10.7.0.9/32");
+    proxy.resync(&scene);
+    let wanted = rules();
+    network.node.run("iptables-restore", &[file.path().to_str().unwrap()]);
+    assert!(proxy.resync(&scene).put_right > 0);
+    assert_eq!(rules(), wanted);
+    assert_eq!(ask(&network.client, "10.96.0.2:80", false), "pod from 10.7.0.9");
+    assert_eq!(ask(&network.outside, "192.168.7.1:30002", false), "pod from 192.168.7.1");
+    assert_eq!(ask(&network.client, "192.0.2.5:80", false), "pod from 192.168.7.1");
+    assert_eq!(ask(&network.outside, "192.0.2.5:80", true), "nothing");
+}
+
+/// `iptables-save` rewords almost every rule.
+#[rstest]
+#[case(LocalTraffic::ClusterCidrs(vec!["10.7.0.1/15".parse().unwrap(), "::/0".parse().unwrap()]), NodePortAddresses::All)]
+#[case(LocalTraffic::InterfacePrefix("cali".to_owned()), NodePortAddresses::Primary)]
+#[ignore = "needs root, ip and iptables"]
+fn intact_rules_are_not_rewritten(#[case] pods: LocalTraffic, #[case] node_ports: NodePortAddresses) {
+    let (namespace, mut scene) = (Namespace::new(), full());
+    namespace.run("sysctl", &["-qw", "net.ipv4.conf.all.route_localnet=1"]);
+    (scene.settings.local_traffic, scene.settings.node_port_addresses) = (pods, node_ports);
+    scene.service(
+        "sctp",
+        &json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.9"], "externalTrafficPolicy": "Local",
+        "healthCheckNodePort": 31000, "ports": [{"name": "http", "port": 80, "protocol": "SCTP"}]}),
+    );
+    scene.slice("sctp", "SCTP", &remote_endpoints(0..130));
+    let report = Iptables::start(&namespace, &scene).resync(&scene);
+    assert_eq!((report.steps, report.put_right), (0, 0));
+}
+
+#[test]
+#[ignore = "needs root, ip and iptables"]
+fn the_nodes_tcp_be_liberal_allows_asymmetric_routes() {
+    let (network, scene) = (Network::new(), full());
+    let Network { node, client, remote, .. } = &network;
+    // The client's packets bypass the node, and the replies cross it.
+    client.ip(&["link", "add", "direct", "type", "veth", "peer", "name", "direct", "netns", remote.name()]);
+    for (namespace, ip) in [(client, "10.7.0.9/32"), (remote, "10.7.1.2/32")] {
+        namespace.ip(&["link", "set", "direct", "up"]);
+        namespace.ip(&["address", "add", ip, "dev", "direct"]);
+        for link in ["all", "up0", "direct"] {
+            namespace.run("sysctl", &["-qw", &format!("net.ipv4.conf.{link}.rp_filter=0")]);
+        }
+    }
+    client.ip(&["route", "add", "10.7.1.2", "dev", "direct"]);
+    let mut proxy = Iptables::start(node, &scene);
+    assert_eq!(ask(client, "10.7.1.2:8080", true), "nothing");
+    node.run("sysctl", &["-qw", "net.netfilter.nf_conntrack_tcp_be_liberal=1"]);
+    proxy.resync(&scene);
+    assert_eq!(ask(client, "10.7.1.2:8080", false), "remote from 10.7.0.9");
+}
