@@ -1,6 +1,4 @@
-//! A crowd of numbers in a large universe: sorted blocks with running counts.
-//!
-//! Slower than a directory, and whatever the numbers are just as slow: it has no bad case.
+//! The taken numbers of a large universe: sorted blocks with running counts.
 
 use super::fenwick::Fenwick;
 use super::search::partition_point;
@@ -20,17 +18,8 @@ pub(crate) struct Blocks {
 }
 
 impl Blocks {
-    /// Of these numbers, which must be ascending.
-    pub(crate) fn new(numbers: &[u64]) -> Self {
-        let lists: Vec<Vec<u64>> = numbers.chunks(BLOCK_MAX / 2).map(<[u64]>::to_vec).collect();
-        let firsts = numbers.iter().copied().step_by(BLOCK_MAX / 2).collect();
-        let mut set = Self { lists, firsts, taken: Fenwick::default() };
-        set.recount();
-        set
-    }
-
-    pub(crate) fn len(&self) -> u64 {
-        self.taken.sum(self.lists.len())
+    pub(crate) fn new() -> Self {
+        Self { lists: Vec::new(), firsts: Vec::new(), taken: Fenwick::new(std::iter::empty()) }
     }
 
     pub(crate) fn contains(&self, n: u64) -> bool {
@@ -79,20 +68,19 @@ impl Blocks {
         self.block_of(n).map_or(0, |b| self.taken.sum(b) + self.lists[b].partition_point(|&x| x < n) as u64)
     }
 
-    /// The `k`-th number from `start` on that is not one of these, counted from 0. None of these
-    /// may be below `start`.
-    pub(crate) fn select_free(&self, start: u64, k: u64) -> u64 {
-        // Free numbers between the start and a block, or a number of a block.
-        let gaps = |n: u64, taken: u64| n - start - taken;
-        if self.firsts.first().is_none_or(|&first| gaps(first, 0) > k) {
-            return start + k;
+    /// The `k`-th number that is not taken, counted from 0.
+    pub(crate) fn select_free(&self, k: u64) -> u64 {
+        // The free numbers below `n`, given the taken ones below it.
+        let gaps = |n: u64, taken: u64| n - taken;
+        if self.firsts.first().is_none_or(|&first| first > k) {
+            return k;
         }
         // The tree counts whole blocks, so look at the first number of the one after them.
         let (b, before) =
             self.taken.descend(|n, taken| self.firsts.get(n).is_some_and(|&first| gaps(first, taken) <= k));
         let block = &self.lists[b];
         let passed = partition_point(block.len(), |i| gaps(block[i], before + i as u64) <= k);
-        start + k + before + passed as u64
+        k + before + passed as u64
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> + '_ {

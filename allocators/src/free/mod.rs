@@ -10,12 +10,11 @@ mod chunk;
 mod dense;
 mod fenwick;
 mod search;
-mod sparse;
 
+use blocks::Blocks;
 use dense::Dense;
-use sparse::Sparse;
 
-/// Universes up to this size have a directory of chunks; larger ones only hold what is taken.
+/// Universes up to this size are compressed, because they can fill up. Larger ones list the numbers that are taken.
 const DENSE_MAX: u64 = 1 << 24;
 
 /// The numbers `0..universe`, each taken or free.
@@ -29,7 +28,7 @@ pub struct FreeSet {
 #[derive(Debug, Clone)]
 enum Representation {
     Dense(Dense),
-    Sparse(Sparse),
+    Sparse(Blocks),
 }
 
 impl FreeSet {
@@ -38,7 +37,7 @@ impl FreeSet {
         let form = if universe <= DENSE_MAX {
             Representation::Dense(Dense::new(universe))
         } else {
-            Representation::Sparse(Sparse::new(universe))
+            Representation::Sparse(Blocks::new())
         };
         Self { universe, taken: 0, form }
     }

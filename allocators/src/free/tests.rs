@@ -120,6 +120,15 @@ fn the_last_free_number_of_a_large_universe() {
     assert_eq!(set.free_rank(u64::MAX), set.free());
 }
 
+#[test]
+fn a_64_bit_universe_with_50_000_numbers_stays_small() {
+    let mut set = FreeSet::new(u64::MAX);
+    for n in 0..50_000_u64 {
+        set.insert(n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    }
+    assert!(set.heap_bytes() < 1 << 20, "{} bytes", set.heap_bytes());
+}
+
 /// A set that is nearly full or full is as cheap in memory as one that is nearly empty.
 #[test]
 fn memory_follows_the_smaller_side() {
