@@ -55,6 +55,7 @@ impl Cause {
     #[must_use]
     pub fn of(error: &RequestError) -> Self {
         match error {
+            // The released `RequestError` has room only for the text of rustls' error.
             RequestError::Unreachable(text) if text.contains("invalid peer certificate") => Self::Untrusted,
             RequestError::Unreachable(_) => Self::Unreachable,
             RequestError::Rejected { code: 401, .. } => Self::Unauthorized,

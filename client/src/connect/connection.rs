@@ -2,7 +2,8 @@
 //! when authentication or TLS fails.
 
 use std::{
-    fmt,
+    error::Error,
+    fmt, io,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -24,7 +25,7 @@ use tokio::{
 use tower::{BoxError, Service};
 
 use super::{ClusterError, Watched, token_file::TokenFile, transport::Transport};
-use crate::{error::with_causes, metrics::RequestMetrics};
+use crate::metrics::RequestMetrics;
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
 /// How often credentials are asked for at most: whoever gives refused ones gives them again.
@@ -229,10 +230,17 @@ fn is_stuck(error: &BoxError) -> bool {
     matches!(error.downcast_ref(), Some(AuthError::UnrefreshableTokenResponse))
 }
 
-/// Whether either side rejected the other's certificate. The rustls error is nested in `io::Error`s, which hide its type.
+/// Whether either side rejected the other's certificate.
 fn is_tls_failure(error: &BoxError) -> bool {
-    let text = with_causes(&**error);
-    text.contains("invalid peer certificate") || text.contains("received fatal alert")
+    let first: &(dyn Error + 'static) = &**error;
+    // `io::Error::source` skips the error that it wraps.
+    let causes = std::iter::successors(Some(first), |&error| match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+        None => error.source(),
+    });
+    causes
+        .filter_map(|error| error.downcast_ref::<rustls::Error>())
+        .any(|error| matches!(error, rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)))
 }
 
 #[cfg(test)]
@@ -251,6 +259,16 @@ mod tests {
             async move { Ok(Response::builder().status(status).body(body)?) }
         });
         Session { transport: BoxService::new(transport), token: None }
+    }
+
+    #[rstest::rstest]
+    #[case(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer).into(), true)]
+    #[case(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired).into(), true)]
+    #[case(rustls::Error::DecryptError.into(), false)]
+    #[case("a proxy's page about an invalid peer certificate".into(), false)]
+    fn tls_failures_are_recognised_by_type(#[case] cause: BoxError, #[case] expected: bool) {
+        let nested = kube::Error::Service(io::Error::other(io::Error::other(cause)).into());
+        assert_eq!(is_tls_failure(&nested.into()), expected);
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,9 +1,8 @@
-//! An object as far as it could be read: whatever the server sends, a list or watch goes on after it.
+//! An object that a watch can always deliver, even if it cannot be decoded.
 //!
-//! kube's watcher ends a list at an object that it cannot decode, and loses it in a watch. [`Lenient`] is decoded from the
-//! object, in one pass, as long as all can be read; once something could not be, the watch's guard hands objects over as
-//! text, of which it decodes always: what cannot be read is kept as a name and a reason. What came as metadata alone is kept
-//! as that. Owns that distinction; what is made of it is the feed's business.
+//! kube's watcher fails a list on an undecodable object, and loses one in a watch. [`Lenient`] is normally decoded in one
+//! pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: an
+//! undecodable object becomes its name and the error.
 
 use std::borrow::Cow;
 use std::fmt;

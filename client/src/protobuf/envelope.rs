@@ -39,7 +39,7 @@ impl Envelope {
     }
 
     /// Checks that the content is plain protobuf.
-    pub(super) fn check(&self) -> Result<(), DecodeError> {
+    fn check(&self) -> Result<(), DecodeError> {
         if self.content_encoding.is_empty() && self.content_type.parse() == Ok(ContentType::Protobuf) {
             return Ok(());
         }

@@ -7,19 +7,18 @@
 
 mod content_type;
 mod envelope;
-mod fields;
 mod frames;
 mod list;
-mod writer;
 
 pub use content_type::{ContentType, UnknownContentType};
 pub(crate) use content_type::{accept_both, accept_json_only};
 pub use envelope::encode;
 pub(crate) use envelope::{Envelope, MAGIC};
-pub(crate) use fields::{delimited, repeated};
-pub(crate) use frames::{Event, Frames, LONGEST_EVENT};
-pub(crate) use list::ListReader;
-pub use writer::Writer;
+pub(crate) use frames::{Event, LONGEST_EVENT, pop_frame};
+pub(crate) use list::List;
+
+#[allow(deprecated, reason = "its released path")]
+pub use crate::compat::writer::Writer;
 
 /// Starts the error of a protobuf write that got status 415, and is retried in JSON.
 pub const PROTOBUF_REJECTED: &str = "the API server rejects protobuf requests";

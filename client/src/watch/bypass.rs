@@ -1,16 +1,15 @@
 //! Carries protobuf objects past kube's watcher, which parses only JSON.
 //!
 //! The watcher needs nothing but event types, resource versions and continue tokens. It gets those as JSON, with a
-//! placeholder for each event or page. The objects wait in a queue, still encoded, until their placeholder comes out.
+//! placeholder for each event or page. The objects wait in the guard, still encoded, until the placeholder comes out.
 
-use std::{borrow::Cow, collections::VecDeque, fmt, marker::PhantomData};
+use std::{borrow::Cow, fmt, marker::PhantomData};
 
 use bytes::Bytes;
 use kube::{
     Resource,
     core::{ClusterResourceScope, ObjectMeta},
 };
-use parking_lot::Mutex;
 use prost::Message as _;
 use serde::{
     Deserialize, Deserializer,
@@ -21,65 +20,51 @@ use serde::{
 };
 use serde_json::json;
 
-use crate::objects::messages::Identified;
+use super::guard::body::Line;
 use crate::{
-    protobuf::{DecodeError, Envelope, Event, ListReader},
+    objects::messages::Identified,
+    protobuf::{DecodeError, Envelope, Event, List},
     status::status_as_json,
 };
 
-/// The objects behind one placeholder.
+/// The objects behind a placeholder.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     pub(super) objects: Vec<Bytes>,
     /// Whether they are `PartialObjectMetadata`.
     pub(super) partial: bool,
 }
 
-/// The queue of one watcher.
-#[derive(Debug, Default)]
-pub(super) struct Bypass(Mutex<VecDeque<Batch>>);
+/// Moves the items of a page to `batch`, and returns the page for the watcher.
+pub(super) fn page(body: &Bytes, batch: &mut Batch) -> Result<Bytes, DecodeError> {
+    let envelope = Envelope::open(body)?;
+    let partial = envelope.is_partial();
+    let List { metadata, items } = List::decode(envelope.raw)?;
+    *batch = Batch { objects: items, partial };
+    let metadata = json!({"resourceVersion": metadata.resource_version, "continue": metadata.r#continue});
+    Ok(json!({"metadata": metadata, "items": [[""]]}).to_string().into())
+}
 
-impl Bypass {
-    /// Queues the items that have arrived. Returns the page for the watcher, with this continue token.
-    pub(super) fn page(&self, reader: &mut ListReader, token: &str) -> Bytes {
-        let objects = std::mem::take(&mut reader.list.items);
-        self.0.lock().push_back(Batch { objects, partial: reader.envelope.is_partial() });
-        let metadata = json!({"resourceVersion": reader.list.metadata.resource_version, "continue": token});
-        json!({"metadata": metadata, "items": [[""]]}).to_string().into()
-    }
-
-    /// Queues the object of an event. Returns the line for the watcher.
-    pub(super) fn event(&self, event: Bytes) -> Result<Bytes, DecodeError> {
-        let event = Event::decode(event)?;
-        let envelope = Envelope::open(&event.object.raw)?;
-        let version = Identified::salvage(&envelope.raw).resource_version;
-        let object = match event.r#type.as_str() {
-            "ADDED" | "MODIFIED" | "DELETED" => {
-                self.0
-                    .lock()
-                    .push_back(Batch { partial: envelope.is_partial(), objects: vec![envelope.raw] });
-                serde_json::to_string(&[version]).unwrap_or_default()
-            }
-            "BOOKMARK" if !version.is_empty() => {
-                let (api_version, kind) = (envelope.types.api_version, envelope.types.kind);
-                json!({"apiVersion": api_version, "kind": kind, "metadata": {"resourceVersion": version}})
-                    .to_string()
-            }
-            "ERROR" => status_as_json(&event.object.raw)?,
-            _ => return Err(DecodeError::NotAnEvent),
-        };
-        Ok([r#"{"type":""#, &event.r#type, r#"","object":"#, &object, "}\n"].concat().into())
-    }
-
-    /// The objects of the oldest placeholder.
-    pub(super) fn pop(&self) -> Batch {
-        self.0.lock().pop_front().unwrap_or_default()
-    }
-
-    /// Drops what remains of a response that the watcher abandoned.
-    pub(super) fn clear(&self) {
-        self.0.lock().clear();
-    }
+/// Moves the object of an event to `batch`, and returns the event for the watcher.
+pub(super) fn event(frame: Bytes, batch: &mut Batch) -> Result<Line, DecodeError> {
+    let event = Event::decode(frame)?;
+    let envelope = Envelope::open(&event.object.raw)?;
+    let version = Identified::salvage(&envelope.raw).resource_version;
+    let (object, bookmark) = match event.r#type.as_str() {
+        "ADDED" | "MODIFIED" | "DELETED" => {
+            *batch = Batch { partial: envelope.is_partial(), objects: vec![envelope.raw] };
+            (json!([version]).to_string(), None)
+        }
+        "BOOKMARK" if !version.is_empty() => {
+            let (api_version, kind) = (envelope.types.api_version, envelope.types.kind);
+            let object =
+                json!({"apiVersion": api_version, "kind": kind, "metadata": {"resourceVersion": version}});
+            (object.to_string(), Some(version))
+        }
+        "ERROR" => (status_as_json(&event.object.raw)?, None),
+        _ => return Err(DecodeError::NotAnEvent),
+    };
+    Ok(Line::new(&json!(event.r#type).to_string(), &object, bookmark))
 }
 
 /// What kube's watcher decodes.

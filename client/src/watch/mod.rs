@@ -1,12 +1,17 @@
 //! Lists and watches that survive every failure.
 //!
-//! [`stream`] drives kube's watcher and backs off. [`guard`] handles what that watcher overlooks. [`health`] records which
-//! caches are stale and which kinds are not served. [`outage`] ends backoffs early when the server returns.
+//! ```text
+//! API server -> guard -> kube's watcher -> stream -> consumer
+//! ```
+//!
+//! [`stream`] drives kube's watcher and retries after its errors. [`guard`] is a layer under that watcher, and handles
+//! what the watcher overlooks. [`health`] records which caches are stale and which kinds are not served. [`outage`] ends
+//! backoffs early when the server returns.
 
+mod backoffs;
 mod bypass;
 pub mod guard;
 pub mod health;
-mod lines;
 pub mod object;
 pub mod outage;
 #[cfg(test)]

@@ -1,6 +1,4 @@
-//! The end of an outage: waits that began because the API server gave no answer end when it gives one.
-//!
-//! Owns which answer ends an outage. Each wait has a length of its own as well, and is never longer than that.
+//! Ends backoffs early when an unreachable API server responds again.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -9,14 +7,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-/// An answer ends an outage if there was none for so long before it. Answers that come more often say nothing new: somebody
-/// else's requests may fail all the same, and must not be sent again without a wait.
+/// A response ends an outage only after this long without one. Otherwise one client's successes would cancel the backoff
+/// of another whose requests keep failing.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// While there is no answer, whether there is one is asked so often.
+/// How often an unreachable server is probed.
 const PROBE: Duration = Duration::from_secs(2);
 
-/// What is known of the API server's answers.
+/// Whether the API server responds.
 #[derive(Debug, Default)]
 pub struct Outage {
     last: Mutex<Option<Instant>>,
@@ -26,7 +24,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    /// The server answered; gives whether that ends an outage. Those who [wait](Self::wait) go on then.
+    /// Records a response. Returns whether it ends an outage, and with it every [wait](Self::wait).
     pub fn answered(&self) -> bool {
         self.silent.store(false, Relaxed);
         let now = Instant::now();
@@ -37,19 +35,20 @@ impl Outage {
         ends
     }
 
-    /// A request got no answer.
+    /// Records a request without a response.
     pub fn unanswered(&self) {
         self.silent.store(true, Relaxed);
         self.falls_silent.notify_one();
     }
 
-    /// There are new credentials: waits that began because the old ones were refused end.
+    /// Ends every wait, because there are new credentials.
     pub fn renewed(&self) {
         self.again.notify_waiters();
     }
 
-    /// Asks, as long as there is no answer to anything, by `ask` whether there is one, and says by `answered` that there is.
-    /// Waits grow with an outage, and would outlast it; one small request now and then need not. Never ends.
+    /// Probes an unreachable server with `ask`, and calls `answered` when it responds. Never returns.
+    ///
+    /// Backoffs grow with an outage and would outlast it.
     pub async fn probe<F: Future<Output = bool>>(&self, ask: impl Fn() -> F, answered: impl Fn()) {
         loop {
             self.falls_silent.notified().await;
@@ -62,7 +61,7 @@ impl Outage {
         }
     }
 
-    /// Waits so long, or until an outage ends.
+    /// Waits for `longest`, or until an outage ends.
     pub async fn wait(&self, longest: Duration) {
         tokio::select! {
             () = sleep(longest) => {}
@@ -78,7 +77,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_server_is_asked_every_two_seconds_until_it_answers() {
+    async fn an_unreachable_server_is_probed_every_two_seconds() {
         let (outage, asked, begun) = (Outage::default(), AtomicUsize::new(0), Instant::now());
         let ask = || {
             let after = asked.fetch_add(1, Relaxed);
@@ -86,7 +85,7 @@ mod tests {
         };
         let waits = async {
             sleep(Duration::from_mins(1)).await;
-            assert_eq!(asked.load(Relaxed), 0, "nobody is asked without need");
+            assert_eq!(asked.load(Relaxed), 0, "a server that responds is not probed");
             outage.unanswered();
             outage.wait(Duration::from_mins(10)).await;
             assert_eq!(begun.elapsed(), Duration::from_mins(2));

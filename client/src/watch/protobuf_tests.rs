@@ -226,9 +226,10 @@ fn invalid_utf8_causes_a_json_list_instead_of_a_lost_object() {
 }
 
 #[test]
-fn an_oversized_item_fails_the_list() {
+fn an_item_that_claims_a_terabyte_fails_the_list() {
     let body = [b"k8s\0\x12".to_vec(), varint(1 << 50), vec![0x12], varint(1 << 40)].concat();
-    assert_eq!(transcript(&[(200, body)], 1), ["list", "invalid response: an object exceeds 64 MiB", "list"]);
+    let log = transcript(&[(200, body)], 1);
+    assert!(log[1].starts_with("invalid response") && log[2..] == ["list"], "{log:?}");
 }
 
 /// The pod `n/p`, with extra fields in its metadata, spec and status.
@@ -243,6 +244,20 @@ fn the_resource_version_is_unknown_during_a_list_and_never_ahead_of_the_consumer
     // The first list, three events, and the second list.
     let expected = [None, None, None, None, Some(5), Some(5), Some(6), Some(7), None, None, Some(12)];
     assert_eq!(versions, expected);
+}
+
+#[rstest]
+#[case::protobuf(event)]
+#[case::json(|kind: &str, version: &str| {
+    let object = serde_json::json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"resourceVersion": version}});
+    format!("{}\n", serde_json::json!({"type": kind, "object": object})).into_bytes()
+})]
+fn a_bookmark_counts_after_earlier_events_and_never_moves_back(#[case] encode: fn(&str, &str) -> Vec<u8>) {
+    let events = [("ADDED", "6"), ("BOOKMARK", "9"), ("ADDED", "10"), ("BOOKMARK", "8")];
+    let events = events.map(|(kind, version)| encode(kind, version)).concat();
+    let (log, versions) = follow_responses(&[list("5", "", &[]), (200, events)], 4096);
+    assert_eq!(versions, [None, Some(5), Some(5), Some(9)]);
+    assert_eq!(log.last().unwrap(), "watch 10");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::api::{RequestError, WatchError};
 use crate::error::{in_a_line, with_causes};
 use crate::keys;
+use crate::objects::{IdentityWire, partial};
 use crate::protobuf::ContentType;
 use crate::status::{request_error, retry_after};
 
@@ -20,41 +21,19 @@ const PAGE: Duration = Duration::from_mins(1);
 /// Limit for requests that cost the server little.
 const QUICK: Duration = Duration::from_secs(25);
 
-/// One response to a list request.
-pub(super) enum Page {
-    Json(Bytes),
-    /// Not yet read.
-    Protobuf(Body),
-}
-
 /// Requests one page of a list.
-pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Result<Page, WatchError> {
-    within(PAGE, async {
-        let response = get(client, uri, accept).await?;
-        if is_protobuf(&response) {
-            return Ok(Page::Protobuf(response.into_body()));
-        }
-        collect(response.into_body()).await.map(Page::Json)
-    })
-    .await
+pub(super) async fn page(client: &kube::Client, uri: &str, accept: &str) -> Result<Bytes, WatchError> {
+    within(PAGE, async { collect(get(client, uri, accept).await?.into_body()).await }).await
 }
 
-/// Passes at least `length` bytes of a body to `take`, or all that remain. Returns whether more may follow.
-pub(super) async fn read_part(
-    body: &mut Body,
-    mut length: usize,
-    mut take: impl FnMut(&[u8]) -> Result<(), WatchError>,
-) -> Result<bool, WatchError> {
-    within(PAGE, async {
-        while length > 0 {
-            let Some(frame) = body.frame().await else { return Ok(false) };
-            let data = frame.map_err(|error| broken(&error))?.into_data().unwrap_or_default();
-            take(&data)?;
-            length = length.saturating_sub(data.len());
-        }
-        Ok(true)
-    })
-    .await
+/// The resource version of a JSON list. A body without one is rejected: as an empty list, it would delete every object.
+pub(super) fn list_version(body: &[u8]) -> Result<String, WatchError> {
+    let version = partial::metadata::<IdentityWire>(body).map_err(unreadable)?.resource_version;
+    if version.is_empty() { Err(unreadable("the list has no resourceVersion")) } else { Ok(version) }
+}
+
+pub(super) fn unreadable(error: impl std::fmt::Display) -> WatchError {
+    WatchError::Unreadable(error.to_string())
 }
 
 pub(super) fn is_protobuf(response: &Response<Body>) -> bool {
@@ -62,20 +41,16 @@ pub(super) fn is_protobuf(response: &Response<Body>) -> bool {
     media.is_some_and(|media| media.as_bytes().starts_with(ContentType::Protobuf.as_str().as_bytes()))
 }
 
-/// Lists at most one of the objects that the watch `query` selects, to learn the server's current version.
+/// The server's current version, from a list of at most one object.
 ///
-/// The field selector is kept because RBAC may allow only one name. A label selector would make the server scan for a match.
-pub(super) async fn probe(
+/// The watch's field selector is kept because RBAC may allow only one name. A label selector would make the server scan.
+pub(super) async fn current_version(
     client: &kube::Client,
     path: &str,
-    query: &str,
-    accept: &str,
-) -> Result<Bytes, WatchError> {
-    let uri = match query.split('&').find(|part| part.starts_with("fieldSelector=")) {
-        Some(selector) => format!("{path}?{selector}&limit=1"),
-        None => format!("{path}?limit=1"),
-    };
-    within(QUICK, async { collect(get(client, &uri, accept).await?.into_body()).await }).await
+    field_selector: Option<&str>,
+) -> Result<String, WatchError> {
+    let selector = field_selector.map(|selector| format!("fieldSelector={selector}&")).unwrap_or_default();
+    list_version(&within(QUICK, page(client, &format!("{path}?{selector}limit=1"), JSON)).await?)
 }
 
 /// Opens a watch.
@@ -101,7 +76,7 @@ async fn get(client: &kube::Client, uri: &str, accept: &str) -> Result<Response<
         .header(header::ACCEPT, accept)
         .header(header::USER_AGENT, HeaderValue::from_static(keys::USER_AGENT))
         .body(Body::empty())
-        .map_err(|error| WatchError::Unreadable(error.to_string()))?;
+        .map_err(unreadable)?;
     let response =
         client.send(request).await.map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
     let (status, after) = (response.status(), retry_after(response.headers()));
@@ -115,9 +90,6 @@ async fn get(client: &kube::Client, uri: &str, accept: &str) -> Result<Response<
 }
 
 async fn collect(body: Body) -> Result<Bytes, WatchError> {
-    Ok(body.collect().await.map_err(|error| broken(&error))?.to_bytes())
-}
-
-fn broken(error: &kube::Error) -> WatchError {
-    WatchError::Broken(in_a_line(&with_causes(error)))
+    let body = body.collect().await.map_err(|error| WatchError::Broken(in_a_line(&with_causes(&error))))?;
+    Ok(body.to_bytes())
 }

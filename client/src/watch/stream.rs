@@ -1,49 +1,37 @@
 //! Follows a kind across all failures: kube's watcher, with a backoff after each error.
-//!
-//! Owns the retry policy of watches. It holds no objects.
 
 use std::fmt::Debug;
-use std::sync::{Arc, atomic::Ordering};
-use std::task::Poll;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt as _};
 use kube::core::{ClusterResourceScope, Status};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, runtime};
 use serde::Deserialize;
 use tokio::time::sleep;
 
+use super::backoffs::{Backoffs, RELIST};
 use super::bypass::{Batch, Item};
-use super::guard::{Guard, WATCH};
+use super::guard::{Guard, WATCH, state::Phase};
 use super::outage::Outage;
+use super::request::unreadable;
 use crate::api::{RequestError, WatchError};
-use crate::backoff::Backoff;
 use crate::error::{in_a_line, with_causes};
-use crate::objects::{Lenient, ObjectKind, Watched};
+use crate::objects::{Lenient, Watched};
 use crate::status::request_error_of;
-
-/// Longest backoff while the server is unreachable. Such attempts cost it nothing, and recovery waits for the next one.
-const UNREACHABLE: Duration = Duration::from_secs(3);
-/// Longest backoff before a watch is reopened, or after 401.
-const REOPEN: Duration = Duration::from_secs(6);
-/// Longest backoff before a list, which is expensive.
-const RELIST: Duration = Duration::from_secs(30);
-/// How often to check whether a missing CRD was installed.
-const MISSING_CRD: Duration = Duration::from_secs(5);
-/// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
-const MISSING_BUILT_IN: Duration = Duration::from_secs(30);
 
 /// What a watch yields.
 #[derive(Debug)]
 pub enum WatchEvent<O> {
     /// A list begins.
     ListBegins,
-    /// The server was put back to an earlier state: its versions start again from there. Comes within a list.
+    /// The server was restored from a backup, and its versions are lower than before. Precedes the objects of a list.
     Restored,
-    /// An object as it is now.
+    /// The current state of an object.
     Seen(O),
-    /// An object that is gone, as it last was.
+    /// The last state of a deleted object.
     Gone(O),
     /// The list is complete.
     ListEnds,
@@ -58,17 +46,7 @@ pub struct Selectors {
     pub fields: Option<String>,
 }
 
-fn config(kind: ObjectKind, selectors: &Selectors) -> watcher::Config {
-    watcher::Config {
-        label_selector: selectors.labels.clone(),
-        field_selector: selectors.fields.clone(),
-        page_size: Some(kind.page_size()),
-        timeout: u32::try_from(WATCH.as_secs()).ok(),
-        ..watcher::Config::default()
-    }
-}
-
-/// What a watch can be of: an object that can always be decoded, whatever the server sends.
+/// An object that can be watched, because it can be decoded whatever the server sends.
 pub trait Followed:
     kube::Resource<DynamicType = (), Scope = ClusterResourceScope>
     + Clone
@@ -91,55 +69,6 @@ impl<K: Watched> Followed for Lenient<K> {
         if K::PROTOBUF.is_some() { Some(Self::of_protobuf_text) } else { None };
 }
 
-/// One backoff per class of failure, so that a long outage does not slow the retries of a server that is starting.
-#[derive(Debug, Default)]
-struct Waits {
-    unreachable: Backoff,
-    /// Error responses.
-    rejected: Backoff,
-    /// Responses that break off or cannot be decoded.
-    broken: Backoff,
-    /// Expired versions.
-    relists: Backoff,
-    /// Whether the next request is a list.
-    listing: bool,
-}
-
-impl Waits {
-    fn progress(&mut self, guard: &Guard) {
-        let (answered, proven) = guard.take_progress();
-        if answered {
-            self.unreachable.reset();
-        }
-        // A successful list proves nothing about the watch: RBAC may allow one and deny the other.
-        if proven {
-            *self = Self { listing: self.listing, ..Self::default() };
-        }
-    }
-
-    fn after(&mut self, kind: ObjectKind, error: &WatchError) -> Duration {
-        if error.is_not_served(kind) {
-            return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };
-        }
-        let longest = if self.listing { RELIST } else { REOPEN };
-        let unknown = RequestError::Unknown(String::new());
-        match error {
-            WatchError::Refused(error @ RequestError::Unreachable(_)) => {
-                self.unreachable.after_at_most(error, UNREACHABLE)
-            }
-            WatchError::Refused(error @ RequestError::Rejected { code: 401, .. }) => {
-                self.rejected.after_at_most(error, REOPEN)
-            }
-            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
-            WatchError::Expired(_) | WatchError::Back { .. } => {
-                self.rejected.reset();
-                self.relists.after_at_most(&unknown, RELIST)
-            }
-            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.after_at_most(&unknown, longest),
-        }
-    }
-}
-
 /// Lists and watches all objects of a kind, passing every event to `take`. Never returns.
 ///
 /// A backoff for an unreachable server ends early when `outage` reports a response.
@@ -160,154 +89,174 @@ pub async fn follow_with<O: Followed>(
     selectors: &Selectors,
     mut take: impl FnMut(WatchEvent<O>),
 ) {
-    guard.protobuf.store(O::FROM_PROTOBUF.is_some(), Ordering::Relaxed);
-    let start = || {
-        runtime::watcher(Api::<Item<O>>::all(guard.around(client)), config(guard.kind(), selectors)).boxed()
-    };
-    let mut events = start();
-    let mut waits = Waits::default();
-    while let Some(event) = events.next().await {
-        if event.is_err() {
-            waits.progress(guard);
-        }
-        match event {
-            Ok(event) => {
-                waits.listing = matches!(event, Event::Init | Event::InitApply(_));
-                let needs_json = resolve(guard, event, &mut |event| taken(guard, event, &mut take));
-                if needs_json {
-                    if !guard.protobuf.swap(false, Ordering::Relaxed) {
-                        // The server ignores `Accept`.
-                        sleep(RELIST).await;
-                    }
-                    events = start();
-                }
-            }
-            // kube's watcher lists anew for the code alone: it is told so once more, in its words.
-            Err(watcher::Error::WatchError(status)) if is_expired_without_code(&status) => {
-                guard.expire(&status.message);
-            }
-            // Some object may be what cannot be read. It is found out when objects come as texts: of the list anew, or of a watch
-            // from the last version that could be read.
-            Err(error) if could_not_be_read(&error) && guard.hand_over_texts() => {
-                if matches!(error, watcher::Error::WatchFailed(_)) {
-                    guard.cut();
-                }
-                guard.observer().failed(guard.kind(), &reason(guard, error), Duration::ZERO);
-            }
-            Err(error) => {
-                let error = reason(guard, error);
-                let again = waits.after(guard.kind(), &error);
-                if error.is_not_served(guard.kind()) {
-                    // If the kind returns, it is a new collection and needs a list.
-                    events = start();
-                }
-                let silent = matches!(error, WatchError::Refused(RequestError::Unreachable(_)));
-                let unauthorized =
-                    matches!(error, WatchError::Refused(RequestError::Rejected { code: 401, .. }));
-                guard.observer().failed(guard.kind(), &error, again);
-                if silent {
-                    outage.unanswered();
-                }
-                if silent || unauthorized {
-                    outage.wait(again).await;
-                } else {
-                    sleep(again).await;
-                }
-            }
-        }
+    let mut follower = Follower::new(client.clone(), Arc::clone(guard), selectors.clone());
+    loop {
+        take(follower.next(outage).await);
     }
 }
 
-/// [`follow_with`] as an endless stream. It reads from the server only when all earlier events were consumed.
+/// [`follow_with`] as an endless stream. An event counts as processed when the next one is requested.
 pub fn events<O: Followed>(
     client: kube::Client,
     guard: Arc<Guard>,
     selectors: Selectors,
 ) -> impl Stream<Item = WatchEvent<O>> + Send + Unpin {
-    let (sender, receiver) = std::sync::mpsc::channel();
-    let mut following = async move {
-        // The receiver lives as long as this future.
-        let take = move |event: WatchEvent<O>| drop(sender.send(event));
-        follow_with(&client, &guard, &Outage::default(), &selectors, take).await;
-    }
-    .boxed()
-    .fuse();
-    futures::stream::poll_fn(move |context| {
-        let event = receiver.try_recv().or_else(|_| {
-            let _ = following.poll_unpin(context);
-            receiver.try_recv()
-        });
-        event.map_or(Poll::Pending, |event| Poll::Ready(Some(event)))
+    stream::unfold(Follower::new(client, guard, selectors), |mut follower| async move {
+        Some((follower.next(&Outage::default()).await, follower))
     })
+    .boxed()
 }
 
-/// Replaces a placeholder by the objects that it stands for. Stops and returns true at one that needs JSON.
-fn resolve<O: Followed>(guard: &Guard, event: Event<Item<O>>, emit: &mut dyn FnMut(Event<O>)) -> bool {
+/// Why the watcher has no event.
+enum Failure {
+    Watcher(watcher::Error),
+    /// An object can be decoded only from JSON.
+    NeedsJson,
+}
+
+type Watcher<O> = BoxStream<'static, Result<Event<O>, Failure>>;
+
+struct Follower<O> {
+    client: kube::Client,
+    guard: Arc<Guard>,
+    selectors: Selectors,
+    /// `None` starts a new watcher, which lists.
+    watcher: Option<Watcher<O>>,
+    backoffs: Backoffs,
+    /// An event that waits behind [`WatchEvent::Restored`].
+    held: Option<Event<O>>,
+    /// The version of the event that the consumer is processing.
+    delivered: Option<String>,
+}
+
+impl<O: Followed> Follower<O> {
+    fn new(client: kube::Client, guard: Arc<Guard>, selectors: Selectors) -> Self {
+        guard.state.lock().format.accepts_protobuf = O::FROM_PROTOBUF.is_some();
+        Self {
+            client,
+            guard,
+            selectors,
+            watcher: None,
+            backoffs: Backoffs::default(),
+            held: None,
+            delivered: None,
+        }
+    }
+
+    async fn next(&mut self, outage: &Outage) -> WatchEvent<O> {
+        if let Some(version) = self.delivered.take() {
+            self.guard.saw(&version);
+        }
+        if let Some(event) = self.held.take() {
+            return self.deliver(event);
+        }
+        loop {
+            let watcher =
+                self.watcher.get_or_insert_with(|| start(&self.client, &self.guard, &self.selectors));
+            match watcher.next().await {
+                Some(Ok(event)) => return self.deliver(event),
+                Some(Err(Failure::Watcher(error))) => self.back_off(error, outage).await,
+                Some(Err(Failure::NeedsJson)) => self.switch_to_json().await,
+                None => self.watcher = None,
+            }
+        }
+    }
+
+    fn deliver(&mut self, event: Event<O>) -> WatchEvent<O> {
+        if let Event::Apply(object) | Event::Delete(object) = &event {
+            self.guard.works();
+            self.delivered.clone_from(&object.meta().resource_version);
+        }
+        match event {
+            Event::Init => {
+                self.guard.state.lock().phase = Phase::Listing;
+                self.guard.observer().listed(self.guard.kind());
+                WatchEvent::ListBegins
+            }
+            Event::InitApply(_) | Event::InitDone if self.guard.take_restored() => {
+                self.held = Some(event);
+                WatchEvent::Restored
+            }
+            Event::InitDone => {
+                self.guard.state.lock().list_completed();
+                WatchEvent::ListEnds
+            }
+            Event::InitApply(object) | Event::Apply(object) => WatchEvent::Seen(object),
+            Event::Delete(object) => WatchEvent::Gone(object),
+        }
+    }
+
+    async fn switch_to_json(&mut self) {
+        self.watcher = None;
+        let accepted = std::mem::take(&mut self.guard.state.lock().format.accepts_protobuf);
+        if !accepted {
+            // The server ignores `Accept`.
+            sleep(RELIST).await;
+        }
+    }
+
+    /// Reports an error, prepares the next attempt and waits for it.
+    async fn back_off(&mut self, error: watcher::Error, outage: &Outage) {
+        let (guard, kind) = (&self.guard, self.guard.kind());
+        self.backoffs.progress(guard.take_progress());
+        let listing = matches!(error, watcher::Error::InitialListFailed(_));
+        // One object may be at fault, and quoting isolates it.
+        let retry_quoted = is_undecodable(&error) && guard.quote_objects();
+        let error = classify(error);
+        if matches!(error, WatchError::Unreadable(_)) {
+            guard.cut();
+        }
+        // A kind that returns is a new collection.
+        if matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind) {
+            self.watcher = None;
+        }
+        let wait = if retry_quoted { Duration::ZERO } else { self.backoffs.after(kind, &error, listing) };
+        guard.observer().failed(kind, &error, wait);
+        match error {
+            WatchError::Refused(RequestError::Unreachable(_)) => {
+                outage.unanswered();
+                outage.wait(wait).await;
+            }
+            WatchError::Refused(RequestError::Rejected { code: 401, .. }) => outage.wait(wait).await,
+            _ => sleep(wait).await,
+        }
+    }
+}
+
+/// Starts kube's watcher on the guard's client.
+fn start<O: Followed>(client: &kube::Client, guard: &Arc<Guard>, selectors: &Selectors) -> Watcher<O> {
+    let config = watcher::Config {
+        label_selector: selectors.labels.clone(),
+        field_selector: selectors.fields.clone(),
+        page_size: Some(guard.kind().page_size()),
+        timeout: u32::try_from(WATCH.as_secs()).ok(),
+        ..watcher::Config::default()
+    };
+    let (api, guard) = (Api::<Item<O>>::all(guard.client(client)), Arc::clone(guard));
+    runtime::watcher(api, config).flat_map(move |event| resolve(&guard, event)).boxed()
+}
+
+/// Replaces a placeholder by the protobuf objects that it stands for.
+fn resolve<O: Followed>(guard: &Guard, event: watcher::Result<Event<Item<O>>>) -> Watcher<O> {
+    let only = |event| stream::iter([event]).boxed();
     let (item, wrap): (_, fn(O) -> Event<O>) = match event {
-        Event::Init => {
-            emit(Event::Init);
-            return false;
-        }
-        Event::InitDone => {
-            emit(Event::InitDone);
-            return false;
-        }
-        Event::InitApply(item) => (item, Event::InitApply),
-        Event::Apply(item) => (item, Event::Apply),
-        Event::Delete(item) => (item, Event::Delete),
+        Err(error) => return only(Err(Failure::Watcher(error))),
+        Ok(Event::Init) => return only(Ok(Event::Init)),
+        Ok(Event::InitDone) => return only(Ok(Event::InitDone)),
+        Ok(Event::InitApply(item)) => (item, Event::InitApply),
+        Ok(Event::Apply(item)) => (item, Event::Apply),
+        Ok(Event::Delete(item)) => (item, Event::Delete),
     };
     if let Item::Object(object) = item {
-        emit(wrap(object));
-    } else if let Some(decode) = O::FROM_PROTOBUF {
-        let Batch { objects, partial } = guard.bypass.pop();
-        for raw in objects {
-            let Some(object) = decode(&raw, partial) else { return true };
-            emit(wrap(object));
-        }
+        return only(Ok(wrap(object)));
     }
-    false
+    let Batch { objects, partial } = std::mem::take(&mut guard.state.lock().batch);
+    let decode = move |raw: bytes::Bytes| O::FROM_PROTOBUF?(&raw, partial);
+    stream::iter(objects).map(move |raw| decode(raw).map(wrap).ok_or(Failure::NeedsJson)).boxed()
 }
 
-fn taken<O: Followed>(guard: &Guard, event: Event<O>, take: &mut impl FnMut(WatchEvent<O>)) {
-    let version_of = |object: &O| object.meta().resource_version.clone().unwrap_or_default();
-    let restored = |take: &mut dyn FnMut(WatchEvent<O>)| {
-        if guard.take_restored() {
-            take(WatchEvent::Restored);
-        }
-    };
-    match event {
-        Event::Init => {
-            guard.set_listed(false);
-            guard.observer().listed(guard.kind());
-            take(WatchEvent::ListBegins);
-        }
-        Event::InitApply(object) => {
-            restored(take);
-            take(WatchEvent::Seen(object));
-        }
-        Event::InitDone => {
-            restored(take);
-            guard.set_listed(true);
-            take(WatchEvent::ListEnds);
-        }
-        Event::Apply(_) | Event::Delete(_) if guard.is_cut() => {}
-        Event::Apply(object) => {
-            guard.works();
-            let version = version_of(&object);
-            take(WatchEvent::Seen(object));
-            guard.saw(&version);
-        }
-        Event::Delete(object) => {
-            guard.works();
-            let version = version_of(&object);
-            take(WatchEvent::Gone(object));
-            guard.saw(&version);
-        }
-    }
-}
-
-/// Whether what came could not be decoded. A line that is no event is a `Status` without a code to kube.
-fn could_not_be_read(error: &watcher::Error) -> bool {
+/// Whether kube failed to decode a page or a line. It takes a line that is not an event for a `Status` without a code.
+fn is_undecodable(error: &watcher::Error) -> bool {
     match error {
         watcher::Error::InitialListFailed(error) | watcher::Error::WatchFailed(error) => match error {
             kube::Error::SerdeError(_) => true,
@@ -318,46 +267,28 @@ fn could_not_be_read(error: &watcher::Error) -> bool {
     }
 }
 
-fn is_expired_without_code(status: &Status) -> bool {
-    status.code == 0 && matches!(&*status.reason, "Expired" | "Gone")
+fn is_expired(status: &Status) -> bool {
+    status.code == 410 || (status.code == 0 && matches!(&*status.reason, "Expired" | "Gone"))
 }
 
-/// What an error of kube's watcher means.
-fn reason(guard: &Guard, error: watcher::Error) -> WatchError {
+fn classify(error: watcher::Error) -> WatchError {
     match error {
-        watcher::Error::WatchError(status) if status.code == 410 => match guard.take_back() {
-            Some((from, to)) => WatchError::Back { from, to },
-            None => WatchError::Expired(in_a_line(&status.message)),
-        },
+        watcher::Error::WatchError(status) if is_expired(&status) => {
+            WatchError::Expired(in_a_line(&status.message))
+        }
         watcher::Error::WatchError(status) => request_error_of(&kube::Error::Api(status)).into(),
+        watcher::Error::NoResourceVersion => unreadable(error),
         watcher::Error::InitialListFailed(error)
         | watcher::Error::WatchStartFailed(error)
-        | watcher::Error::WatchFailed(error) => of_client(guard, error),
-        error @ watcher::Error::NoResourceVersion => {
-            guard.cut();
-            WatchError::Unreadable(error.to_string())
-        }
-    }
-}
-
-fn of_client(guard: &Guard, error: kube::Error) -> WatchError {
-    match error {
-        kube::Error::Service(error) => match error.downcast::<WatchError>() {
-            Ok(error) => *error,
-            Err(error) => RequestError::Unreachable(with_causes(&*error)).into(),
+        | watcher::Error::WatchFailed(error) => match error {
+            kube::Error::Service(error) => match error.downcast::<WatchError>() {
+                Ok(error) => *error,
+                Err(error) => RequestError::Unreachable(with_causes(&*error)).into(),
+            },
+            kube::Error::ReadEvents(error) => WatchError::Broken(in_a_line(&with_causes(&error))),
+            kube::Error::SerdeError(error) => unreadable(error),
+            kube::Error::Api(status) if status.code == 0 => unreadable("not a watch event"),
+            error => request_error_of(&error).into(),
         },
-        kube::Error::ReadEvents(error) => WatchError::Broken(in_a_line(&with_causes(&error))),
-        kube::Error::SerdeError(error) => {
-            // The line may have been an event: the watch goes on from the last one that was read.
-            guard.cut();
-            WatchError::Unreadable(error.to_string())
-        }
-        // kube takes a line that is no event for a `Status`; one without a code is none either.
-        kube::Error::Api(status) if status.code == 0 => {
-            guard.cut();
-            WatchError::Unreadable("not a watch event".to_owned())
-        }
-        kube::Error::Api(status) => request_error_of(&kube::Error::Api(status)).into(),
-        error => RequestError::Unreachable(with_causes(&error)).into(),
     }
 }

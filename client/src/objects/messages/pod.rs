@@ -7,7 +7,7 @@ use crate::objects::{
     AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
     PodStatusWire, PodWire,
 };
-use crate::protobuf::{DecodeError, decode, repeated};
+use crate::protobuf::DecodeError;
 
 #[derive(Message)]
 struct Pod {
@@ -35,11 +35,12 @@ struct PodMeta {
     labels: Vec<Entry>,
 }
 
-/// Without the conditions, which [`pod`] selects before it decodes them.
 #[derive(Message)]
 struct PodStatus {
     #[prost(string, tag = 1)]
     phase: String,
+    #[prost(message, repeated, tag = 2)]
+    conditions: Vec<Condition>,
     #[prost(string, tag = 6)]
     pod_ip: String,
     #[prost(message, repeated, tag = 12)]
@@ -48,7 +49,8 @@ struct PodStatus {
 
 /// Decodes a pod with all its conditions, or with those of one type.
 pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, DecodeError> {
-    let Pod { metadata, spec, status: PodStatus { phase, pod_ip, pod_ips } } = Pod::decode(raw)?;
+    let Pod { metadata, spec, status: PodStatus { phase, mut conditions, pod_ip, pod_ips } } =
+        Pod::decode(raw)?;
     let metadata = PodMetaWire {
         name: metadata.name,
         namespace: metadata.namespace,
@@ -57,13 +59,8 @@ pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, D
         deletion_timestamp: metadata.deletion_timestamp.map(|_| IgnoredValue),
         labels: pairs(metadata.labels),
     };
-    let conditions = repeated(raw, 3)
-        .flat_map(|status| repeated(status, 2))
-        .filter(|condition| {
-            condition_type.is_none_or(|wanted| repeated(condition, 1).next() == Some(wanted.as_bytes()))
-        })
-        .map(decode::<Condition, ConditionWire>)
-        .collect::<Result<_, _>>()?;
+    conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
+    let conditions = convert(conditions);
     Ok(PodWire { metadata, spec, status: PodStatusWire { phase, pod_ip, pod_ips, conditions } })
 }
 

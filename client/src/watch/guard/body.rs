@@ -1,123 +1,122 @@
-//! The body of a watch response, in the form that kube's watcher reads.
+//! The body of a watch, as kube's watcher reads it.
+//!
+//! Each frame is one event, and the watcher requests the next only when the consumer has processed it. So a bookmark is
+//! never ahead of the consumer, and no event follows once the guard has closed the watch.
 
-use std::pin::Pin;
-use std::sync::{Arc, atomic::Ordering};
-use std::task::{Context, Poll};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::Response;
-use http_body::{Body as _, Frame};
+use http_body::Frame;
+use http_body_util::{BodyExt as _, StreamBody};
 use kube::client::Body;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tower::BoxError;
 
-use super::{Guard, SHORT, WATCH};
+use super::json::{self, Lines};
+use super::layer::WatcherBody;
+use super::state::{HEALTHY_AFTER, Phase};
+use super::{Guard, WATCH};
 use crate::error::with_causes;
-use crate::protobuf::{DecodeError, Frames, LONGEST_EVENT};
-use crate::watch::{lines::Lines, request::is_protobuf};
+use crate::protobuf::{DecodeError, pop_frame};
+use crate::watch::{bypass, request::is_protobuf};
 
 /// How long a watch may outlive its timeout before the server counts as gone.
 const OVERDUE: Duration = Duration::from_secs(15);
 
-enum Framing {
-    /// `open` is the length of the unfinished line.
-    Json {
-        lines: Lines,
-        open: usize,
-    },
-    Protobuf(Frames),
+/// An event for the watcher.
+pub(crate) struct Line {
+    /// Ends with a newline.
+    pub(crate) json: String,
+    /// The version, if the event is a bookmark. The watcher does not yield those.
+    pub(crate) bookmark: Option<String>,
 }
 
-/// Reports a watch that lasts, and ends one that is cut, overdue or malformed.
-pub(super) struct WatchBody {
-    inner: Body,
+impl Line {
+    /// Both arguments are JSON. The watcher needs the type first.
+    pub(crate) fn new(event_type: &str, object: &str, bookmark: Option<String>) -> Self {
+        Self { json: format!("{{\"type\":{event_type},\"object\":{object}}}\n"), bookmark }
+    }
+}
+
+/// Translates the response to a watch request.
+pub(super) fn events(response: Response<Body>, guard: Arc<Guard>) -> WatcherBody {
+    let reader = Reader {
+        lines: (!is_protobuf(&response)).then(Lines::default),
+        body: Some(response.into_body()),
+        buffer: BytesMut::new(),
+        guard,
+        opened: Instant::now(),
+        is_healthy: false,
+    };
+    let frames = futures::stream::try_unfold(reader, |mut reader| async move {
+        Ok(reader.next().await?.map(|line| (Frame::data(Bytes::from(line)), reader)))
+    });
+    StreamBody::new(frames).boxed_unsync()
+}
+
+struct Reader {
     guard: Arc<Guard>,
-    proves: Option<Pin<Box<Sleep>>>,
-    overdue: Pin<Box<Sleep>>,
-    framing: Framing,
-    ended: bool,
+    /// `None` once the response has ended.
+    body: Option<Body>,
+    buffer: BytesMut,
+    /// `None` if the response is protobuf.
+    lines: Option<Lines>,
+    opened: Instant,
+    is_healthy: bool,
 }
 
-impl WatchBody {
-    pub(super) fn new(response: Response<Body>, guard: Arc<Guard>, opened: Instant) -> Self {
-        let framing = if is_protobuf(&response) {
-            Framing::Protobuf(Frames::default())
-        } else {
-            Framing::Json { lines: Lines::new(guard.texts.load(Ordering::Relaxed)), open: 0 }
-        };
-        Self {
-            inner: response.into_body(),
-            guard,
-            proves: Some(Box::pin(sleep_until(opened + SHORT))),
-            overdue: Box::pin(sleep_until(opened + WATCH + OVERDUE)),
-            framing,
-            ended: false,
-        }
-    }
-
-    /// The next bytes for the watcher. They may be empty.
-    fn poll_data(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, BoxError>> {
-        if let Framing::Protobuf(frames) = &mut self.framing
-            && let Some(event) = frames.pop()?
-        {
-            return Poll::Ready(Ok(self.guard.bypass.event(event)?));
-        }
-        let Poll::Ready(frame) = Pin::new(&mut self.inner).poll_frame(context) else {
-            return self.poll_timers(context).map(|()| Err("the watch outlived its timeout".into()));
-        };
-        // kube logs a warning for each error that says "unexpected EOF"; an outage should be one line.
-        let frame = frame
-            .transpose()
-            .map_err(|error| with_causes(&error).replace("unexpected EOF", "unexpected end"))?;
-        self.ended = frame.is_none();
-        let data = frame.map(|frame| frame.into_data().unwrap_or_default());
-        Poll::Ready(Ok(self.framing.take(data)?))
-    }
-
-    /// Ready when the watch is overdue.
-    fn poll_timers(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        self.guard.waker.lock().get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
-        if self.proves.as_mut().is_some_and(|proves| proves.as_mut().poll(context).is_ready()) {
-            self.proves = None;
-            self.guard.works();
-        }
-        self.overdue.as_mut().poll(context)
-    }
-}
-
-impl Framing {
-    /// Takes the next chunk, or `None` at the end. Returns the JSON that can pass through.
-    fn take(&mut self, data: Option<Bytes>) -> Result<Bytes, DecodeError> {
-        match (self, data) {
-            (Self::Json { lines, open }, Some(data)) => {
-                *open = memchr::memrchr(b'\n', &data).map_or(*open + data.len(), |end| data.len() - end - 1);
-                if *open > LONGEST_EVENT { Err(DecodeError::Oversized) } else { Ok(lines.take(data)) }
-            }
-            (Self::Json { lines, .. }, None) => Ok(lines.rest()),
-            (Self::Protobuf(frames), Some(data)) => {
-                frames.push(data);
-                Ok(Bytes::new())
-            }
-            (Self::Protobuf(frames), None) => frames.finish().map(|()| Bytes::new()),
-        }
-    }
-}
-
-impl http_body::Body for WatchBody {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        while !self.ended && !self.guard.cut.load(Ordering::Relaxed) {
-            let data = std::task::ready!(self.poll_data(context)).inspect_err(|_| self.ended = true)?;
-            if !data.is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(data))));
+impl Reader {
+    async fn next(&mut self) -> Result<Option<String>, BoxError> {
+        while matches!(self.guard.state.lock().phase, Phase::Watching { .. }) {
+            match self.pop()? {
+                Some(Line { json, bookmark }) => {
+                    // The watcher would resume at an outdated bookmark.
+                    if bookmark.is_none_or(|version| self.guard.state.lock().advance(&version)) {
+                        return Ok(Some(json));
+                    }
+                }
+                None if self.body.is_some() => self.receive().await?,
+                None if self.buffer.is_empty() => break,
+                None => return Err(DecodeError::Truncated.into()),
             }
         }
-        Poll::Ready(None)
+        Ok(None)
+    }
+
+    /// The first event in the buffer, if it is complete.
+    fn pop(&mut self) -> Result<Option<Line>, DecodeError> {
+        let mut state = self.guard.state.lock();
+        match &mut self.lines {
+            Some(lines) => {
+                let line = lines.pop(&mut self.buffer, self.body.is_none())?;
+                Ok(line.map(|line| json::event(&line, state.format.quoted)))
+            }
+            None => {
+                pop_frame(&mut self.buffer)?.map(|frame| bypass::event(frame, &mut state.batch)).transpose()
+            }
+        }
+    }
+
+    /// Waits for more of the response, a change of phase or a timer.
+    async fn receive(&mut self) -> Result<(), BoxError> {
+        let Some(body) = &mut self.body else { return Ok(()) };
+        tokio::select! {
+            biased;
+            frame = body.frame() => match frame {
+                Some(Ok(frame)) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                // kube logs a warning for each error that says "unexpected EOF"; an outage should be one line.
+                Some(Err(error)) => return Err(with_causes(&error).replace("unexpected EOF", "unexpected end").into()),
+                None => self.body = None,
+            },
+            () = self.guard.phase_changed.notified() => {}
+            () = sleep_until(self.opened + HEALTHY_AFTER), if !self.is_healthy => {
+                self.is_healthy = true;
+                self.guard.works();
+            }
+            () = sleep_until(self.opened + WATCH + OVERDUE) => return Err("the watch outlived its timeout".into()),
+        }
+        Ok(())
     }
 }

@@ -1,139 +1,132 @@
 //! The protobuf bodies of slices and Endpoints. They carry the same fields as the JSON ones.
-//!
-//! The field numbers are those of Kubernetes' `generated.proto` files, as in [`service_client::objects::messages`].
 
-use service_client::protobuf::Writer;
+use service_client::objects::messages::{
+    EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Entry, ObjectMeta,
+};
+use service_client::objects::{
+    AddressWire, EndpointConditionsWire, EndpointWire, HintsWire, NamedWire, OwnerWire, PortWire, RefWire,
+};
+use service_client::protobuf::{encode, non_zero};
 
 use super::Meta;
-use crate::cache::{Endpoint, Owner, Port, RefBody, Slice};
+use crate::cache::{Endpoint, Owner, Port, Slice, Target};
 use crate::subsets::{Subset, SubsetAddress};
-use crate::text::Text;
+use crate::text::{Labels, Text, Uid};
 
 pub(super) fn slice(meta: &Meta<'_>, slice: &Slice) -> Vec<u8> {
-    Writer::body("discovery.k8s.io/v1", "EndpointSlice", |out| {
-        out.message(1, |out| metadata(out, meta));
-        for one in slice.endpoints.iter() {
-            out.message(2, |out| endpoint(out, one, meta.namespace));
-        }
-        for port in slice.ports.iter() {
-            out.message(3, |out| slice_port(out, port));
-        }
-        out.text(4, slice.family.name());
-    })
+    let message = EndpointSlice {
+        metadata: metadata(meta),
+        endpoints: slice.endpoints.iter().map(|one| endpoint(one, meta.namespace)).collect(),
+        ports: slice.ports.iter().map(slice_port).collect(),
+        address_type: slice.family.name().to_owned(),
+    };
+    encode("discovery.k8s.io/v1", "EndpointSlice", &message)
 }
 
-fn endpoint(out: &mut Writer, endpoint: &Endpoint, namespace: &str) {
-    for address in &endpoint.addresses {
-        out.bytes(1, &address.spelling());
-    }
-    out.message(2, |conditions| {
-        conditions.number(1, endpoint.ready);
-        conditions.number(2, endpoint.serving);
-        conditions.number(3, endpoint.terminating);
-    });
-    out.optional(3, endpoint.hostname.as_deref());
-    if let Some(target) = &endpoint.target {
-        out.message(4, |out| RefBody::new(target, namespace).write(out));
-    }
-    out.optional(6, endpoint.node.as_deref());
-    out.optional(7, endpoint.zone.as_deref());
-    if let Some(hints) = &endpoint.hints {
-        out.message(8, |out| {
-            named(out, 1, &hints.zones);
-            named(out, 2, &hints.nodes);
-        });
+fn endpoint(endpoint: &Endpoint, namespace: &str) -> EndpointWire {
+    let named = |names: &[Text]| names.iter().map(|name| NamedWire { name: name.to_string() }).collect();
+    EndpointWire {
+        addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
+        conditions: EndpointConditionsWire {
+            ready: endpoint.ready,
+            serving: endpoint.serving,
+            terminating: endpoint.terminating,
+        },
+        hostname: endpoint.hostname.as_deref().map(str::to_owned),
+        target_ref: endpoint.target.as_ref().map(|target| reference(target, namespace)),
+        node_name: endpoint.node.as_deref().map(str::to_owned),
+        zone: endpoint.zone.as_deref().map(str::to_owned),
+        hints: endpoint
+            .hints
+            .as_ref()
+            .map(|hints| HintsWire { for_zones: named(&hints.zones), for_nodes: named(&hints.nodes) }),
     }
 }
 
-fn named(out: &mut Writer, field: usize, names: &[Text]) {
-    for name in names {
-        out.message(field, |out| out.text(1, name));
+fn slice_port(port: &Port) -> PortWire {
+    PortWire {
+        name: Some(port.name.to_string()),
+        protocol: Some(port.protocol.name().to_owned()),
+        port: port.port,
+        app_protocol: port.app_protocol.as_deref().map(str::to_owned),
     }
-}
-
-fn slice_port(out: &mut Writer, port: &Port) {
-    out.text(1, &port.name);
-    out.text(2, port.protocol.name());
-    out.number(3, port.port);
-    out.optional(4, port.app_protocol.as_deref());
 }
 
 pub(super) fn endpoints(meta: &Meta<'_>, subsets: &[Subset]) -> Vec<u8> {
-    Writer::body("v1", "Endpoints", |out| {
-        out.message(1, |out| metadata(out, meta));
-        for one in subsets {
-            out.message(2, |out| subset(out, one, meta.namespace));
-        }
-    })
+    let addresses = |all: &[SubsetAddress]| all.iter().map(|one| address(one, meta.namespace)).collect();
+    let subset = |subset: &Subset| EndpointSubset {
+        addresses: addresses(&subset.ready),
+        not_ready_addresses: addresses(&subset.not_ready),
+        ports: subset.ports.iter().map(subset_port).collect(),
+    };
+    encode(
+        "v1",
+        "Endpoints",
+        &Endpoints { metadata: metadata(meta), subsets: subsets.iter().map(subset).collect() },
+    )
 }
 
-fn subset(out: &mut Writer, subset: &Subset, namespace: &str) {
-    for (field, addresses) in [(1, &subset.ready), (2, &subset.not_ready)] {
-        for one in addresses {
-            out.message(field, |out| address(out, one, namespace));
-        }
-    }
-    for port in &subset.ports {
-        out.message(3, |out| subset_port(out, port));
-    }
-}
-
-fn address(out: &mut Writer, address: &SubsetAddress, namespace: &str) {
-    out.bytes(1, &address.ip.spelling());
-    if let Some(target) = &address.target {
-        out.message(2, |out| RefBody::new(target, namespace).write(out));
-    }
-    out.optional(3, address.hostname.as_deref());
-    out.optional(4, address.node.as_deref());
-}
-
-fn subset_port(out: &mut Writer, port: &Port) {
-    out.text(1, &port.name);
-    out.number(2, port.port);
-    out.text(3, port.protocol.name());
-    out.optional(4, port.app_protocol.as_deref());
-}
-
-fn metadata(out: &mut Writer, meta: &Meta<'_>) {
-    let Meta {
-        name,
-        generate_name,
-        namespace,
-        resource_version,
-        uid,
-        labels,
-        annotations,
-        owner_references,
-        finalizers,
-    } = meta;
-    out.text(1, name);
-    out.optional(2, *generate_name);
-    out.text(3, namespace);
-    if let Some(uid) = uid {
-        out.display(5, uid);
-    }
-    out.optional(6, resource_version.as_deref());
-    for (field, map) in [(11, labels), (12, annotations)] {
-        for (key, value) in map.iter() {
-            out.message(field, |entry| {
-                entry.text(1, key);
-                entry.text(2, value);
-            });
-        }
-    }
-    for one in *owner_references {
-        out.message(13, |out| owner(out, one));
-    }
-    for finalizer in *finalizers {
-        out.text(14, finalizer);
+fn address(address: &SubsetAddress, namespace: &str) -> AddressWire {
+    AddressWire {
+        ip: address.ip.to_string(),
+        hostname: address.hostname.as_deref().unwrap_or_default().to_owned(),
+        node_name: address.node.as_deref().map(str::to_owned),
+        target_ref: address.target.as_ref().map(|target| reference(target, namespace)),
     }
 }
 
-fn owner(out: &mut Writer, owner: &Owner) {
-    out.text(1, &owner.kind);
-    out.text(3, &owner.name);
-    out.display(4, &owner.uid);
-    out.text(5, &owner.api_version);
-    out.number(6, owner.controller);
-    out.number(7, owner.block);
+fn subset_port(port: &Port) -> EndpointPort {
+    EndpointPort {
+        name: port.name.to_string(),
+        port: port.port.unwrap_or_default(),
+        protocol: port.protocol.name().to_owned(),
+        app_protocol: port.app_protocol.as_deref().map(str::to_owned),
+    }
+}
+
+fn reference(target: &Target, namespace: &str) -> RefWire {
+    let pod = |name: &str, uid: &Uid, version: Option<&str>| RefWire {
+        kind: Some("Pod".to_owned()),
+        namespace: Some(namespace.to_owned()),
+        name: Some(name.to_owned()),
+        uid: non_zero(uid.to_string()),
+        resource_version: version.map(str::to_owned),
+        ..RefWire::default()
+    };
+    match target {
+        Target::Pod { name, uid } => pod(name, uid, None),
+        Target::PodAt(at) => pod(&at.name, &at.uid, Some(&at.version)),
+        Target::Other(other) => RefWire::clone(other),
+    }
+}
+
+fn metadata(meta: &Meta<'_>) -> ObjectMeta {
+    let entries = |map: &Labels| {
+        map.iter()
+            .map(|(key, value)| Entry { key: key.to_string(), value: value.as_bytes().to_vec() })
+            .collect()
+    };
+    ObjectMeta {
+        name: meta.name.to_owned(),
+        generate_name: meta.generate_name.unwrap_or_default().to_owned(),
+        namespace: meta.namespace.to_owned(),
+        uid: meta.uid.map(ToString::to_string).unwrap_or_default(),
+        resource_version: meta.resource_version.clone().unwrap_or_default(),
+        labels: entries(meta.labels),
+        annotations: entries(meta.annotations),
+        owner_references: meta.owner_references.iter().map(owner).collect(),
+        finalizers: meta.finalizers.iter().map(ToString::to_string).collect(),
+        ..ObjectMeta::default()
+    }
+}
+
+fn owner(owner: &Owner) -> OwnerWire {
+    OwnerWire {
+        api_version: owner.api_version.to_string(),
+        kind: owner.kind.to_string(),
+        name: owner.name.to_string(),
+        uid: owner.uid.to_string(),
+        controller: owner.controller,
+        block_owner_deletion: owner.block,
+    }
 }

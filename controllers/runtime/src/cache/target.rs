@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde::Serialize;
-use service_client::protobuf::Writer;
 
 use super::Interners;
 use crate::objects::RefWire;
@@ -123,7 +122,9 @@ impl<'a> RefBody<'a> {
     }
 
     /// Writes the fields of an `ObjectReference`.
-    pub fn write(&self, out: &mut Writer) {
+    #[deprecated(note = "encode a `RefWire`")]
+    #[allow(deprecated, reason = "its released signature")]
+    pub fn write(&self, out: &mut service_client::protobuf::Writer) {
         let Self { kind, namespace, name, uid, api_version, resource_version, field_path } = self;
         out.optional(1, *kind);
         out.optional(2, *namespace);

@@ -8,7 +8,7 @@ use k8s_openapi::api::{core::v1::Service, networking::v1::IPAddress};
 use serde_json::{Value, json};
 use service_client::objects::messages;
 use service_client::{
-    objects::{self, Lenient, ObjectKind, Read, Watched},
+    objects::{self, Lenient, Read, Watched},
     protobuf::{self, ContentType},
     watch::{
         guard::Guard,

@@ -1,12 +1,17 @@
-//! Encodes a request body from borrowed values.
-//!
-//! prost's messages own their strings, so building one for a slice would take several allocations for each endpoint.
+//! A protobuf encoder that takes field numbers.
+#![allow(deprecated, reason = "it implements the deprecated type")]
 
 use std::{fmt::Display, io::Write as _};
 
-use super::{MAGIC, delimited};
+use crate::protobuf::MAGIC;
+
+/// The key of a length-delimited field: a string, bytes or a message.
+const fn delimited(number: usize) -> usize {
+    number << 3 | 2
+}
 
 /// Appends the fields of a message. Each method takes the field's number first.
+#[deprecated(note = "use `protobuf::encode` with the messages of `objects::messages`")]
 #[derive(Debug)]
 pub struct Writer(Vec<u8>);
 

@@ -1,0 +1,66 @@
+//! How long a watch waits after each class of failure.
+
+use std::time::Duration;
+
+use crate::api::{RequestError, WatchError};
+use crate::backoff::Backoff;
+use crate::objects::ObjectKind;
+
+/// Longest backoff while the server is unreachable. Such attempts cost it nothing, and recovery waits for the next one.
+const UNREACHABLE: Duration = Duration::from_secs(3);
+/// Longest backoff before a watch is reopened, or after 401.
+const REOPEN: Duration = Duration::from_secs(6);
+/// Longest backoff before a list, which is expensive.
+pub(super) const RELIST: Duration = Duration::from_secs(30);
+/// How often to check whether a missing CRD was installed.
+const MISSING_CRD: Duration = Duration::from_secs(5);
+/// How often to check whether an upgrade added a built-in kind. Every node's proxy does this.
+const MISSING_BUILT_IN: Duration = Duration::from_secs(30);
+
+/// One backoff per class of failure, so that a long outage does not slow the retries of a server that is starting.
+#[derive(Debug, Default)]
+pub(super) struct Backoffs {
+    unreachable: Backoff,
+    /// Error responses.
+    rejected: Backoff,
+    /// Responses that break off or cannot be decoded.
+    broken: Backoff,
+    /// Expired versions.
+    relists: Backoff,
+}
+
+impl Backoffs {
+    /// Resets the backoffs whose failure has ended.
+    pub(super) fn progress(&mut self, (responded, healthy): (bool, bool)) {
+        if responded {
+            self.unreachable.reset();
+        }
+        // A successful list proves nothing about the watch: RBAC may allow one and deny the other.
+        if healthy {
+            *self = Self::default();
+        }
+    }
+
+    /// The wait after `error`. `listing` is true if it is the error of a list.
+    pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
+        if error.is_not_served(kind) {
+            return if kind.group() == service_api::crds::GROUP { MISSING_CRD } else { MISSING_BUILT_IN };
+        }
+        let longest = if listing { RELIST } else { REOPEN };
+        let unknown = RequestError::Unknown(String::new());
+        match error {
+            WatchError::Refused(error @ RequestError::Unreachable(_)) => {
+                self.unreachable.after_at_most(error, UNREACHABLE)
+            }
+            WatchError::Refused(error @ RequestError::Rejected { code: 401, .. }) => {
+                self.rejected.after_at_most(error, REOPEN)
+            }
+            WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
+            WatchError::Expired(_) | WatchError::Back { .. } => {
+                self.rejected.reset();
+                self.relists.after_at_most(&unknown, RELIST)
+            }
+            WatchError::Broken(_) | WatchError::Unreadable(_) => self.broken.after_at_most(&unknown, longest),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Handles the list and watch requests of kube's watcher, and responds in the JSON that it reads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use http::{Request, Response, header};
+use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
+use kube::client::Body;
+use tokio::time::sleep;
+use tower::{BoxError, service_fn};
+
+use super::state::Phase;
+use super::{Guard, body, json};
+use crate::api::{RequestError, WatchError};
+use crate::backoff::Backoff;
+use crate::protobuf::{ContentType, accept_both};
+use crate::status::METADATA;
+use crate::watch::{bypass, request};
+
+/// client-go's page size. It replaces the smaller ones that bound the memory of JSON pages.
+const PROTOBUF_PAGE_SIZE: u32 = 500;
+
+/// The body of a response to the watcher.
+pub(crate) type WatcherBody = UnsyncBoxBody<Bytes, BoxError>;
+
+/// A request of the watcher.
+struct Get<'a> {
+    client: &'a kube::Client,
+    path: &'a str,
+    query: &'a str,
+    accept: &'a str,
+}
+
+impl Get<'_> {
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    fn uri(&self) -> String {
+        format!("{}?{}", self.path, self.query.trim_start_matches('&'))
+    }
+}
+
+impl Guard {
+    /// The client for kube's watcher. Its requests fail with a [`WatchError`].
+    pub(crate) fn client(self: &Arc<Self>, inner: &kube::Client) -> kube::Client {
+        let (guard, client) = (Arc::clone(self), inner.clone());
+        let service = service_fn(move |request| Arc::clone(&guard).handle(client.clone(), request));
+        kube::Client::new(service, inner.default_namespace())
+    }
+
+    pub(crate) async fn handle(
+        self: Arc<Self>,
+        client: kube::Client,
+        request: Request<Body>,
+    ) -> Result<Response<WatcherBody>, WatchError> {
+        let (parts, _) = request.into_parts();
+        let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+        let get = Get {
+            client: &client,
+            path: parts.uri.path(),
+            query: parts.uri.query().unwrap_or_default(),
+            accept: accept.unwrap_or(request::JSON),
+        };
+        let body = match (get.parameter("watch"), get.parameter("resourceVersion")) {
+            (Some("true"), Some(version)) => self.watch(&get, version).await?,
+            _ => Full::new(self.list(&get).await?).map_err(BoxError::from).boxed_unsync(),
+        };
+        Ok(Response::new(body))
+    }
+
+    /// One page of a list.
+    async fn list(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+        self.state.lock().phase = Phase::Listing;
+        let body = self.fetch_page(get).await?;
+        self.responded();
+        let mut state = self.state.lock();
+        state.format.listed_in_protobuf = ContentType::of(&body) == ContentType::Protobuf;
+        let page = if state.format.listed_in_protobuf {
+            bypass::page(&body, &mut state.batch).map_err(request::unreadable)?
+        } else if state.format.quoted {
+            json::quote_items(&body).unwrap_or(body)
+        } else {
+            body
+        };
+        let version = request::list_version(&page)?;
+        check_width(&version);
+        state.page_received(version);
+        Ok(page)
+    }
+
+    async fn fetch_page(&self, get: &Get<'_>) -> Result<Bytes, WatchError> {
+        let (mut uri, accept) = (get.uri(), self.accept(get.accept));
+        if get.parameter("continue").is_none() {
+            return request::page(get.client, &uri, &accept).await;
+        }
+        if self.listed_in_protobuf() {
+            let limit = |size| format!("limit={size}&");
+            uri = uri.replacen(&limit(self.kind.page_size()), &limit(PROTOBUF_PAGE_SIZE), 1);
+        }
+        // An error would make the watcher request the earlier pages again.
+        let mut backoff = Backoff::default();
+        loop {
+            match request::page(get.client, &uri, &accept).await {
+                Err(WatchError::Refused(busy @ RequestError::Busy { .. })) => {
+                    let wait = backoff.after(&busy);
+                    self.observer.failed(self.kind, &busy.into(), wait);
+                    sleep(wait).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Opens a watch at `version`.
+    async fn watch(self: &Arc<Self>, get: &Get<'_>, version: &str) -> Result<WatcherBody, WatchError> {
+        self.state.lock().close_watch(version)?;
+        // A restored server accepts a version that it has not reached, and then stays silent.
+        if matches!(self.state.lock().phase, Phase::Interrupted) {
+            let current =
+                request::current_version(get.client, get.path, get.parameter("fieldSelector")).await?;
+            self.responded();
+            self.state.lock().check_restore(version, &current)?;
+        }
+        let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
+        let accept = self.accept(if metadata_only { METADATA } else { get.accept });
+        let response = request::open(get.client, &get.uri(), &accept)
+            .await
+            .inspect_err(|_| self.state.lock().phase = Phase::Interrupted)?;
+        self.responded();
+        self.state.lock().open_watch(version);
+        Ok(body::events(response, Arc::clone(self)))
+    }
+
+    fn accept(&self, json: &str) -> String {
+        if self.state.lock().format.accepts_protobuf { accept_both(json) } else { json.to_owned() }
+    }
+}
+
+/// The controllers store versions as 64-bit numbers, like etcd. Logs once if the server's do not fit.
+fn check_width(version: &str) {
+    static LOGGED: AtomicBool = AtomicBool::new(false);
+    if version.parse::<u64>().is_err() && !LOGGED.swap(true, Ordering::Relaxed) {
+        tracing::error!(
+            version,
+            "the API server's resource versions are not 64-bit integers; the controllers do not support this storage backend"
+        );
+    }
+}

@@ -1,0 +1,127 @@
+//! The state of one watch and its transitions.
+//!
+//! ```text
+//! Listing -> Idle <-> Watching -> Interrupted -> Watching
+//!    ^                   |            |
+//!    +---- Invalid <-----+------------+
+//! ```
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::WATCH;
+use crate::api::WatchError;
+use crate::watch::bypass::Batch;
+
+/// A watch is healthy once it has lasted this long or delivered an event.
+pub(super) const HEALTHY_AFTER: Duration = Duration::from_secs(1);
+
+/// Where a watch is in its cycle.
+#[derive(Debug, Default)]
+pub(crate) enum Phase {
+    /// The consumer does not have a complete list.
+    #[default]
+    Listing,
+    /// The next watch can open.
+    Idle,
+    /// A watch is open. Its body ends as soon as the phase changes.
+    Watching { opened: Instant, from: String },
+    /// A watch failed or closed early. The server may have been restored meanwhile, so its version is checked first.
+    Interrupted,
+    /// No watch can resume, for this reason; a list is needed.
+    Invalid(WatchError),
+}
+
+/// How objects reach kube's watcher.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Format {
+    /// Requests accept protobuf.
+    pub(crate) accepts_protobuf: bool,
+    /// The last page of a list was protobuf.
+    pub(crate) listed_in_protobuf: bool,
+    /// JSON objects are quoted as strings, so that each is decoded separately.
+    pub(crate) quoted: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    pub(crate) phase: Phase,
+    /// The version of the last complete list, event or bookmark.
+    pub(super) version: String,
+    /// The version of the list in progress.
+    page_version: String,
+    /// A list was older than `version`, and the consumer has not been notified.
+    pub(super) restored: bool,
+    /// The server has responded since the last error.
+    pub(super) responded: bool,
+    /// A watch has been healthy since the last error.
+    pub(super) healthy: bool,
+    pub(crate) format: Format,
+    /// The protobuf objects behind the placeholder that the watcher is reading.
+    pub(crate) batch: Batch,
+}
+
+impl State {
+    /// Records a page of a list at `version`.
+    pub(super) fn page_received(&mut self, version: String) {
+        if is_before(&version, &self.version) {
+            self.restored = true;
+            self.version.clear();
+        }
+        self.page_version = version;
+    }
+
+    /// Records that the consumer has the whole list.
+    pub(crate) fn list_completed(&mut self) {
+        self.version = std::mem::take(&mut self.page_version);
+        self.phase = Phase::Idle;
+    }
+
+    /// Ends the previous watch before one that resumes at `version`. Fails if that one must not open yet, or at all.
+    pub(super) fn close_watch(&mut self, version: &str) -> Result<(), WatchError> {
+        match &self.phase {
+            Phase::Watching { opened, from } => {
+                let lasted = opened.elapsed();
+                let was_useless = lasted <= HEALTHY_AFTER && from == version;
+                self.phase = if lasted + HEALTHY_AFTER < WATCH { Phase::Interrupted } else { Phase::Idle };
+                if was_useless {
+                    return Err(WatchError::Broken("the watch closed immediately".to_owned()));
+                }
+                Ok(())
+            }
+            Phase::Invalid(error) => Err(error.clone()),
+            Phase::Listing | Phase::Idle | Phase::Interrupted => Ok(()),
+        }
+    }
+
+    pub(super) fn open_watch(&mut self, version: &str) {
+        version.clone_into(&mut self.version);
+        self.phase = Phase::Watching { opened: Instant::now(), from: version.to_owned() };
+    }
+
+    /// Fails and requires a list if the server is at a version before `ours`.
+    pub(super) fn check_restore(&mut self, ours: &str, servers: &str) -> Result<(), WatchError> {
+        if !is_before(servers, ours) {
+            return Ok(());
+        }
+        let error = WatchError::Back { from: ours.to_owned(), to: servers.to_owned() };
+        self.phase = Phase::Invalid(error.clone());
+        Err(error)
+    }
+
+    /// Moves forward to `version`. Returns false if that would be a move back.
+    pub(super) fn advance(&mut self, version: &str) -> bool {
+        let is_forward = !is_before(version, &self.version);
+        if is_forward && !version.is_empty() {
+            version.clone_into(&mut self.version);
+        }
+        is_forward
+    }
+}
+
+/// Whether both versions are numbers and the first is lower.
+fn is_before(one: &str, other: &str) -> bool {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    (one.len(), one) < (other.len(), other) && is_number(one) && is_number(other)
+}
