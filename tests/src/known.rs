@@ -1,6 +1,6 @@
 //! Cases that may fail, each with one of the two reasons that `tests/conformance/README.md` allows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Why a case may fail.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,42 +48,17 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, Reason>, BadLine> {
     Ok(known)
 }
 
-/// What is wrong with the list, given how all cases went.
-pub fn complaints(known: &BTreeMap<String, Reason>, went: &BTreeMap<String, bool>) -> BTreeSet<String> {
-    let mut complaints = BTreeSet::new();
-    for name in known.keys() {
-        match went.get(name) {
-            None => complaints.insert(format!("{name} is listed in known-failures.txt and does not exist")),
-            Some(true) => complaints.insert(format!("{name} is listed in known-failures.txt and passes")),
-            Some(false) => false,
-        };
-    }
-    let failed = went.iter().filter(|(name, passed)| !**passed && !known.contains_key(*name));
-    complaints.extend(failed.map(|(name, _)| format!("{name} fails")));
-    complaints
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_read_and_held_against_what_happened() {
+    fn a_list_is_read() {
         let known =
             parse("# why\n\na: better: docs/differences.md#a: b\nb: wording: Go's decoder\nc: better: x\n")
                 .unwrap();
         assert_eq!(known["a"], Reason::Better("docs/differences.md#a: b".into()));
-        let went = [("a", false), ("b", true), ("d", false), ("e", true)]
-            .map(|(name, passed)| (name.to_owned(), passed));
-        let found: Vec<String> = complaints(&known, &went.into()).into_iter().collect();
-        assert_eq!(
-            found,
-            [
-                "b is listed in known-failures.txt and passes",
-                "c is listed in known-failures.txt and does not exist",
-                "d fails"
-            ]
-        );
+        assert_eq!(known["b"], Reason::Wording("Go's decoder".into()));
     }
 
     #[test]

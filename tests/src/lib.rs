@@ -25,6 +25,7 @@ pub mod endpoints_seen;
 pub mod eventually;
 pub mod guide;
 pub mod http;
+pub mod intended;
 pub mod known;
 pub mod kubectl;
 pub mod launch;

@@ -39,6 +39,8 @@ pub enum Kind {
     Port(Band),
     /// A generated name with this prefix.
     Name(String),
+    /// A text that continues this one. Only `differing-steps.yaml` causes it.
+    Prefix(String),
 }
 
 /// A placeholder with the name it binds.
@@ -88,6 +90,9 @@ impl Placeholder {
     pub fn parse(text: &str) -> Result<Option<Self>, UnknownPlaceholder> {
         if !text.starts_with('$') || text.starts_with("${") {
             return Ok(None);
+        }
+        if let Some(prefix) = text.strip_prefix("$prefix:") {
+            return Ok(Some(Self { kind: Kind::Prefix(prefix.to_owned()), binds: None }));
         }
         let (kind, binds) = match text.rsplit_once('#') {
             Some((kind, name)) => (kind, Some(name.to_owned())),
@@ -144,6 +149,7 @@ impl Kind {
             Self::Name(prefix) => {
                 text.and_then(|text| text.strip_prefix(prefix.as_str())).is_some_and(is_name_suffix)
             }
+            Self::Prefix(prefix) => text.is_some_and(|text| text.starts_with(prefix) && text != prefix),
         }
     }
 }
@@ -232,6 +238,7 @@ mod tests {
     #[case("$port:upper", json!(30086))]
     #[case("$port:upper", json!(32767))]
     #[case("$name:web-", json!("web-x7k2p"))]
+    #[case("$prefix:range #1 is full", json!("range #1 is full: 6 of 6"))]
     fn accepted(#[case] placeholder: &str, #[case] value: Value) {
         assert!(accepts(placeholder, &value), "{placeholder} must take {value}");
     }
@@ -270,6 +277,8 @@ mod tests {
     #[case("$name:web-", json!("web-x7k2pp"))]
     #[case("$name:web-", json!("web-aeiou"))]
     #[case("$name:web-", json!("wob-x7k2p"))]
+    #[case("$prefix:range is full", json!("range is full"))]
+    #[case("$prefix:range is full", json!("the range is full: 6 of 6"))]
     fn rejected(#[case] placeholder: &str, #[case] value: Value) {
         assert!(!accepts(placeholder, &value), "{placeholder} must not take {value}");
     }

@@ -6,6 +6,9 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../../../tests/src/intended.rs"]
+#[allow(unreachable_pub, reason = "it is part of a library too")]
+mod intended;
 mod matcher;
 mod replay;
 mod shadow;
@@ -17,24 +20,6 @@ use std::path::Path;
 use serde_json::Value;
 use service_controllers::differences::Named;
 use shadow::Found;
-
-/// Cases whose recorded behaviour ours is better than; each is listed in `docs/differences.md`.
-const BETTER: [(&str, &str); 14] = [
-    ("ep-externalname", "an external name has no endpoints"),
-    ("ep-hand-edited", "noticed at once"),
-    ("ep-no-node", "the other pods are listed"),
-    ("ep-unknown-node", "a pod of a node that does not exist is left out, as it is of the slices"),
-    ("eps-edited-manager-label", "noticed at once"),
-    ("eps-node-bound-later", "noticed at once"),
-    ("eps-node-deleted", "noticed at once"),
-    ("eps-phase-failed-readiness-unchanged", "noticed at once"),
-    ("eps-selector-removed", "a slice nobody keeps is deleted"),
-    ("eps-slice-held-by-finalizer", "a slice that is being deleted is passed over"),
-    ("eps-slice-owner-removed-by-hand", "noticed at once"),
-    ("eps-to-externalname", "an external name has no endpoints"),
-    ("eps-zone-label-later", "noticed at once"),
-    ("mirror-selector-all-controllers", "a slice nobody keeps is deleted"),
-];
 
 /// Cases in which upstream leaves something until it is started again; whoever begins beside it finds it at once.
 const AT_THE_START: [(&str, &str); 2] = [
@@ -63,13 +48,13 @@ fn cases() -> Vec<(String, Value)> {
 #[test]
 fn recorded_cases_hold() {
     let (mut ran, mut failures) = (0, Vec::new());
-    for (name, case) in cases() {
-        let better = BETTER.iter().any(|(case, _)| *case == name);
+    let intended: intended::Intended =
+        serde_saphyr::from_str(include_str!("../../../tests/tests/lab/differing-steps.yaml")).unwrap();
+    for (name, mut case) in cases() {
         ran += 1;
-        match replay::replay(&case) {
-            Ok(()) if better => failures.push(format!("{name}: passes, but is listed as better")),
-            Err(why) if !better => failures.push(format!("{name}: {why}")),
-            Ok(()) | Err(_) => {}
+        intended.apply(&mut case).unwrap();
+        if let Err(why) = replay::replay(&case) {
+            failures.push(format!("{name}: {why}"));
         }
     }
     println!("{ran} cases, {} failures", failures.len());

@@ -1,21 +1,23 @@
-//! Every recorded case passes, or is listed in `conformance/known-failures.txt` with a reason that the README allows.
+//! Every recorded case passes. A step that differs on purpose must match the response in `differing-steps.yaml` instead.
 //!
-//! `CASES=part` runs only the cases whose name has that part, `KEEP_GOING=1` continues after a failed step on kube-apiserver too,
+//! `CASES=a,b` runs only the cases whose name has one of these parts, `KEEP_GOING=1` continues after a failed step on kube-apiserver too,
 //! `CONTROL_PLANE_BINARY=FILE` runs another binary than the one cargo built.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     time::Instant,
 };
 
+use rstest::rstest;
+use serde_json::{Value, json};
 use service_client::protobuf::ContentType;
 use service_tests::{
     api_server::ASSETS,
-    case::{Case, load_folder},
+    case::Case,
+    intended::Intended,
     known,
     launch::{GARBAGE_COLLECTOR, Launcher},
-    replay::{Options, Report, Servers},
+    replay::{Options, Servers},
     suite,
 };
 
@@ -24,26 +26,38 @@ fn binary() -> PathBuf {
         .map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_control-plane-under-test")), PathBuf::from)
 }
 
-/// Runs a folder and holds the outcome against the list, of which only the lines about this folder count.
+fn conformance() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance")
+}
+
+fn intended() -> Intended {
+    let file = conformance().join("../tests/lab/differing-steps.yaml");
+    serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
+}
+
+/// The cases of a folder by name, with our responses in the steps that differ on purpose.
+fn cases(folder: &str) -> Vec<Case> {
+    let intended = intended();
+    let load = |entry: std::io::Result<std::fs::DirEntry>| {
+        let mut case: Value = serde_json::from_slice(&std::fs::read(entry.unwrap().path()).unwrap()).unwrap();
+        intended.apply(&mut case).unwrap();
+        serde_json::from_value(case).unwrap()
+    };
+    let mut cases: Vec<Case> = std::fs::read_dir(conformance().join(folder)).unwrap().map(load).collect();
+    cases.sort_by(|one, other| one.name.cmp(&other.name));
+    cases
+}
+
 async fn folder_passes(folder: &str, at_once: usize, assets: Option<&Path>, encoding: ContentType) {
-    let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("conformance");
-    let mut cases = load_folder(&recorded.join(folder)).unwrap();
-    let list = std::fs::read_to_string(recorded.join("known-failures.txt")).unwrap();
-    let mut known = known::parse(&list).unwrap();
-    let others = if folder == "api" { "controllers" } else { "api" };
-    for other in load_folder(&recorded.join(others)).unwrap() {
-        known.remove(&other.name);
-    }
-    if let Ok(part) = std::env::var("CASES") {
-        cases.retain(|case| case.name.contains(&part));
-        known.retain(|name, _| name.contains(&part));
+    let mut cases = cases(folder);
+    if let Ok(parts) = std::env::var("CASES") {
+        cases.retain(|case| parts.split(',').any(|part| case.name.contains(part)));
     }
     assert!(!cases.is_empty(), "CASES matches no case in conformance/{folder}");
     if assets.is_some() {
         let collects = |case: &Case| case.controllers.iter().any(|name| name == GARBAGE_COLLECTOR);
         for case in cases.extract_if(.., |case| collects(case)) {
             println!("{} needs a garbage collector and runs only on the lab", case.name);
-            known.remove(&case.name);
         }
     }
     for case in &mut cases {
@@ -60,24 +74,29 @@ async fn folder_passes(folder: &str, at_once: usize, assets: Option<&Path>, enco
         None => suite::run(cases, &options, at_once).await,
     };
     println!("{}", suite::summary(&reports, started));
-    let went: BTreeMap<String, bool> =
-        reports.iter().map(|report| (report.name.clone(), report.passed())).collect();
-    let complaints = known::complaints(&known, &went);
-    assert!(complaints.is_empty(), "{complaints:#?}");
-    only_listed_steps_differ(&reports);
+    let failed: Vec<_> =
+        reports.iter().filter(|report| !report.passed()).map(|report| &report.name).collect();
+    assert!(failed.is_empty(), "{failed:#?}");
 }
 
-/// A case with an intended difference must match the recording in all its other steps.
-fn only_listed_steps_differ(reports: &[Report]) {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/lab/differing-steps.yaml");
-    let listed: BTreeMap<String, Vec<usize>> =
-        serde_saphyr::from_str(&std::fs::read_to_string(file).unwrap()).unwrap();
-    let unlisted: Vec<_> = reports
-        .iter()
-        .flat_map(|report| report.failures.iter().map(|failure| (&report.name, failure.step)))
-        .filter(|(name, step)| !listed.get(*name).is_some_and(|steps| steps.contains(step)))
-        .collect();
-    assert!(unlisted.is_empty(), "steps that differ and are not in differing-steps.yaml: {unlisted:?}");
+#[test]
+fn each_known_failure_exists_and_states_our_response() {
+    let known =
+        known::parse(&std::fs::read_to_string(conformance().join("known-failures.txt")).unwrap()).unwrap();
+    assert_eq!(known.keys().collect::<Vec<_>>(), intended().0.keys().collect::<Vec<_>>());
+    let all = [cases("api"), cases("controllers")].concat();
+    assert_eq!(all.iter().filter(|case| known.contains_key(&case.name)).count(), known.len());
+}
+
+#[rstest]
+#[case("{a: {1: [{extend: /expect/body}]}}", "no such step")]
+#[case("{a: {0: [{extend: /expect/code}]}}", "/expect/code is not a string")]
+#[case("{a: {0: [{op: replace, path: /method, value: PUT}]}}", "/method is not an expectation")]
+#[case("{a: {0: [{op: replace, path: /expect/code, value: 200}]}}", "nothing differs from the recording")]
+fn only_a_real_change_to_an_expectation_is_accepted(#[case] yaml: &str, #[case] expected: &str) {
+    let mut case = json!({"name": "a", "steps": [{"method": "GET", "expect": {"code": 200}}]});
+    let error = serde_saphyr::from_str::<Intended>(yaml).unwrap().apply(&mut case).unwrap_err();
+    assert!(error.ends_with(expected), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

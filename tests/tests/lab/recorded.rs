@@ -105,6 +105,7 @@ impl Instances {
         let number = self.made;
         match kind {
             Kind::Any => json!({"any": number}),
+            Kind::Prefix(prefix) => json!(format!("{prefix} {number}")),
             Kind::Uid => json!(format!("00000000-0000-4000-8000-{number:012}")),
             Kind::ResourceVersion => json!(number.to_string()),
             Kind::Time => json!(format!("2026-08-20T10:{:02}:{:02}Z", number / 60 % 60, number % 60)),

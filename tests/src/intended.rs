@@ -1,0 +1,63 @@
+//! Replaces the recorded response by ours in the steps of a case that differ on purpose.
+//!
+//! `controllers/tests/recorded` includes this file too, so it uses nothing else of this crate.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The contents of `differing-steps.yaml`: the changes by case, then by step.
+#[derive(Debug, Deserialize)]
+pub struct Intended(pub BTreeMap<String, BTreeMap<usize, Vec<Change>>>);
+
+/// A change to the expectation of one step.
+#[derive(Debug, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+pub enum Change {
+    /// Our text is the recorded one, followed by more.
+    Extend {
+        /// A JSON pointer to the text.
+        extend: String,
+    },
+    /// An operation of JSON Patch.
+    Patch(json_patch::PatchOperation),
+}
+
+impl Intended {
+    /// Applies the changes of a case to its JSON. Fails if one does not fit, or alters anything but an expectation.
+    pub fn apply(&self, case: &mut Value) -> Result<(), String> {
+        let name = case["name"].as_str().unwrap_or_default().to_owned();
+        for (index, changes) in self.0.get(&name).into_iter().flatten() {
+            let failed = |why: &str| format!("{name}, step {index}: {why}");
+            let step = case["steps"].get_mut(index).ok_or_else(|| failed("no such step"))?;
+            let recorded = step.clone();
+            changes.iter().try_for_each(|change| change.apply(step)).map_err(|why| failed(&why))?;
+            if *step == recorded {
+                return Err(failed("nothing differs from the recording"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Change {
+    fn apply(&self, step: &mut Value) -> Result<(), String> {
+        let path = match self {
+            Self::Extend { extend } => extend,
+            Self::Patch(operation) => operation.path().as_str(),
+        };
+        if !path.starts_with("/expect") && !path.starts_with("/writes") {
+            return Err(format!("{path} is not an expectation"));
+        }
+        match (self, step.pointer_mut(path)) {
+            (Self::Extend { .. }, Some(Value::String(text))) => text.insert_str(0, "$prefix:"),
+            (Self::Extend { .. }, _) => return Err(format!("{path} is not a string")),
+            (Self::Patch(operation), _) => {
+                json_patch::patch(step, std::slice::from_ref(operation))
+                    .map_err(|error| error.to_string())?;
+            }
+        }
+        Ok(())
+    }
+}
