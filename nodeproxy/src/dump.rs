@@ -10,6 +10,7 @@ use crate::{
     agent::{Options, Settings},
     config::NodeView,
     iptables,
+    names::{self, TABLE},
     nft::{json, render},
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
     plan::RuleLayout,
@@ -164,8 +165,6 @@ pub fn rules_with(
         return Err(DumpError::Parse("--rule-layout=shared has no JSON output; use -o nft".to_owned()));
     }
     let localhost = options.sysctls.route_localnet;
-    let mut rules = settings.rules.clone();
-    rules.set_localhost_node_ports(localhost);
     let variant = iptables::Variant {
         localhost_node_ports: Some(localhost),
         forward_invalid: options.sysctls.tcp_be_liberal,
@@ -175,11 +174,11 @@ pub fn rules_with(
     for node in &objects.nodes {
         cluster.on_node(Seen::Object(node.clone()));
     }
-    for cidr in &objects.cidrs {
+    for cidr in objects.cidrs.iter().filter(|_| settings.proxy_name.is_none()) {
         cluster.on_cidr(Seen::Object(cidr.clone()));
     }
     for service in &objects.services {
-        cluster.on_service(Seen::Object(service.clone()));
+        cluster.on_service(options.admit(Seen::Object(service.clone())));
     }
     for slice in &objects.slices {
         cluster.on_slice(Seen::Object(slice.clone()));
@@ -188,6 +187,7 @@ pub fn rules_with(
         return Err(DumpError::Node(settings.node_name.clone()));
     };
     info.addresses.splice(0..0, options.node_ip);
+    let rules = options.rules(&settings.rules, &info);
     // Of another machine's interfaces nothing is known but what its Node says.
     let node = NodeView { interfaces: info.addresses.clone(), info };
     let known = Known { cluster: &cluster, node: &node, settings: &rules };
@@ -211,5 +211,11 @@ pub fn rules_with(
         }
         OutputFormat::Json => text = json::tables(&tables),
     }
-    Ok(text)
+    let Some(name) = settings.proxy_name.as_deref() else { return Ok(text) };
+    let table = names::table(Some(name));
+    Ok(match format {
+        OutputFormat::Iptables => iptables::Prefix::of(name).apply(&text),
+        OutputFormat::Nft => text.replace(&format!(" {TABLE} {{"), &format!(" {table} {{")),
+        OutputFormat::Json => text.replace(&format!("\"{TABLE}\""), &format!("\"{table}\"")),
+    })
 }

@@ -11,11 +11,13 @@
 
 pub mod addresses;
 pub mod agent;
+mod compat;
 pub mod config;
 pub mod config_file;
 pub mod conntrack;
 pub mod dump;
 pub mod endpoint;
+mod handover;
 pub mod health;
 pub mod iptables;
 pub mod metrics;

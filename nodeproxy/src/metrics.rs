@@ -129,6 +129,7 @@ pub(crate) struct Series {
     pub(crate) metrics: Metrics,
     pub(crate) services: Changes,
     pub(crate) endpoints: Changes,
+    pub(crate) waiting: Gauge,
     families: Vec<[Label; 1]>,
     syncs: ByFamily<Histogram>,
     full_syncs: ByFamily<Histogram>,
@@ -198,6 +199,7 @@ impl Series {
         Self {
             services: Changes::new(registry, "service"),
             endpoints: Changes::new(registry, "endpoint"),
+            waiting: add(registry, "waiting_for_other_proxy", "Whether another proxy serves the node"),
             metrics,
             families,
             syncs,

@@ -22,6 +22,11 @@ const LONGEST: usize = 240;
 const HASH: usize = 8;
 const CUT: &str = "...";
 
+/// The table of a proxy. One with `--service-proxy-name` has its own, so that it coexists with the main proxy.
+pub(crate) fn table(proxy_name: Option<&str>) -> Name {
+    proxy_name.map_or_else(|| TABLE.into(), |name| format!("{TABLE}-{name}").into())
+}
+
 /// The hash that opens a name.
 pub fn hash(text: &str) -> String {
     let mut encoded = BASE32.encode(digest(&SHA256, text.as_bytes()).as_ref());

@@ -7,7 +7,7 @@ use std::{
 
 use service_api::address::Family;
 
-use super::Options;
+use super::{Options, Settings};
 use crate::{
     config::Backend,
     endpoint::ServiceKey,
@@ -26,11 +26,12 @@ pub(super) enum Dataplane {
 }
 
 impl Dataplane {
-    pub(super) async fn open(families: &[Family], options: &Options) -> Result<Self, RunError> {
+    pub(super) async fn open(settings: &Settings, options: &Options) -> Result<Self, RunError> {
+        let families = &settings.families;
         let localhost = options.sysctls.route_localnet;
         Ok(match options.backend {
             Backend::Nftables => {
-                let kernel = Netlink::open()?;
+                let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref());
                 let notifications = kernel.notifications()?;
                 Self::Nftables {
                     syncer: Box::new(Syncer::new(kernel, families).with_layout(options.layout)),
@@ -62,6 +63,14 @@ impl Dataplane {
         match self {
             Self::Nftables { syncer, .. } => syncer.is_settled(),
             Self::Iptables(syncer) => syncer.is_settled(),
+        }
+    }
+
+    /// The families whose rules the last sync did not bring up to date.
+    pub(super) fn lagging(&self) -> Vec<Family> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.unsettled(),
+            Self::Iptables(syncer) => syncer.failed().to_vec(),
         }
     }
 

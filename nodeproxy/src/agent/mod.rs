@@ -2,9 +2,12 @@
 
 mod backend;
 mod event_loop;
+mod listeners;
 mod local;
 mod messages;
+mod pod_ranges;
 mod report;
+mod stand_in;
 mod watches;
 
 use std::{
@@ -13,24 +16,28 @@ use std::{
     time::Duration,
 };
 
+use ipnet::IpNet;
 use kube::Client;
 use prometheus_client::registry::Registry;
 use service_api::address::Family;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    config::{Backend, RuleSettings},
-    health::{BindError, Health, Servers},
+    config::{Backend, NodePortAddresses, RuleSettings},
+    health::{BindError, Health, HealthThread, Routes},
     metrics::Series,
     nft::{
         netlink::Netlink,
         run::{Kernel as _, RunError},
     },
+    objects::ServiceWire,
     plan::RuleLayout,
     sync::Syncer,
     sysctl::Sysctls,
+    track::{NodeInfo, Seen},
 };
 use event_loop::Agent;
+use listeners::Listeners;
 
 /// How a proxy runs.
 #[derive(Debug, Clone)]
@@ -67,6 +74,43 @@ pub struct Options {
     pub node_ip: Option<IpAddr>,
     /// Applied after the first sync. `route_localnet` also enables node ports on 127.0.0.1.
     pub sysctls: Sysctls,
+    /// Where `/startupz`, `/readyz`, `/livez` and `/metrics` are served, also while another proxy has the usual ports.
+    pub probes: Option<SocketAddr>,
+    /// Adds the Node's primary addresses to [`NodePortAddresses::In`].
+    pub primary_node_ports: bool,
+    /// Serves no `externalIPs`.
+    pub ignore_external_ips: bool,
+    /// The `KubeProxyConfiguration` that `/configz` shows.
+    pub configuration: Option<serde_json::Value>,
+}
+
+impl Options {
+    /// The settings that the planner uses on this node.
+    pub(crate) fn rules(&self, configured: &RuleSettings, node: &NodeInfo) -> RuleSettings {
+        let mut rules = configured.clone();
+        if let NodePortAddresses::In(nets) = &mut rules.node_port_addresses
+            && self.primary_node_ports
+        {
+            nets.extend(
+                [Family::V4, Family::V6]
+                    .into_iter()
+                    .filter_map(|family| node.primary(family))
+                    .map(IpNet::from),
+            );
+        }
+        rules.set_localhost_node_ports(self.sysctls.route_localnet);
+        rules
+    }
+
+    /// Removes from a Service what the proxy does not serve.
+    pub(crate) fn admit(&self, mut seen: Seen<ServiceWire>) -> Seen<ServiceWire> {
+        if let Seen::Object(service) = &mut seen
+            && self.ignore_external_ips
+        {
+            service.spec.external_ips.clear();
+        }
+        seen
+    }
 }
 
 /// Why a proxy exits.
@@ -78,7 +122,7 @@ pub enum AgentError {
     /// A port.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The thread for connection tracking.
+    /// The thread for connection tracking or for the health servers.
     #[error("cannot start a thread: {0}")]
     Thread(std::io::Error),
 }
@@ -93,7 +137,7 @@ pub fn check() -> Result<(), RunError> {
     Netlink::open()?.generation().map(|_| ())
 }
 
-/// Runs until the token is cancelled. The rules stay.
+/// Runs until the token is cancelled, and waits while another proxy serves the node. The rules stay unless kube-proxy runs.
 pub async fn run(client: Client, settings: Settings, shutdown: CancellationToken) -> Result<(), AgentError> {
     run_with(client, settings, Options::default(), Registry::default(), shutdown).await
 }
@@ -101,24 +145,27 @@ pub async fn run(client: Client, settings: Settings, shutdown: CancellationToken
 /// Like [`run`], with options. `/metrics` also serves what `registry` already holds.
 pub async fn run_with(
     client: Client,
-    mut settings: Settings,
+    settings: Settings,
     options: Options,
     mut registry: Registry,
     shutdown: CancellationToken,
 ) -> Result<(), AgentError> {
-    settings.rules.set_localhost_node_ports(options.sysctls.route_localnet);
-    let mut servers = Servers::open(settings.health, settings.metrics, options.backend);
-    if settings.bind_hard_fail {
-        servers = servers.require_bound()?;
-    }
     let series = Series::new(&mut registry, &settings.families, options.backend);
     // Longer than a sync and its retries should ever take.
     let health = Health::new(settings.sync_period * 2 + Duration::from_secs(5));
-    let agent = Agent::new(client, settings, options, health.clone(), series).await?;
-    let serving = tokio::spawn(servers.serve(health, Arc::new(registry.into()), shutdown.clone()));
-    Box::pin(agent.run(&shutdown)).await;
-    let _ = serving.await;
-    Ok(())
+    let thread = HealthThread::start().await.map_err(AgentError::Thread)?;
+    let routes = Routes::new(
+        health.clone(),
+        Arc::new(registry.into()),
+        options.backend,
+        options.configuration.as_ref(),
+    );
+    let listeners = Listeners::new(&settings, options.probes, routes, &thread.runtime)?;
+    let mut agent = Agent::new(client, settings, options, health, series, listeners, &thread.runtime).await?;
+    let result = Box::pin(agent.run(&shutdown)).await;
+    // The agent holds the lock, so a successor finds the ports free.
+    thread.stop().await;
+    result
 }
 
 // Callers spawn the proxy on multi-threaded runtimes.

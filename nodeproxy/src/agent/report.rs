@@ -13,7 +13,15 @@ use kube::{
     runtime::events::{Event, EventType, Recorder, Reporter as Source},
 };
 
-use crate::{endpoint::ServiceKey, metrics::Metrics, sync::Report, track::Cluster};
+use service_api::address::Family;
+
+use super::pod_ranges;
+use crate::{
+    endpoint::ServiceKey,
+    metrics::Metrics,
+    sync::{Known, Report},
+    track::Cluster,
+};
 
 /// This many repairs, with no quiet period between them, suggest a second proxy.
 const RIVAL: usize = 3;
@@ -31,6 +39,8 @@ pub(super) struct Reporter {
     node_problem: Option<&'static str>,
     last_edit: Instant,
     edits: usize,
+    /// The families whose pod range was reported as wrong.
+    wrong_ranges: Vec<Family>,
 }
 
 impl Reporter {
@@ -44,6 +54,7 @@ impl Reporter {
             node_problem: None,
             last_edit: Instant::now(),
             edits: 0,
+            wrong_ranges: Vec::new(),
         }
     }
 
@@ -63,6 +74,22 @@ impl Reporter {
             tracing::warn!(node = cluster.node_name(), "{problem}");
         } else {
             tracing::info!(node = cluster.node_name(), "the Node is now usable");
+        }
+    }
+
+    /// Logs once for each family if a Service shows that the pod range is wrong.
+    pub(super) fn pod_ranges(&mut self, known: Known<'_>, key: &ServiceKey, families: &[Family]) {
+        for &family in families {
+            if !self.wrong_ranges.contains(&family)
+                && let Some(mismatch) = pod_ranges::check(known, key, family)
+            {
+                self.wrong_ranges.push(family);
+                tracing::warn!(
+                    "{mismatch}, so the proxy cannot tell pods from external clients, which affects masquerading and \
+                     externalTrafficPolicy: Local; set --cluster-cidr (clusterCIDR) to the cluster's pod ranges, or choose \
+                     another --detect-local-mode"
+                );
+            }
         }
     }
 
@@ -107,8 +134,14 @@ impl Reporter {
     fn edited(&mut self, count: usize) {
         let previous = std::mem::replace(&mut self.last_edit, Instant::now());
         self.edits = if previous.elapsed() < QUIET { self.edits + 1 } else { 1 };
-        if self.edits < RIVAL {
-            tracing::info!(count, "repaired rules that another program changed");
+        if self.edits == 1 {
+            tracing::warn!(
+                count,
+                "repaired rules that another program changed, such as a firewall that reloaded; new connections can fail \
+                 until such a repair, so make the firewall replace only its own tables and chains"
+            );
+        } else if self.edits < RIVAL {
+            tracing::info!(count, "repaired more rules");
         } else if self.edits == RIVAL {
             tracing::warn!(count, "another program keeps changing the rules; is kube-proxy still running?");
         }

@@ -4,14 +4,15 @@ use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use futures::{
     Stream, StreamExt as _,
-    stream::{BoxStream, select_all},
+    future::ready,
+    stream::{self, BoxStream, select_all},
 };
 use jiff::Timestamp;
 use kube::{Client, Resource};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use service_client::{
-    api::WatchError,
+    api::{RequestError, WatchError},
     cause::Cause,
     objects::{IdentityWire, Lenient, ObjectKind, Read, Watched},
     protobuf::{Decoder, decode},
@@ -21,6 +22,9 @@ use service_client::{
         stream::{Selectors, WatchEvent, events},
     },
 };
+
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
 
 use super::{Settings, messages};
 use crate::{
@@ -37,20 +41,27 @@ pub(super) enum Input {
     Slice(Seen<SliceWire>),
     Node(Seen<NodeWire>),
     Cidr(Seen<ServiceCidrWire>),
+    /// ServiceCIDRs were not listed. They are optional, so this must not hold up the first sync for long.
+    NoCidrs {
+        /// They are not served, not permitted or not needed.
+        lasting: bool,
+    },
 }
 
 /// Which lists are complete.
 #[derive(Debug, Clone, Copy, Default)]
+#[allow(clippy::struct_excessive_bools, reason = "one for each kind")]
 pub(super) struct Synced {
     pub(super) services: bool,
     pub(super) slices: bool,
     pub(super) node: bool,
+    pub(super) cidrs: bool,
 }
 
 impl Synced {
     /// Whether rules can be made: ones from half a list would take endpoints out.
     pub(super) const fn complete(self) -> bool {
-        self.services && self.slices && self.node
+        self.services && self.slices && self.node && self.cidrs
     }
 }
 
@@ -75,15 +86,32 @@ pub(super) fn watches(
         Some(name) => format!("{PROXY_NAME_LABEL}={name}"),
         None => format!("!{PROXY_NAME_LABEL}"),
     };
-    let labelled = Selectors { labels: Some(format!("{ours},!{HEADLESS_LABEL}")), fields: None };
+    let services = Selectors { labels: Some(ours), fields: None };
+    let with_cluster_ip = Selectors { fields: Some("spec.clusterIP!=None".to_owned()), ..services.clone() };
+    let slices = Selectors { labels: Some(format!("!{HEADLESS_LABEL}")), fields: None };
     let node = Selectors { labels: None, fields: Some(format!("metadata.name={}", settings.node_name)) };
-    let monitor = Arc::new(Monitor { health: WatchHealth::default(), failing, logged: Mutex::default() });
+    let (notices, mut noticed) = mpsc::unbounded_channel();
+    let monitor = Arc::new(Monitor {
+        health: WatchHealth::default(),
+        failing,
+        logged: Mutex::default(),
+        notices,
+        selector_rejected: CancellationToken::new(),
+    });
     monitor.health.expect_missing_kinds();
+    let selected = monitor.watch(client, with_cluster_ip, Input::Service);
+    let all = monitor.watch(client, services, Input::Service);
+    // Only the main proxy drops traffic to unallocated cluster IPs.
+    let cidrs = match settings.proxy_name {
+        None => monitor.watch(client, Selectors::default(), Input::Cidr),
+        Some(_) => stream::once(ready(Input::NoCidrs { lasting: true })).boxed(),
+    };
     select_all([
-        monitor.watch(client, labelled.clone(), Input::Service),
-        monitor.watch(client, labelled, Input::Slice),
+        selected.take_until(monitor.selector_rejected.clone().cancelled_owned()).chain(all).boxed(),
+        monitor.watch(client, slices, Input::Slice),
         monitor.watch(client, node, Input::Node),
-        monitor.watch(client, Selectors::default(), Input::Cidr),
+        cidrs,
+        stream::poll_fn(move |context| noticed.poll_recv(context)).boxed(),
     ])
 }
 
@@ -95,6 +123,9 @@ struct Monitor {
     health: WatchHealth,
     failing: Gauge,
     logged: Mutex<HashSet<Cause>>,
+    notices: mpsc::UnboundedSender<Input>,
+    /// Servers before 1.31 cannot select Services by cluster IP.
+    selector_rejected: CancellationToken,
 }
 
 impl Monitor {
@@ -106,7 +137,7 @@ impl Monitor {
     ) -> BoxStream<'static, Input> {
         let guard = self.health.guard(K::KIND, self.clone(), None);
         events::<Lenient<K>>(client.clone(), guard, selectors)
-            .filter_map(move |event| std::future::ready(convert(event).map(wrap)))
+            .filter_map(move |event| ready(convert(event).map(wrap)))
             .boxed()
     }
 
@@ -129,6 +160,18 @@ impl Observer for Monitor {
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, _: Duration) {
+        match (kind, error) {
+            (ObjectKind::Services, WatchError::Refused(RequestError::Rejected { code: 400, .. }))
+                if !self.selector_rejected.is_cancelled() =>
+            {
+                return self.selector_rejected.cancel();
+            }
+            (ObjectKind::Cidrs, _) => {
+                let lasting = matches!(Cause::of_watch(error), Cause::NotServed | Cause::Denied(_));
+                let _ = self.notices.send(Input::NoCidrs { lasting });
+            }
+            _ => {}
+        }
         self.update();
         let Some(failure) = self.health.failures().into_iter().find(|failure| failure.kind == kind) else {
             return;

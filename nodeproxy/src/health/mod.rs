@@ -5,9 +5,17 @@
 
 mod listen;
 mod ports;
+mod routes;
 mod server;
 mod state;
+mod thread;
 
 pub use ports::{HealthPorts, Wanted};
-pub use server::{BindError, Servers, bind};
+pub use server::BindError;
 pub use state::{Health, Shown};
+
+#[allow(deprecated, reason = "released paths")]
+pub use crate::compat::{Servers, bind};
+pub(crate) use routes::{IDENTITY, Routes};
+pub(crate) use server::Server;
+pub(crate) use thread::HealthThread;

@@ -18,7 +18,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use service_api::address::Family;
-use tokio::task::JoinHandle;
+use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{listen::single_stack, state::Health};
 use crate::endpoint::ServiceKey;
@@ -55,6 +55,8 @@ pub struct HealthPorts {
     health: Health,
     open: HashMap<ServiceKey, BTreeMap<SocketAddr, Listener>>,
     failed: BTreeMap<ServiceKey, Wanted>,
+    /// Where the servers run, if not on the caller's runtime.
+    runtime: Option<Handle>,
 }
 
 #[derive(Clone)]
@@ -67,7 +69,33 @@ struct Answer {
 impl HealthPorts {
     /// None yet.
     pub fn new(health: Health) -> Self {
-        Self { health, open: HashMap::new(), failed: BTreeMap::new() }
+        Self { health, open: HashMap::new(), failed: BTreeMap::new(), runtime: None }
+    }
+
+    pub(crate) fn on(self, runtime: Handle) -> Self {
+        Self { runtime: Some(runtime), ..self }
+    }
+
+    /// The Services that have an open port.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.open.keys()
+    }
+
+    /// The number of endpoints that a Service's port reports for a family.
+    pub(crate) fn reported(&self, service: &ServiceKey, family: Family) -> usize {
+        let mut listeners = self.open.get(service).into_iter().flatten();
+        let listener = listeners.find(|(address, _)| Family::of(address.ip()) == family);
+        listener.map_or(0, |(_, listener)| listener.count.load(Ordering::Relaxed))
+    }
+
+    /// Closes all ports, without waiting for their tasks.
+    pub(crate) fn close_all(&mut self) {
+        self.open.clear();
+        self.forget_failures();
+    }
+
+    pub(crate) fn forget_failures(&mut self) {
+        self.failed.clear();
     }
 
     /// How many answer.
@@ -136,6 +164,7 @@ impl HealthPorts {
     }
 
     fn listen(&self, service: &ServiceKey, address: SocketAddr, count: usize) -> io::Result<Listener> {
+        let _runtime = self.runtime.as_ref().map(Handle::enter);
         let socket = single_stack(address)?;
         let count = Arc::new(AtomicUsize::new(count));
         let answer =
@@ -171,6 +200,8 @@ async fn answered(State(answer): State<Answer>) -> Response {
     let healthy = answer.health.is_healthy(Instant::now());
     let status = if count > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let headers = [
+        // A connection that is kept alive would outlive the port, and miss the proxy that takes it over.
+        (header::CONNECTION.as_str(), "close".to_owned()),
         (header::CONTENT_TYPE.as_str(), "application/json".to_owned()),
         (header::X_CONTENT_TYPE_OPTIONS.as_str(), "nosniff".to_owned()),
         (WEIGHT, count.to_string()),

@@ -16,6 +16,9 @@ struct Inner {
     waiting: Option<Instant>,
     updated: Option<Timestamp>,
     eligible: bool,
+    /// Another proxy serves the node.
+    standby: bool,
+    started: bool,
 }
 
 /// The state, shared by who changes it and who shows it.
@@ -34,14 +37,20 @@ pub struct Shown {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_eligible: Option<bool>,
     /// Whether the answer is a yes.
-    #[serde(skip)]
     pub healthy: bool,
 }
 
 impl Health {
     /// Nothing is waiting; changes are late after this long.
     pub fn new(late: Duration) -> Self {
-        Self(Arc::new(Mutex::new(Inner { late, waiting: None, updated: None, eligible: true })))
+        Self(Arc::new(Mutex::new(Inner {
+            late,
+            waiting: None,
+            updated: None,
+            eligible: true,
+            standby: false,
+            started: false,
+        })))
     }
 
     /// Changes are waiting.
@@ -56,8 +65,24 @@ impl Health {
         inner.updated = Some(Timestamp::now());
     }
 
-    pub(super) fn has_synced(&self) -> bool {
+    /// Whether the proxy serves the node and has synced since it took over.
+    pub(crate) fn is_ready(&self) -> bool {
         self.0.lock().updated.is_some()
+    }
+
+    /// Starts or ends the wait for another proxy. A waiting proxy is live, but neither ready nor healthy.
+    pub(crate) fn set_standby(&self, standby: bool) {
+        let mut inner = self.0.lock();
+        (inner.standby, inner.waiting, inner.updated) = (standby, None, None);
+    }
+
+    /// The proxy serves the node, or could take over.
+    pub(crate) fn set_started(&self) {
+        self.0.lock().started = true;
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.0.lock().started
     }
 
     /// Whether the node should get traffic.
@@ -74,11 +99,11 @@ impl Health {
     /// The answer, with or without the node's part in it.
     pub fn show(&self, node_too: bool) -> Shown {
         let works = self.is_healthy(Instant::now());
-        let (updated, eligible) = {
+        let (updated, eligible, standby) = {
             let inner = self.0.lock();
-            (inner.updated, inner.eligible)
+            (inner.updated, inner.eligible, inner.standby)
         };
-        let healthy = works && (!node_too || eligible);
+        let healthy = works && (!node_too || (eligible && !standby));
         let now = Timestamp::now();
         let at = if healthy { Some(now) } else { updated };
         Shown {

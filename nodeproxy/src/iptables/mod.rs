@@ -2,6 +2,7 @@
 
 mod diff;
 mod effect;
+mod prefix;
 mod render;
 mod ruleset;
 mod syncer;
@@ -10,6 +11,7 @@ mod tool;
 pub use render::rules;
 pub use syncer::IptablesSyncer;
 
+pub(crate) use prefix::Prefix;
 pub(crate) use render::{Variant, render};
 pub(crate) use ruleset::{is_built_in, is_proxy_chain, parse, target};
 pub(crate) use tool::Tool;

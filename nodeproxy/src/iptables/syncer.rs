@@ -80,6 +80,8 @@ pub struct IptablesSyncer {
     variant: Variant,
     rejected: BTreeSet<ServiceKey>,
     pending: bool,
+    /// The families whose last sync failed.
+    failed: Vec<Family>,
     /// The next sync reads the kernel's rules first.
     reread: bool,
     retry_at: Option<Instant>,
@@ -109,6 +111,7 @@ impl IptablesSyncer {
             variant,
             rejected: BTreeSet::new(),
             pending: true,
+            failed: Vec::new(),
             reread: true,
             retry_at: None,
         })
@@ -135,6 +138,10 @@ impl IptablesSyncer {
         !self.pending
     }
 
+    pub(crate) fn failed(&self) -> &[Family] {
+        &self.failed
+    }
+
     pub(crate) const fn retry_at(&self) -> Option<Instant> {
         self.retry_at
     }
@@ -146,9 +153,11 @@ impl IptablesSyncer {
     /// Writes the chains that changed. A Service whose rule iptables rejects is left out and reported.
     pub async fn sync(&mut self, known: Known<'_>, now: Instant) -> Report {
         let mut report = Report::default();
+        self.failed.clear();
         for index in 0..self.families.len() {
             if let Err(error) = self.sync_family(index, known, &mut report).await {
                 report.stopped = Some(failure(error));
+                self.failed.push(self.families[index].family);
             }
         }
         let failed = report.stopped.is_some();
@@ -158,7 +167,8 @@ impl IptablesSyncer {
 
     async fn sync_family(&mut self, index: usize, known: Known<'_>, report: &mut Report) -> io::Result<()> {
         let tables = &mut self.families[index];
-        let (tool, mut reread) = (Tool::system(tables.family), self.reread);
+        let (tool, mut reread) =
+            (Tool::system(tables.family).for_proxy(known.cluster.proxy_name()), self.reread);
         let variant = Variant {
             forward_invalid: self.variant.forward_invalid || Switch::tcp_be_liberal().is_on(),
             routes_loopback: Switch::route_localnet().is_on(),

@@ -5,24 +5,37 @@ use std::{io, process::Stdio};
 use service_api::address::Family;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
+use super::Prefix;
+
 /// The pair of programs for one family, found on `PATH`.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tool(&'static str);
+pub(crate) struct Tool(&'static str, Option<Prefix>);
 
 impl Tool {
     /// The variant that the distribution selected.
     pub(crate) const fn system(family: Family) -> Self {
-        Self(match family {
-            Family::V4 => "iptables",
-            Family::V6 => "ip6tables",
-        })
+        Self(
+            match family {
+                Family::V4 => "iptables",
+                Family::V6 => "ip6tables",
+            },
+            None,
+        )
     }
 
     pub(crate) const fn legacy(family: Family) -> Self {
-        Self(match family {
-            Family::V4 => "iptables-legacy",
-            Family::V6 => "ip6tables-legacy",
-        })
+        Self(
+            match family {
+                Family::V4 => "iptables-legacy",
+                Family::V6 => "ip6tables-legacy",
+            },
+            None,
+        )
+    }
+
+    /// Sees only the chains of the proxy with this `--service-proxy-name`, under kube-proxy's names.
+    pub(crate) fn for_proxy(self, name: Option<&str>) -> Self {
+        Self(self.0, name.map(Prefix::of))
     }
 
     pub(crate) const fn name(self) -> &'static str {
@@ -61,6 +74,8 @@ impl Tool {
 
     async fn run(self, verb: &str, arguments: &[&str], input: &str) -> io::Result<String> {
         let program = format!("{}-{verb}", self.0);
+        let renamed = self.1.map(|prefix| prefix.apply(input));
+        let input = renamed.as_deref().unwrap_or(input);
         let mut child = Command::new(&program)
             .args(arguments)
             .stdin(Stdio::piped())
@@ -78,7 +93,11 @@ impl Tool {
         };
         let output = tokio::join!(write, child.wait_with_output()).1?;
         if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+            let text = String::from_utf8_lossy(&output.stdout);
+            return Ok(match self.1 {
+                Some(prefix) => prefix.remove(&text),
+                None => text.into_owned(),
+            });
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         let cause: Vec<&str> = stderr.split_whitespace().take(50).collect();

@@ -3,6 +3,7 @@
 //! Frozen rules keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no gap.
 
 mod netlink;
+mod node_ports;
 mod plan;
 
 use std::{fmt::Write as _, io};
@@ -12,14 +13,20 @@ use service_api::address::Family;
 use crate::{
     config::Backend,
     iptables::{self, Tool},
-    nft::{netlink::Netlink, run::Kernel as _},
+    nft::{
+        model::Op,
+        netlink::Netlink,
+        run::{Kernel as _, RunError},
+        shared::SharedSet,
+    },
     sync::Syncer,
 };
+pub(crate) use node_ports::warn_of_closed_addresses;
 use plan::{Inventory, Jump, Outcome};
 
 /// Removes all Service rules but those of the back end in use. `mark` is the masquerade mark.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u32) -> io::Result<()> {
-    let has_nftables = Netlink::open().and_then(|mut kernel| kernel.generation()).is_ok();
+    let has_nftables = has_nftables();
     let takeover = in_use.is_some();
     let mut results = Vec::new();
     for &family in families {
@@ -33,8 +40,7 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u3
             _ => None,
         };
         if has_nftables && in_use != Some(Backend::Nftables) {
-            let removed = Netlink::open().and_then(|kernel| Syncer::new(kernel, &[family]).clean_up());
-            results.push(removed.map_err(io::Error::other));
+            results.push(remove_table(family, None));
         }
         let log = |tool: Tool, outcome: Outcome| {
             let tool = tool.name();
@@ -75,11 +81,51 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u3
     results.into_iter().collect()
 }
 
+/// Like [`remove_rules`], for the proxy with this `--service-proxy-name`. The rules of other proxies stay.
+pub async fn remove_named_rules(families: &[Family], name: &str, in_use: Option<Backend>) -> io::Result<()> {
+    for &family in families {
+        if in_use != Some(Backend::Nftables) && has_nftables() {
+            remove_table(family, Some(name))?;
+        }
+        let tool = Tool::system(family).for_proxy(Some(name));
+        // Where the tools do not work, the iptables back end has written nothing.
+        if in_use != Some(Backend::Iptables) && tool.check().await.is_ok() {
+            remove_with(tool, false).await?;
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn remove_table(family: Family, proxy_name: Option<&str>) -> io::Result<()> {
+    let removed =
+        Netlink::open().and_then(|kernel| Syncer::new(kernel.for_proxy(proxy_name), &[family]).clean_up());
+    removed.map_err(io::Error::other)
+}
+
+/// Deletes the shared layout's sets from a table that kube-proxy has taken over. Returns false while a rule uses one.
+pub(crate) fn remove_shared_sets(family: Family) -> io::Result<bool> {
+    let mut kernel = Netlink::open().map_err(io::Error::other)?;
+    for set in SharedSet::all() {
+        match kernel.apply(&[Op::DeleteSet(set.name().into())], family) {
+            Err(RunError::Differs { source, .. }) if source.kind() == io::ErrorKind::ResourceBusy => {
+                return Ok(false);
+            }
+            Ok(_) | Err(RunError::Differs { .. }) => {}
+            Err(error) => return Err(io::Error::other(error)),
+        }
+    }
+    Ok(true)
+}
+
+fn has_nftables() -> bool {
+    Netlink::open().and_then(|mut kernel| kernel.generation()).is_ok()
+}
+
 fn proc_net(name: &str) -> String {
     std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
 }
 
-fn has_legacy_nat(family: Family) -> bool {
+pub(crate) fn has_legacy_nat(family: Family) -> bool {
     let names = if family == Family::V4 { "ip_tables_names" } else { "ip6_tables_names" };
     proc_net(names).lines().any(|table| table == "nat")
 }

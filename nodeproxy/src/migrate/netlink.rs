@@ -1,12 +1,17 @@
 //! Removes kube-proxy's chains from the tables of iptables-nft. They are nftables objects, so this needs no tools.
 
+use std::net::IpAddr;
+
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushChainAttrs, PushRuleAttrs},
     utils::{chop_header, find_attr},
 };
 use service_api::address::Family;
 
-use super::plan::{Inventory, Jump, Outcome};
+use super::{
+    node_ports::Destination,
+    plan::{Inventory, Jump, Outcome},
+};
 use crate::{
     iptables::is_proxy_chain,
     nft::wire::{Kind, Socket, SocketError, family_number, message, of_family},
@@ -29,6 +34,9 @@ const NFTA_IMMEDIATE_DATA: u16 = 2;
 const NFTA_DATA_VERDICT: u16 = 2;
 const NFTA_VERDICT_CODE: u16 = 1;
 const NFTA_VERDICT_CHAIN: u16 = 2;
+const NFTA_MATCH_NAME: u16 = 1;
+const NFTA_CMP_DATA: u16 = 3;
+const NFTA_DATA_VALUE: u16 = 1;
 const NF_DROP: &[u8] = &[0; 4];
 
 /// `nat` goes first: the load balancer firewall in `filter` must outlive it.
@@ -107,6 +115,42 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
         }
     }
     Ok(tables)
+}
+
+/// The destinations for which the `nat` table checks node ports.
+pub(super) fn node_port_destinations(family: Family) -> Result<Vec<Destination>, SocketError> {
+    let (mut request, mut found) = (Vec::new(), Vec::new());
+    message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, &of_family(family_number(family)), |body| {
+        select_rules(body, "nat", "KUBE-SERVICES", None);
+    });
+    Socket::netfilter()?.ask(&request, |_, body| {
+        if jump("", body).is_some_and(|jump| jump.target == "KUBE-NODEPORTS") {
+            found.extend(destination(body));
+        }
+    })?;
+    Ok(found)
+}
+
+fn destination(body: &[u8]) -> Option<Destination> {
+    let (expressions, mut position) = (find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?, 0);
+    let (mut compared, mut any_local) = (None, false);
+    while let Some((_, expression)) = chop_header(expressions, &mut position) {
+        let data = find_attr(expression, NFTA_EXPR_DATA)?;
+        match text(expression, NFTA_EXPR_NAME)? {
+            "cmp" => compared = find_attr(find_attr(data, NFTA_CMP_DATA)?, NFTA_DATA_VALUE),
+            "match" => any_local |= text(data, NFTA_MATCH_NAME) == Some("addrtype"),
+            _ => {}
+        }
+    }
+    if any_local {
+        // The only comparison in such a rule excludes loopback.
+        return Some(Destination::AnyLocal { loopback: compared.is_none() });
+    }
+    let bytes = compared?;
+    let ip = <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
+    ip.ok().map(Destination::Address)
 }
 
 fn jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {

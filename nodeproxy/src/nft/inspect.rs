@@ -35,7 +35,16 @@ pub struct Frontend {
 
 /// The frontends of `service` in the calling thread's network namespace. Empty if the kernel has no rules for it.
 pub fn service_endpoints(service: &ServiceKey, families: &[Family]) -> Result<Vec<Frontend>, RunError> {
-    let mut kernel = Netlink::open()?;
+    service_endpoints_of(None, service, families)
+}
+
+/// Like [`service_endpoints`], for the proxy with this `--service-proxy-name`.
+pub fn service_endpoints_of(
+    proxy_name: Option<&str>,
+    service: &ServiceKey,
+    families: &[Family],
+) -> Result<Vec<Frontend>, RunError> {
+    let mut kernel = Netlink::open()?.for_proxy(proxy_name);
     let mut frontends = Vec::new();
     let infix = format!("-{service}/");
     // Chains are named `KIND-HASH-namespace/name/...`.

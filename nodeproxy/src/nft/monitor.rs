@@ -54,11 +54,11 @@ impl Monitor {
     }
 
     /// Reads the queued notifications. Returns false if some were lost; call [`Self::resume`] then.
-    pub(super) fn drain(&mut self) -> bool {
+    pub(super) fn drain(&mut self, table: &str) -> bool {
         let complete = self.socket.drain(|head, body| {
             if head.r#type == Kind::NewGeneration.number() {
                 self.generation = generation_of(body);
-            } else if head.pid != self.own_port && is_our_table(body) {
+            } else if head.pid != self.own_port && is_our_table(body, table) {
                 for (family, pending) in &mut self.pending {
                     if body.first() == Some(&family_number(*family)) {
                         *pending = Interference::Certain;

@@ -16,7 +16,10 @@ use super::{
         message, of_family,
     },
 };
-use crate::{names::TABLE, sysctl::Switch};
+use crate::{
+    names::{self, Name},
+    sysctl::Switch,
+};
 
 /// `NLM_F_DUMP`.
 const DUMP: u16 = 0x300;
@@ -27,6 +30,7 @@ const ACK: u16 = 4;
 #[derive(Debug)]
 pub struct Netlink {
     socket: Socket,
+    table: Name,
     /// Absent without `CAP_NET_ADMIN`, in which case every request fails as well.
     monitor: Option<Monitor>,
     /// Names for the anonymous sets of each family's table.
@@ -46,7 +50,19 @@ impl Netlink {
             Err(SocketError::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => None,
             opened => Some(opened.map_err(request_error)?),
         };
-        Ok(Self { socket, monitor, names: HashMap::new(), route_localnet: Switch::route_localnet() })
+        Ok(Self {
+            socket,
+            table: names::table(None),
+            monitor,
+            names: HashMap::new(),
+            route_localnet: Switch::route_localnet(),
+        })
+    }
+
+    /// Uses the table of the proxy with this `--service-proxy-name`.
+    #[must_use]
+    pub(crate) fn for_proxy(self, name: Option<&str>) -> Self {
+        Self { table: names::table(name), ..self }
     }
 
     /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
@@ -63,7 +79,7 @@ impl Netlink {
     }
 
     fn drain_notifications(&mut self, after_own_commit: bool) {
-        if self.monitor.as_mut().is_none_or(Monitor::drain) {
+        if self.monitor.as_mut().is_none_or(|monitor| monitor.drain(&self.table)) {
             return;
         }
         let generation = self.generation().ok();
@@ -84,13 +100,13 @@ impl Netlink {
         let mut buffer = Vec::new();
         message(&mut buffer, kind.number(), flags, 0, &of_family(family_number(family)), |buffer| {
             // The table is attribute 1 of every kind of request.
-            PushTableAttrs::new(&mut *buffer).push_name_bytes(TABLE.as_bytes());
+            PushTableAttrs::new(&mut *buffer).push_name_bytes(self.table.as_bytes());
             if let Some(set) = set {
                 PushSetelemListAttrs::new(buffer).push_set_bytes(set.as_bytes());
             }
         });
         let result = self.socket.ask(&buffer, |_, body| {
-            if is_our_table(body) {
+            if is_our_table(body, &self.table) {
                 each(body);
             }
         });
@@ -123,7 +139,7 @@ impl Kernel for Netlink {
 
     fn commit(&mut self, Transaction(steps): Transaction<'_>, family: Family) -> Result<usize, RunError> {
         let names = self.names.entry(family).or_insert_with(|| OwnNames::beside(&std::iter::empty()));
-        let (buffer, step_of_message) = encode(steps, family, names);
+        let (buffer, step_of_message) = encode(steps, family, &self.table, names);
         let result = self.socket.transact(&buffer);
         self.drain_notifications(result.is_ok());
         result.map(|()| buffer.len()).map_err(|error| {

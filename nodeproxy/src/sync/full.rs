@@ -59,7 +59,7 @@ impl FamilySync {
             return Ok(Snapshot::default());
         }
         if self.last_full_sync.is_some() && actual.chains.values().all(|chain| chain.rules.is_empty()) {
-            tracing::warn!(%family, "nftables table kube-proxy was deleted or flushed by another process; restoring it");
+            tracing::debug!(%family, "the nftables table was deleted or flushed by another process; restoring it");
         }
         if actual.dormant {
             // This clears the flag. The kernel does not allow it in a transaction that changes base chains.

@@ -86,6 +86,10 @@ impl<K: Kernel> Syncer<K> {
         self.families.iter().all(FamilySync::is_settled)
     }
 
+    pub(crate) fn unsettled(&self) -> Vec<Family> {
+        self.families.iter().filter(|sync| !sync.is_settled()).map(|sync| sync.family).collect()
+    }
+
     /// Whether a table may be missing or damaged, so that the next step should not be delayed.
     pub fn needs_full_sync(&self) -> bool {
         self.families.iter().any(|sync| sync.needs_full_sync)

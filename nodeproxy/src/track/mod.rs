@@ -121,6 +121,10 @@ impl Cluster {
         self
     }
 
+    pub(crate) fn proxy_name(&self) -> Option<&str> {
+        self.proxy_name.as_deref()
+    }
+
     /// The node's name.
     pub fn node_name(&self) -> &str {
         &self.node_name

@@ -84,7 +84,7 @@ pub struct RuleArgs {
     /// Name prefix of pod interfaces, for InterfaceNamePrefix.
     #[arg(long, env = "SCM_POD_INTERFACE_NAME_PREFIX", value_name = "PREFIX")]
     pub pod_interface_name_prefix: Option<String>,
-    /// Addresses that serve node ports: `primary` or CIDRs; defaults to all in mode iptables, otherwise `primary`.
+    /// Addresses that serve node ports: CIDRs, `primary`, `localhost` and `all`; defaults to `all` in mode iptables, otherwise `primary`.
     #[arg(long, env = "SCM_NODEPORT_ADDRESSES", value_name = "CIDRS", value_delimiter = ',')]
     pub nodeport_addresses: Vec<String>,
     /// Masquerade all traffic to cluster IPs.
@@ -93,7 +93,7 @@ pub struct RuleArgs {
     /// The fwmark bit that marks packets for masquerading (default 14).
     #[arg(long, env = "SCM_MASQUERADE_BIT", value_name = "BIT", value_parser = clap::value_parser!(u8).range(0..=31))]
     pub masquerade_bit: Option<u8>,
-    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value.
+    /// Serve only Services whose label service.kubernetes.io/service-proxy-name has this value, beside the main proxy.
     #[arg(long, env = "SCM_SERVICE_PROXY_NAME", value_name = "NAME")]
     pub service_proxy_name: Option<String>,
 }

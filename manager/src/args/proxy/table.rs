@@ -25,6 +25,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
     ("Running", &[
         ("iptables-sync-period", "DURATION", ".syncPeriod", "Same as --sync-period"),
         ("iptables-min-sync-period", "DURATION", ".minSyncPeriod", "Same as --min-sync-period"),
+        ("probe-bind-address", "ADDRESS", "", "IP:PORT of /startupz, /readyz, /livez and /metrics, served also while another proxy has the node; off by default"),
         ("oom-score-adj", "NUMBER", "oomScoreAdj", "OOM score adjustment of the process, from -1000 to 1000 [default: -999]"),
     ]),
     ("Connection tracking", &[
@@ -45,7 +46,9 @@ const GROUPS: [(&str, &[Row]); 6] = [
     ("Accepted for compatibility with kube-proxy", &[
         ("boot-id-file", "FILES", "", NO_EFFECT),
         ("config-sync-period", "DURATION", "configSyncPeriod", NO_EFFECT),
-        ("feature-gates", "LIST", "featureGates", NO_EFFECT),
+        ("feature-gates", "LIST", "featureGates", "Only AllowServiceExternalIPs and KubeProxyNFTablesLocalhostNodePorts have an effect"),
+        ("healthz-port", "PORT", "", "Default port of --healthz-bind-address; 0 disables the server"),
+        ("metrics-port", "PORT", "", "Default port of --metrics-bind-address; 0 disables the server"),
         ("ipvs-exclude-cidrs", "LIST", "ipvs.excludeCIDRs", NO_EFFECT),
         ("ipvs-min-sync-period", "DURATION", "ipvs.minSyncPeriod", NO_EFFECT),
         ("ipvs-scheduler", "NAME", "ipvs.scheduler", NO_EFFECT),

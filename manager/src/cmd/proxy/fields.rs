@@ -28,6 +28,8 @@ const OTHER_FIELDS: [&str; 18] = [
     "winkernel.sourceVip",
 ];
 
+const GATES: &str = "featureGates";
+
 /// A flag or field with an unusable value.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid value {value:?} for {name}: expected {expected}")]
@@ -53,6 +55,7 @@ impl Given {
 #[derive(Debug)]
 pub(super) struct Fields {
     unread: BTreeMap<String, Given>,
+    ignored_gates: Vec<String>,
     /// What has been read, defaults included, as a KubeProxyConfiguration.
     pub(super) effective: Value,
 }
@@ -61,7 +64,7 @@ impl Fields {
     pub(super) fn new(document: Option<&Value>) -> Self {
         let effective =
             json!({"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"});
-        let mut fields = Self { unread: BTreeMap::new(), effective };
+        let mut fields = Self { unread: BTreeMap::new(), ignored_gates: Vec::new(), effective };
         for (name, value) in document.and_then(Value::as_object).into_iter().flatten() {
             // kind's configuration has metadata.
             if !matches!(name.as_str(), "apiVersion" | "kind" | "metadata") {
@@ -142,10 +145,40 @@ impl Fields {
         self.read(path, default, "a duration such as 30s", |text| Some(text.parse::<GoDuration>().ok()?.0))
     }
 
+    /// Reads the named feature gates, each with its default. The others stay unread.
+    pub(super) fn gates<const N: usize>(
+        &mut self,
+        gates: [(&str, bool); N],
+    ) -> Result<[bool; N], InvalidValue> {
+        let Some(given) = self.unread.remove(GATES) else { return Ok(gates.map(|(_, default)| default)) };
+        let parsed: Option<BTreeMap<String, bool>> = if given.flag.is_some() {
+            let pairs = items(&given.text).map(|item| item.split_once('='));
+            pairs
+                .map(|pair| {
+                    pair.and_then(|(name, value)| Some((name.trim().to_owned(), boolean(value.trim())?)))
+                })
+                .collect()
+        } else {
+            serde_json::from_str(&given.text).ok()
+        };
+        let Some(mut values) = parsed else {
+            return Err(InvalidValue {
+                name: given.name(GATES),
+                value: given.text,
+                expected: "true or false for each gate",
+            });
+        };
+        self.effective[GATES] = json!(values);
+        let found = gates.map(|(name, default)| values.remove(name).unwrap_or(default));
+        self.ignored_gates =
+            values.into_keys().map(|name| format!("{GATES}.{}", name.escape_debug())).collect();
+        Ok(found)
+    }
+
     /// Names what was not read: settings without effect, and unknown fields. Generated files spell out every field, so
     /// zero values are not named.
     pub(super) fn unread(&self) -> Result<(Vec<String>, Vec<String>), InvalidValue> {
-        let (mut ignored, mut unknown) = (Vec::new(), Vec::new());
+        let (mut ignored, mut unknown) = (self.ignored_gates.clone(), Vec::new());
         for (path, given) in &self.unread {
             if is_section(path) {
                 return Err(InvalidValue {

@@ -1,6 +1,7 @@
 //! `proxy`: runs the node proxy, or one of its one-off actions.
 
 mod fields;
+mod node_ports;
 mod resolve;
 #[cfg(test)]
 mod tests;
@@ -18,7 +19,7 @@ use prometheus_client::{
 use service_api::address::Family;
 use service_controllers::report::metrics::RequestMetrics;
 use service_nodeproxy::{
-    agent::{self, AgentError},
+    agent::{self, AgentError, Settings},
     config::Backend,
     config_file::{self, ConfigFileError},
     dump::{self, DumpError, OutputFormat},
@@ -106,6 +107,9 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
     if !resolved.ignored.is_empty() {
         tracing::warn!(settings = resolved.ignored.join(", "), "these settings have no effect");
     }
+    if let Some(warning) = resolved.warning {
+        tracing::warn!("{warning}");
+    }
     match &resolved.action {
         Action::Run => tokio::select! {
             result = Box::pin(serve(resolved)) => result?,
@@ -117,18 +121,15 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
             .map_err(io::Error::other)
             .and_then(|yaml| fs::write(file, yaml))
             .map_err(|source| ProxyError::File { file: file.clone(), source })?,
-        Action::ShowEndpoints(service) => print(&endpoints(service, &resolved.settings.families)?)?,
+        Action::ShowEndpoints(service) => print(&endpoints(service, &resolved.settings)?)?,
         Action::Cleanup => {
             check(&resolved).await?;
             let settings = &resolved.settings;
-            if settings.proxy_name.is_some() && resolved.options.backend == Backend::Nftables {
-                // A named proxy runs alongside kube-proxy, whose iptables rules must stay.
-                agent::clean_up(&settings.families).map_err(ProxyError::from)?;
-            } else {
-                migrate::remove_rules(&settings.families, None, settings.rules.mark)
-                    .await
-                    .map_err(ProxyError::Cleanup)?;
+            match &settings.proxy_name {
+                Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
+                None => migrate::remove_rules(&settings.families, None, settings.rules.mark).await,
             }
+            .map_err(ProxyError::Cleanup)?;
         }
         Action::InitOnly => resolved.options.sysctls.apply().map_err(ProxyError::from)?,
     }
@@ -226,8 +227,9 @@ async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, Command
         .map_err(ProxyError::from)?)
 }
 
-fn endpoints(service: &ServiceKey, families: &[Family]) -> Result<String, ProxyError> {
-    let frontends = inspect::service_endpoints(service, families)?;
+fn endpoints(service: &ServiceKey, settings: &Settings) -> Result<String, ProxyError> {
+    let frontends =
+        inspect::service_endpoints_of(settings.proxy_name.as_deref(), service, &settings.families)?;
     if frontends.is_empty() {
         return Err(ProxyError::NotProgrammed(service.clone()));
     }

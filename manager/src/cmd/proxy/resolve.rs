@@ -1,10 +1,6 @@
 //! From flags and kube-proxy's configuration to the proxy's settings. Pure.
 
-use std::{
-    net::{IpAddr, Ipv4Addr},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::ValueEnum as _;
 use ipnet::IpNet;
@@ -17,7 +13,10 @@ use service_nodeproxy::{
     sysctl::Sysctls,
 };
 
-use super::fields::{Fields, InvalidValue, items};
+use super::{
+    fields::{Fields, InvalidValue, items},
+    node_ports::NodePorts,
+};
 use crate::{
     args::{
         DetectLocalMode, LogFormat, LoggingArgs, ProxyArgs, ProxyFlag,
@@ -55,6 +54,7 @@ pub(super) struct Resolved {
     pub(super) oom_score_adj: i32,
     pub(super) ignored: Vec<String>,
     pub(super) unknown: Vec<String>,
+    pub(super) warning: Option<&'static str>,
 }
 
 pub(super) fn resolve(
@@ -93,11 +93,12 @@ pub(super) fn resolve(
     for ProxyFlag { name, field, value } in of_section {
         fields.set(format!("{section}{field}"), name, value);
     }
-    let settings = settings(&mut fields, mode, section, families)?;
     options.sysctls = conntrack(&mut fields)?;
-    options.sysctls.route_localnet = mode == IPTABLES
-        && fields.boolean("iptables.localhostNodePorts", true)?
-        && covers_localhost(&settings.rules.node_port_addresses);
+    let (node_port_addresses, warning) = frontends(&mut fields, mode, &mut options)?;
+    let settings = settings(&mut fields, section, node_port_addresses, families)?;
+    options.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {
+        if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
+    })?;
     let node_ip: IpAddr = fields.read("bindAddress", "0.0.0.0", "an IP address", |text| text.parse().ok())?;
     options.node_ip = Some(node_ip).filter(|ip| !ip.is_unspecified() && !ip.is_loopback());
     let kubeconfig = fields.text("clientConnection.kubeconfig").map(PathBuf::from);
@@ -126,6 +127,7 @@ pub(super) fn resolve(
     let oom_score_adj = fields.read("oomScoreAdj", -999, "an integer from -1000 to 1000", |text| {
         text.parse().ok().filter(|score| (-1000..=1000).contains(score))
     })?;
+    options.configuration = Some(fields.effective.clone());
     let action = action(args, &mut fields)?;
     let (ignored, unknown) = fields.unread()?;
     Ok(Resolved {
@@ -139,6 +141,7 @@ pub(super) fn resolve(
         oom_score_adj,
         ignored,
         unknown,
+        warning,
     })
 }
 
@@ -217,30 +220,60 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     })
 }
 
-fn settings(
+/// Decides where Services are reachable. The warning is about loopback addresses that are listed in vain.
+fn frontends(
     fields: &mut Fields,
     mode: &str,
+    options: &mut Options,
+) -> Result<(NodePortAddresses, Option<&'static str>), InvalidValue> {
+    let [external_ips, localhost_gate] =
+        fields.gates([("AllowServiceExternalIPs", true), ("KubeProxyNFTablesLocalhostNodePorts", false)])?;
+    let default = if mode == IPTABLES { "all" } else { "primary" };
+    let ports = fields.read("nodePortAddresses", json!([]), "CIDRs, primary, localhost or all", |text| {
+        NodePorts::parse(if text.is_empty() { default } else { text })
+    })?;
+    let requested = mode == NFTABLES && ports.names_loopback();
+    let localhost = if mode == IPTABLES {
+        fields.boolean("iptables.localhostNodePorts", true)?
+    } else {
+        requested && localhost_gate
+    };
+    options.sysctls.route_localnet = localhost && ports.covers_localhost();
+    options.primary_node_ports = ports.with_primary;
+    options.ignore_external_ips = !external_ips;
+    let warning = if localhost_gate {
+        "node ports on loopback are served only for IPv4; use 127.0.0.1 instead of ::1"
+    } else {
+        "nodePortAddresses lists loopback, which mode nftables does not serve; to serve 127.0.0.1, add \
+         --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true"
+    };
+    Ok((ports.addresses, requested.then_some(warning)))
+}
+
+fn settings(
+    fields: &mut Fields,
     section: &str,
+    node_port_addresses: NodePortAddresses,
     families: Vec<Family>,
 ) -> Result<Settings, InvalidValue> {
-    let mut address = |path, ip: &str, port| {
+    let mut address = |path, ip: &str, port_flag, usual: u16| {
+        let port: u16 = fields.read(port_flag, usual, "a port", |text| text.parse().ok())?;
         let expected = "an IP address with an optional port";
         let address =
             fields.read(path, format!("{ip}:{port}"), expected, |text| listen_address(text, port).ok());
-        address.map(|address| (address != DISABLED).then_some(address))
+        address.map(|address| (address != DISABLED && port != 0).then_some(address))
     };
-    let health = address("healthzBindAddress", "0.0.0.0", HEALTH_PORT)?;
-    let metrics = address("metricsBindAddress", "127.0.0.1", METRICS_PORT)?;
-    let node_port_addresses =
-        fields.read("nodePortAddresses", json!([]), "CIDRs or \"primary\"", |text| match text {
-            "" if mode == IPTABLES => Some(NodePortAddresses::All),
-            "" | "primary" => Some(NodePortAddresses::Primary),
-            _ => networks(text).filter(|nets| !nets.is_empty()).map(NodePortAddresses::In),
-        })?;
+    let health = address("healthzBindAddress", "0.0.0.0", "--healthz-port", HEALTH_PORT)?;
+    let metrics = address("metricsBindAddress", "127.0.0.1", "--metrics-port", METRICS_PORT)?;
+    // The name becomes part of a selector and of a table's name.
+    let proxy_name = fields.read("--service-proxy-name", "", "a label value", |text| {
+        let plain = text.len() < 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        plain.then(|| Some(text.to_owned()).filter(|name| !name.is_empty()))
+    })?;
     let sync_period = fields.duration(&format!("{section}.syncPeriod"), "30s")?;
     Ok(Settings {
         node_name: fields.text("hostnameOverride").unwrap_or_default().to_lowercase(),
-        proxy_name: fields.text("--service-proxy-name"),
+        proxy_name,
         families,
         rules: RuleSettings {
             masquerade_all: fields.boolean(&format!("{section}.masqueradeAll"), false)?,
@@ -265,17 +298,6 @@ fn settings(
 
 fn networks(text: &str) -> Option<Vec<IpNet>> {
     items(text).map(|item| item.parse().ok().as_ref().map(IpNet::trunc)).collect()
-}
-
-fn covers_localhost(addresses: &NodePortAddresses) -> bool {
-    match addresses {
-        NodePortAddresses::Primary => false,
-        NodePortAddresses::All => true,
-        NodePortAddresses::In(nets) => {
-            nets.iter().all(|net| net.addr().is_ipv6())
-                || nets.iter().any(|net| net.contains(&IpAddr::V4(Ipv4Addr::LOCALHOST)))
-        }
-    }
 }
 
 fn local_traffic(fields: &mut Fields) -> Result<LocalTraffic, InvalidValue> {

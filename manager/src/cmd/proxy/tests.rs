@@ -108,6 +108,36 @@ fn loopback_is_not_routed_without_need(#[case] flags: &str) {
     assert!(!resolved(flags, "").unwrap().options.sysctls.route_localnet);
 }
 
+#[rstest]
+#[case("--proxy-mode=iptables --nodeport-addresses=primary,localhost", true, false)]
+#[case("--proxy-mode=iptables --nodeport-addresses=primary,fd00::/8", false, false)]
+#[case("--nodeport-addresses=primary,localhost", false, true)]
+#[case("--nodeport-addresses=127.0.0.0/8", false, true)]
+#[case(
+    "--nodeport-addresses=all,localhost --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true",
+    true,
+    true
+)]
+#[case("--nodeport-addresses=all --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true", false, false)]
+fn loopback_is_served_or_reported(#[case] flags: &str, #[case] served: bool, #[case] warns: bool) {
+    let found = resolved(flags, "").unwrap();
+    assert_eq!((found.options.sysctls.route_localnet, found.warning.is_some()), (served, warns));
+}
+
+#[rstest]
+#[case("--feature-gates=AllowServiceExternalIPs=false", "")]
+#[case("", "featureGates: {AllowServiceExternalIPs: false}")]
+fn a_gate_turns_external_ips_off(#[case] flags: &str, #[case] file: &str) {
+    let found = resolved(flags, file).unwrap();
+    assert!(found.options.ignore_external_ips && found.ignored.is_empty(), "{found:?}");
+}
+
+#[test]
+fn the_deprecated_port_flags_apply() {
+    let settings = resolved("--healthz-port=1234 --metrics-port=0", "").unwrap().settings;
+    assert_eq!((settings.health, settings.metrics), ("0.0.0.0:1234".parse().ok(), None));
+}
+
 #[test]
 fn empty_values_and_addresses_without_ports_are_accepted() {
     let settings =
@@ -123,7 +153,7 @@ fn settings_without_effect_are_named() {
     let file =
         "clusterCidr: 10.0.0.0/8\nconntrack: {max: 0}\nfeatureGates: {A: false}\nipvs: {strictARP: false}";
     let found = resolved("--profiling --profiling=false --vmodule=proxier*=4", file).unwrap();
-    assert_eq!(found.ignored, ["--profiling", "featureGates", "--vmodule"]);
+    assert_eq!(found.ignored, ["featureGates.A", "--profiling", "--vmodule"]);
     assert_eq!(found.unknown, ["clusterCidr", "conntrack.max"]);
 }
 
@@ -136,6 +166,10 @@ fn settings_without_effect_are_named() {
 #[case("--detect-local-mode=BridgeInterface", "", "--pod-bridge-interface")]
 #[case("--conntrack-min=-1", "", "--conntrack-min")]
 #[case("--show-endpoints=", "", "NAMESPACE/NAME")]
+#[case("--nodeport-addresses=primary,secondary", "", "CIDRs, primary, localhost or all")]
+#[case("--feature-gates=AllowServiceExternalIPs", "", "--feature-gates")]
+#[case("--probe-bind-address=127.0.0.1", "", "IP:PORT")]
+#[case("--service-proxy-name=a{b", "", "a label value")]
 fn invalid_values_are_named(#[case] flags: &str, #[case] file: &str, #[case] part: &str) {
     let error = resolved(flags, file).unwrap_err().to_string();
     assert!(error.contains(part), "{error}");

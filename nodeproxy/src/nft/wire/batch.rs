@@ -130,6 +130,8 @@ pub(crate) struct OwnRef {
 pub(crate) struct Batch<'a> {
     /// The messages.
     pub buffer: Vec<u8>,
+    /// The table that the messages are about.
+    pub table: &'a [u8],
     family: u8,
     sequence: u32,
     /// Which step of the caller each message belongs to, by its sequence number; the first one opens the batch.
@@ -140,10 +142,11 @@ pub(crate) struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// A transaction about a family's tables.
-    pub(crate) fn begin(family: u8, names: &'a mut OwnNames) -> Self {
+    /// A transaction about one table.
+    pub(crate) fn begin(family: u8, table: &'a str, names: &'a mut OwnNames) -> Self {
         let mut batch = Self {
             buffer: Vec::with_capacity(4096),
+            table: table.as_bytes(),
             family,
             sequence: 0,
             steps: Vec::new(),

@@ -20,7 +20,7 @@ use super::{
     snapshot::{KernelRule, KernelSet, Snapshot},
 };
 use crate::{
-    names::{Name, TABLE},
+    names::Name,
     nft::{model::Container, shared::SharedSet},
 };
 
@@ -67,9 +67,9 @@ fn first_attribute(body: &[u8]) -> Option<&[u8]> {
     find_attr(body.get(NLM_HEADER..)?, 1)
 }
 
-/// Whether a message is about the proxy's table or an object in it.
-pub(crate) fn is_our_table(body: &[u8]) -> bool {
-    first_attribute(body).is_some_and(|name| name.strip_suffix(&[0]) == Some(TABLE.as_bytes()))
+/// Whether a message is about this table or an object in it.
+pub(crate) fn is_our_table(body: &[u8], table: &str) -> bool {
+    first_attribute(body).is_some_and(|name| name.strip_suffix(&[0]) == Some(table.as_bytes()))
 }
 
 /// The number in a generation message.

@@ -19,7 +19,7 @@ use super::elements::{Raw, raw_element};
 use super::expr::{LoweredRule, OwnKey, OwnSet, family_number, lower, lower_terms};
 use super::instructions::{push_expr, push_jump};
 use super::shared::{raw_entry, typeof_note};
-use crate::names::{TABLE, TABLE_COMMENT};
+use crate::names::TABLE_COMMENT;
 
 /// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
 const LIST_BYTES: usize = 60 << 10;
@@ -69,8 +69,13 @@ const ACCEPT: u32 = 1;
 const RANGE_ENDS: u32 = 1;
 
 /// The messages of the steps, and for each message the number of its step.
-pub(crate) fn encode(steps: &[Step], family: Family, names: &mut OwnNames) -> (Vec<u8>, Vec<u32>) {
-    let mut batch = Batch::begin(family_number(family), names);
+pub(crate) fn encode(
+    steps: &[Step],
+    family: Family,
+    table: &str,
+    names: &mut OwnNames,
+) -> (Vec<u8>, Vec<u32>) {
+    let mut batch = Batch::begin(family_number(family), table, names);
     let mut done = 0;
     for run in
         steps.chunk_by(|a, b| element_target(a).is_some_and(|target| Some(target) == element_target(b)))
@@ -115,7 +120,7 @@ fn element_of(step: &Step) -> Option<Raw> {
 }
 
 fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
-    let table = TABLE.as_bytes();
+    let table = batch.table;
     match op {
         Op::AddTable => batch.add(Kind::NewTable, CREATE, |buffer| {
             PushTableAttrs::new(buffer)
@@ -193,10 +198,10 @@ pub(crate) fn fields_type(fields: &[Field], family: Family) -> (u32, u32) {
 
 fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
     let (kind, length) = fields_type(set.key(), family);
-    let id = batch.set_id();
+    let (id, table) = (batch.set_id(), batch.table);
     batch.add(Kind::NewSet, CREATE, |buffer| {
         let mut attrs = PushSetAttrs::new(buffer)
-            .push_table_bytes(TABLE.as_bytes())
+            .push_table_bytes(table)
             .push_name_bytes(set.name().as_bytes())
             .push_key_type(kind)
             .push_key_len(length)
@@ -216,10 +221,10 @@ fn add_shared_set(batch: &mut Batch<'_>, set: SharedSet, family: Family) {
 
 fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
     let (kind, length) = key_type(container.shape(), family);
-    let id = batch.set_id();
+    let (id, table) = (batch.set_id(), batch.table);
     batch.add(Kind::NewSet, CREATE, |buffer| {
         let mut set = PushSetAttrs::new(buffer)
-            .push_table_bytes(TABLE.as_bytes())
+            .push_table_bytes(table)
             .push_name_bytes(container.name().as_bytes())
             .push_flags(if container.is_map() { set_flag::MAP } else { 0 })
             .push_key_type(kind)
@@ -235,10 +240,10 @@ fn add_container(batch: &mut Batch<'_>, container: Container, family: Family) {
 
 fn add_affinity(batch: &mut Batch<'_>, set: &AffinitySet, family: Family) {
     let (kind, length) = key_type(KeyShape::Address, family);
-    let id = batch.set_id();
+    let (id, table) = (batch.set_id(), batch.table);
     batch.add(Kind::NewSet, CREATE, |buffer| {
         PushSetAttrs::new(buffer)
-            .push_table_bytes(TABLE.as_bytes())
+            .push_table_bytes(table)
             .push_name_bytes(set.name.as_bytes())
             .push_flags(set_flag::TIMEOUT | set_flag::EVAL)
             .push_key_type(kind)
@@ -250,10 +255,10 @@ fn add_affinity(batch: &mut Batch<'_>, set: &AffinitySet, family: Family) {
 }
 
 fn add_chain(batch: &mut Batch<'_>, chain: &Chain) {
+    let table = batch.table;
     batch.add(Kind::NewChain, CREATE, |buffer| {
-        let mut attrs = PushChainAttrs::new(buffer)
-            .push_table_bytes(TABLE.as_bytes())
-            .push_name_bytes(chain.name.as_bytes());
+        let mut attrs =
+            PushChainAttrs::new(buffer).push_table_bytes(table).push_name_bytes(chain.name.as_bytes());
         if let Some(Base { kind, hook, priority }) = chain.base {
             attrs = attrs.nested_hook().push_num(hook as u32).push_priority(priority).end_nested();
             let kind = match kind {
@@ -270,12 +275,13 @@ fn add_chain(batch: &mut Batch<'_>, chain: &Chain) {
 
 fn add_rule(batch: &mut Batch<'_>, chain: &str, lowered: &LoweredRule, family: Family) {
     let own: Vec<OwnRef> = lowered.sets.iter().map(|set| add_own_set(batch, set, family)).collect();
-    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, chain, lowered, &own));
+    let table = batch.table;
+    batch.add(Kind::NewRule, CREATE | APPEND, |buffer| rule_body(buffer, table, chain, lowered, &own));
 }
 
-fn rule_body(buffer: &mut Vec<u8>, chain: &str, rule: &LoweredRule, own: &[OwnRef]) {
+fn rule_body(buffer: &mut Vec<u8>, table: &[u8], chain: &str, rule: &LoweredRule, own: &[OwnRef]) {
     let mut exprs = PushRuleAttrs::new(buffer)
-        .push_table_bytes(TABLE.as_bytes())
+        .push_table_bytes(table)
         .push_chain_bytes(chain.as_bytes())
         .nested_expressions();
     for expr in &rule.exprs {
@@ -293,13 +299,11 @@ fn rule_body(buffer: &mut Vec<u8>, chain: &str, rule: &LoweredRule, own: &[OwnRe
 }
 
 fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
-    let made = batch.own_set();
+    let (made, table) = (batch.own_set(), batch.table);
     let (address, length) = key_type(KeyShape::Address, family);
     let own = set_flag::ANONYMOUS | set_flag::CONSTANT;
     batch.add(Kind::NewSet, CREATE | EXCLUSIVE, |buffer| {
-        let attrs = PushSetAttrs::new(buffer)
-            .push_table_bytes(TABLE.as_bytes())
-            .push_name_bytes(made.name.as_bytes());
+        let attrs = PushSetAttrs::new(buffer).push_table_bytes(table).push_name_bytes(made.name.as_bytes());
         let index = |attrs: PushSetAttrs<_>| {
             attrs.push_flags(own | set_flag::MAP).push_key_type(datatype::INTEGER).push_key_len(4)
         };
@@ -336,16 +340,16 @@ enum In<'a> {
 /// Adds as many messages as the elements need.
 fn element_lists(batch: &mut Batch<'_>, kind: Kind, set: In<'_>, elements: impl Iterator<Item = Raw>) {
     let flags = if kind == Kind::NewElement { CREATE } else { 0 };
-    let mut elements = elements.peekable();
+    let (mut elements, table) = (elements.peekable(), batch.table);
     while elements.peek().is_some() {
-        batch.add(kind, flags, |buffer| element_list(buffer, set, &mut elements));
+        batch.add(kind, flags, |buffer| element_list(buffer, table, set, &mut elements));
     }
 }
 
 /// Takes elements until the list is full.
-fn element_list(buffer: &mut Vec<u8>, set: In<'_>, elements: &mut impl Iterator<Item = Raw>) {
+fn element_list(buffer: &mut Vec<u8>, table: &[u8], set: In<'_>, elements: &mut impl Iterator<Item = Raw>) {
     let full = buffer.len() + LIST_BYTES;
-    let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(TABLE.as_bytes());
+    let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(table);
     let attrs = match set {
         In::Named(name) => attrs.push_set_bytes(name.as_bytes()),
         In::Made(id) => attrs.push_set_id(id.to_be()),

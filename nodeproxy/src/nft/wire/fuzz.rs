@@ -54,13 +54,13 @@ fn corpus(family: Family) -> Vec<Step> {
 }
 
 fn encoded(family: Family) -> Vec<u8> {
-    encode(&corpus(family), family, &mut OwnNames::beside(&std::iter::empty())).0
+    encode(&corpus(family), family, crate::names::TABLE, &mut OwnNames::beside(&std::iter::empty())).0
 }
 
 fn decode(bytes: &[u8], family: Family) -> Snapshot {
     let mut snapshot = Snapshot::default();
     for (head, body) in Messages(bytes) {
-        let _ = (is_our_table(body), generation_of(body), error_of(body));
+        let _ = (is_our_table(body, crate::names::TABLE), generation_of(body), error_of(body));
         match head.r#type & 0xff {
             0 => snapshot.on_table(body),
             3 => snapshot.on_chain(body),

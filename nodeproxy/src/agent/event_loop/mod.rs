@@ -1,5 +1,7 @@
 //! The loop that takes watch events and timers, syncs the rules and does the work that follows a sync.
 
+mod roles;
+
 use std::{
     collections::{BTreeSet, HashMap},
     net::IpAddr,
@@ -11,21 +13,27 @@ use futures::{FutureExt as _, StreamExt as _};
 use jiff::Timestamp;
 use kube::Client;
 use service_api::address::Family;
-use tokio::time::{MissedTickBehavior, interval, sleep_until};
+use tokio::{
+    runtime::Handle,
+    time::{MissedTickBehavior, interval, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
     AgentError, Options, Settings,
     backend::Dataplane,
+    listeners::Listeners,
     local,
     report::Reporter,
+    stand_in::StandIn,
     watches::{self, Input, Synced, watches},
 };
 use crate::{
     addresses,
-    config::{NodePortAddresses, NodeView},
-    conntrack::{Cleaner, Fronts, UdpServices, fronts},
+    config::{NodePortAddresses, NodeView, RuleSettings},
+    conntrack::{Cleaner, Front, Fronts, UdpServices, fronts},
     endpoint::ServiceKey,
+    handover::{Handover, Role},
     health::{Health, HealthPorts, Wanted},
     metrics::Series,
     migrate,
@@ -42,6 +50,13 @@ pub(super) struct Agent {
     client: Client,
     settings: Settings,
     options: Options,
+    /// `settings.rules` as configured, before the options and the Node's addresses are applied.
+    configured: RuleSettings,
+    handover: Handover,
+    /// The role that the ports and the data plane are set up for.
+    role: Role,
+    listeners: Listeners,
+    stand_in: StandIn,
     cluster: Cluster,
     node: NodeView,
     dataplane: Dataplane,
@@ -60,10 +75,15 @@ pub(super) struct Agent {
     triggers: Vec<(Family, Timestamp)>,
     unserved: HashMap<ServiceKey, Vec<(Family, &'static str)>>,
     last_sync: Option<Instant>,
-    /// When the first sync succeeded.
+    /// When the first sync of a family succeeded, since the proxy took over.
     started: Option<Timestamp>,
-    /// No rules of a previous proxy are left to remove.
-    migrated: bool,
+    /// The families that the last sync left out of date.
+    lagging: Vec<Family>,
+    /// Their stale UDP flows, which are deleted when they catch up.
+    postponed: Fronts,
+    /// The families in which rules of a previous proxy may be left.
+    unmigrated: Vec<Family>,
+    sysctls_applied: bool,
 }
 
 impl Agent {
@@ -73,14 +93,21 @@ impl Agent {
         options: Options,
         health: Health,
         series: Series,
+        listeners: Listeners,
+        runtime: &Handle,
     ) -> Result<Self, AgentError> {
         let observer = series.clone();
         let observe = move |family, deleted, took| observer.conntrack_cleaned(family, deleted, took);
-        let dataplane = Dataplane::open(&settings.families, &options).await?;
+        let dataplane = Dataplane::open(&settings, &options).await?;
         Ok(Self {
             cluster: Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone()),
             node: NodeView::default(),
-            ports: HealthPorts::new(health.clone()),
+            configured: settings.rules.clone(),
+            handover: Handover::new(&settings, options.backend, runtime.clone()),
+            role: Role::Starting,
+            listeners,
+            stand_in: StandIn::default(),
+            ports: HealthPorts::new(health.clone()).on(runtime.clone()),
             reporter: Reporter::new(client.clone(), settings.node_name.clone(), series.metrics.clone()),
             cleaner: Cleaner::observed(&settings.families, observe).map_err(AgentError::Thread)?,
             udp: UdpServices::default(),
@@ -91,8 +118,10 @@ impl Agent {
             unserved: HashMap::new(),
             last_sync: None,
             started: None,
-            // A named proxy runs alongside kube-proxy.
-            migrated: settings.proxy_name.is_some(),
+            lagging: Vec::new(),
+            postponed: Fronts::new(),
+            unmigrated: settings.families.clone(),
+            sysctls_applied: false,
             client,
             settings,
             options,
@@ -102,7 +131,7 @@ impl Agent {
         })
     }
 
-    pub(super) async fn run(mut self, shutdown: &CancellationToken) {
+    pub(super) async fn run(&mut self, shutdown: &CancellationToken) -> Result<(), AgentError> {
         let mut inputs =
             pin!(watches(&self.client, &self.settings, self.series.metrics.watches_failing.clone()));
         let [mut resync, mut rebind] = [self.settings.sync_period, BIND_RETRY].map(|period| {
@@ -112,9 +141,11 @@ impl Agent {
         });
         self.see_node();
         loop {
-            if !self.dataplane.is_settled() {
+            let writes = self.role.writes_rules();
+            if writes && !self.dataplane.is_settled() {
                 self.health.queued(Instant::now());
             }
+            let retries = self.ports.failures() > 0 || self.stand_in.is_pending();
             let due = self.due();
             tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -122,28 +153,38 @@ impl Agent {
                     Some(input) => self.take(input),
                     None => break,
                 },
-                () = sleep_until(due.into()), if self.synced.complete() => {
+                () = sleep_until(due.into()), if writes && self.synced.complete() => {
                     let report = self.dataplane.overdue();
                     self.report(&report);
                 }
-                () = self.dataplane.notified() => {}
+                () = self.dataplane.notified(), if self.role != Role::Waiting => {}
+                finding = self.handover.wake() => if let Some(finding) = finding {
+                    self.handover.decide(finding).await;
+                },
                 _ = resync.tick() => self.resync().await,
-                _ = rebind.tick(), if self.ports.failures() > 0 => {
-                    for (key, wanted) in self.ports.again() {
-                        self.set_health_port(&key, Some(wanted)).await;
-                    }
-                }
+                _ = rebind.tick(), if retries => self.retry_health_ports().await,
             }
             for _ in 0..BATCH {
                 let Some(Some(input)) = inputs.next().now_or_never() else { break };
                 self.take(input);
             }
-            if self.synced.complete() && self.dataplane.has_work() && self.next_sync() <= Instant::now() {
+            self.handover.look(0);
+            self.follow_role().await?;
+            if !self.synced.complete() {
+                continue;
+            }
+            if self.role == Role::Waiting {
+                self.stand_by();
+            } else if self.role.writes_rules()
+                && self.dataplane.has_work()
+                && self.next_sync() <= Instant::now()
+            {
                 self.sync(shutdown).await;
+                self.follow_role().await?;
             }
         }
-        self.dataplane.finish().await;
-        tracing::info!("leaving the rules in place; use --cleanup to remove them");
+        self.leave().await;
+        Ok(())
     }
 
     /// The earliest time that the minimum sync period allows.
@@ -164,7 +205,7 @@ impl Agent {
         let touched = match input {
             Input::Service(seen) => {
                 self.synced.services |= watches::ends(&seen);
-                let touched = self.cluster.on_service(seen);
+                let touched = self.cluster.on_service(self.options.admit(seen));
                 self.series.services.add(touched.services.len());
                 touched
             }
@@ -190,13 +231,27 @@ impl Agent {
                 touched.everything |= self.see_node();
                 touched
             }
-            Input::Cidr(seen) => self.cluster.on_cidr(seen),
+            Input::Cidr(seen) => {
+                self.synced.cidrs |= watches::ends(&seen);
+                self.cluster.on_cidr(seen)
+            }
+            Input::NoCidrs { lasting } => {
+                self.synced.cidrs |= lasting || self.synced.services;
+                return;
+            }
         };
         self.touch(touched);
     }
 
     fn touch(&mut self, touched: Touched) {
         if touched.is_empty() {
+            return;
+        }
+        if !self.role.holds_health_ports() && !touched.services.is_empty() {
+            self.stand_in.close(&mut self.ports, self.settings.min_sync_period);
+        }
+        if self.role == Role::Waiting {
+            self.changed.extend(touched.services);
             return;
         }
         self.full |= touched.everything;
@@ -206,7 +261,7 @@ impl Agent {
         self.series.queued();
     }
 
-    /// Updates the planner's view of the node, and returns whether the addresses of its interfaces changed.
+    /// Updates the planner's view of the node, and returns whether a change of its interfaces affects the rules.
     fn see_node(&mut self) -> bool {
         let mut info = self.cluster.node().cloned().unwrap_or_default();
         info.addresses.splice(0..0, self.options.node_ip);
@@ -215,15 +270,13 @@ impl Agent {
         if self.synced.node {
             self.reporter.node(&self.cluster, primary_only && info.addresses.is_empty());
         }
+        self.settings.rules = self.options.rules(&self.configured, &info);
         self.node.info = info;
-        if primary_only {
-            return false;
-        }
         match addresses::of_interfaces() {
             Ok(mut found) => {
                 // Every pod's interface has a link-local address; those must not cause full syncs.
                 found.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
-                std::mem::replace(&mut self.node.interfaces, found) != self.node.interfaces
+                std::mem::replace(&mut self.node.interfaces, found) != self.node.interfaces && !primary_only
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot list interface addresses; node ports may be unreachable");
@@ -235,14 +288,27 @@ impl Agent {
     async fn sync(&mut self, shutdown: &CancellationToken) {
         let start = Instant::now();
         self.health.queued(start);
+        if self.last_sync.is_none() && self.settings.proxy_name.is_none() {
+            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+            migrate::warn_of_closed_addresses(
+                &self.settings.families,
+                known,
+                self.options.sysctls.route_localnet,
+            )
+            .await;
+        }
         let mut report = self.dataplane.overdue();
-        while self.dataplane.has_work() && !shutdown.is_cancelled() {
+        self.handover.look(0);
+        let mut stepped = false;
+        while self.dataplane.has_work() && self.handover.role().writes_rules() && !shutdown.is_cancelled() {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
             let step = self.dataplane.step(known).await;
+            stepped = true;
+            // Lets the task that waits for signals run.
+            tokio::task::yield_now().await;
+            self.handover.look(step.transactions);
             let failed = step.stopped.is_some();
             report.merge(step);
-            // Lets the health server respond between transactions.
-            tokio::task::yield_now().await;
             if failed {
                 break;
             }
@@ -250,48 +316,76 @@ impl Agent {
         self.last_sync = Some(Instant::now());
         self.full |= report.put_right > 0;
         self.report(&report);
-        if !self.dataplane.is_settled() {
+        if !stepped || !self.handover.role().writes_rules() {
             return;
         }
-        self.reporter.settled();
-        self.series.synced(start.elapsed(), self.full);
+        let lagging = self.dataplane.lagging();
+        let caught_up = self.lagging.iter().any(|family| !lagging.contains(family));
+        self.lagging = lagging;
+        if self.lagging.len() == self.settings.families.len() {
+            return;
+        }
+        self.full |= caught_up;
         let now = Timestamp::now();
-        for (family, trigger) in self.triggers.drain(..) {
+        for (family, trigger) in self.triggers.extract_if(.., |(family, _)| !self.lagging.contains(family)) {
             self.series.programmed(family, now.duration_since(trigger).as_secs_f64().max(0.0));
         }
-        if self.started.is_none() {
-            self.started = Some(now);
-            // Only now is the rule in place that makes route_localnet safe.
-            if let Err(error) = self.options.sysctls.apply() {
-                tracing::warn!(%error, "sysctls were not applied; set them on the node, or run --init-only in a privileged init container");
-            }
+        // Only a synced IPv4 table has the rule that makes route_localnet safe.
+        if !self.lagging.contains(&Family::V4)
+            && !std::mem::replace(&mut self.sysctls_applied, true)
+            && let Err(error) = self.options.sysctls.apply()
+        {
+            tracing::warn!(%error, "sysctls were not applied; set them on the node, or run --init-only in a privileged init container");
+        }
+        let (full, took) = (self.full, start.elapsed());
+        if self.started.is_none() || caught_up {
+            self.started.get_or_insert(now);
             // Another program's transaction can interrupt the read.
             for _ in 0..3 {
                 self.migrate().await;
             }
-            let services = self.cluster.services().count();
-            tracing::info!(services, transactions = report.transactions, "the rules are in the kernel");
         }
-        self.health.updated();
         self.after_sync().await;
+        if self.lagging.is_empty() {
+            self.reporter.settled();
+            self.series.synced(took, full);
+            let first = !self.health.is_ready();
+            self.health.updated();
+            if first {
+                self.health.set_started();
+                let services = self.cluster.services().count();
+                tracing::info!(services, transactions = report.transactions, "the rules are in the kernel");
+            }
+        }
     }
 
     fn report(&mut self, report: &Report) {
         self.reporter.synced(report, &self.dataplane.rejected(), &self.cluster, self.started.is_some());
     }
 
+    /// Removes the previous proxy's rules from the families that have ours, unless they may be those of a new kube-proxy.
     async fn migrate(&mut self) {
-        if self.migrated {
+        let families: Vec<Family> =
+            self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
+        self.handover.look(0);
+        if families.is_empty() || self.started.is_none() || self.handover.role() != Role::Serving {
             return;
         }
-        match migrate::remove_rules(
-            &self.settings.families,
-            Some(self.options.backend),
-            self.settings.rules.mark,
-        )
-        .await
-        {
-            Ok(()) => self.migrated = true,
+        let backend = Some(self.options.backend);
+        let result = match &self.settings.proxy_name {
+            None => migrate::remove_rules(&families, backend, self.settings.rules.mark).await,
+            Some(name) => {
+                let mut result = migrate::remove_named_rules(&families, name, backend).await;
+                // A named proxy of release 0.1 wrote the main table.
+                if self.handover.main_table_is_unused().await {
+                    result = result
+                        .and(families.iter().try_for_each(|family| migrate::remove_table(*family, None)));
+                }
+                result
+            }
+        };
+        match result {
+            Ok(()) => self.unmigrated.retain(|family| !families.contains(family)),
             Err(error) => tracing::warn!(%error, "failed to remove the previous proxy's rules; retrying"),
         }
     }
@@ -302,7 +396,7 @@ impl Agent {
         if full {
             self.changed.extend(self.cluster.services().map(|(key, _)| key.clone()));
         }
-        let mut stale = Fronts::new();
+        let mut stale = if full { std::mem::take(&mut self.postponed) } else { Fronts::new() };
         for key in std::mem::take(&mut self.changed) {
             let (service, slices) = (self.cluster.service(&key), self.cluster.slices(&key));
             let current = service.map(|service| fronts(service, slices)).unwrap_or_default();
@@ -318,9 +412,22 @@ impl Agent {
             if !unserved.is_empty() {
                 self.unserved.insert(key.clone(), unserved);
             }
-            let wanted = service.and_then(|service| local::health_port(service, slices));
+            let mut wanted = service.and_then(|service| local::health_port(service, slices));
+            for (family, count) in wanted.iter_mut().flat_map(|wanted| &mut wanted.endpoints) {
+                if self.lagging.contains(family) {
+                    *count = self.ports.reported(&key, *family);
+                }
+            }
+            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+            self.reporter.pod_ranges(known, &key, &self.settings.families);
             self.set_health_port(&key, wanted).await;
         }
+        self.postponed.extend(stale.extract_if(.., |front, _| {
+            self.lagging.contains(&match front {
+                Front::Address(ip, _) => Family::of(*ip),
+                Front::NodePort(family, _) => *family,
+            })
+        }));
         if !stale.is_empty() {
             let interfaces = addresses::of_interfaces().unwrap_or_default();
             self.cleaner.clean(stale, interfaces.iter().chain(&self.node.info.addresses).copied().collect());
@@ -328,6 +435,9 @@ impl Agent {
     }
 
     async fn set_health_port(&mut self, key: &ServiceKey, wanted: Option<Wanted>) {
+        if !self.role.holds_health_ports() {
+            return;
+        }
         let (node, rules) = (&self.node, &self.settings.rules);
         let reported = self.ports.has_failed(key);
         let result = self.ports.set(key, wanted, |family| node.node_port_ips(rules, family)).await;
@@ -341,9 +451,10 @@ impl Agent {
 
     /// The periodic check for changes that no watch reports.
     async fn resync(&mut self) {
-        if self.started.is_none() {
+        if self.started.is_none() || !self.role.writes_rules() {
             return;
         }
+        self.handover.look_closely().await;
         self.migrate().await;
         self.dataplane.resync();
         let everything = self.see_node();

@@ -1,0 +1,56 @@
+//! `nodePortAddresses`: any mixture of CIDRs and keywords. Pure.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use service_nodeproxy::config::NodePortAddresses;
+
+use super::fields::items;
+
+#[derive(Debug)]
+pub(super) struct NodePorts {
+    pub(super) addresses: NodePortAddresses,
+    /// `primary` was listed beside other entries.
+    pub(super) with_primary: bool,
+}
+
+impl NodePorts {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let only = |keyword| items(text).all(|item| item == keyword);
+        items(text).next()?;
+        if only("primary") || only("all") {
+            let addresses = if only("all") { NodePortAddresses::All } else { NodePortAddresses::Primary };
+            return Some(Self { addresses, with_primary: false });
+        }
+        let (mut nets, mut with_primary) = (Vec::new(), false);
+        for item in items(text) {
+            match item {
+                "primary" => with_primary = true,
+                "all" => nets.extend([IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())]),
+                "localhost" => nets.extend([
+                    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::LOCALHOST, 8).trunc()),
+                    IpNet::V6(Ipv6Addr::LOCALHOST.into()),
+                ]),
+                _ => nets.push(item.parse::<IpNet>().ok()?.trunc()),
+            }
+        }
+        Some(Self { addresses: NodePortAddresses::In(nets), with_primary })
+    }
+
+    /// Whether 127.0.0.1 is among the addresses. A family without an entry is unrestricted.
+    pub(super) fn covers_localhost(&self) -> bool {
+        match &self.addresses {
+            NodePortAddresses::Primary => false,
+            NodePortAddresses::All => true,
+            NodePortAddresses::In(nets) => {
+                (!self.with_primary && nets.iter().all(|net| net.addr().is_ipv6()))
+                    || nets.iter().any(|net| net.contains(&IpAddr::V4(Ipv4Addr::LOCALHOST)))
+            }
+        }
+    }
+
+    /// Whether an entry names loopback itself, in any family.
+    pub(super) fn names_loopback(&self) -> bool {
+        matches!(&self.addresses, NodePortAddresses::In(nets) if nets.iter().any(|net| net.addr().is_loopback()))
+    }
+}

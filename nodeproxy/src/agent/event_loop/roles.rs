@@ -1,0 +1,102 @@
+//! What the loop does when it takes the node over, waits for another proxy, or exits.
+
+use super::Agent;
+use crate::{
+    agent::{AgentError, backend::Dataplane, stand_in::StandIn},
+    conntrack::{Fronts, UdpServices},
+    handover::Role,
+    sync::Known,
+};
+
+impl Agent {
+    /// Sets the ports and the data plane up for the current role.
+    pub(super) async fn follow_role(&mut self) -> Result<(), AgentError> {
+        let role = self.handover.role();
+        let before = std::mem::replace(&mut self.role, role);
+        if role == before {
+            return Ok(());
+        }
+        if before.holds_health_ports() && !role.holds_health_ports() {
+            self.stand_in.close(&mut self.ports, self.settings.min_sync_period);
+            self.series.metrics.health_ports_failed.set(0);
+        }
+        self.listeners.follow(role)?;
+        if role == Role::Waiting || before == Role::Waiting {
+            self.health.set_standby(role == Role::Waiting);
+            self.series.waiting.set((role == Role::Waiting).into());
+            self.forget_rules().await?;
+        }
+        if role == Role::Serving && !before.holds_health_ports() {
+            self.stand_in = StandIn::default();
+            self.unmigrated.clone_from(&self.settings.families);
+            self.full = true;
+        }
+        if role == Role::Serving {
+            self.resync().await;
+            if self.full && self.started.is_some() && self.dataplane.is_settled() {
+                self.after_sync().await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns to the state before the first sync.
+    async fn forget_rules(&mut self) -> Result<(), AgentError> {
+        self.dataplane = Dataplane::open(&self.settings, &self.options).await?;
+        (self.started, self.last_sync, self.sysctls_applied) = (None, None, false);
+        (self.udp, self.postponed) = (UdpServices::default(), Fronts::new());
+        self.lagging.clear();
+        self.triggers.clear();
+        // This closes the ports of Services that are deleted before the next sync.
+        self.changed.extend(self.ports.services().chain(self.unserved.keys()).cloned());
+        self.series.metrics.refused.set(0);
+        self.see_node();
+        Ok(())
+    }
+
+    /// The work of a waiting proxy whose caches are synced. A wrong pod range is best reported before the takeover.
+    pub(super) fn stand_by(&mut self) {
+        self.health.set_started();
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        for key in std::mem::take(&mut self.changed) {
+            self.reporter.pod_ranges(known, &key, &self.settings.families);
+            self.series.unserved(&self.unserved.remove(&key).unwrap_or_default(), -1);
+        }
+        if self.handover.other_has_its_ports() {
+            self.listeners.start_spare();
+        }
+    }
+
+    pub(super) async fn retry_health_ports(&mut self) {
+        if self.role.holds_health_ports() {
+            for (key, wanted) in self.ports.again() {
+                self.set_health_port(&key, Some(wanted)).await;
+            }
+        } else if self.handover.other_has_synced() {
+            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+            self.stand_in.reopen(&mut self.ports, known).await;
+        }
+    }
+
+    /// Leaves the rules for a successor, or the node to kube-proxy.
+    pub(super) async fn leave(&mut self) {
+        if self.role == Role::Waiting && !self.ports.is_empty() {
+            tracing::warn!(
+                "kube-proxy has not bound all health check node ports, and does so only when a Service or its endpoints \
+                 change; restart kube-proxy to open them now"
+            );
+        }
+        self.handover.look(0);
+        self.handover.look_closely().await;
+        if self.handover.role() != Role::Serving {
+            // Stopping servers cannot fail.
+            let _ = self.listeners.follow(Role::Waiting);
+            self.ports.close_all();
+        }
+        self.handover.finish().await;
+        if self.handover.role().writes_rules() {
+            self.dataplane.finish().await;
+            tracing::info!("leaving the rules in place; use --cleanup to remove them");
+        }
+    }
+}

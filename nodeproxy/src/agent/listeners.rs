@@ -1,0 +1,73 @@
+//! The proxy's own servers, and which of them run in each role.
+
+use std::net::SocketAddr;
+
+use tokio::runtime::Handle;
+
+use super::Settings;
+use crate::{
+    handover::{HEALTH_PORT, METRICS_PORT, Role},
+    health::{BindError, Routes, Server},
+};
+
+pub(super) struct Listeners {
+    health: Server,
+    metrics: Server,
+    _probes: Server,
+    hard_fail: bool,
+    offered: bool,
+}
+
+impl Listeners {
+    /// Starts only the probe server, whose port no other proxy wants.
+    pub(super) fn new(
+        settings: &Settings,
+        probes: Option<SocketAddr>,
+        routes: Routes,
+        runtime: &Handle,
+    ) -> Result<Self, BindError> {
+        let server = |address, flag, router| Server::new(address, flag, router, runtime.clone());
+        let mut probes = server(probes, "probe-bind-address", routes.probes);
+        start(&mut probes, settings.bind_hard_fail)?;
+        Ok(Self {
+            health: server(settings.health, "healthz-bind-address", routes.health),
+            metrics: server(settings.metrics, "metrics-bind-address", routes.metrics),
+            _probes: probes,
+            hard_fail: settings.bind_hard_fail,
+            offered: false,
+        })
+    }
+
+    pub(super) fn follow(&mut self, role: Role) -> Result<(), BindError> {
+        // kube-proxy needs one free port to be found. Load balancers depend on the health port, so that is the last choice.
+        let health = role == Role::Serving || (role == Role::Listening && self.metrics.address.is_some());
+        for (server, wanted) in [(&mut self.health, health), (&mut self.metrics, role == Role::Serving)] {
+            if wanted {
+                start(server, self.hard_fail)?;
+            } else {
+                server.stop();
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets a waiting proxy respond on ports that were chosen for it and are free. It tries only once.
+    pub(super) fn start_spare(&mut self) {
+        if std::mem::replace(&mut self.offered, true) {
+            return;
+        }
+        for (server, usual) in [(&mut self.health, HEALTH_PORT), (&mut self.metrics, METRICS_PORT)] {
+            if server.address.is_some_and(|address| address.port() != usual) {
+                let _ = server.try_start();
+            }
+        }
+    }
+}
+
+fn start(server: &mut Server, hard_fail: bool) -> Result<(), BindError> {
+    if hard_fail {
+        return server.try_start();
+    }
+    server.start();
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Passes the health check node ports to a returning kube-proxy.
+//!
+//! kube-proxy tries to bind them only after a sync, and syncs only after a change. We close them whenever it is about to
+//! try, and keep serving those that it missed.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use super::local;
+use crate::{endpoint::ServiceKey, health::HealthPorts, sync::Known};
+
+/// How long kube-proxy may take to sync, in addition to the minimum sync period.
+const SYNC: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(super) struct StandIn {
+    /// The Services whose ports we closed, and kube-proxy may not have bound.
+    closed: BTreeSet<ServiceKey>,
+    reopen_at: Option<Instant>,
+}
+
+impl StandIn {
+    pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
+        self.closed.extend(ports.services().cloned());
+        ports.close_all();
+        if self.is_pending() {
+            self.reopen_at.get_or_insert_with(|| Instant::now() + SYNC + min_sync_period);
+        }
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        !self.closed.is_empty()
+    }
+
+    /// Once kube-proxy has had its time, serves the ports that are still free.
+    pub(super) async fn reopen(&mut self, ports: &mut HealthPorts, known: Known<'_>) {
+        if self.reopen_at.take_if(|at| *at <= Instant::now()).is_none() {
+            return;
+        }
+        for key in std::mem::take(&mut self.closed) {
+            let wanted = known
+                .cluster
+                .service(&key)
+                .and_then(|service| local::health_port(service, known.cluster.slices(&key)));
+            // A port that is taken is kube-proxy's.
+            let _ = ports.set(&key, wanted, |family| known.node.node_port_ips(known.settings, family)).await;
+        }
+        ports.forget_failures();
+    }
+}

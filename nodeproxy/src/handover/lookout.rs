@@ -1,0 +1,93 @@
+//! Watches the kernel for signs of a starting kube-proxy.
+
+use service_api::address::Family;
+
+use super::traces::{CANARY, Reader, Sign, Traces};
+use crate::{
+    config::Backend,
+    iptables::{self, Tool},
+    migrate,
+    nft::{
+        netlink::{Netlink, Notifications},
+        run::Kernel as _,
+    },
+};
+
+/// Sees nothing on a kernel without nftables.
+#[derive(Debug)]
+pub(super) struct Lookout {
+    backend: Backend,
+    reader: Option<Reader>,
+    /// Only for the iptables back end. The other one wakes the loop itself.
+    notifications: Option<(Netlink, Notifications)>,
+    generation: Option<u32>,
+    traces: Vec<(Family, Traces)>,
+}
+
+impl Lookout {
+    pub(super) fn new(families: &[Family], backend: Backend) -> Self {
+        let kernel = (backend == Backend::Iptables).then(Netlink::open).and_then(Result::ok);
+        Self {
+            backend,
+            reader: Reader::open().ok(),
+            notifications: kernel.and_then(|kernel| kernel.notifications().ok().map(|wake| (kernel, wake))),
+            generation: None,
+            traces: families.iter().map(|family| (*family, Traces::default())).collect(),
+        }
+    }
+
+    /// Completes when nftables may have changed. Cancel safe.
+    pub(super) async fn notified(&mut self) {
+        let Some((kernel, notifications)) = &mut self.notifications else {
+            return std::future::pending().await;
+        };
+        notifications.readable().await;
+        // This empties the socket.
+        kernel.interference(Family::V4);
+    }
+
+    /// The strongest sign since the last call, after which this proxy committed `own` transactions.
+    pub(super) fn look(&mut self, own: usize) -> Option<Sign> {
+        let reader = self.reader.as_mut()?;
+        let generation = reader.generation().ok()?;
+        let commits =
+            self.generation.replace(generation).map(|before| generation.wrapping_sub(before) as usize);
+        if commits == Some(0) {
+            return None;
+        }
+        let mut strongest = None;
+        for (family, known) in &mut self.traces {
+            let Ok(traces) = reader.read(*family) else { continue };
+            let before = std::mem::replace(known, traces);
+            // kube-proxy may have recreated the chain that we had just added.
+            let contested = self.backend == Backend::Nftables
+                && own > 0
+                && before.base_chain.is_none()
+                && traces.base_chain.is_some()
+                && commits > Some(own);
+            let sign = traces.sign(before, self.backend, own > 0);
+            strongest = strongest.max(sign).max(contested.then_some(Sign::Disturbed));
+        }
+        strongest
+    }
+
+    /// As of the last call of [`Self::look`].
+    pub(super) fn traces(&self, family: Family) -> Traces {
+        self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
+    }
+
+    /// Legacy iptables has no notifications, so the iptables back end lists it. Its syncs delete the canary.
+    pub(super) fn look_at_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
+        let family =
+            self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);
+        async move {
+            let family = family.filter(|family| migrate::has_legacy_nat(*family))?;
+            let tool = Tool::system(family);
+            if tool.uses_nftables().await.ok()? {
+                return None;
+            }
+            let saved = iptables::parse(&tool.save().await.ok()?);
+            saved.get("nat")?.contains_key(CANARY).then_some(Sign::Iptables)
+        }
+    }
+}

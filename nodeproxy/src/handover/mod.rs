@@ -1,0 +1,335 @@
+//! One writer a node: decides whether this proxy serves the node or waits for another.
+//!
+//! Our proxies exclude each other with a lock. kube-proxy takes none, so it is searched for at the start and whenever the
+//! kernel shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
+
+mod lookout;
+mod search;
+mod traces;
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use service_api::address::Family;
+use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout};
+
+use crate::{agent::Settings, config::Backend, migrate, names};
+use lookout::Lookout;
+pub(crate) use search::{HEALTH_PORT, METRICS_PORT};
+use search::{KubeProxy, Search};
+use traces::Sign;
+
+/// The pause between two searches.
+const POLL: Duration = Duration::from_millis(500);
+/// How long kube-proxy has to take a port that we gave up. It tries every five seconds.
+const GRACE: Duration = Duration::from_secs(8);
+/// How long an exit waits for kube-proxy to appear and to finish its first sync.
+const EXIT_LIMIT: Duration = Duration::from_secs(15);
+
+/// What the proxy does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The first search has not finished.
+    Starting,
+    Serving,
+    /// It serves, and leaves the metrics port free in case kube-proxy has started.
+    Listening,
+    /// It leaves all ports to kube-proxy, and keeps its rules up to date until kube-proxy has its own.
+    Yielding,
+    /// It leaves all ports and the rules to kube-proxy, which has yet to be found.
+    Paused,
+    /// Another proxy serves the node.
+    Waiting,
+}
+
+impl Role {
+    pub(crate) const fn writes_rules(self) -> bool {
+        matches!(self, Self::Serving | Self::Listening | Self::Yielding)
+    }
+
+    pub(crate) const fn holds_health_ports(self) -> bool {
+        matches!(self, Self::Serving | Self::Listening)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Handover {
+    role: Role,
+    /// When the role began, or the last sign was seen.
+    since: Instant,
+    proxy_name: Option<String>,
+    families: Vec<Family>,
+    backend: Backend,
+    /// An abstract socket belongs to the network namespace, and is released however the process ends.
+    lock: Option<UnixListener>,
+    lookout: Lookout,
+    search: Search,
+    runtime: Handle,
+    searching: Option<JoinHandle<Finding>>,
+    /// The result of the last search.
+    kube_proxy: Option<KubeProxy>,
+    /// The strongest sign that is not yet explained, or that led to the withdrawal.
+    sign: Option<Sign>,
+    has_served: bool,
+    /// The families in which rules of ours may still be beside kube-proxy's.
+    leftovers: Vec<Family>,
+}
+
+impl Handover {
+    /// Searches run on `runtime`, which syncs do not block.
+    pub(crate) fn new(settings: &Settings, backend: Backend, runtime: Handle) -> Self {
+        let mut handover = Self {
+            role: Role::Starting,
+            since: Instant::now(),
+            proxy_name: settings.proxy_name.clone(),
+            families: settings.families.clone(),
+            backend,
+            lock: None,
+            lookout: Lookout::new(&settings.families, backend),
+            search: Search::new(settings.health, settings.metrics),
+            runtime,
+            searching: None,
+            kube_proxy: None,
+            sign: None,
+            has_served: false,
+            leftovers: Vec::new(),
+        };
+        handover.search_after(Duration::ZERO);
+        handover
+    }
+
+    pub(crate) const fn role(&self) -> Role {
+        self.role
+    }
+
+    /// Whether the other proxy is known to have bound the ports that it wants, and we never competed for them.
+    pub(crate) fn other_has_its_ports(&self) -> bool {
+        let responds = self.kube_proxy.as_ref().is_some_and(|found| found.address.is_some());
+        !self.has_served && self.since.elapsed() > 4 * POLL && (responds || self.lock.is_none())
+    }
+
+    /// Whether kube-proxy has finished a sync, after which it binds the health check node ports.
+    pub(crate) fn other_has_synced(&self) -> bool {
+        !self.role.writes_rules() || self.families.iter().any(|family| self.has_iptables_rules(*family))
+    }
+
+    /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the transactions committed.
+    pub(crate) fn look(&mut self, own_transactions: usize) {
+        if self.proxy_name.is_none() {
+            let sign = self.lookout.look(own_transactions);
+            self.notice(sign);
+        }
+    }
+
+    /// The check that is too expensive for [`Self::look`].
+    pub(crate) async fn look_closely(&mut self) {
+        if self.proxy_name.is_none() && self.role == Role::Serving {
+            let sign = self.lookout.look_at_legacy_iptables().await;
+            self.notice(sign);
+        }
+    }
+
+    fn notice(&mut self, sign: Option<Sign>) {
+        if sign.is_none() || matches!(self.role, Role::Starting | Role::Waiting) {
+            return;
+        }
+        tracing::debug!(?sign, "kube-proxy may have started");
+        (self.sign, self.since) = (self.sign.max(sign), Instant::now());
+        self.role = match (self.sign, self.backend) {
+            (Some(Sign::Nftables), _) | (_, Backend::Iptables) => Role::Paused,
+            (Some(Sign::Disturbed), _) if self.kube_proxy.is_none() => Role::Listening,
+            _ => Role::Yielding,
+        };
+        self.search_after(Duration::ZERO);
+    }
+
+    /// Completes when there is something to check, with the result of a search if one has ended. Cancel safe.
+    pub(crate) async fn wake(&mut self) -> Option<Finding> {
+        let Some(searching) = &mut self.searching else {
+            self.lookout.notified().await;
+            return None;
+        };
+        let finding = tokio::select! {
+            finding = searching => finding.ok(),
+            () = self.lookout.notified() => return None,
+        };
+        self.searching = None;
+        if finding.is_none() {
+            self.search_after(POLL);
+        }
+        finding
+    }
+
+    /// Decides the role after a search.
+    pub(crate) async fn decide(&mut self, Finding { found, began }: Finding) {
+        self.look(0);
+        // One search that finds nothing may have hit a restart.
+        let absent = std::mem::replace(&mut self.kube_proxy, found).is_none() && self.kube_proxy.is_none();
+        let present = self.kube_proxy.is_some();
+        match self.role {
+            Role::Starting | Role::Waiting => {
+                let locked = self.take_lock();
+                if locked && absent {
+                    if self.role == Role::Waiting {
+                        tracing::info!("the other proxy has stopped; taking over");
+                    }
+                    self.serve();
+                } else if self.role == Role::Starting {
+                    self.wait();
+                }
+            }
+            _ if present && self.other_has_synced() => self.wait(),
+            Role::Listening if present => self.role = Role::Yielding,
+            _ if absent && began > self.since + GRACE => {
+                if self.sign > Some(Sign::Disturbed) {
+                    tracing::warn!(
+                        "another program wrote kube-proxy's rules, but no kube-proxy was found; replacing them. If a firewall \
+                         restored them, save its rules again. If kube-proxy runs, stop it, or give both proxies the same \
+                         --metrics-bind-address"
+                    );
+                }
+                self.serve();
+            }
+            _ => {}
+        }
+        if self.role == Role::Waiting && self.lock.is_some() {
+            self.remove_leftovers(false).await;
+        }
+        if self.role != Role::Serving {
+            self.search_after(POLL);
+        }
+    }
+
+    /// Completes a hand-over that is under way, so that an exit leaves no rule that overrides kube-proxy.
+    pub(crate) async fn finish(&mut self) {
+        let settle = async {
+            while !matches!(self.role, Role::Starting | Role::Serving | Role::Waiting) || self.has_leftovers()
+            {
+                if let Some(finding) = self.wake().await {
+                    self.decide(finding).await;
+                }
+            }
+        };
+        let _ = timeout(EXIT_LIMIT, settle).await;
+        if self.kube_proxy.is_some() && self.has_served {
+            if self.role != Role::Waiting {
+                self.wait();
+            }
+            self.remove_leftovers(true).await;
+        }
+    }
+
+    fn has_leftovers(&self) -> bool {
+        self.has_served && self.kube_proxy.is_some() && !self.leftovers.is_empty()
+    }
+
+    /// Whether no other of our proxies with the same name runs on the node.
+    fn take_lock(&mut self) -> bool {
+        if self.lock.is_some() {
+            return true;
+        }
+        let table = names::table(self.proxy_name.as_deref());
+        match UnixListener::bind(format!("\0service-controller-manager/{table}")) {
+            Ok(lock) => self.lock = Some(lock),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return false,
+            Err(error) => {
+                tracing::warn!(%error, "cannot take the node's lock; make sure that no second proxy runs");
+            }
+        }
+        true
+    }
+
+    fn serve(&mut self) {
+        (self.role, self.sign, self.has_served) = (Role::Serving, None, true);
+        self.leftovers.clear();
+    }
+
+    fn wait(&mut self) {
+        let other = match &self.kube_proxy {
+            Some(KubeProxy { address: Some(address), .. }) => format!("kube-proxy on {address}"),
+            Some(KubeProxy { pid: Some(pid), .. }) => format!("kube-proxy, process {pid}"),
+            _ => "service-controller-manager proxy".to_owned(),
+        };
+        tracing::warn!(other, "waiting: another proxy serves this node; stop it, and this proxy takes over");
+        (self.role, self.since) = (Role::Waiting, Instant::now());
+        // A predecessor that was killed may have left a table too.
+        self.leftovers.clone_from(&self.families);
+    }
+
+    fn search_after(&mut self, delay: Duration) {
+        if self.searching.is_some() {
+            return;
+        }
+        let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
+        let with_synced = self.role.writes_rules() || !self.leftovers.is_empty();
+        // A named proxy runs beside kube-proxy, and waits only for the lock.
+        let named = self.proxy_name.is_some();
+        self.searching = Some(self.runtime.spawn(async move {
+            tokio::time::sleep(delay).await;
+            Finding {
+                began: Instant::now(),
+                found: if named { None } else { search.run(previous, with_synced).await },
+            }
+        }));
+    }
+
+    /// Only metrics show the rules of legacy iptables and IPVS.
+    fn has_iptables_rules(&self, family: Family) -> bool {
+        self.lookout.traces(family).iptables_node_ports.is_some()
+            || self.kube_proxy.as_ref().is_some_and(|found| found.synced.contains(&family))
+    }
+
+    /// Removes our rules from each family in which kube-proxy has its own, or with `force` from all.
+    async fn remove_leftovers(&mut self, force: bool) {
+        let Some(found) = &self.kube_proxy else { return };
+        let theirs = found.backend.or(match self.sign {
+            Some(Sign::Nftables) => Some(Backend::Nftables),
+            Some(Sign::Iptables) => Some(Backend::Iptables),
+            _ => None,
+        });
+        // kube-proxy may serve only one family.
+        let force = force || (self.has_served && self.since.elapsed() > GRACE);
+        for family in std::mem::take(&mut self.leftovers) {
+            let traces = self.lookout.traces(family);
+            let complete = match theirs {
+                Some(Backend::Iptables) if traces.table.is_some() => self.has_iptables_rules(family),
+                Some(Backend::Nftables) if self.has_served => traces.base_chain.is_some(),
+                None if self.has_served => false,
+                _ => continue,
+            };
+            let result = match theirs {
+                _ if !complete && !force => Ok(false),
+                Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
+                Some(Backend::Nftables) if self.backend == Backend::Iptables => {
+                    migrate::remove_rules(&[family], theirs, 0).await.map(|()| true)
+                }
+                Some(Backend::Nftables) => migrate::remove_shared_sets(family).map(|done| done || force),
+                // The table may be kube-proxy's by now.
+                None => Ok(true),
+            };
+            match result {
+                Ok(true) => {}
+                Ok(false) => self.leftovers.push(family),
+                Err(error) => {
+                    tracing::warn!(%family, %error, "cannot remove this proxy's rules; restart kube-proxy");
+                }
+            }
+        }
+    }
+
+    /// Whether kube-proxy runs in a mode that has no use for the table `kube-proxy`.
+    pub(crate) fn main_table_is_unused(&self) -> impl Future<Output = bool> + use<> {
+        let search = self.search.clone();
+        async move { search.run(None, false).await.is_some_and(|found| found.backend == Some(Backend::Iptables)) }
+    }
+}
+
+/// The result of a search, for [`Handover::decide`].
+#[derive(Debug)]
+pub(crate) struct Finding {
+    found: Option<KubeProxy>,
+    /// A long sync can delay the decision.
+    began: Instant,
+}

@@ -1,0 +1,156 @@
+//! Finds a running kube-proxy.
+//!
+//! An idle kube-proxy writes nothing, and a pod does not see its process. It is recognized by its responses on its usual
+//! ports and on those of our own configuration, which is normally kube-proxy's. No other port is contacted.
+
+use std::{
+    fs, io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use futures::future::{join, join_all};
+use service_api::address::Family;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+
+use crate::{config::Backend, health::IDENTITY};
+
+pub(crate) const HEALTH_PORT: u16 = 10256;
+pub(crate) const METRICS_PORT: u16 = 10249;
+const PATIENCE: Duration = Duration::from_secs(3);
+const RESPONSE_LIMIT: u64 = 4 << 20;
+
+/// A running kube-proxy.
+#[derive(Debug, Clone, Default)]
+pub(super) struct KubeProxy {
+    /// Where it responded.
+    pub(super) address: Option<SocketAddr>,
+    pub(super) pid: Option<u32>,
+    /// Where its mode keeps the rules, if it says so. Mode `ipvs` counts as iptables.
+    pub(super) backend: Option<Backend>,
+    /// The families that it has synced, if they were requested.
+    pub(super) synced: Vec<Family>,
+}
+
+/// The addresses at which kube-proxy may listen.
+#[derive(Debug, Clone)]
+pub(super) struct Search {
+    health: Vec<SocketAddr>,
+    metrics: Vec<SocketAddr>,
+}
+
+impl Search {
+    pub(super) fn new(health: Option<SocketAddr>, metrics: Option<SocketAddr>) -> Self {
+        Self { health: candidates(health, HEALTH_PORT), metrics: candidates(metrics, METRICS_PORT) }
+    }
+
+    /// `previous` is the result of the last search. A kube-proxy that has become too slow to respond still runs.
+    pub(super) async fn run(&self, previous: Option<KubeProxy>, with_synced: bool) -> Option<KubeProxy> {
+        let (modes, checks) = join(ask(&self.metrics, "/proxyMode"), ask(&self.health, "/livez")).await;
+        let mut found = KubeProxy::default();
+        for (address, body) in &modes {
+            let backend = match body.as_deref() {
+                Ok("iptables" | "ipvs") => Backend::Iptables,
+                Ok("nftables") => Backend::Nftables,
+                _ => continue,
+            };
+            (found.address, found.backend) = (Some(*address), Some(backend));
+            if with_synced {
+                found.synced = synced(&get(*address, "/metrics").await.unwrap_or_default());
+            }
+            return Some(found);
+        }
+        let healthy =
+            checks.iter().find(|(_, body)| body.as_ref().is_ok_and(|body| body.contains("\"lastUpdated\"")));
+        found.address = healthy.map(|(address, _)| *address);
+        let known = previous.as_ref().and_then(|previous| previous.address);
+        let slow = modes.iter().chain(&checks).any(|(address, body)| {
+            Some(*address) == known
+                && body.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
+        });
+        if slow {
+            return previous;
+        }
+        if found.address.is_none() {
+            found.pid =
+                previous.and_then(|previous| previous.pid).filter(|pid| is_kube_proxy(*pid)).or_else(process);
+        }
+        (found.address.is_some() || found.pid.is_some()).then_some(found)
+    }
+}
+
+fn candidates(configured: Option<SocketAddr>, usual: u16) -> Vec<SocketAddr> {
+    let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
+    let specific = configured.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
+    let ports = configured.map(|address| address.port()).filter(|port| *port != 0).into_iter().chain([usual]);
+    let mut all: Vec<_> = ports
+        .flat_map(|port| loopback.into_iter().chain(specific).map(move |ip| SocketAddr::new(ip, port)))
+        .collect();
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+async fn ask(addresses: &[SocketAddr], path: &str) -> Vec<(SocketAddr, io::Result<String>)> {
+    let bodies = join_all(addresses.iter().map(|address| get(*address, path)).collect::<Vec<_>>()).await;
+    addresses.iter().copied().zip(bodies).collect()
+}
+
+/// The body of the response, or an empty string if one of our own proxies responds.
+async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
+    let exchange = async {
+        let mut stream = TcpStream::connect(address).await?;
+        // With HTTP/1.0 the body is not chunked, and ends with the connection.
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+        let mut response = String::new();
+        stream.take(RESPONSE_LIMIT).read_to_string(&mut response).await?;
+        let parts = response.split_once("\r\n\r\n").filter(|(head, _)| !head.contains(IDENTITY));
+        Ok(parts.map(|(_, body)| body.to_owned()).unwrap_or_default())
+    };
+    timeout(PATIENCE, exchange).await?
+}
+
+/// The families whose first sync is done, according to kube-proxy's metrics. Older versions have one series for both.
+fn synced(metrics: &str) -> Vec<Family> {
+    let series = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("kubeproxy_sync_proxy_rules_last_timestamp_seconds"));
+    let done: Vec<&str> = series.filter(|series| !series.ends_with(" 0")).collect();
+    let families = [(Family::V4, "IPv6"), (Family::V6, "IPv4")].into_iter();
+    families
+        .filter(|(_, other)| done.iter().any(|series| !series.contains(other)))
+        .map(|(family, _)| family)
+        .collect()
+}
+
+/// A kube-proxy among the visible processes, whatever its ports.
+fn process() -> Option<u32> {
+    let entries = fs::read_dir("/proc").ok()?.flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|pid| is_kube_proxy(*pid))
+}
+
+fn is_kube_proxy(pid: u32) -> bool {
+    let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let network = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
+    read("comm").trim_end() == "kube-proxy"
+        // This program may be installed under kube-proxy's name.
+        && !read("cmdline").split('\0').any(|word| word == "proxy")
+        && network(&pid.to_string()).is_some_and(|theirs| Some(theirs) == network("thread-self"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[rstest::rstest]
+    #[case(" 0", &[])]
+    #[case(" 1.7e+09", &[Family::V4, Family::V6])]
+    #[case("{ip_family=\"IPv6\"} 1.7e+09", &[Family::V6])]
+    fn metrics_show_the_first_sync(#[case] series: &str, #[case] families: &[Family]) {
+        assert_eq!(synced(&format!("kubeproxy_sync_proxy_rules_last_timestamp_seconds{series}\n")), families);
+    }
+}

@@ -1,0 +1,146 @@
+//! What a starting kube-proxy changes in nftables.
+//!
+//! It cannot bind its ports while we hold them, so these changes are the first sign of it. The kernel gives each new
+//! object a new handle, which shows whether a table or chain was recreated.
+
+use netlink_bindings::{
+    nftables::{Nfgenmsg, PushChainAttrs},
+    utils::find_attr,
+};
+use service_api::address::Family;
+
+use crate::{
+    config::Backend,
+    names::TABLE,
+    nft::wire::{Kind, Socket, SocketError, family_number, generation_of, message, of_family},
+};
+
+/// Mode `iptables` creates this chain when it starts. We never do.
+pub(super) const CANARY: &str = "KUBE-PROXY-CANARY";
+// From `linux/netlink.h` and `nf_tables.h`.
+const NLM_F_ACK: u16 = 4;
+const NFTA_CHAIN_HANDLE: u16 = 2;
+const NFTA_TABLE_HANDLE: u16 = 4;
+
+/// A change that kube-proxy makes when it starts, weakest first. A firewall that reloads can cause each of them too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sign {
+    /// Our table was deleted, as modes `iptables` and `ipvs` do, or written to while we created it.
+    Disturbed,
+    /// The canary of mode `iptables` appeared.
+    Iptables,
+    /// The base chains of our table were recreated, as the first sync of mode `nftables` does.
+    Nftables,
+}
+
+/// The handles of a few objects of one family.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Traces {
+    pub(super) table: Option<u64>,
+    pub(super) base_chain: Option<u64>,
+    canary: Option<u64>,
+    /// Only a complete sync creates this chain in the table `nat`.
+    pub(super) iptables_node_ports: Option<u64>,
+}
+
+impl Traces {
+    /// What the change since `before` suggests to a proxy with this back end. `wrote` is whether it synced in between.
+    pub(super) fn sign(self, before: Self, backend: Backend, wrote: bool) -> Option<Sign> {
+        let ours = backend == Backend::Nftables;
+        let deleted = before.table.is_some() && self.table != before.table;
+        let restored = ours && (deleted || (wrote && before.base_chain.is_none()));
+        if self.base_chain.is_some() && self.base_chain != before.base_chain && !restored {
+            Some(Sign::Nftables)
+        } else if self.canary.is_some() && self.canary != before.canary {
+            Some(Sign::Iptables)
+        } else {
+            (ours && deleted).then_some(Sign::Disturbed)
+        }
+    }
+}
+
+/// Reads traces, each with one small request.
+#[derive(Debug)]
+pub(super) struct Reader(Socket);
+
+impl Reader {
+    pub(super) fn open() -> Result<Self, SocketError> {
+        Socket::netfilter().map(Self)
+    }
+
+    /// A number that every transaction raises by one.
+    pub(super) fn generation(&mut self) -> Result<u32, SocketError> {
+        let (mut request, mut generation) = (Vec::new(), None);
+        message(&mut request, Kind::GetGeneration.number(), NLM_F_ACK, 0, &of_family(0), |_| {});
+        self.0.ask(&request, |_, body| generation = generation_of(body))?;
+        Ok(generation.unwrap_or(0))
+    }
+
+    pub(super) fn read(&mut self, family: Family) -> Result<Traces, SocketError> {
+        Ok(Traces {
+            base_chain: self.handle(family, TABLE, Some("nat-prerouting"))?,
+            table: self.handle(family, TABLE, None)?,
+            canary: self.handle(family, "nat", Some(CANARY))?,
+            iptables_node_ports: self.handle(family, "nat", Some("KUBE-NODEPORTS"))?,
+        })
+    }
+
+    fn handle(
+        &mut self,
+        family: Family,
+        table: &str,
+        chain: Option<&str>,
+    ) -> Result<Option<u64>, SocketError> {
+        let (kind, attribute) = if chain.is_some() {
+            (Kind::GetChain, NFTA_CHAIN_HANDLE)
+        } else {
+            (Kind::GetTable, NFTA_TABLE_HANDLE)
+        };
+        let (mut request, mut handle) = (Vec::new(), None);
+        message(&mut request, kind.number(), NLM_F_ACK, 0, &of_family(family_number(family)), |body| {
+            // The table is attribute 1 of both kinds of request.
+            let attrs = PushChainAttrs::new(body).push_table_bytes(table.as_bytes());
+            if let Some(chain) = chain {
+                drop(attrs.push_name_bytes(chain.as_bytes()));
+            }
+        });
+        let result = self.0.ask(&request, |_, body| {
+            let value = body.get(Nfgenmsg::len()..).and_then(|attrs| find_attr(attrs, attribute));
+            handle = value.and_then(|value| value.try_into().ok()).map(u64::from_be_bytes);
+        });
+        match result {
+            Err(SocketError::Refused { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                Ok(None)
+            }
+            result => result.map(|()| handle),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The handles of the table, the base chain and the canary; zero if absent.
+    fn traces(handles: [u64; 3]) -> Traces {
+        let [table, base_chain, canary] = handles.map(|handle| (handle > 0).then_some(handle));
+        Traces { table, base_chain, canary, iptables_node_ports: None }
+    }
+
+    #[rstest::rstest]
+    #[case::unchanged([1, 5, 3], [1, 5, 3], false, None)]
+    #[case::our_first_sync([0, 0, 3], [1, 5, 0], true, None)]
+    #[case::kube_proxy_is_first([0, 0, 0], [1, 5, 0], false, Some(Sign::Nftables))]
+    #[case::kube_proxy_follows([1, 5, 0], [1, 90, 0], true, Some(Sign::Nftables))]
+    #[case::flushed([1, 5, 0], [0, 0, 0], false, Some(Sign::Disturbed))]
+    #[case::reloaded_from_a_file([1, 5, 0], [2, 7, 0], false, Some(Sign::Disturbed))]
+    #[case::canary([1, 5, 0], [0, 0, 1], false, Some(Sign::Iptables))]
+    fn changes_are_told_apart(
+        #[case] before: [u64; 3],
+        #[case] after: [u64; 3],
+        #[case] wrote: bool,
+        #[case] sign: Option<Sign>,
+    ) {
+        assert_eq!(traces(after).sign(traces(before), Backend::Nftables, wrote), sign);
+    }
+}

@@ -1,0 +1,92 @@
+//! The paths of the health, metrics and probe servers.
+
+use std::sync::Arc;
+
+use axum::{
+    Json, Router,
+    extract::State,
+    http::{StatusCode, header},
+    middleware::map_response,
+    response::{IntoResponse, Response},
+    routing::{MethodRouter, get},
+};
+use parking_lot::Mutex;
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
+use serde_json::{Value, json};
+use service_client::metrics::{CONTENT_TYPE, exposition};
+
+use super::state::Health;
+use crate::config::Backend;
+
+/// The `Server` header, by which another of these proxies knows that the response is not kube-proxy's.
+pub(crate) const IDENTITY: &str = "service-controller-manager";
+
+#[derive(Debug)]
+pub(crate) struct Routes {
+    pub(crate) health: Router,
+    pub(crate) metrics: Router,
+    pub(crate) probes: Router,
+}
+
+impl Routes {
+    /// `configuration` is the effective `KubeProxyConfiguration`.
+    pub(crate) fn new(
+        health: Health,
+        registry: Arc<Mutex<Registry>>,
+        backend: Backend,
+        configuration: Option<&Value>,
+    ) -> Self {
+        let [healthz, livez] = [("healthz", true), ("livez", false)]
+            .map(|(name, with_node)| check(name, with_node, &mut registry.lock()));
+        let own = Router::new().route("/livez", livez).route("/readyz", get(ready));
+        let scrapes = Router::new().route("/metrics", get(scrape)).with_state(registry);
+        let probes = own.clone().route("/startupz", get(started)).with_state(health.clone());
+        let mut metrics =
+            scrapes.clone().route("/healthz", get("ok")).route("/proxyMode", get(backend.as_str()));
+        if let Some(configuration) = configuration {
+            metrics = metrics.route("/configz", get(Json(json!({"kubeproxy.config.k8s.io": configuration}))));
+        }
+        let [health, metrics, probes] =
+            [own.route("/healthz", healthz).with_state(health), metrics, probes.merge(scrapes)].map(
+                |router| {
+                    router.layer(map_response(async |response: Response| {
+                        ([(header::SERVER, IDENTITY)], response)
+                    }))
+                },
+            );
+        Self { health, metrics, probes }
+    }
+}
+
+fn check(name: &str, with_node: bool, registry: &mut Registry) -> MethodRouter<Health> {
+    let responses = Family::<[(&str, u16); 1], Counter>::default();
+    registry.register(format!("kubeproxy_proxy_{name}"), format!("Responses of /{name}"), responses.clone());
+    get(move |State(health): State<Health>| async move {
+        let shown = health.show(with_node);
+        let status = if shown.healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        responses.get_or_create(&[("code", status.as_u16())]).inc();
+        (status, [(header::X_CONTENT_TYPE_OPTIONS, "nosniff")], Json(shown))
+    })
+}
+
+async fn ready(State(health): State<Health>) -> (StatusCode, &'static str) {
+    verdict(health.is_ready(), "waiting for the first sync, or for another proxy to stop")
+}
+
+async fn started(State(health): State<Health>) -> (StatusCode, &'static str) {
+    verdict(health.has_started(), "waiting for the API server or the first sync")
+}
+
+const fn verdict(passes: bool, otherwise: &'static str) -> (StatusCode, &'static str) {
+    if passes { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, otherwise) }
+}
+
+async fn scrape(State(registry): State<Arc<Mutex<Registry>>>) -> Response {
+    match exposition(&registry.lock()) {
+        Ok(text) => ([(header::CONTENT_TYPE, CONTENT_TYPE)], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}

@@ -1,0 +1,35 @@
+//! The chain names of a proxy with `--service-proxy-name`. Pure.
+//!
+//! The back end works with kube-proxy's names, which are translated on the way to and from the tools.
+
+use crate::names;
+
+const MAIN: &str = "KUBE-";
+/// What the main proxy's chains are called when a named proxy reads them, so that it leaves them alone.
+const FOREIGN: &str = "OTHER-";
+
+/// What replaces `KUBE-`. It leaves room for the longest name within iptables' limit of 28 characters.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Prefix([char; 6]);
+
+impl Prefix {
+    pub(crate) fn of(proxy_name: &str) -> Self {
+        let hash = names::hash(proxy_name);
+        let mut letters = hash.chars();
+        Self(std::array::from_fn(|_| letters.next().unwrap_or('A')))
+    }
+
+    fn text(self) -> String {
+        format!("K{}-", String::from_iter(self.0))
+    }
+
+    /// Translates input for `iptables-restore`.
+    pub(crate) fn apply(self, script: &str) -> String {
+        script.replace(MAIN, &self.text())
+    }
+
+    /// Translates the output of `iptables-save`.
+    pub(super) fn remove(self, saved: &str) -> String {
+        saved.replace(MAIN, FOREIGN).replace(&self.text(), MAIN)
+    }
+}

@@ -1,0 +1,68 @@
+//! Warns when a takeover closes node ports on addresses where the iptables rules served them.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use service_api::address::Family;
+
+use super::{has_legacy_nat, netlink};
+use crate::{
+    addresses,
+    iptables::{self, Tool},
+    sync::Known,
+};
+
+/// What a jump to `KUBE-NODEPORTS` matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    AnyLocal { loopback: bool },
+    Address(IpAddr),
+}
+
+/// Call it before the first sync. `localhost` is whether this proxy serves node ports on 127.0.0.1.
+pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'_>, localhost: bool) {
+    let interfaces = addresses::of_interfaces().unwrap_or_default();
+    let mut lost = Vec::new();
+    for &family in families {
+        let mut before = netlink::node_port_destinations(family).unwrap_or_default();
+        if has_legacy_nat(family) {
+            let saved = iptables::parse(&Tool::legacy(family).save().await.unwrap_or_default());
+            let rules = saved.get("nat").and_then(|chains| chains.get("KUBE-SERVICES")).into_iter().flatten();
+            before.extend(rules.filter_map(|rule| destination(rule)));
+        }
+        let ours = known.node.node_port_ips(known.settings, family);
+        let kept = |ip: &IpAddr| {
+            if ip.is_loopback() { localhost } else { ours.as_ref().is_none_or(|ips| ips.contains(ip)) }
+        };
+        let local = interfaces.iter().filter(|ip| Family::of(**ip) == family);
+        lost.extend(
+            local.filter(|ip| before.iter().any(|to| to.covers(**ip)) && !kept(ip)).map(IpAddr::to_string),
+        );
+    }
+    if !lost.is_empty() {
+        tracing::warn!(
+            addresses = lost.join(", "),
+            "node ports will stop working on addresses where the previous iptables rules served them; to keep them, use \
+             kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses"
+        );
+    }
+}
+
+impl Destination {
+    fn covers(self, ip: IpAddr) -> bool {
+        match (self, ip) {
+            (Self::Address(address), _) => address == ip,
+            (Self::AnyLocal { loopback }, IpAddr::V4(ip)) => loopback || ip != Ipv4Addr::LOCALHOST,
+            (Self::AnyLocal { .. }, IpAddr::V6(ip)) => !ip.is_loopback() && !ip.is_unicast_link_local(),
+        }
+    }
+}
+
+fn destination(rule: &str) -> Option<Destination> {
+    if iptables::target(rule)? != "KUBE-NODEPORTS" {
+        return None;
+    }
+    if rule.contains("--dst-type LOCAL") {
+        return Some(Destination::AnyLocal { loopback: !rule.starts_with("! -d ") });
+    }
+    rule.strip_prefix("-d ")?.split('/').next()?.parse().ok().map(Destination::Address)
+}
