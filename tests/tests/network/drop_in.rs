@@ -1,157 +1,19 @@
-//! `proxy` in place of kube-proxy. The test's own network namespace is the node; a pod and a client are attached to it.
+//! `proxy` in place of kube-proxy.
 
 use std::{
-    fs::File,
-    io::{self, Read as _, Write as _},
-    net::{TcpListener, TcpStream, UdpSocket},
-    os::fd::AsFd as _,
+    net::{TcpListener, UdpSocket},
     sync::mpsc,
-    thread::{self, JoinHandle},
+    thread,
     time::Duration,
 };
 
 use rstest::rstest;
-use service_tests::{
-    eventually::eventually,
-    kubectl,
-    person::{Person, has},
-    process::Process,
-    require, series,
+use service_tests::{eventually::eventually, person::has, require, series};
+
+use crate::node::{
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, OBJECTS, connect, from_client, get, inside, sh, until,
+    until_logged, until_status,
 };
-use tokio::process::Command;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
-const NETWORK: &str = "
-    for peer in pod:10.244.1 client:192.0.2; do
-        name=${peer%:*} net=${peer#*:}
-        ip netns add $name; ip link add to-$name up type veth peer eth0 netns $name; ip addr add $net.1/24 dev to-$name
-        ip -n $name addr add $net.2/24 dev eth0; ip -n $name link set eth0 up; ip -n $name route add default via $net.1
-    done
-    ip addr add 192.0.2.9/24 dev to-client; ip route add default via 192.0.2.2; echo 1 >/proc/sys/net/ipv4/ip_forward";
-const OBJECTS: &str = "
-apiVersion: v1
-kind: Service
-metadata: {name: web}
-spec: {type: NodePort, clusterIP: 10.96.0.77, ports: [{name: t, port: 80, nodePort: 30077}, {name: u, port: 53, protocol: UDP}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: web, labels: {kubernetes.io/service-name: web}}
-addressType: IPv4
-ports: [{name: t, port: 8080}, {name: u, port: 8080, protocol: UDP}]
-endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
----
-apiVersion: v1
-kind: Node
-metadata: {name: n1}
-status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}
-";
-const CLUSTER_IP: &str = "10.96.0.77:80";
-const NODE_PORT: &str = "192.0.2.1:30077";
-const METRICS: &str = "127.0.0.1:10249/metrics";
-
-fn sh(script: &str) -> String {
-    let output = std::process::Command::new("sh").args(["-ec", script]).output().unwrap();
-    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
-/// The body, followed by the status.
-fn get(url: &str) -> String {
-    sh(&format!("curl -gs -m 10 --noproxy '*' -w '# %{{http_code}}' 'http://{url}' || true"))
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    eventually(what, async || holds().then_some(())).await;
-}
-
-async fn until_status(url: &str, status: &str) {
-    until(&format!("{status} from {url}"), || get(url).ends_with(status)).await;
-}
-
-fn inside<T: Send + 'static>(namespace: &str, run: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    let file = File::open(format!("/run/netns/{namespace}")).unwrap();
-    thread::spawn(move || {
-        rustix::thread::move_into_link_name_space(file.as_fd(), None).unwrap();
-        run()
-    })
-}
-
-/// The source address that the pod sees.
-fn connect(address: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(2))?;
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    let mut source = String::new();
-    stream.read_to_string(&mut source).map(|_| source)
-}
-
-fn from_client(address: &'static str) -> Option<String> {
-    inside("client", || connect(address).ok()).join().unwrap()
-}
-
-struct Node {
-    lab: Person,
-    dir: tempfile::TempDir,
-}
-
-impl Node {
-    async fn start() -> Self {
-        require::private_namespaces();
-        require::programs(&["nft", "iptables", "curl", "conntrack"]);
-        sh(NETWORK);
-        let listener = inside("pod", || TcpListener::bind("10.244.1.2:8080").unwrap()).join().unwrap();
-        thread::spawn(move || {
-            while let Ok((mut stream, peer)) = listener.accept() {
-                let _ = stream.write_all(peer.ip().to_string().as_bytes());
-            }
-        });
-        let lab = Person::start(BINARY, kubectl::programs().await.remove(0), &[]).await;
-        lab.ok_with("create -f -", OBJECTS).await;
-        let node = Self { lab, dir: tempfile::tempdir().unwrap() };
-        node.configure("", "");
-        node
-    }
-
-    /// `maxPerCore: 0` keeps both proxies away from the machine-wide limits.
-    fn configure(&self, fields: &str, conntrack: &str) {
-        let text = format!(
-            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nhostnameOverride: N1\n\
-             clientConnection: {{kubeconfig: {}}}\nconntrack: {{maxPerCore: 0, {conntrack}}}\n{fields}\n",
-            self.lab.kubectl.kubeconfig.display()
-        );
-        std::fs::write(self.dir.path().join("config"), text).unwrap();
-    }
-
-    /// Programs in the directory come first on `PATH`.
-    fn spawn(&self, program: &str, arguments: &str) -> Process {
-        let (dir, mut command) = (self.dir.path(), Command::new(program));
-        command.args(arguments.split_whitespace()).arg("--config").arg(dir.join("config"));
-        command.env("PATH", format!("{}:{}", dir.display(), require::variable("PATH")));
-        Process::start(command, &dir.join(format!("log-{}", dir.read_dir().unwrap().count()))).unwrap()
-    }
-
-    async fn ours(&self, flags: &str) -> Process {
-        let mut process = self.spawn(BINARY, &format!("proxy {flags}"));
-        until_logged(&mut process, "the rules are in the kernel").await;
-        process
-    }
-
-    async fn kube_proxy(&self) -> Process {
-        let mut process = self.spawn(&require::variable("KUBE_PROXY_BINARY"), "--v=2");
-        for family in ["IPv4", "IPv6"] {
-            until_logged(&mut process, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
-        }
-        process
-    }
-}
-
-async fn until_logged(process: &mut Process, text: &str) {
-    eventually(text, async || {
-        process.check_running().unwrap();
-        process.output().contains(text).then_some(())
-    })
-    .await;
-}
 
 #[rstest]
 #[case::kubeadm("mode: ''", "")]
@@ -169,7 +31,7 @@ async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
     #[case] conntrack: &str,
 ) {
     let node = Node::start().await;
-    node.configure(fields, conntrack);
+    node.configure(&format!("clusterCIDR: 10.244.0.0/16,fd00:244::/56\n{fields}"), conntrack);
     let sysctls = || {
         sh(
             "cd /proc/sys/net; grep . netfilter/nf_conntrack_tcp_* netfilter/nf_conntrack_udp_* ipv4/conf/all/route_localnet",
@@ -216,11 +78,8 @@ async fn a_configuration_has_the_effect_that_it_has_on_kube_proxy(
 async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[case] variant: &str) {
     let node = Node::start().await;
     node.configure(&format!("mode: {mode}"), "");
-    sh(&format!(
-        "for t in iptables ip6tables; do for s in '' -save -restore; do ln -s $(command -v xtables-{variant}-multi) {}/$t$s; done; done
-         iptables-{variant} -t nat -N KUBE-KUBELET-CANARY",
-        node.dir.path().display()
-    ));
+    node.use_iptables(variant);
+    sh(&format!("iptables-{variant} -t nat -N KUBE-KUBELET-CANARY"));
     let assert_no_iptables_rules = || {
         let saved = sh(&format!("iptables-{variant}-save; ip6tables-{variant}-save"));
         let left: Vec<_> =
@@ -345,7 +204,7 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
     };
     assert!(time("last") >= time("last_queued"));
 
-    node.configure("mode: nftables", "");
+    std::fs::write(&*node.configuration.borrow(), "mode: nftables").unwrap();
     let (status, output) = ours.ended().await.unwrap();
     assert!(status.code() == Some(1) && output.contains("has changed"), "{output}");
 }

@@ -4,6 +4,9 @@
 
 mod api_faults;
 mod drop_in;
+mod handover;
 mod networked;
+mod node;
 mod node_proxy;
+mod proxy_faults;
 mod traffic;

@@ -178,20 +178,11 @@ async fn rules_stay_while_the_api_server_is_away() {
     let _open = passage(&namespace, port);
     namespace.until(&table, &["10.244.1.2 . 8080"], &["10.244.2.2 . 8080"]).await;
 
-    // Another proxy, of a Node without an address, has other ideas of the same table: both say so.
-    let other = [
-        "--cluster-cidr",
-        "10.245.0.0/16",
-        "--sync-period",
-        "300ms",
-        "--healthz-bind-address",
-        "127.0.0.1:0",
-        "--metrics-bind-address",
-        "127.0.0.1:0",
-    ];
+    // A second proxy, of a Node without an address, reports that and leaves the table alone.
+    let other = ["--cluster-cidr", "10.245.0.0/16"];
     let mut other = proxy(&namespace, &kubeconfig, "bare", &other, &dir.path().join("other"));
     until_says(&mut other, "the Node has no address; node ports are unreachable until it has one").await;
-    until_says(&mut ours, "is kube-proxy still running?").await;
+    until_says(&mut other, crate::node::WAITING).await;
     other.terminate().await.unwrap();
 
     // At the end the rules stay, until they are removed.

@@ -1,0 +1,302 @@
+//! Every hand-over from, to or between our proxies. Each chain of hand-overs has its own node, and they run concurrently.
+
+use std::{io::Write as _, net::TcpListener, sync::mpsc, thread, time::Duration};
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::{process::Process, require};
+
+use crate::node::{
+    BINARY, Node, SERVING, WAITING, connect, exchange, get, inside, sh, until, until_logged, until_status,
+};
+
+const NETWORK: &str = "
+    sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.default.accept_dad=0
+    for peer in a,10.244.1.,fd00:244:0:1:: b,10.244.2.,fd00:244:0:2:: client,192.0.2.,2001:db8::; do
+        IFS=,; set -- $peer; unset IFS
+        ip netns add $1; ip netns exec $1 sysctl -qw net.ipv6.conf.default.accept_dad=0
+        ip link add to-$1 up type veth peer eth0 netns $1; ip -n $1 link set eth0 up
+        ip addr add ${2}1/24 dev to-$1; ip -n $1 addr add ${2}2/24 dev eth0; ip -n $1 route add default via ${2}1
+        ip addr add ${3}1/64 dev to-$1; ip -n $1 addr add ${3}2/64 dev eth0; ip -n $1 route add default via ${3}1
+    done
+    ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
+const PODS: [&str; 2] = ["a", "b"];
+/// The last part of each Service's cluster IPs and node port. The endpoints of `STEADY` never change.
+const STEADY: u16 = 11;
+const PLAIN: u16 = 12;
+const STICKY: u16 = 13;
+const LOCAL: u16 = 14;
+const HEALTH_CHECK: u16 = 15;
+
+struct Family {
+    name: &'static str,
+    services: &'static str,
+    pods: [&'static str; 2],
+    node: &'static str,
+    client: &'static str,
+}
+
+const FAMILIES: [Family; 2] = [
+    Family {
+        name: "IPv4",
+        services: "10.96.0.",
+        pods: ["10.244.1.2", "10.244.2.2"],
+        node: "192.0.2.1",
+        client: "192.0.2.2",
+    },
+    Family {
+        name: "IPv6",
+        services: "fd00:10:96::",
+        pods: ["fd00:244:0:1::2", "fd00:244:0:2::2"],
+        node: "2001:db8::1",
+        client: "2001:db8::2",
+    },
+];
+
+impl Family {
+    fn cluster_ip(&self, service: u16) -> String {
+        address(&format!("{}{service}", self.services), 80)
+    }
+
+    fn node_port(&self, service: u16) -> String {
+        address(self.node, 30_000 + service)
+    }
+
+    fn slice(&self, service: u16, pod: usize, node: &str) -> Value {
+        let name = format!("s{service}");
+        json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": self.name,
+            "metadata": {"name": format!("{name}-{}", self.name.to_lowercase()), "labels": {"kubernetes.io/service-name": name}},
+            "ports": [{"name": "", "port": 8080}], "endpoints": [{"addresses": [self.pods[pod]], "nodeName": node}]})
+    }
+}
+
+fn address(ip: &str, port: u16) -> String {
+    std::net::SocketAddr::new(ip.parse().unwrap(), port).to_string()
+}
+
+fn list(items: impl IntoIterator<Item = Value>) -> String {
+    json!({"apiVersion": "v1", "kind": "List", "items": items.into_iter().collect::<Vec<_>>()}).to_string()
+}
+
+fn objects(families: &[Family]) -> String {
+    let addresses: Vec<_> =
+        families.iter().map(|family| json!({"type": "InternalIP", "address": family.node})).collect();
+    // A label that kube-proxy uses makes it sync a family without Services again.
+    let labels = json!({"topology.kubernetes.io/zone": "z"});
+    let mut items = vec![
+        json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}, "status": {"addresses": addresses}}),
+    ];
+    for service in [STEADY, PLAIN, STICKY, LOCAL] {
+        let ips: Vec<_> = families.iter().map(|family| format!("{}{service}", family.services)).collect();
+        let mut spec = json!({"type": "NodePort", "clusterIP": ips[0], "clusterIPs": ips,
+            "ipFamilyPolicy": if families.len() == 1 { "SingleStack" } else { "RequireDualStack" },
+            "sessionAffinity": if service == STICKY { "ClientIP" } else { "None" },
+            "ports": [{"port": 80, "nodePort": 30_000 + service}]});
+        if service == LOCAL {
+            spec["type"] = json!("LoadBalancer");
+            spec["externalTrafficPolicy"] = json!("Local");
+            spec["healthCheckNodePort"] = json!(30_000 + HEALTH_CHECK);
+        }
+        items.push(json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": format!("s{service}")}, "spec": spec}));
+        items.extend(families.iter().map(|family| family.slice(service, 0, "n1")));
+    }
+    list(items)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Proxy {
+    KubeProxy(&'static str),
+    Ours(&'static str),
+}
+
+const OURS: [Proxy; 3] = [
+    Proxy::Ours("--rule-layout=kube-proxy"),
+    Proxy::Ours("--rule-layout=shared"),
+    Proxy::Ours("--backend=iptables"),
+];
+
+impl Proxy {
+    fn uses_iptables(self) -> bool {
+        matches!(self, Self::KubeProxy("iptables") | Self::Ours("--backend=iptables"))
+    }
+}
+
+struct Scene {
+    node: Node,
+    families: &'static [Family],
+    /// The pod that is the endpoint.
+    pod: usize,
+}
+
+impl Scene {
+    async fn start(families: &'static [Family]) -> Self {
+        let node = Node::with(NETWORK, &objects(families)).await;
+        for name in PODS {
+            let listener = inside(name, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
+            thread::spawn(move || {
+                while let Ok((mut stream, peer)) = listener.accept() {
+                    let _ = write!(stream, "{name} {}", peer.ip().to_canonical());
+                }
+            });
+        }
+        Self { node, families, pod: 0 }
+    }
+
+    /// Returns when the proxy has synced, or in the case of ours has logged `awaited`.
+    async fn launch(&self, proxy: Proxy, awaited: &str) -> Process {
+        let mode = if proxy.uses_iptables() { "iptables" } else { "nftables" };
+        self.node.configure(
+            &format!(
+                "clusterCIDR: 10.244.0.0/16,fd00:244::/56\nmode: {mode}\n{mode}: {{minSyncPeriod: 10ms}}"
+            ),
+            "",
+        );
+        match proxy {
+            Proxy::KubeProxy(_) => {
+                // Our proxy sees kube-proxy's process on the single-stack nodes, and only its ports on the others.
+                match self.families.len() {
+                    1 => self.node.kube_proxy_as(&require::variable("KUBE_PROXY_BINARY")).await,
+                    _ => self.node.kube_proxy().await,
+                }
+            }
+            Proxy::Ours(flag) => {
+                let mut process = self.node.spawn(BINARY, &format!("proxy {flag}"));
+                until_logged(&mut process, awaited).await;
+                process
+            }
+        }
+    }
+
+    async fn hand_over(&self, mut old: Process, from: Proxy, to: Proxy, overlap: bool) -> Process {
+        if !overlap {
+            old.terminate().await.unwrap();
+            return self.launch(to, SERVING).await;
+        }
+        let mut new = self.launch(to, WAITING).await;
+        if let Proxy::KubeProxy(_) = to {
+            until_logged(&mut old, WAITING).await;
+        }
+        self.check_health(200).await;
+        assert!(!new.output().contains(SERVING), "{}", new.output());
+        assert!(old.terminate().await.unwrap().success() || matches!(from, Proxy::KubeProxy(_)));
+        if let Proxy::Ours(_) = to {
+            until_logged(&mut new, SERVING).await;
+        }
+        new
+    }
+
+    /// Opens a connection to `STEADY` every 20 ms until the sender is dropped. The result is the number that failed.
+    fn traffic(&self) -> (mpsc::Sender<()>, thread::JoinHandle<usize>) {
+        let targets: Vec<_> = self
+            .families
+            .iter()
+            .flat_map(|family| [family.cluster_ip(STEADY), family.node_port(STEADY)])
+            .collect();
+        let (stop, stopped) = mpsc::channel();
+        let failures = inside("client", move || {
+            let mut attempts = Vec::new();
+            for target in targets.into_iter().cycle() {
+                attempts.push(thread::spawn(move || exchange(&target, "", 10).is_err()));
+                if stopped.recv_timeout(Duration::from_millis(20)) != Err(mpsc::RecvTimeoutError::Timeout) {
+                    break;
+                }
+            }
+            attempts.into_iter().filter_map(|attempt| attempt.join().unwrap().then_some(())).count()
+        });
+        (stop, failures)
+    }
+
+    async fn reaches(&self, from: &str, target: String, source: &str) {
+        let expected = format!("{} {source}", PODS[self.pod]);
+        until(&format!("{expected:?} from {target} to {from}"), || {
+            let target = target.clone();
+            inside(from, move || connect(&target))
+                .join()
+                .unwrap()
+                .is_ok_and(|answer| answer.starts_with(&expected))
+        })
+        .await;
+    }
+
+    async fn check_traffic(&self) {
+        for family in self.families {
+            for service in [PLAIN, STICKY] {
+                self.reaches("client", family.node_port(service), "").await;
+                self.reaches(PODS[1 - self.pod], family.cluster_ip(service), family.pods[1 - self.pod]).await;
+                self.reaches(PODS[self.pod], family.cluster_ip(service), "").await;
+            }
+            self.reaches("client", family.node_port(LOCAL), family.client).await;
+        }
+    }
+
+    async fn check_health(&self, status: u16) {
+        for family in self.families {
+            until_status(&family.node_port(HEALTH_CHECK), &status.to_string()).await;
+        }
+    }
+
+    /// Moves all endpoints to the other pod, and that of `LOCAL` by way of another node.
+    async fn change_endpoints(&mut self) {
+        self.pod = 1 - self.pod;
+        for (node, status) in [("n2", 503), ("n1", 200)] {
+            let slices = self.families.iter().flat_map(|family| {
+                [(PLAIN, "n1"), (STICKY, "n1"), (LOCAL, node)]
+                    .map(|(service, node)| family.slice(service, self.pod, node))
+            });
+            self.node.lab.ok_with("replace --validate=false -f -", &list(slices)).await;
+            self.check_health(status).await;
+        }
+    }
+}
+
+/// Seven of the 21 ordered pairs that include one of our proxies.
+async fn walk(families: &'static [Family], overlap: bool, index: usize) {
+    let (ours, other) = (OURS[index], OURS[(index + 1) % OURS.len()]);
+    let [iptables, nftables] = ["iptables", "nftables"].map(Proxy::KubeProxy);
+    let mut scene = Scene::start(families).await;
+    let (mut from, mut process) = (iptables, scene.launch(iptables, "").await);
+    scene.check_traffic().await;
+    for to in [ours, ours, nftables, ours, other, ours, iptables] {
+        println!("{from:?} to {to:?}, overlapping: {overlap}");
+        // kube-proxy deletes the rules of the other mode before it writes its own.
+        let seamless = matches!(to, Proxy::Ours(_)) || from.uses_iptables() == to.uses_iptables();
+        let traffic = seamless.then(|| scene.traffic());
+        process = scene.hand_over(process, from, to, overlap).await;
+        if let Some((stop, failures)) = traffic {
+            drop(stop);
+            // Any commit can miss a packet that is in flight. A gap loses more.
+            let failures = failures.join().unwrap();
+            assert!(failures <= 1, "{failures} connections failed from {from:?} to {to:?}");
+        }
+        let rules = sh("nft list ruleset");
+        assert_eq!(rules.contains("kube-proxy {"), !to.uses_iptables(), "from {from:?} to {to:?}:\n{rules}");
+        assert_eq!(rules.contains("KUBE-SVC-"), to.uses_iptables(), "from {from:?} to {to:?}:\n{rules}");
+        assert!(!(overlap && to == nftables && rules.contains("map endpoints")), "{rules}");
+        scene.check_traffic().await;
+        scene.change_endpoints().await;
+        scene.check_traffic().await;
+        for path in ["10256/healthz", "10256/livez", "10249/metrics"] {
+            until_status(&format!("127.0.0.1:{path}"), "200").await;
+        }
+        assert_eq!(get("127.0.0.1:10256/readyz").ends_with("200"), matches!(to, Proxy::Ours(_)));
+        let failed = process.output().contains("Sync failed") || process.output().contains("failed to sync");
+        assert!(!failed, "from {from:?} to {to:?}:\n{}", process.output());
+        from = to;
+    }
+}
+
+#[rstest]
+#[case::single_stack(&FAMILIES[..1])]
+#[case::dual_stack(&FAMILIES)]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+fn every_hand_over_keeps_traffic_and_health_ports(#[case] families: &'static [Family]) {
+    thread::scope(|scope| {
+        for (overlap, index) in
+            [false, true].into_iter().flat_map(|overlap| (0..OURS.len()).map(move |index| (overlap, index)))
+        {
+            let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let thread = thread::Builder::new().name(format!("{:?}, overlapping: {overlap}", OURS[index]));
+            thread.spawn_scoped(scope, move || runtime().block_on(walk(families, overlap, index))).unwrap();
+        }
+    });
+}

@@ -1,0 +1,190 @@
+//! A node for our proxy and kube-proxy: the test's own network namespace, with pods and a client attached to it.
+
+use std::{
+    cell::RefCell,
+    fs::File,
+    io::{self, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    os::fd::AsFd as _,
+    path::PathBuf,
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use service_tests::{eventually::eventually, kubectl, person::Person, process::Process, require};
+use tokio::process::Command;
+
+pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+pub(super) const NETWORK: &str = "
+    for peer in pod:10.244.1 client:192.0.2; do
+        name=${peer%:*} net=${peer#*:}
+        ip netns add $name; ip link add to-$name up type veth peer eth0 netns $name; ip addr add $net.1/24 dev to-$name
+        ip -n $name addr add $net.2/24 dev eth0; ip -n $name link set eth0 up; ip -n $name route add default via $net.1
+    done
+    ip addr add 192.0.2.9/24 dev to-client; ip route add default via 192.0.2.2; echo 1 >/proc/sys/net/ipv4/ip_forward";
+pub(super) const OBJECTS: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, clusterIP: 10.96.0.77, ports: [{name: t, port: 80, nodePort: 30077}, {name: u, port: 53, protocol: UDP}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: web, labels: {kubernetes.io/service-name: web}}
+addressType: IPv4
+ports: [{name: t, port: 8080}, {name: u, port: 8080, protocol: UDP}]
+endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
+---
+apiVersion: v1
+kind: Node
+metadata: {name: n1}
+status: {addresses: [{type: InternalIP, address: 192.0.2.1}]}
+";
+pub(super) const CLUSTER_IP: &str = "10.96.0.77:80";
+pub(super) const NODE_PORT: &str = "192.0.2.1:30077";
+pub(super) const METRICS: &str = "127.0.0.1:10249/metrics";
+pub(super) const SERVING: &str = "the rules are in the kernel";
+pub(super) const WAITING: &str = "waiting: another proxy serves this node";
+
+pub(super) fn sh(script: &str) -> String {
+    let output = std::process::Command::new("sh").args(["-ec", script]).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The body, followed by the status.
+pub(super) fn get(url: &str) -> String {
+    let (address, path) = url.split_once('/').unwrap_or((url, ""));
+    let response = exchange(address, &format!("GET /{path} HTTP/1.0\r\n\r\n"), 2).unwrap_or_default();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    format!("{body}# {}", head.split(' ').nth(1).unwrap_or("000"))
+}
+
+pub(super) async fn until(what: &str, holds: impl Fn() -> bool) {
+    eventually(what, async || holds().then_some(())).await;
+}
+
+pub(super) async fn until_status(url: &str, status: &str) {
+    until(&format!("{status} from {url}"), || get(url).ends_with(status)).await;
+}
+
+pub(super) fn inside<T: Send + 'static>(
+    namespace: &str,
+    run: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let file = File::open(format!("/run/netns/{namespace}")).unwrap();
+    thread::spawn(move || {
+        rustix::thread::move_into_link_name_space(file.as_fd(), None).unwrap();
+        run()
+    })
+}
+
+/// The source address that the pod sees.
+pub(super) fn connect(address: &str) -> io::Result<String> {
+    exchange(address, "", 2)
+}
+
+/// Sends a request and reads to the end. `seconds` limits the wait for the connection.
+pub(super) fn exchange(address: &str, request: &str, seconds: u64) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(seconds))?;
+    stream.write_all(request.as_bytes())?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    let mut source = String::new();
+    stream.read_to_string(&mut source).map(|_| source)
+}
+
+pub(super) fn from_client(address: &'static str) -> Option<String> {
+    inside("client", || connect(address).ok()).join().unwrap()
+}
+
+pub(super) struct Node {
+    pub(super) lab: Person,
+    pub(super) dir: tempfile::TempDir,
+    /// The file of the last call of [`Self::configure`].
+    pub(super) configuration: RefCell<PathBuf>,
+}
+
+impl Node {
+    /// A node with one pod, one client and the Service `web`.
+    pub(super) async fn start() -> Self {
+        let node = Self::with(NETWORK, OBJECTS).await;
+        let listener = inside("pod", || TcpListener::bind("10.244.1.2:8080").unwrap()).join().unwrap();
+        thread::spawn(move || {
+            while let Ok((mut stream, peer)) = listener.accept() {
+                let _ = stream.write_all(peer.ip().to_string().as_bytes());
+            }
+        });
+        node
+    }
+
+    /// Makes the calling thread's network namespace a node, with a script and an API server of its own.
+    pub(super) async fn with(network: &str, objects: &str) -> Self {
+        require::private_namespaces();
+        require::programs(&["nft", "iptables", "conntrack"]);
+        sh(network);
+        let lab = Person::start(BINARY, kubectl::programs().await.remove(0), &[]).await;
+        lab.ok_with("create -f -", objects).await;
+        let node = Self { lab, dir: tempfile::tempdir().unwrap(), configuration: RefCell::default() };
+        node.configure("", "");
+        node
+    }
+
+    /// `maxPerCore: 0` keeps both proxies away from the machine-wide limits.
+    pub(super) fn configure(&self, fields: &str, conntrack: &str) {
+        let text = format!(
+            "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nhostnameOverride: N1\n\
+             clientConnection: {{kubeconfig: {}}}\nconntrack: {{maxPerCore: 0, {conntrack}}}\n{fields}\n",
+            self.lab.kubectl.kubeconfig.display()
+        );
+        // A proxy that runs would exit if its file changed.
+        let (mut file, path) = tempfile::NamedTempFile::new_in(&self.dir).unwrap().keep().unwrap();
+        file.write_all(text.as_bytes()).unwrap();
+        self.configuration.replace(path);
+    }
+
+    /// Programs in the directory come first on `PATH`.
+    pub(super) fn spawn(&self, program: &str, arguments: &str) -> Process {
+        let (dir, mut command) = (self.dir.path(), Command::new(program));
+        command.args(arguments.split_whitespace()).arg("--config").arg(&*self.configuration.borrow());
+        command.env("PATH", format!("{}:{}", dir.display(), require::variable("PATH")));
+        Process::start(command, &dir.join(format!("log-{}", dir.read_dir().unwrap().count()))).unwrap()
+    }
+
+    /// Makes the tools on `PATH` those of iptables-nft or legacy iptables.
+    pub(super) fn use_iptables(&self, variant: &str) {
+        sh(&format!(
+            "for t in iptables ip6tables; do for s in '' -save -restore; do ln -s $(command -v xtables-{variant}-multi) {}/$t$s; done; done",
+            self.dir.path().display()
+        ));
+    }
+
+    pub(super) async fn ours(&self, flags: &str) -> Process {
+        let mut process = self.spawn(BINARY, &format!("proxy {flags}"));
+        until_logged(&mut process, SERVING).await;
+        process
+    }
+
+    pub(super) async fn kube_proxy(&self) -> Process {
+        // Under another name, its process is as invisible to our proxy as it is from a pod.
+        let link = self.dir.path().join("upstream");
+        let _ = std::os::unix::fs::symlink(require::variable("KUBE_PROXY_BINARY"), &link);
+        self.kube_proxy_as(link.to_str().unwrap()).await
+    }
+
+    pub(super) async fn kube_proxy_as(&self, program: &str) -> Process {
+        let mut process = self.spawn(program, "--v=2");
+        for family in ["IPv4", "IPv6"] {
+            until_logged(&mut process, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
+        }
+        process
+    }
+}
+
+pub(super) async fn until_logged(process: &mut Process, text: &str) {
+    let deadline = Instant::now() + Duration::from_mins(2);
+    while !process.output().contains(text) {
+        process.check_running().unwrap();
+        assert!(Instant::now() < deadline, "{text:?} is not in:\n{}", process.output());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

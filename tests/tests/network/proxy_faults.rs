@@ -1,0 +1,158 @@
+//! What the proxy does and reports when its settings or its node are not as they should be.
+
+use std::net::{TcpListener, UdpSocket};
+
+use rstest::rstest;
+use service_tests::person::has;
+
+use crate::node::{
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, connect, from_client, get, inside, sh, until, until_logged,
+    until_status,
+};
+
+const PODS: &str = "--cluster-cidr=10.244.0.0/16";
+
+/// Checks that the log has exactly one warning, with these parts.
+fn warns_once(log: &str, parts: &[&str]) {
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("WARN")).collect();
+    assert_eq!(warnings.len(), 1, "{log}");
+    has(warnings[0], parts);
+}
+
+#[rstest]
+#[case::no_range("--cluster-cidr=fd00::/56", "10.244.1.0/24", "no IPv4 range")]
+#[case::node(PODS, "192.168.1.0/24", "podCIDR 192.168.1.0/24 is outside")]
+#[case::endpoint(
+    "--cluster-cidr=192.168.0.0/16",
+    "192.168.1.0/24",
+    "endpoint 10.244.1.2 of Service default/web"
+)]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_wrong_pod_range_is_reported(#[case] flags: &str, #[case] pod_cidr: &str, #[case] cause: &str) {
+    let node = Node::start().await;
+    node.lab
+        .ok(&format!(r#"patch node n1 -p {{"spec":{{"podCIDR":"{pod_cidr}","podCIDRs":["{pod_cidr}"]}}}}"#))
+        .await;
+    warns_once(&node.ours(flags).await.output(), &[cause, "set --cluster-cidr"]);
+    assert!(from_client(CLUSTER_IP).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_taken_port_is_reported() {
+    let node = Node::start().await;
+    let _taken = TcpListener::bind("0.0.0.0:10256").unwrap();
+    warns_once(&node.ours(PODS).await.output(), &["0.0.0.0:10256", "change --healthz-bind-address"]);
+    assert!(from_client(CLUSTER_IP).is_some());
+}
+
+#[rstest]
+#[case("nft", "[]", "127.0.0.1, 192.0.2.9")]
+#[case("nft", "[192.0.2.0/24]", "192.0.2.9")]
+#[case("legacy", "[192.0.2.0/24]", "192.0.2.9")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn node_ports_that_a_takeover_closes_are_reported(
+    #[case] variant: &str,
+    #[case] served: &str,
+    #[case] lost: &str,
+) {
+    let node = Node::start().await;
+    node.use_iptables(variant);
+    node.configure(&format!("nodePortAddresses: {served}"), "");
+    node.kube_proxy().await.terminate().await.unwrap();
+    node.configure("mode: nftables", "");
+    let log = node.ours(PODS).await.output();
+    warns_once(&log, &[lost, "--nodeport-addresses"]);
+    assert!(!log.contains("192.0.2.1"), "{log}");
+}
+
+#[rstest]
+#[case::flush("", "nft flush ruleset", "make the firewall replace only")]
+#[case::flush_iptables(
+    "--backend=iptables --sync-period=1s",
+    "nft flush ruleset",
+    "make the firewall replace only"
+)]
+#[case::saved_with_kube_proxy("", "iptables-restore saved", "save its rules again")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_firewall_reload_is_not_taken_for_kube_proxy(
+    #[case] flags: &str,
+    #[case] reload: &str,
+    #[case] remedy: &str,
+) {
+    let node = Node::start().await;
+    let in_dir = |script| sh(&format!("cd {}; {script}", node.dir.path().display()));
+    let upstream = node.kube_proxy().await;
+    in_dir("iptables-save >saved");
+    upstream.terminate().await.unwrap();
+    let mut ours = node.ours(&format!("{PODS} {flags}")).await;
+    in_dir(reload);
+    until_logged(&mut ours, remedy).await;
+    until_status(METRICS, "200").await;
+    until("only our rules are left", || sh("iptables-save").contains("KUBE-SVC") != flags.is_empty()).await;
+    assert!(from_client(NODE_PORT).is_some());
+    until_status("127.0.0.1:10256/readyz", "200").await;
+    warns_once(&ours.output(), &["firewall", remedy]);
+}
+
+#[rstest]
+#[case::nftables("", "nft add table ip6 kube-proxy '{ comment \"foreign\"; chain other {}; }'")]
+#[case::iptables(
+    "--backend=iptables",
+    r#"printf '#!/bin/sh\n! grep -q COMMIT' >ip6tables-restore; chmod +x ip6tables-restore"#
+)]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_failing_family_does_not_hold_up_the_other(#[case] flags: &str, #[case] fault: &str) {
+    let node = Node::start().await;
+    sh(&format!("cd {}; {fault}; ip -n pod addr add 10.244.1.3/24 dev eth0", node.dir.path().display()));
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+    let mut ours = node.spawn(BINARY, &format!("proxy --sync-period=1h {flags}"));
+    until_logged(&mut ours, "failed to sync").await;
+    let bind =
+        |name, address: &'static str| inside(name, move || UdpSocket::bind(address).unwrap()).join().unwrap();
+    let client = bind("client", "0.0.0.0:0");
+    for (ip, server, node_name, status) in
+        [("10.244.1.2", "10.244.1.2:8080", "n1", "200"), ("10.244.1.3", "10.244.1.3:8080", "n2", "503")]
+    {
+        let server = bind("pod", server);
+        server.set_nonblocking(true).unwrap();
+        node.lab.ok(&format!(r#"patch endpointslice web -p {{"endpoints":[{{"addresses":["{ip}"],"nodeName":"{node_name}"}}]}}"#)).await;
+        until_status("192.0.2.1:30078", status).await;
+        until("the flow follows", || {
+            client.send_to(b"x", "10.96.0.77:53").is_ok() && server.recv(&mut [0]).is_ok()
+        })
+        .await;
+    }
+    has(&get("127.0.0.1:10256/readyz"), &["# 503"]);
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn settings_of_newer_kube_proxies_are_honoured() {
+    let node = Node::start().await;
+    node.lab.ok(r#"patch service web -p {"spec":{"externalIPs":["203.0.113.7"]}}"#).await;
+    node.lab.ok("label service web service.kubernetes.io/headless=").await;
+    node.lab.ok("label endpointslice web service.kubernetes.io/service-proxy-name=other").await;
+    let reachable = || {
+        (
+            ["203.0.113.7:80", NODE_PORT, "192.0.2.9:30077"].map(|to| from_client(to).is_some()),
+            connect("127.0.0.1:30077").is_ok(),
+        )
+    };
+    node.configure("mode: nftables\nnodePortAddresses: [all, primary]", "");
+    node.ours("").await.terminate().await.unwrap();
+    assert_eq!(reachable(), ([true; 3], false));
+    let gates = "{AllowServiceExternalIPs: false, KubeProxyNFTablesLocalhostNodePorts: true}";
+    node.configure(
+        &format!("mode: nftables\nnodePortAddresses: [primary, localhost]\nfeatureGates: {gates}"),
+        "",
+    );
+    let _ours = node.ours("").await;
+    assert_eq!(reachable(), ([false, true, false], true));
+}
