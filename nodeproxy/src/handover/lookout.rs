@@ -86,7 +86,7 @@ impl Lookout {
             if tool.uses_nftables().await.ok()? {
                 return None;
             }
-            let saved = iptables::parse(&tool.save().await.ok()?);
+            let saved = iptables::parse(&tool.save_table("nat").await.ok()?);
             saved.get("nat")?.contains_key(CANARY).then_some(Sign::Iptables)
         }
     }

@@ -37,8 +37,8 @@ impl Tables {
     /// Lists the tables that the proxy writes, and counts the chains that another program changed.
     ///
     /// In a table that cannot be listed, the proxy's chains are taken to be empty, so that they are all written again.
-    async fn read(&mut self) -> (Ruleset, usize) {
-        let (tool, mut saved) = (Tool::system(self.family), Ruleset::new());
+    async fn read(&mut self, tool: Tool) -> (Ruleset, usize) {
+        let mut saved = Ruleset::new();
         for table in ["filter", "nat"] {
             match tool.save_table(table).await {
                 Ok(text) => {
@@ -178,7 +178,7 @@ impl IptablesSyncer {
         loop {
             let mut saved = None;
             if reread {
-                let (rules, changed) = tables.read().await;
+                let (rules, changed) = tables.read(tool).await;
                 (saved, damaged) = (Some(rules), changed);
             }
             let mut desired = parse(&render(known, tables.family, variant, &self.rejected));

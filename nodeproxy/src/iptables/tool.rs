@@ -58,7 +58,7 @@ impl Tool {
     }
 
     /// Lists one table. iptables-nft cannot list a table that has rules in nft's own syntax.
-    pub(super) async fn save_table(self, table: &str) -> io::Result<String> {
+    pub(crate) async fn save_table(self, table: &str) -> io::Result<String> {
         let text = self.run("save", &["-t", table], "").await?;
         // For some of those rules it prints only this comment, and succeeds.
         match text.lines().find(|line| line.starts_with("# Table") && line.contains("incompatible")) {

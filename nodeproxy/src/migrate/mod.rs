@@ -90,7 +90,9 @@ pub async fn remove_named_rules(families: &[Family], name: &str, in_use: Option<
         let tool = Tool::system(family).for_proxy(Some(name));
         // Where the tools do not work, the iptables back end has written nothing.
         if in_use != Some(Backend::Iptables) && tool.check().await.is_ok() {
-            remove_with(tool, false).await?;
+            let saved = tool.save_table("filter").await? + &tool.save_table("nat").await?;
+            let (script, _) = removal_script(&saved, false);
+            tool.restore(&script).await?;
         }
     }
     Ok(())

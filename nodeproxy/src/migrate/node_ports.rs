@@ -25,7 +25,7 @@ pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'
     for &family in families {
         let mut before = netlink::node_port_destinations(family).unwrap_or_default();
         if has_legacy_nat(family) {
-            let saved = iptables::parse(&Tool::legacy(family).save().await.unwrap_or_default());
+            let saved = iptables::parse(&Tool::legacy(family).save_table("nat").await.unwrap_or_default());
             let rules = saved.get("nat").and_then(|chains| chains.get("KUBE-SERVICES")).into_iter().flatten();
             before.extend(rules.filter_map(|rule| destination(rule)));
         }
