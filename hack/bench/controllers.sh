@@ -2,6 +2,7 @@
 # Measures the EndpointSlice and Endpoints controllers.
 #
 # Usage: hack/bench/controllers.sh                                   against kube-controller-manager, on one kube-apiserver
+#        hack/bench/controllers.sh backlog                           only its last figure: an unready pod behind 600 Services
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)
@@ -19,14 +20,20 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --example bench_controllers --example bench_upstream --example bench_wire
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)); then exec "$BENCH_EXAMPLES/bench_controllers" "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ $1 != backlog ]]; then exec "$BENCH_EXAMPLES/bench_controllers" "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
+# Prints one line for each turn. With an argument, it adds the JSON encoding and a client that only transfers the bytes.
+turns() {
+    for ((round = 0; round < ${ROUNDS:-3}; round++)); do
+        printf 'upstream: env -u GOGC -u GOMEMLIMIT %q --kube-api-qps=-1\n' "$KUBE_BIN/kube-controller-manager"
+        printf 'ours: %q run\n' "$SCM_BINARY"
+        (($#)) || continue
+        printf 'JSON: %q run --kube-api-content-type=application/json\n' "$SCM_BINARY"
+        printf 'floor: %q\n' "$BENCH_EXAMPLES/bench_wire"
+    done
+}
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
-for ((round = 0; round < ${ROUNDS:-3}; round++)); do
-    printf 'upstream: env -u GOGC -u GOMEMLIMIT %q --kube-api-qps=-1\n' "$KUBE_BIN/kube-controller-manager"
-    printf 'ours: %q run\n' "$SCM_BINARY"
-    printf 'JSON: %q run --kube-api-content-type=application/json\n' "$SCM_BINARY"
-    printf 'floor: %q\n' "$BENCH_EXAMPLES/bench_wire"
-done | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream"
+(($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream"
+turns | "$BENCH_EXAMPLES/bench_upstream" backlog

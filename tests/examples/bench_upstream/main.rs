@@ -2,8 +2,10 @@
 //!
 //! Each line of standard input is `NAME: COMMAND`, and runs one turn. After the last, a table shows the medians for each
 //! name, and their ratios to those of the first name. Filling the server takes minutes, so keep the input open while tuning.
+//! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
+mod backlog;
 mod relay;
 mod scenario;
 
@@ -18,15 +20,29 @@ type Turns = Vec<[Cost; PHASES.len()]>;
 /// The name of `bench_wire`, which cannot make a cold start and needs a turn before its own.
 const FLOOR: &str = "floor";
 
+/// The name and the command of a turn.
+fn parse(line: &str) -> Outcome<(&str, &str)> {
+    Ok(line.split_once(": ").ok_or("expected a line of the form NAME: COMMAND")?)
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 async fn run() -> Outcome<()> {
     let assets = std::env::var_os(ASSETS)
         .ok_or(format!("set {ASSETS} to a directory with etcd and kube-apiserver"))?;
+    if std::env::args().nth(1).is_some_and(|mode| mode == "backlog") {
+        return backlog::compare(assets.as_ref()).await;
+    }
     let mut scenario = Scenario::start(assets.as_ref()).await?;
     eprintln!("kube-apiserver is ready at {}", scenario.server.target.url());
     let mut results: Vec<(String, Turns)> = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
-        let (name, command) = line.split_once(": ").ok_or("expected a line of the form NAME: COMMAND")?;
+        let (name, command) = parse(&line)?;
         let turn = if name == FLOOR {
             let [restart, readiness, irrelevant] =
                 scenario.warm_turn(&format!("{command} {UPDATES}")).await?;
@@ -55,11 +71,7 @@ fn print_table(results: &[(String, Turns)]) {
     println!("| Phase | Measure | {} |\n|{}", names.join(" | "), " --- |".repeat(names.len() + 2));
     for (row, phase) in PHASES.iter().enumerate() {
         for (column, measure) in MEASURES.iter().enumerate() {
-            let median = |turns: &Turns| {
-                let mut values: Vec<f64> = turns.iter().map(|turn| turn[row][column]).collect();
-                values.sort_by(f64::total_cmp);
-                values[values.len() / 2]
-            };
+            let median = |turns: &Turns| median(turns.iter().map(|turn| turn[row][column]));
             let base = median(reference);
             print!("| {phase} | {measure} | {base:.1} |");
             for value in others.iter().map(|(_, turns)| median(turns)) {

@@ -24,12 +24,12 @@ use tokio::{process::Command, time::sleep};
 use crate::{Outcome, relay::Relay};
 
 pub(crate) const CROWD: Crowd = CROWDS[0];
-const CONNECTIONS: usize = 8;
+pub(crate) const CONNECTIONS: usize = 8;
 /// Pod updates in each phase, and their rate.
 pub(crate) const UPDATES: usize = 500;
 pub(crate) const PER_SECOND: u32 = 50;
 /// A phase ends after this long without traffic.
-const QUIET: Duration = Duration::from_secs(2);
+pub(crate) const QUIET: Duration = Duration::from_secs(2);
 pub(crate) const PHASES: [&str; 4] = ["Cold start", "Restart", "Readiness changes", "Irrelevant updates"];
 pub(crate) const MEASURES: [&str; 6] =
     ["CPU, ms", "API server CPU, ms", "sent, kB", "received, kB", "server writes", "peak memory, MiB"];
@@ -43,6 +43,20 @@ pub(crate) struct Scenario {
     relay: Arc<Relay>,
     dir: TempDir,
     turns: usize,
+}
+
+/// Starts a controller manager with the file `kubeconfig` in `dir`.
+pub(crate) fn spawn(command: &str, dir: &Path) -> Outcome<Process> {
+    let flags = "--controllers=endpointslice-controller,endpoints-controller --leader-elect=false --bind-address=127.0.0.1 --secure-port=0";
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(format!("exec {command} {flags} --kubeconfig=\"$0\"")).arg(dir.join("kubeconfig"));
+    Ok(Process::start(shell, &dir.join("log"))?)
+}
+
+/// The number of writes that the server has stored.
+pub(crate) async fn revision(client: &Client) -> Outcome<u32> {
+    let (_, list) = client.get("/api/v1/namespaces?limit=1").await?;
+    Ok(list["metadata"]["resourceVersion"].as_str().unwrap_or_default().parse()?)
 }
 
 impl Scenario {
@@ -89,16 +103,10 @@ impl Scenario {
     }
 
     async fn launch(&self, command: &str) -> Outcome<(Process, Cost)> {
-        let flags = "--controllers=endpointslice-controller,endpoints-controller --leader-elect=false --bind-address=127.0.0.1 --secure-port=0";
-        let mut shell = Command::new("sh");
-        shell
-            .arg("-c")
-            .arg(format!("exec {command} {flags} --kubeconfig=\"$0\""))
-            .arg(self.dir.path().join("kubeconfig"));
         let before = self.begin(None).await?;
         // Every pod has more than 1 kB.
         let listed = self.relay.bytes().1 + CROWD.all_pods() as u64 * 1000;
-        let mut process = Process::start(shell, &self.dir.path().join("log"))?;
+        let mut process = spawn(command, self.dir.path())?;
         while self.relay.bytes().1 < listed {
             process.check_running()?;
             sleep(Duration::from_millis(50)).await;
@@ -138,8 +146,7 @@ impl Scenario {
     async fn counters(&self, pid: Option<u32>) -> Outcome<Cost> {
         let cpu =
             |pid: Option<u32>| pid.map_or(Ok(0.0), |pid| usage::cpu(pid).map(|cpu| cpu.as_secs_f64() * 1e3));
-        let (_, list) = self.client.get("/api/v1/namespaces?limit=1").await?;
-        let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default().parse()?;
+        let version = revision(&self.client).await?.into();
         let (sent, received) = self.relay.bytes();
         Ok([cpu(pid)?, cpu(self.server.pid())?, sent as f64 / 1e3, received as f64 / 1e3, version, 0.0])
     }

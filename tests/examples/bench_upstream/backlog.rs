@@ -1,0 +1,134 @@
+//! The time until an unready pod leaves its slice, while the Services of another namespace are queued.
+
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use http::Method;
+use serde_json::{Value, json};
+use service_tests::{
+    api_server::ranges,
+    crowd::Crowd,
+    endpoints_seen::EndpointsSeen,
+    http::Client,
+    launch::kubeconfig_text,
+    load::{Gun, Shot, fire_all},
+    real_server::RealServer,
+};
+use tokio::time::sleep;
+
+use crate::scenario::{CONNECTIONS, QUIET, revision, spawn};
+use crate::{Outcome, median, parse};
+
+const QUEUED: usize = 600;
+/// The Service whose first pod becomes unready.
+const VICTIM: Crowd = Crowd { name: "victim", services: 1, pods: 2, namespaces: 1 };
+const NAMESPACE: &str = "/api/v1/namespaces/backlog";
+const PATIENCE: Duration = Duration::from_mins(5);
+
+struct Backlog {
+    client: Client,
+    gun: Gun,
+    seen: EndpointsSeen,
+    changes: usize,
+}
+
+fn shot(method: Method, path: &str, body: &Value) -> Shot {
+    Shot { method, path: path.to_owned(), body: body.to_string().into() }
+}
+
+pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
+    let (server, dir) = (RealServer::start(assets, &ranges()).await?, tempfile::tempdir()?);
+    std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&server.target.url()))?;
+    let mut backlog = Backlog::create(&server).await?;
+    let mut turns: Vec<(String, f64)> = Vec::new();
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let (name, command) = parse(&line)?;
+        let process = spawn(command, dir.path())?;
+        let (wait, ahead) = backlog.turn().await.map_err(|error| format!("{error}\n{}", process.output()))?;
+        process.kill().await?;
+        eprintln!("{name}: {wait:.0?}, behind {ahead} slices");
+        turns.push((name.to_owned(), wait.as_secs_f64() * 1e3));
+    }
+    println!("\n| An unready pod behind {QUEUED} Services | Time until it leaves, ms |\n| --- | --- |");
+    let of = |name: &str| median(turns.iter().filter(|turn| turn.0 == name).map(|turn| turn.1));
+    for (index, (name, _)) in turns.iter().enumerate() {
+        if turns[..index].iter().all(|turn| turn.0 != *name) {
+            println!("| {name} | {:.1} ({:.3}) |", of(name), of(name) / of(&turns[0].0));
+        }
+    }
+    // An open watch would delay the shutdown.
+    drop(backlog);
+    Ok(server.stop().await?)
+}
+
+impl Backlog {
+    /// Creates the victim, and one pod that all queued Services select.
+    async fn create(server: &RealServer) -> Outcome<Self> {
+        let (target, labels) = (&server.target, json!({"app": "shared"}));
+        let namespace = shot(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "backlog"}}));
+        let pod = json!({"metadata": {"name": "shared", "labels": labels},
+            "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "x"}]}});
+        let services = (0..QUEUED).map(|number| {
+            let service = json!({"metadata": {"name": format!("s{number}")},
+                "spec": {"selector": labels, "ports": [{"port": 80}]}});
+            shot(Method::POST, &format!("{NAMESPACE}/services"), &service)
+        });
+        let objects = services.chain([shot(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
+        for shots in VICTIM.setup().into_iter().chain([vec![namespace], objects]) {
+            fire_all(target, shots, CONNECTIONS).await?;
+        }
+        let (gun, seen) = (Gun::connect(target).await?, EndpointsSeen::follow(target).await?);
+        let mut backlog = Self { client: Client::new(target.clone()), gun, seen, changes: 0 };
+        backlog.change_shared_pod().await?;
+        Ok(backlog)
+    }
+
+    /// Returns the wait, and how many slices were written during it.
+    async fn turn(&mut self) -> Outcome<(Duration, usize)> {
+        // This shows that the process has started.
+        self.set_ready(false).await?;
+        self.set_ready(true).await?;
+        self.until_quiet().await?;
+        let (before, begun) = (self.seen.events(), Instant::now());
+        self.change_shared_pod().await?;
+        while self.seen.events() == before {
+            if begun.elapsed() > PATIENCE {
+                return Err("no slice followed the shared pod".into());
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        let queued = self.seen.events();
+        let wait = self.set_ready(false).await?;
+        let ahead = self.seen.events() - queued - 1;
+        self.set_ready(true).await?;
+        self.until_quiet().await?;
+        Ok((wait, ahead))
+    }
+
+    /// A new address, which every queued Service has to publish.
+    async fn change_shared_pod(&mut self) -> Outcome<()> {
+        self.changes += 1;
+        let ip = format!("10.1.0.{}", 1 + self.changes % 2);
+        let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
+            "conditions": [{"type": "Ready", "status": "True"}]}});
+        Ok(self.gun.fire(&shot(Method::PATCH, &format!("{NAMESPACE}/pods/shared/status"), &status)).await?)
+    }
+
+    /// Returns the time from sending the pod's status until its slice shows it.
+    async fn set_ready(&mut self, ready: bool) -> Outcome<Duration> {
+        let sent = Instant::now();
+        self.gun.fire(&VICTIM.status(0, ready)).await?;
+        Ok(self.seen.until(0, ready, PATIENCE).await.ok_or("the slice did not follow its pod")? - sent)
+    }
+
+    async fn until_quiet(&self) -> Outcome<()> {
+        let mut last = 0;
+        while std::mem::replace(&mut last, revision(&self.client).await?) != last {
+            sleep(QUIET).await;
+        }
+        Ok(())
+    }
+}
