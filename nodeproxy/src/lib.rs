@@ -11,7 +11,6 @@
 
 pub mod addresses;
 pub mod agent;
-mod compat;
 pub mod config;
 pub mod config_file;
 pub mod conntrack;

@@ -52,7 +52,10 @@ impl Lookout {
         let generation = reader.generation().ok()?;
         let commits =
             self.generation.replace(generation).map(|before| generation.wrapping_sub(before) as usize);
-        if commits == Some(0) {
+        // Our own transactions matter only when they create the chain that we watch.
+        let watching = self.backend == Backend::Nftables
+            && self.traces.iter().all(|(_, traces)| traces.base_chain.is_some());
+        if commits == Some(0) || (watching && commits == Some(own)) {
             return None;
         }
         let mut strongest = None;

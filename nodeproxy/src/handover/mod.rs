@@ -15,10 +15,10 @@ use std::{
 use service_api::address::Family;
 use tokio::{net::UnixListener, runtime::Handle, task::JoinHandle, time::timeout};
 
-use crate::{agent::Settings, config::Backend, migrate, names};
+use crate::{config::Backend, migrate, names};
 use lookout::Lookout;
-pub(crate) use search::{HEALTH_PORT, METRICS_PORT};
-use search::{KubeProxy, Search};
+use search::KubeProxy;
+pub(crate) use search::{HEALTH_PORT, METRICS_PORT, Search};
 use traces::Sign;
 
 /// The pause between two searches.
@@ -79,16 +79,22 @@ pub(crate) struct Handover {
 
 impl Handover {
     /// Searches run on `runtime`, which syncs do not block.
-    pub(crate) fn new(settings: &Settings, backend: Backend, runtime: Handle) -> Self {
+    pub(crate) fn new(
+        proxy_name: Option<String>,
+        families: &[Family],
+        backend: Backend,
+        search: Search,
+        runtime: Handle,
+    ) -> Self {
         let mut handover = Self {
             role: Role::Starting,
             since: Instant::now(),
-            proxy_name: settings.proxy_name.clone(),
-            families: settings.families.clone(),
+            proxy_name,
+            families: families.to_vec(),
             backend,
             lock: None,
-            lookout: Lookout::new(&settings.families, backend),
-            search: Search::new(settings.health, settings.metrics),
+            lookout: Lookout::new(families, backend),
+            search,
             runtime,
             searching: None,
             kube_proxy: None,

@@ -38,13 +38,13 @@ pub(super) struct KubeProxy {
 
 /// The addresses at which kube-proxy may listen.
 #[derive(Debug, Clone)]
-pub(super) struct Search {
+pub(crate) struct Search {
     health: Vec<SocketAddr>,
     metrics: Vec<SocketAddr>,
 }
 
 impl Search {
-    pub(super) fn new(health: Option<SocketAddr>, metrics: Option<SocketAddr>) -> Self {
+    pub(crate) fn new(health: Option<SocketAddr>, metrics: Option<SocketAddr>) -> Self {
         Self { health: candidates(health, HEALTH_PORT), metrics: candidates(metrics, METRICS_PORT) }
     }
 

@@ -3,6 +3,7 @@
 //!
 //! Owns the ports and the state behind the answers. It decides nothing about rules.
 
+mod compat;
 mod listen;
 mod ports;
 mod routes;
@@ -15,7 +16,7 @@ pub use server::BindError;
 pub use state::{Health, Shown};
 
 #[allow(deprecated, reason = "released paths")]
-pub use crate::compat::{Servers, bind};
+pub use compat::{Servers, bind};
 pub(crate) use routes::{IDENTITY, Routes};
 pub(crate) use server::Server;
 pub(crate) use thread::HealthThread;

@@ -8,10 +8,7 @@ use netlink_bindings::{
 };
 use service_api::address::Family;
 
-use super::{
-    node_ports::Destination,
-    plan::{Inventory, Jump, Outcome},
-};
+use super::plan::{Destination, Inventory, Jump, Outcome};
 use crate::{
     iptables::is_proxy_chain,
     nft::wire::{Kind, Socket, SocketError, family_number, message, of_family},

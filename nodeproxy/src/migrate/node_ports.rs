@@ -1,22 +1,15 @@
 //! Warns when a takeover closes node ports on addresses where the iptables rules served them.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 
 use service_api::address::Family;
 
-use super::{has_legacy_nat, netlink};
+use super::{has_legacy_nat, netlink, plan::Destination};
 use crate::{
     addresses,
     iptables::{self, Tool},
     sync::Known,
 };
-
-/// What a jump to `KUBE-NODEPORTS` matches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
-    AnyLocal { loopback: bool },
-    Address(IpAddr),
-}
 
 /// Call it before the first sync. `localhost` is whether this proxy serves node ports on 127.0.0.1.
 pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'_>, localhost: bool) {
@@ -44,16 +37,6 @@ pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'
             "node ports will stop working on addresses where the previous iptables rules served them; to keep them, use \
              kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses"
         );
-    }
-}
-
-impl Destination {
-    fn covers(self, ip: IpAddr) -> bool {
-        match (self, ip) {
-            (Self::Address(address), _) => address == ip,
-            (Self::AnyLocal { loopback }, IpAddr::V4(ip)) => loopback || ip != Ipv4Addr::LOCALHOST,
-            (Self::AnyLocal { .. }, IpAddr::V6(ip)) => !ip.is_loopback() && !ip.is_unicast_link_local(),
-        }
     }
 }
 

@@ -1,6 +1,9 @@
-//! Decides what to remove from one iptables table. Pure.
+//! Decides what to remove from one iptables table, and where its rules serve node ports. Pure.
 
-use std::collections::HashSet;
+use std::{
+    collections::HashSet,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use crate::iptables::{is_built_in, is_proxy_chain};
 
@@ -58,6 +61,23 @@ impl<Id> Inventory<Id> {
             unhook: hooks.into_iter().filter(|jump| goes(&jump.target)).collect(),
             delete: flush.iter().copied().filter(|chain| !in_use.contains(chain)).collect(),
             flush,
+        }
+    }
+}
+
+/// What a jump to `KUBE-NODEPORTS` matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Destination {
+    AnyLocal { loopback: bool },
+    Address(IpAddr),
+}
+
+impl Destination {
+    pub(super) fn covers(self, ip: IpAddr) -> bool {
+        match (self, ip) {
+            (Self::Address(address), _) => address == ip,
+            (Self::AnyLocal { loopback }, IpAddr::V4(ip)) => loopback || ip != Ipv4Addr::LOCALHOST,
+            (Self::AnyLocal { .. }, IpAddr::V6(ip)) => !ip.is_loopback() && !ip.is_unicast_link_local(),
         }
     }
 }

@@ -102,7 +102,7 @@ async fn a_firewall_reload_is_not_taken_for_kube_proxy(
 #[case::nftables("", "nft add table ip6 kube-proxy '{ comment \"foreign\"; chain other {}; }'")]
 #[case::iptables(
     "--backend=iptables",
-    r#"printf '#!/bin/sh\n! grep -q COMMIT' >ip6tables-restore; chmod +x ip6tables-restore"#
+    r"printf '#!/bin/sh\n! grep -q COMMIT' >ip6tables-restore; chmod +x ip6tables-restore"
 )]
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]

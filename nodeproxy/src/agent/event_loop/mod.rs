@@ -33,7 +33,7 @@ use crate::{
     config::{NodePortAddresses, NodeView, RuleSettings},
     conntrack::{Cleaner, Front, Fronts, UdpServices, fronts},
     endpoint::ServiceKey,
-    handover::{Handover, Role},
+    handover::{Handover, Role, Search},
     health::{Health, HealthPorts, Wanted},
     metrics::Series,
     migrate,
@@ -103,7 +103,13 @@ impl Agent {
             cluster: Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone()),
             node: NodeView::default(),
             configured: settings.rules.clone(),
-            handover: Handover::new(&settings, options.backend, runtime.clone()),
+            handover: Handover::new(
+                settings.proxy_name.clone(),
+                &settings.families,
+                options.backend,
+                Search::new(settings.health, settings.metrics),
+                runtime.clone(),
+            ),
             role: Role::Starting,
             listeners,
             stand_in: StandIn::default(),
@@ -155,6 +161,7 @@ impl Agent {
                 },
                 () = sleep_until(due.into()), if writes && self.synced.complete() => {
                     let report = self.dataplane.overdue();
+                    self.handover.look(report.transactions);
                     self.report(&report);
                 }
                 () = self.dataplane.notified(), if self.role != Role::Waiting => {}
@@ -298,7 +305,7 @@ impl Agent {
             .await;
         }
         let mut report = self.dataplane.overdue();
-        self.handover.look(0);
+        self.handover.look(report.transactions);
         let mut stepped = false;
         while self.dataplane.has_work() && self.handover.role().writes_rules() && !shutdown.is_cancelled() {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };

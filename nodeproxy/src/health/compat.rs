@@ -9,10 +9,8 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    config::Backend,
-    health::{BindError, Health, Routes, Server},
-};
+use super::{BindError, Health, Routes, Server};
+use crate::config::Backend;
 
 /// Servers that have not started yet.
 #[deprecated(since = "0.2.0", note = "`agent::run` binds and serves the ports")]
