@@ -1,4 +1,6 @@
-# For a cluster with the Prometheus operator. Without it, use the contents of `spec` as a Prometheus rule file.
+# For a cluster with the Prometheus operator. Without it, use the contents of `spec` as a Prometheus rule file, and
+# name each scrape job after its Service: kube-controller-manager and shadow mode export some of the same series.
+# The alerts of the other components are in their monitoring.yaml.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -17,7 +19,7 @@ spec:
             severity: critical
           annotations:
             summary: "service-controller-manager has no leader, so endpoints are not updated"
-            description: "Check the pods' logs and the Lease kube-system/service-controller-manager."
+            description: "Check the pods' logs and the Lease service-controller-manager."
         - alert: ServiceControllersGone
           expr: absent(leader_election_master_status{name="service-controller-manager"})
           for: 5m
@@ -27,7 +29,7 @@ spec:
             summary: "No metrics from service-controller-manager"
             description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
         - alert: ServiceControllersCannotWrite
-          expr: sum by (name) (rate(workqueue_retries_total{name=~"endpoint_slice|endpoint|endpoint_slice_mirroring|ipaddresses"}[5m])) > 0.1
+          expr: sum by (name) (rate(workqueue_retries_total{job="service-controller-manager"}[5m])) > 0.1
           for: 10m
           labels:
             severity: warning
@@ -35,7 +37,7 @@ spec:
             summary: "Writes from queue {{ $labels.name }} keep failing"
             description: "The log names the object; its `why` field has the API server's response."
         - alert: ServiceControllersFallBehind
-          expr: max by (name) (workqueue_depth{name=~"endpoint_slice|endpoint|endpoint_slice_mirroring|ipaddresses"}) > 100
+          expr: max by (name) (workqueue_depth{job="service-controller-manager"}) > 100
           for: 10m
           labels:
             severity: warning
@@ -43,20 +45,46 @@ spec:
             summary: "{{ $value }} keys are waiting in queue {{ $labels.name }}"
             description: "Check rest_client_request_duration_seconds for a slow API server, then --kube-api-qps and the --concurrent-* flags."
         - alert: EndpointsAreSlow
-          expr: histogram_quantile(0.99, sum by (le) (rate(service_controller_event_to_slice_seconds_bucket[5m]))) > 2
+          expr: histogram_quantile(0.99, sum by (le) (rate(service_controller_event_to_slice_seconds_bucket{job="service-controller-manager"}[5m]))) > 2
           for: 10m
           labels:
             severity: warning
           annotations:
             summary: "The 99th percentile of EndpointSlice update latency is {{ $value }} s"
             description: "The log shows the time each reconcile spent batching, queued, planning and writing."
+        - alert: EndpointsAndSlicesDisagree
+          expr: max(service_controller_endpoints_disagreements{job="service-controller-manager"}) > 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} Services have Endpoints that differ from their EndpointSlices"
+            description: "Another client writes them, or writes are rejected. Check the log and `kubectl get --show-managed-fields`."
+        - alert: PodsLeftOutForTheirNode
+          expr: max(service_controller_pods_left_out{job="service-controller-manager", reason=~"NodeUnknown|NoNode"}) > 0
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
+            description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
+        - alert: ServiceSlicesAreTooMany
+          expr: sum(endpoint_slice_controller_num_endpoint_slices{job="service-controller-manager"}) > 2 * sum(endpoint_slice_controller_desired_endpoint_slices{job="service-controller-manager"}) + 10
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: "There are twice as many EndpointSlices as needed"
+            description: "Slices are repacked a minute after the last change. Check for rejected writes or constant pod churn."
+    - name: service-watches
+      rules:
         - alert: ServiceWatchesBreak
-          expr: sum by (kind) (rate(service_controller_watch_errors_total[10m])) > 0.05
+          expr: sum by (job, kind) (rate(service_controller_watch_errors_total[10m])) > 0.05
           for: 15m
           labels:
             severity: warning
           annotations:
-            summary: "The watch of {{ $labels.kind }} keeps failing"
+            summary: "The watch of {{ $labels.kind }} in {{ $labels.job }} keeps failing"
             description: "Changes are not processed until it recovers. The log names the cause."
         - alert: ServiceWatchStale
           expr: service_controller_watch_stale_seconds > 120
@@ -72,30 +100,6 @@ spec:
           annotations:
             summary: "Some {{ $labels.kind }} cannot be decoded and are skipped"
             description: "The log names them at level ERROR. Their last known state stays in use."
-        - alert: EndpointsAndSlicesDisagree
-          expr: max(service_controller_endpoints_disagreements) > 0
-          for: 10m
-          labels:
-            severity: warning
-          annotations:
-            summary: "{{ $value }} Services have Endpoints that differ from their EndpointSlices"
-            description: "Another client writes them, or writes are rejected. Check the log and `kubectl get --show-managed-fields`."
-        - alert: PodsLeftOutForTheirNode
-          expr: max(service_controller_pods_left_out{reason=~"NodeUnknown|NoNode"}) > 0
-          for: 10m
-          labels:
-            severity: warning
-          annotations:
-            summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
-            description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
-        - alert: ServiceSlicesAreTooMany
-          expr: sum(endpoint_slice_controller_num_endpoint_slices) > 2 * sum(endpoint_slice_controller_desired_endpoint_slices) + 10
-          for: 1h
-          labels:
-            severity: warning
-          annotations:
-            summary: "There are twice as many EndpointSlices as needed"
-            description: "Slices are repacked a minute after the last change. Check for rejected writes or constant pod churn."
     - name: service-ranges
       rules:
         - alert: ServiceAddressesRunOut

@@ -51,6 +51,7 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: service-controller-manager
+      app.kubernetes.io/component: control-plane
   endpoints:
     - port: metrics
       scheme: https

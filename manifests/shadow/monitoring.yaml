@@ -28,3 +28,22 @@ spec:
       tlsConfig:
         # The certificate is self-signed.
         insecureSkipVerify: true
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: service-shadow
+  namespace: kube-system
+  labels: {app: service-shadow}
+spec:
+  groups:
+    - name: service-shadow
+      rules:
+        - alert: ServiceShadowGone
+          expr: absent(up{job="service-shadow-metrics"} == 1)
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "No metrics from shadow mode, so differences go unreported"
+            description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."

@@ -28,3 +28,40 @@ spec:
       tlsConfig:
         # The certificate is self-signed.
         insecureSkipVerify: true
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: service-webhook
+  namespace: kube-system
+  labels: {app: service-webhook}
+spec:
+  groups:
+    - name: service-webhook
+      rules:
+        - alert: ServiceWebhookGone
+          expr: absent(up{job="service-webhook-metrics"} == 1)
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: "No metrics from the webhook; while it is down, pools are ignored or, if it is strict, Services are rejected"
+            description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
+        # Only kube-apiserver's metrics show a webhook that runs but cannot be reached.
+        - alert: ServiceWebhookUnreachable
+          expr: >-
+            sum(increase(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate).service-control-plane.io"}[10m])) > 0
+            or sum(increase(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate).service-control-plane.io", error_type="calling_webhook_error"}[10m])) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: "kube-apiserver failed to call the webhook, so Services bypassed their pools or were rejected"
+            description: "Check that the webhook's pods are Ready, and that no firewall blocks the API server from their port 9443."
+        - alert: ServiceWebhookCannotClaim
+          expr: sum(increase(service_webhook_claim_failures_total[10m])) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The webhook cannot write its Lease, so replicas may choose the same address or port"
+            description: "The log has the API server's response."
