@@ -10,9 +10,9 @@ metadata:
 spec:
   # One replica leads; the other stands by.
   replicas: 2
-  # With hostNetwork, a new pod can start only after an old one has released the port.
+  # Rounded down, so a single replica outlives a failed upgrade. Of two, one may go first, which frees its port with hostNetwork.
   strategy:
-    rollingUpdate: {maxUnavailable: 1}
+    rollingUpdate: {maxUnavailable: 50%}
   selector:
     matchLabels:
       app.kubernetes.io/name: service-controller-manager

@@ -1,60 +1,98 @@
-# The chart renders the files in manifests/, so its defaults are theirs. Everything is installed in kube-system.
+# The chart renders the files in manifests/, so its defaults are theirs. See docs/on-a-cluster.md.
 #
 # Every component also accepts:
-#   extraArgs       flags in the form --name=value; a flag replaces the default of the same name
-#   resources       merged over the container's defaults
-#   nodeSelector    merged over the defaults
-#   tolerations     added to the defaults
-#   podAnnotations  added to the defaults
+#   extraArgs                        flags in the form --name=value; a flag replaces the default of the same name
+#   resources                        merged over the defaults shown below; a default gives way if a request would exceed its limit
+#   nodeSelector                     merged over the defaults
+#   tolerations, podAnnotations, podLabels, extraEnv, extraVolumes, extraVolumeMounts
+#                                    added to the defaults
+#   affinity, priorityClassName      replace the defaults
+# Every component but the proxy also accepts:
+#   topologySpreadConstraints        replaces the default
+#   securePort                       the port of the probes and metrics, 10257 by default
+#   hostNetwork                      needs a securePort that is free on the nodes
 
 image:
   repository: service-controller-manager
   # Defaults to the chart's appVersion.
   tag: ""
+  # sha256:...; takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# Defaults to the release's namespace, or to kube-system if that is "default".
+namespaceOverride: ""
+# Added to every object and pod.
+commonLabels: {}
 
 # Must match kube-apiserver's --service-node-port-range.
 serviceNodePortRange: 30000-32767
 
-# The EndpointSlice, Endpoints and mirroring controllers. Disable them in kube-controller-manager first.
+# The EndpointSlice, Endpoints and mirroring controllers. Set enabled to false if kube-controller-manager's cannot be disabled.
 controllers:
   enabled: true
   replicas: 2
   networkPolicy: false
+  # resources: {requests: {cpu: 50m, memory: 70Mi}, limits: {memory: 280Mi}}
 
 # Records and audits cluster IPs and node ports.
 ledger:
   enabled: true
   replicas: 2
+  # resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}
 
 # Allocates cluster IPs and node ports from ServicePools.
 webhook:
   enabled: true
+  # With one replica, the webhook is down during every upgrade.
   replicas: 2
-  # Reject Services outside kube-system while the webhook is down, as manifests/webhook-strict does.
+  # Reject Services outside kube-system and the webhook's own namespace while it is down, as manifests/webhook-strict does.
   strict: false
+  # The API server must be able to reach this port of the pods.
+  # port: 9443
+  # resources: {requests: {cpu: 50m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# Replaces kube-proxy.
+# Replaces kube-proxy. On a node where kube-proxy runs, it waits until kube-proxy stops.
 proxy:
   enabled: false
-  # Required: the API server's own address or load balancer, not its cluster IP.
+  # A ConfigMap in kubeadm's format, with config.conf and kubeconfig.conf. The values below override its settings.
+  #   auto   kube-system/kube-proxy if the cluster has it, unless the proxy is already installed without it
+  #   NAME   this ConfigMap of the chart's namespace; for `helm template` and Argo CD, which cannot read the cluster
+  #   ""     none
+  configMap: auto
+  # Required without a ConfigMap: the API server's own address or load balancer, not its cluster IP.
   apiServer:
     host: ""
     port: 6443
-  # The pod CIDRs.
-  clusterCIDRs: [10.244.0.0/16]
+  # Needed without a ConfigMap: the pod CIDRs, one for each IP family.
+  clusterCIDRs: []
+  # iptables serves node ports on all addresses; nftables, the default without a ConfigMap, on the Node's primary ones.
+  mode: ""
   # shared or kube-proxy; see docs/proxy-rules.md. manifests/proxy uses kube-proxy.
   ruleLayout: shared
+  # Set kube-proxy's sysctls, such as the conntrack timeouts, in a privileged init container.
+  initSysctls: true
+  # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
+  # probePort: 10266
+  # updateStrategy: {type: RollingUpdate}
+  # resources: {requests: {cpu: 10m, memory: 32Mi}}
 
 # Read-only controllers that report where they would differ from the active ones.
 shadow:
   enabled: false
+  # resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}
 
-# ServiceMonitors, alerts and a Grafana dashboard. Needs the Prometheus operator.
+# ServiceMonitors and alerts for the enabled components, and a Grafana dashboard. Needs the Prometheus operator.
 monitoring:
   enabled: false
   # The ServiceAccount that may read /metrics.
   serviceAccount:
     name: prometheus-k8s
     namespace: monitoring
+  # The labels by which your Prometheus selects ServiceMonitors and rules, such as release: kube-prometheus-stack.
+  labels: {}
+  # Defaults to Prometheus's scrape interval.
+  interval: ""
+  # Replaces the ServiceMonitors' bearerTokenFile, for example with {credentials: {name: SECRET, key: token}}.
+  authorization: {}

@@ -25,6 +25,7 @@ spec:
           args:
             - proxy
             - --hostname-override=$(NODE_NAME)
+            - --probe-bind-address=127.0.0.1:10266
             - --config=/var/lib/kube-proxy/config.conf
           # The ConfigMap's kubeconfig has the API server's address.
           env:

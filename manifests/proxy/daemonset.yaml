@@ -34,6 +34,7 @@ spec:
           args:
             - proxy
             - --hostname-override=$(NODE_NAME)
+            - --probe-bind-address=127.0.0.1:10266
           env:
             - name: NODE_NAME
               valueFrom:
@@ -47,21 +48,22 @@ spec:
             capabilities:
               drop: [ALL]
               add: [NET_ADMIN]
-          # Holds a rolling update until this node's rules are programmed.
+          # The proxy's own port. kube-proxy may be the one that answers on 10256, whose address is also configurable.
+          ports:
+            - {name: metrics, containerPort: 10266, protocol: TCP}
+          # Passes once the rules are programmed, or once the proxy only waits for another proxy to stop.
           startupProbe:
-            httpGet:
-              path: /readyz
-              port: 10256
+            httpGet: {host: 127.0.0.1, path: /startupz, port: metrics}
             periodSeconds: 2
             failureThreshold: 300
+          # Holds a rolling update until this proxy serves the node.
           readinessProbe:
-            httpGet:
-              path: /healthz
-              port: 10256
+            httpGet: {host: 127.0.0.1, path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 5
           livenessProbe:
-            httpGet:
-              path: /livez
-              port: 10256
+            httpGet: {host: 127.0.0.1, path: /livez, port: metrics}
+            timeoutSeconds: 5
           resources:
             requests:
               cpu: 10m

@@ -11,3 +11,5 @@ images:
   - name: service-controller-manager
     newName: service-controller-manager
     newTag: 0.2.0
+configurations:
+  - namespace-fields.yaml

@@ -1,27 +1,26 @@
 {{/*
-Renders the resources of one kustomize folder, with the values applied to its workload.
-Takes a dict: root, folder, values (the component's), and optionally args and env for the main container.
+Renders the resources of one kustomize folder, with the values applied.
+Takes a dict: root, component (its label), folder, values (the component's), and optionally args for the main container,
+extraFiles of the folder, and edit: the name of a template that changes .object in place.
 */}}
 {{- define "scm.component" -}}
-{{- $kustomization := .root.Files.Get (printf "%s/kustomization.yaml" .folder) | required "manifests/ is missing from the chart; check out the repository with symbolic links enabled" | fromYaml -}}
-{{- range $file := $kustomization.resources -}}
-  {{- $path := printf "%s/%s" $.folder $file -}}
-  {{- range $.root.Files.Get $path | required (printf "%s is not a file" $path) | splitList "\n---\n" -}}
-    {{- $object := fromYaml . -}}
-    {{- if has $object.kind (list "Deployment" "StatefulSet" "DaemonSet") -}}
-      {{- include "scm.workload" (set $ "spec" $object.spec) -}}
-    {{- end -}}
-    {{- if and $object.webhooks $.values.strict -}}
-      {{- range $.root.Files.Get "manifests/webhook-strict/strict.yaml" | fromYamlArray -}}
-        {{- $_ := set (first $object.webhooks) (base .path) .value -}}
-      {{- end -}}
-    {{- end -}}
-    {{- /* A budget for a single replica would block every drain. */ -}}
-    {{- if or (ne $object.kind "PodDisruptionBudget") (gt (int $.values.replicas) 1) }}
----
-{{ toYaml $object }}
-    {{- end -}}
+{{- $kustomization := include "scm.read" (dict "root" .root "paths" (list (print .folder "kustomization.yaml"))) | fromYamlArray | first -}}
+{{- $paths := list -}}
+{{- range concat $kustomization.resources (.extraFiles | default list) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
+{{- $objects := include "scm.read" (dict "root" .root "paths" $paths) | fromYamlArray -}}
+{{- range $objects -}}
+  {{- if has .kind (list "Deployment" "StatefulSet" "DaemonSet") }}{{ include "scm.workload" (set $ "spec" .spec) }}{{ end -}}
+{{- end -}}
+{{- range $objects -}}
+  {{- $_ := set $ "object" . -}}
+  {{- if eq .kind "NetworkPolicy" -}}
+    {{- $ports := list -}}
+    {{- range (first $.spec.template.spec.containers).ports }}{{ $ports = append $ports (dict "port" .containerPort "protocol" "TCP") }}{{ end -}}
+    {{- $_ = set (first .spec.ingress) "ports" $ports -}}
   {{- end -}}
+  {{- with $.edit }}{{ include . $ }}{{ end -}}
+  {{- /* A budget for a single replica would block every drain. */ -}}
+  {{- if or (ne .kind "PodDisruptionBudget") (gt (int $.values.replicas) 1) }}{{ include "scm.print" $ }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -29,20 +28,45 @@ Takes a dict: root, folder, values (the component's), and optionally args and en
 {{- define "scm.workload" -}}
 {{- $pod := .spec.template.spec -}}
 {{- $main := first $pod.containers -}}
-{{- $image := .root.Values.image -}}
 {{- range concat $pod.containers ($pod.initContainers | default list) -}}
-  {{- $_ := set . "image" (printf "%s:%s" $image.repository ($image.tag | default $.root.Chart.AppVersion)) -}}
-  {{- $_ = set . "imagePullPolicy" $image.pullPolicy -}}
+  {{- $_ := set . "image" (include "scm.image" $.root) -}}
+  {{- $_ = set . "imagePullPolicy" $.root.Values.image.pullPolicy -}}
 {{- end -}}
 {{- include "scm.override" (dict "container" $main "flags" .args) -}}
+{{- with .values.securePort }}{{ include "scm.override" (dict "container" $main "flags" (list (printf "--secure-port=%d" (int .)))) }}{{ end -}}
 {{- include "scm.override" (dict "container" $main "flags" .values.extraArgs) -}}
-{{- with .env }}{{ $_ := set $main "env" (concat ($main.env | default list) .) }}{{ end -}}
+{{- include "scm.ports" $main -}}
+{{- include "scm.resources" (dict "container" $main "given" (.values.resources | default dict)) -}}
+{{- with .values.extraEnv }}{{ $_ := set $main "env" (concat ($main.env | default list) .) }}{{ end -}}
+{{- with .values.extraVolumeMounts }}{{ $_ := set $main "volumeMounts" . }}{{ end -}}
+{{- with .values.extraVolumes }}{{ $_ := set $pod "volumes" . }}{{ end -}}
 {{- with .root.Values.imagePullSecrets }}{{ $_ := set $pod "imagePullSecrets" . }}{{ end -}}
-{{- with .values.replicas }}{{ $_ := set $.spec "replicas" . }}{{ end -}}
-{{- with .values.resources }}{{ $_ := mergeOverwrite $main (dict "resources" .) }}{{ end -}}
 {{- with .values.nodeSelector }}{{ $_ := mergeOverwrite $pod (dict "nodeSelector" .) }}{{ end -}}
 {{- with .values.tolerations }}{{ $_ := set $pod "tolerations" (concat ($pod.tolerations | default list) .) }}{{ end -}}
-{{- with .values.podAnnotations }}{{ $_ := mergeOverwrite $.spec.template.metadata (dict "annotations" .) }}{{ end -}}
+{{- range $field, $value := pick .values "affinity" "topologySpreadConstraints" "priorityClassName" "hostNetwork" }}{{ $_ := set $pod $field $value }}{{ end -}}
+{{- range $field, $value := pick .values "replicas" "updateStrategy" }}{{ $_ := set $.spec $field $value }}{{ end -}}
+{{- if .values.hostNetwork -}}
+  {{- range $main.ports -}}
+    {{- if eq (int .containerPort) 10257 -}}
+      {{- fail (printf "hostNetwork needs another securePort for %s, because kube-controller-manager uses 10257" $pod.serviceAccountName) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- /* On the only node, a new pod can start only after the old one has released the port. */ -}}
+  {{- with .spec.strategy }}{{ $_ := set .rollingUpdate "maxUnavailable" 1 }}{{ end -}}
+{{- end -}}
+{{- $metadata := .spec.template.metadata -}}
+{{- range $key, $_ := .spec.selector.matchLabels -}}
+  {{- if hasKey ($.values.podLabels | default dict) $key }}{{ fail (printf "podLabels must not set %s, which selects the pods of %s" $key $pod.serviceAccountName) }}{{ end -}}
+{{- end -}}
+{{- $_ := merge $metadata.labels (.values.podLabels | default dict) (include "scm.labels" . | fromYaml) -}}
+{{- with .values.podAnnotations }}{{ $_ := mergeOverwrite $metadata (dict "annotations" .) }}{{ end -}}
+{{- end -}}
+
+{{- define "scm.image" -}}
+{{- $image := .Values.image -}}
+{{- $tag := $image.tag | default .Chart.AppVersion -}}
+{{- /* A number from a values file is a float, which would be printed with an exponent. */ -}}
+{{- $image.repository }}:{{ kindIs "string" $tag | ternary $tag (int64 $tag) }}{{ with $image.digest }}@{{ . }}{{ end -}}
 {{- end -}}
 
 {{/* Appends flags to a container's arguments and removes earlier flags of the same names, in place. */}}
@@ -54,4 +78,36 @@ Takes a dict: root, folder, values (the component's), and optionally args and en
   {{- if not (has (splitList "=" . | first) $names) }}{{ $kept = append $kept . }}{{ end -}}
 {{- end -}}
 {{- $_ := set .container "args" (concat $kept (.flags | default list)) -}}
+{{- end -}}
+
+{{/* Makes a container's named ports, which probes and Services refer to, follow its flags. */}}
+{{- define "scm.ports" -}}
+{{- $names := dict "--secure-port" "metrics" "--probe-bind-address" "metrics" "--webhook-port" "webhook" -}}
+{{- range $flag := .args -}}
+  {{- range $.ports -}}
+    {{- if eq .name (get $names (splitList "=" $flag | first)) }}{{ $_ := set . "containerPort" (regexFind "[0-9]+$" $flag | int) }}{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Merges resources over a container's. A default that would put a request above its limit takes the given value. */}}
+{{- define "scm.resources" -}}
+{{- $merged := mergeOverwrite .container.resources (deepCopy .given) -}}
+{{- range $name, $limit := $merged.limits -}}
+  {{- $request := get ($merged.requests | default dict) $name -}}
+  {{- if and $request $limit (gt (include "scm.quantity" $request | float64) (include "scm.quantity" $limit | float64)) -}}
+    {{- if not (dig "limits" $name "" $.given) -}}
+      {{- $_ := set $merged.limits $name $request -}}
+    {{- else if not (dig "requests" $name "" $.given) -}}
+      {{- $_ := set $merged.requests $name $limit -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* A quantity such as 512Mi as a plain number. */}}
+{{- define "scm.quantity" -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $unit := toString . | regexFind "[A-Za-z]*$" -}}
+{{- mulf (toString . | trimSuffix $unit) (get $units $unit) -}}
 {{- end -}}

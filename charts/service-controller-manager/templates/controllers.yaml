@@ -1,7 +1,4 @@
 {{- if .Values.controllers.enabled }}
-{{- include "scm.component" (dict "root" . "folder" "manifests" "values" .Values.controllers) }}
-{{- if .Values.controllers.networkPolicy }}
----
-{{ .Files.Get "manifests/policies.yaml" }}
-{{- end }}
+{{- $files := .Values.controllers.networkPolicy | default false | ternary (list "policies.yaml") list }}
+{{- include "scm.component" (dict "root" . "component" "control-plane" "folder" "" "values" .Values.controllers "extraFiles" $files) }}
 {{- end }}

@@ -1,4 +1,4 @@
 {{- if .Values.ledger.enabled }}
 {{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
-{{- include "scm.component" (dict "root" . "folder" "manifests/ledger" "values" .Values.ledger "args" $args) }}
+{{- include "scm.component" (dict "root" . "component" "ledger" "folder" "ledger/" "values" .Values.ledger "args" $args) }}
 {{- end }}

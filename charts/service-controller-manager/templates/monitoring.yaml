@@ -1,26 +1,33 @@
 {{- if .Values.monitoring.enabled }}
-{{- range .Files.Get "manifests/monitoring/servicemonitor.yaml" | splitList "\n---\n" }}
-{{- $object := fromYaml . }}
-{{- range $object.subjects }}{{ $_ := mergeOverwrite . $.Values.monitoring.serviceAccount }}{{ end }}
----
-{{ toYaml $object }}
+{{- $values := .Values.monitoring }}
+{{- $paths := list "monitoring/servicemonitor.yaml" "monitoring/alerts.yaml" }}
+{{- range list "ledger" "webhook" "proxy" "shadow" }}
+  {{- if (get $.Values .).enabled }}{{ $paths = append $paths (print . "/monitoring.yaml") }}{{ end }}
 {{- end }}
-{{- range list "ledger" "webhook" "shadow" }}
-{{- if (get $.Values .).enabled }}
----
-{{ $.Files.Get (printf "manifests/%s/monitoring.yaml" .) }}
+{{- $wanted := dict "service-controller-manager" .Values.controllers.enabled "service-ranges" .Values.ledger.enabled }}
+{{- $dashboard := dict "apiVersion" "v1" "kind" "ConfigMap" "data" (dict "service-controllers.json" (.Files.Get "manifests/monitoring/dashboard.json")) }}
+{{- $_ := set $dashboard "metadata" (dict "name" "service-controller-manager-dashboard" "namespace" (include "scm.namespace" .) "labels" (dict "grafana_dashboard" "1")) }}
+
+{{- range append (include "scm.read" (dict "root" . "paths" $paths) | fromYamlArray) $dashboard }}
+  {{- range .subjects }}{{ $_ := mergeOverwrite . $values.serviceAccount }}{{ end }}
+  {{- if has .kind (list "ServiceMonitor" "PrometheusRule" "ConfigMap") }}
+    {{- $_ := mergeOverwrite .metadata.labels ($values.labels | default dict) }}
+  {{- end }}
+  {{- if eq .kind "ServiceMonitor" }}
+    {{- $endpoint := first .spec.endpoints }}
+    {{- with $values.interval }}{{ $_ := set $endpoint "interval" . }}{{ end }}
+    {{- if and $values.authorization $endpoint.bearerTokenFile }}
+      {{- $_ := set (unset $endpoint "bearerTokenFile") "authorization" $values.authorization }}
+    {{- end }}
+  {{- else if eq .kind "PrometheusRule" }}
+    {{- $groups := list }}
+    {{- range .spec.groups }}
+      {{- if dig .name true $wanted }}{{ $groups = append $groups . }}{{ end }}
+    {{- end }}
+    {{- $_ := set .spec "groups" $groups }}
+  {{- end }}
+  {{- if or (not (has .kind (list "Service" "ServiceMonitor"))) (dig .metadata.name true $wanted) }}
+    {{- include "scm.print" (dict "root" $ "component" "monitoring" "object" .) }}
+  {{- end }}
 {{- end }}
-{{- end }}
----
-{{ .Files.Get "manifests/monitoring/alerts.yaml" }}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: service-controller-manager-dashboard
-  namespace: kube-system
-  labels:
-    grafana_dashboard: "1"
-data:
-  service-controllers.json: {{ .Files.Get "manifests/monitoring/dashboard.json" | toJson }}
 {{- end }}

@@ -1,4 +1,4 @@
 {{- if .Values.shadow.enabled }}
 {{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
-{{- include "scm.component" (dict "root" . "folder" "manifests/shadow" "values" .Values.shadow "args" $args) }}
+{{- include "scm.component" (dict "root" . "component" "shadow" "folder" "shadow/" "values" .Values.shadow "args" $args) }}
 {{- end }}

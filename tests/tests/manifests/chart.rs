@@ -5,18 +5,27 @@ use std::collections::BTreeMap;
 use rstest::rstest;
 use serde_json::{Value, json};
 
-use crate::files::{kustomize, objects, read, sh};
+use crate::files::{kustomize, objects, sh};
 
-const CHART: &str = "charts/service-controller-manager";
-const NOTHING: &str = "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
+pub(crate) const CHART: &str = "charts/service-controller-manager";
+pub(crate) const NOTHING: &str = "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
+const EVERYTHING: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
+    --set controllers.networkPolicy=true,webhook.strict=true";
+const RELEASED: &str = "tests/fixtures/chart-0.1.0";
 
-fn template(flags: &str) -> Result<Vec<Value>, String> {
+pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
 }
 
-/// Indexes objects by kind and name, without the defaults that the chart spells out.
+/// Indexes objects by kind and name, without the standard labels and the defaults that the chart spells out.
 fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
     let normalize = |mut object: Value| {
+        for metadata in ["/metadata", "/spec/template/metadata"] {
+            if let Some(metadata) = object.pointer_mut(metadata) {
+                let labels = metadata.as_object_mut().unwrap().entry("labels").or_insert(json!({}));
+                labels.as_object_mut().unwrap().retain(|key, _| !key.contains('/'));
+            }
+        }
         if let Some(container) = object.pointer_mut("/spec/template/spec/containers/0") {
             container.as_object_mut().unwrap().entry("imagePullPolicy").or_insert(json!("IfNotPresent"));
             let args = container["args"].as_array_mut().unwrap();
@@ -31,14 +40,24 @@ fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
     objects.into_iter().map(normalize).collect()
 }
 
+fn pod<'a>(objects: &'a BTreeMap<String, Value>, name: &str) -> &'a Value {
+    &objects[name]["spec"]["template"]["spec"]
+}
+
+fn has_flags(container: &Value, flags: &str) -> bool {
+    flags.split(' ').all(|flag| container["args"].as_array().unwrap().contains(&json!(flag)))
+}
+
 #[rstest]
 #[case(".", "--set controllers.enabled=true")]
 #[case("ledger", "--set ledger.enabled=true")]
 #[case("webhook", "--set webhook.enabled=true")]
 #[case("webhook-strict", "--set webhook.enabled=true,webhook.strict=true")]
 #[case("shadow", "--set shadow.enabled=true")]
-#[case("proxy", "--set proxy.enabled=true,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid")]
-#[case("monitoring", "--set monitoring.enabled=true")]
+#[case(
+    "proxy",
+    "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid"
+)]
 #[ignore = "needs helm and kubectl"]
 fn each_switch_renders_its_folder(#[case] folder: &str, #[case] flags: &str) {
     let chart = normalized(template(&format!("{NOTHING} {flags}")).unwrap());
@@ -57,36 +76,216 @@ fn the_chart_ships_the_current_crds() {
 }
 
 #[test]
+#[ignore = "needs helm and kubectl"]
+fn monitoring_renders_its_folder() {
+    let chart = normalized(template("--set monitoring.enabled=true").unwrap());
+    for (name, object) in normalized(kustomize("monitoring")) {
+        assert_eq!(chart[&name], object, "{name}");
+    }
+}
+
+#[test]
+#[ignore = "needs helm and kubectl"]
+fn a_config_map_gives_the_pod_of_proxy_kubeadm() {
+    let name = "DaemonSet/service-node-proxy";
+    let (chart, folder) = (normalized(template(EVERYTHING).unwrap()), normalized(kustomize("proxy-kubeadm")));
+    let (chart, folder) = (pod(&chart, name), pod(&folder, name));
+    for field in
+        ["/volumes", "/containers/0/env", "/containers/0/volumeMounts", "/initContainers/0/volumeMounts"]
+    {
+        assert_eq!(chart.pointer(field).unwrap(), folder.pointer(field).unwrap(), "{field}");
+    }
+    assert!(has_flags(&chart["containers"][0], "--config=/var/lib/kube-proxy/config.conf"));
+    assert!(!chart.to_string().contains("--cluster-cidr"), "{chart}");
+}
+
+#[rstest]
+#[case("proxy.configMap=kube-proxy", "--config=/var/lib/kube-proxy/config.conf")]
+#[case("proxy.apiServer.host=api,proxy.mode=iptables", "--proxy-mode=iptables")]
+#[case("proxy.apiServer.host=api,proxy.extraArgs[0]=--conntrack-min=5", "--conntrack-min=5")]
+#[case::reused_values("proxy.apiServer.host=api,proxy.initSysctls=null,proxy.configMap=null", "proxy")]
 #[ignore = "needs helm"]
-fn values_override_the_manifests() {
-    let flags = "--set image.repository=example.com/scm,image.tag=v2,serviceNodePortRange=20000-20999 \
-        --set 'ledger.replicas=1,ledger.extraArgs={--repair=report},ledger.resources.limits.memory=1Gi'";
-    let chart = normalized(template(flags).unwrap());
-    let spec = &chart["Deployment/service-ledger"]["spec"];
-    let pod = &spec["template"]["spec"];
-    let container = &pod["containers"][0];
-    assert_eq!([&container["image"], &pod["initContainers"][0]["image"]], ["example.com/scm:v2"; 2]);
-    assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
-    assert!(container["resources"]["requests"].is_object());
-    let has = |flag: &str| container["args"].as_array().unwrap().contains(&json!(flag));
-    assert!(has("--repair=report") && !has("--repair=safe") && has("--service-node-port-range=20000-20999"));
-    assert_eq!(spec["replicas"], 1);
+fn the_init_container_has_the_proxys_settings(#[case] values: &str, #[case] flag: &str) {
+    let chart = normalized(template(&format!("--set 'proxy.enabled=true,{values}'")).unwrap());
+    let init = &pod(&chart, "DaemonSet/service-node-proxy")["initContainers"][0];
+    assert!(has_flags(init, &format!("--init-only {flag}")), "{init}");
+    assert_eq!(init["securityContext"]["privileged"], true);
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn the_values_of_the_last_release_keep_their_meaning() {
+    let defaults = format!("-f {RELEASED}/defaults.yaml");
+    let with_proxy = "--set proxy.enabled=true,proxy.apiServer.host=api";
+    assert_eq!(template(&format!("{defaults} {with_proxy}")), template(with_proxy));
+    assert!(
+        sh(&format!("helm template test {CHART} {with_proxy}"))
+            .unwrap()
+            .contains("# WARNING: proxy.clusterCIDRs")
+    );
+
+    let chart = normalized(template(&format!("{defaults} -f {RELEASED}/values.yaml")).unwrap());
+    for (name, flags, replicas) in [
+        ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
+        ("Deployment/service-ledger", "--repair=report --service-node-port-range=20000-20999", json!(1)),
+        ("StatefulSet/service-webhook", "--service-node-port-range=20000-20999", json!(3)),
+        ("Deployment/service-shadow", "--service-node-port-range=20000-20999", json!(1)),
+        (
+            "DaemonSet/service-node-proxy",
+            "--cluster-cidr=192.168.0.0/16,fd00::/48 --rule-layout=kube-proxy",
+            Value::Null,
+        ),
+    ] {
+        let (workload, pod) = (&chart[name], pod(&chart, name));
+        let container = &pod["containers"][0];
+        assert!(
+            has_flags(container, &format!("--v=4 {flags}")) && !has_flags(container, "--repair=safe"),
+            "{container}"
+        );
+        assert_eq!([&container["image"], &container["imagePullPolicy"]], ["example.com/scm:v2", "Always"]);
+        assert_eq!(container["resources"]["limits"]["memory"], "1Gi");
+        assert!(container["resources"]["requests"].is_object());
+        assert_eq!(pod["nodeSelector"], json!({"kubernetes.io/os": "linux", "pool": "system"}));
+        assert_eq!(pod["tolerations"].as_array().unwrap().last().unwrap()["key"], "pool");
+        assert_eq!(pod["imagePullSecrets"][0]["name"], "registry");
+        assert_eq!(workload["spec"]["template"]["metadata"]["annotations"]["team"], "network");
+        assert_eq!(workload["spec"]["replicas"], replicas);
+        assert_eq!(workload["metadata"]["namespace"], "kube-system");
+    }
+    let env = &pod(&chart, "DaemonSet/service-node-proxy")["containers"][0]["env"];
+    assert_eq!([&env[1]["value"], &env[2]["value"]], ["api.example.com", "443"]);
+    assert_eq!(
+        chart["ClusterRoleBinding/service-controller-manager-metrics"]["subjects"][0]["name"],
+        "scraper"
+    );
+    assert_eq!(
+        chart["MutatingWebhookConfiguration/service-control-plane"]["webhooks"][0]["failurePolicy"],
+        "Fail"
+    );
     assert!(!chart.contains_key("PodDisruptionBudget/service-ledger"));
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn every_object_is_labelled_and_only_the_controllers_pods_match_their_selector() {
+    for object in template(&format!("{EVERYTHING} --set commonLabels.team=network")).unwrap() {
+        let (name, labels) = (&object["metadata"]["name"], &object["metadata"]["labels"]);
+        let standard =
+            ["name", "instance", "managed-by"].map(|key| &labels[format!("app.kubernetes.io/{key}")]);
+        assert_eq!(standard, ["service-controller-manager", "test", "Helm"], "{name}");
+        assert_eq!(labels["team"], "network");
+        if let Some(pod) = object.pointer("/spec/template/metadata/labels") {
+            assert_eq!(pod["team"], "network");
+            assert_eq!(
+                pod["app.kubernetes.io/name"] == "service-controller-manager",
+                name == "service-controller-manager"
+            );
+        }
+    }
+}
+
+/// Where objects mention kube-system, other than in the conditions that exempt its Services.
+fn in_kube_system(objects: &[Value]) -> Vec<String> {
+    let all = objects.iter().map(Value::to_string);
+    all.filter(|object| object.replace("'kube-system'", "").contains("kube-system")).collect()
+}
+
+#[rstest]
+#[ignore = "needs helm"]
+fn the_chart_moves_to_another_namespace(
+    #[values("--namespace 42", "--set-string namespaceOverride=42")] flag: &str,
+) {
+    let objects = template(&format!("{EVERYTHING} {flag}")).unwrap();
+    assert_eq!(in_kube_system(&objects), [""; 0]);
+    let chart = normalized(objects);
+    assert_eq!(chart["Deployment/service-ledger"]["metadata"]["namespace"], "42");
+    let webhook = &chart["MutatingWebhookConfiguration/service-control-plane"]["webhooks"][0];
+    assert!(webhook["matchConditions"].to_string().contains("request.namespace != '42'"), "{webhook}");
+}
+
+#[rstest]
+#[ignore = "needs kubectl"]
+fn a_folder_moves_to_another_namespace(
+    #[values(".", "ledger", "allocation", "webhook", "webhook-strict", "shadow", "proxy", "monitoring")]
+    folder: &str,
+) {
+    let overlay = tempfile::tempdir().unwrap();
+    let yaml = sh(&format!(
+        "cp -R manifests '{0}'; cd '{0}'
+        printf 'namespace: netplane\nresources: [manifests/{folder}]' >kustomization.yaml; kubectl kustomize",
+        overlay.path().display()
+    ));
+    assert_eq!(in_kube_system(&objects(&yaml.unwrap())), [""; 0]);
+}
+
+const CONTROLLERS: &str = "Deployment/service-controller-manager";
+const PROXY: &str = "DaemonSet/service-node-proxy";
+const WEBHOOK: &str = "StatefulSet/service-webhook";
+
+/// `~` stands for the pod's spec.
+#[rstest]
+#[case("controllers.replicas=1", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!("50%"))]
+#[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "/spec/strategy/rollingUpdate/maxUnavailable", json!(1))]
+#[case("controllers.hostNetwork=true,controllers.securePort=9", CONTROLLERS, "~/hostNetwork", json!(true))]
+#[case("controllers.securePort=9", "NetworkPolicy/service-controller-manager", "/spec/ingress/0/ports/0/port", json!(9))]
+#[case("controllers.extraArgs[0]=--secure-port=9", CONTROLLERS, "~/containers/0/ports/0/containerPort", json!(9))]
+#[case("webhook.port=10250", WEBHOOK, "~/containers/0/ports/0/containerPort", json!(10250))]
+#[case("proxy.probePort=9", PROXY, "~/containers/0/ports/0/containerPort", json!(9))]
+#[case("proxy.probePort=9", PROXY, "~/initContainers/0/args/2", json!("--probe-bind-address=0.0.0.0:9"))]
+#[case("monitoring.enabled=false", PROXY, "~/initContainers/0/args/2", json!("--probe-bind-address=127.0.0.1:10266"))]
+#[case("proxy.apiServer.host=fd00::1", PROXY, "~/initContainers/0/args/5", json!("--master=https://[fd00::1]:6443"))]
+#[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
+#[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
+#[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
+#[case("webhook.affinity.podAffinity.x=y", WEBHOOK, "~/affinity", json!({"podAffinity": {"x": "y"}}))]
+#[case("webhook.podLabels.team=network", WEBHOOK, "/spec/template/metadata/labels/team", json!("network"))]
+#[case("image.tag=20261226", WEBHOOK, "~/initContainers/0/image", json!("service-controller-manager:20261226"))]
+#[case(&format!("image.tag=v2,image.digest=sha256:{:064}", 0), PROXY, "~/containers/0/image", json!(format!("service-controller-manager:v2@sha256:{:064}", 0)))]
+#[case("controllers.resources.requests.memory=0.5Gi", CONTROLLERS, "~/containers/0/resources/limits/memory", json!("0.5Gi"))]
+#[case("controllers.resources.requests.memory=290M", CONTROLLERS, "~/containers/0/resources/limits/memory", json!("280Mi"))]
+#[case("controllers.resources.limits.cpu=20m", CONTROLLERS, "~/containers/0/resources/requests/cpu", json!("20m"))]
+#[case("monitoring.labels.release=mine", "PrometheusRule/service-node-proxy", "/metadata/labels/release", json!("mine"))]
+#[case("monitoring.labels.release=mine", "ServiceMonitor/service-ledger", "/metadata/labels/release", json!("mine"))]
+#[case(
+    "monitoring.authorization.type=Bearer",
+    "ServiceMonitor/service-ledger",
+    "/spec/endpoints/0/bearerTokenFile",
+    Value::Null
+)]
+#[case("monitoring.authorization.type=Bearer", "ServiceMonitor/service-ledger", "/spec/endpoints/0/authorization/type", json!("Bearer"))]
+#[case(
+    "monitoring.authorization.type=Bearer",
+    "ServiceMonitor/service-node-proxy",
+    "/spec/endpoints/0/authorization",
+    Value::Null
+)]
+#[ignore = "needs helm"]
+fn a_value_has_its_effect(
+    #[case] value: &str,
+    #[case] name: &str,
+    #[case] field: &str,
+    #[case] expected: Value,
+) {
+    let chart = normalized(template(&format!("{EVERYTHING} --set '{value}'")).unwrap());
+    let found = chart[name].pointer(&field.replace('~', "/spec/template/spec"));
+    assert_eq!(found.unwrap_or(&Value::Null), &expected);
 }
 
 #[rstest]
 #[case("proxy.enabled=true", "proxy.apiServer.host is required")]
 #[case("proxy.apiServer.host=https://example.com:6443", "host")]
 #[case("webhook.enable=true", "enable")]
+#[case("proxy.enabled=true,proxy.configMap=kube-proxy,proxy.probePort=10256", "proxy.probePort must be free")]
+#[case("proxy.clusterCIDRs[0]=10.244.0.0", "clusterCIDRs")]
+#[case("proxy.mode=ipvs", "mode")]
+#[case("controllers.hostNetwork=true", "needs another securePort")]
+#[case("ledger.podLabels.app=mine", "podLabels must not set app")]
+#[case("namespaceOverride=Net_plane", "namespaceOverride")]
+#[case("image.digest=latest", "digest")]
 #[case("ledger.replicas=0", "replicas")]
 #[case("serviceNodePortRange=all", "serviceNodePortRange")]
 #[ignore = "needs helm"]
 fn a_bad_value_is_named(#[case] value: &str, #[case] expected: &str) {
-    let error = template(&format!("--set {value}")).unwrap_err();
+    let error = template(&format!("--set '{value}'")).unwrap_err();
     assert!(error.contains(expected), "{error}");
-}
-
-#[test]
-fn the_chart_installs_this_version() {
-    assert_eq!(objects(&read(&format!("{CHART}/Chart.yaml")))[0]["appVersion"], env!("CARGO_PKG_VERSION"));
 }

@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod alerts;
 mod base;
 mod chart;
+mod chart_lookups;
 mod crds;
 mod files;
 mod image;
@@ -13,4 +15,5 @@ mod monitoring;
 mod overlays;
 mod pods;
 mod proxy;
+mod version;
 mod webhook;

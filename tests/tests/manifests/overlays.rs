@@ -145,6 +145,7 @@ fn what_is_scraped_is_there() {
         ("ledger", "ledger/deployment.yaml"),
         ("shadow", "shadow/deployment.yaml"),
         ("webhook", "webhook/statefulset.yaml"),
+        ("proxy", "proxy/daemonset.yaml"),
     ] {
         let objects = file(&format!("{folder}/monitoring.yaml"));
         let service: Service = all(&objects, "Service").remove(0);
@@ -162,7 +163,7 @@ fn what_is_scraped_is_there() {
         assert!(wanted.iter().all(|(key, value)| own.get(key).map(String::as_str) == value.as_str()));
         assert_eq!(
             (monitor["endpoints"][0]["port"].as_str(), monitor["endpoints"][0]["scheme"].as_str()),
-            (port.name.as_deref(), Some("https"))
+            (port.name.as_deref(), Some(if folder == "proxy" { "http" } else { "https" }))
         );
     }
 }

@@ -54,13 +54,23 @@ fn it_is_on_every_node_in_its_network_and_may_change_rules() {
     assert!(tolerated.iter().any(|of| of.operator.as_deref() == Some("Exists") && of.key.is_none()));
     let context = container().security_context.unwrap();
     assert_eq!(context.capabilities.unwrap().add.unwrap(), ["NET_ADMIN"]);
-    // Where the proxy answers unless a flag says otherwise.
-    for (probe, path) in [(container().readiness_probe, "/healthz"), (container().liveness_probe, "/livez")] {
-        let get = probe.unwrap().http_get.unwrap();
-        assert_eq!(
-            (get.path.as_deref(), serde_json::to_value(get.port).unwrap()),
-            (Some(path), 10256.into())
-        );
+}
+
+/// `/healthz` fails on a node that is being drained, and kube-proxy or its configuration may own port 10256.
+#[test]
+fn the_probes_use_the_proxys_own_port() {
+    let container = container();
+    let port = container.ports.unwrap().remove(0);
+    assert!(
+        container.args.unwrap().contains(&format!("--probe-bind-address=127.0.0.1:{}", port.container_port))
+    );
+    for (probe, path) in [
+        (container.startup_probe, "/startupz"),
+        (container.readiness_probe, "/readyz"),
+        (container.liveness_probe, "/livez"),
+    ] {
+        let get = serde_json::to_value(probe.unwrap().http_get).unwrap();
+        assert_eq!(get, serde_json::json!({"host": "127.0.0.1", "path": path, "port": port.name}));
     }
 }
 

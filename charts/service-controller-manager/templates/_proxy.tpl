@@ -1,0 +1,107 @@
+{{/*
+Where the proxy's settings come from, as YAML:
+  configMap  the ConfigMap to mount, if any
+  copy       the data for that ConfigMap, if the chart must create it
+  cidrs      the value of --cluster-cidr, if any
+  assumed    whether that is the default of chart 0.1.0, which existing values may rely on
+*/}}
+{{- define "scm.proxy.source" -}}
+{{- $values := .Values.proxy -}}
+{{- $namespace := include "scm.namespace" . -}}
+{{- $flags := join " " $values.extraArgs -}}
+{{- $source := dict "configMap" (dig "configMap" "auto" $values) "cidrs" (join "," $values.clusterCIDRs) -}}
+
+{{- if eq $source.configMap "auto" -}}
+  {{- $_ := set $source "configMap" "" -}}
+  {{- $found := lookup "v1" "ConfigMap" "kube-system" "kube-proxy" | default (lookup "v1" "ConfigMap" $namespace "service-node-proxy") -}}
+  {{- $config := dig "data" "config.conf" "" $found -}}
+  {{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" -}}
+  {{- $mounted := dig "spec" "template" "spec" "volumes" list $installed | toJson | contains "\"name\":\"kube-proxy\"" -}}
+  {{- /* An upgrade must not open node ports on more addresses by itself. */ -}}
+  {{- if and $config (or $mounted (not $installed) (not $values.apiServer.host)) -}}
+    {{- if and (regexMatch "(?m)^mode: \"?ipvs" $config) (not $values.mode) (not (contains "--proxy-mode" $flags)) -}}
+      {{- fail "kube-proxy's ConfigMap has the mode ipvs, which the proxy does not support; set proxy.mode to iptables or nftables, and see docs/nodeproxy.md" -}}
+    {{- end -}}
+    {{- if and (eq $namespace "kube-system") (eq $found.metadata.name "kube-proxy") -}}
+      {{- $_ = set $source "configMap" "kube-proxy" -}}
+    {{- else -}}
+      {{- /* A pod cannot mount a ConfigMap of another namespace. */ -}}
+      {{- $_ = set (set $source "configMap" "service-node-proxy") "copy" $found.data -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- if not $source.configMap -}}
+  {{- if not $values.apiServer.host -}}
+    {{- fail "proxy.apiServer.host is required, because kube-proxy's ConfigMap was not found. Set it to the address in `kubectl -n default get endpointslice kubernetes`, and proxy.clusterCIDRs to the pod ranges. With `helm template`, which cannot read the cluster, set proxy.configMap=kube-proxy instead." -}}
+  {{- end -}}
+  {{- if not (or $source.cidrs (regexMatch "--cluster-cidr|--detect-local-mode" $flags)) -}}
+    {{- $_ := set (set $source "cidrs" "10.244.0.0/16") "assumed" true -}}
+    {{- if .Release.IsInstall -}}
+      {{- range (lookup "v1" "Node" "" "").items -}}
+        {{- if and .spec.podCIDR (not (hasPrefix "10.244." .spec.podCIDR)) -}}
+          {{- fail (printf "proxy.clusterCIDRs is required: set it to the cluster's pod ranges, which include %s of Node %s" .spec.podCIDR .metadata.name) -}}
+        {{- end -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- toYaml $source -}}
+{{- end -}}
+
+{{/* Adds the API server's address, the ConfigMap and the init container to the DaemonSet. */}}
+{{- define "scm.proxy.edit" -}}
+{{- if eq .object.kind "DaemonSet" -}}
+  {{- $pod := .spec.template.spec -}}
+  {{- $main := first $pod.containers -}}
+  {{- $port := (first $main.ports).containerPort | int -}}
+  {{- if has $port (list 10248 10249 10250 10256 10257 10259) -}}
+    {{- fail (printf "proxy.probePort must be free on the nodes, but Kubernetes uses %d; choose another port" $port) -}}
+  {{- end -}}
+  {{- $namespace := .object.metadata.namespace -}}
+  {{- $level := lookup "v1" "Namespace" "" $namespace | dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" -}}
+  {{- if and (ne $level "privileged") (ne $namespace "kube-system") -}}
+    {{- fail (printf "the namespace %s enforces the Pod Security level %s, which rejects the proxy; run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $namespace $level $namespace) -}}
+  {{- end -}}
+  {{- $kubeadm := (.root.Files.Get "manifests/proxy-kubeadm/daemonset.yaml" | fromYaml).spec.template.spec -}}
+  {{- with .source.configMap -}}
+    {{- $_ := set (first $kubeadm.volumes).configMap "name" . -}}
+    {{- $_ = set $pod "volumes" (concat $kubeadm.volumes ($pod.volumes | default list)) -}}
+    {{- $_ = set $main "volumeMounts" (concat (first $kubeadm.containers).volumeMounts ($main.volumeMounts | default list)) -}}
+  {{- else -}}
+    {{- $host := dict "name" "KUBERNETES_SERVICE_HOST" "value" .values.apiServer.host -}}
+    {{- $port := dict "name" "KUBERNETES_SERVICE_PORT" "value" (toString .values.apiServer.port) -}}
+    {{- $_ := set $main "env" (concat $main.env (list $host $port)) -}}
+  {{- end -}}
+  {{- if dig "initSysctls" true .values -}}
+    {{- /* The sysctls depend on the mode and the conntrack settings, so it gets the proxy's whole configuration. */ -}}
+    {{- $init := omit (first $kubeadm.initContainers) "volumeMounts" -}}
+    {{- $_ := mergeOverwrite $init (pick $main "image" "imagePullPolicy" "env" "volumeMounts") -}}
+    {{- $_ = set $pod "initContainers" (list (set $init "args" (append $main.args "--init-only"))) -}}
+  {{- end -}}
+  {{- include "scm.proxy.preflight" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+A node's proxy stops before its replacement starts, so a wrong image or flag would freeze that node's rules. This hook makes
+the new image parse the new settings first. If it fails, the upgrade changes nothing.
+*/}}
+{{- define "scm.proxy.preflight" -}}
+{{- $pod := .spec.template.spec -}}
+{{- $main := first $pod.containers -}}
+{{- $namespace := .object.metadata.namespace -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" | dig "spec" "template" "spec" "containers" list | first -}}
+{{- $mountable := or (not .source.copy) (lookup "v1" "ConfigMap" $namespace .source.configMap) -}}
+{{- if and $installed $mountable (not (deepEqual (pick $installed "image" "args") (pick $main "image" "args"))) -}}
+  {{- $container := omit $main "ports" "startupProbe" "readinessProbe" "livenessProbe" -}}
+  {{- $spec := pick $pod "hostNetwork" "nodeSelector" "imagePullSecrets" "securityContext" "priorityClassName" "serviceAccountName" "enableServiceLinks" "volumes" -}}
+  {{- $_ := set $spec "containers" (list (set $container "args" (append $main.args "--version"))) -}}
+  {{- /* Any node will do, except a failed one, which has a NoExecute taint. */ -}}
+  {{- $_ = merge $spec (dict "restartPolicy" "Never" "tolerations" (list (dict "effect" "NoSchedule" "operator" "Exists"))) -}}
+  {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+  {{- $job := dict "apiVersion" "batch/v1" "kind" "Job" "metadata" (dict "name" "service-node-proxy-check-image-and-flags" "namespace" $namespace "annotations" $hook) -}}
+  {{- $_ = set $job "spec" (dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 600 "template" (dict "spec" $spec)) -}}
+  {{- include "scm.print" (dict "root" .root "component" .component "object" $job) -}}
+{{- end -}}
+{{- end -}}

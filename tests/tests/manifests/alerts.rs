@@ -1,0 +1,157 @@
+//! The chart's alerts, evaluated by `promtool test rules` on the series in `fixtures/alerts.yaml`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+use rstest::rstest;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    chart::{NOTHING, template},
+    files::{read, sh},
+};
+
+const EVERYTHING: &[&str] = &["controllers", "ledger", "webhook", "proxy", "shadow"];
+
+/// Samples by series.
+type Series = BTreeMap<String, String>;
+type Jobs = BTreeMap<String, Series>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fixture {
+    healthy: Jobs,
+    others: Jobs,
+    faults: Vec<Fault>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fault {
+    job: String,
+    fires: Vec<String>,
+    #[serde(default)]
+    only: bool,
+    #[serde(default)]
+    series: Series,
+}
+
+/// What Prometheus gets from a chart with some components enabled.
+struct Monitored {
+    groups: Vec<Value>,
+    /// The healthy series of every Service that a ServiceMonitor selects, and those of other programs.
+    jobs: Jobs,
+}
+
+fn fixture() -> Fixture {
+    serde_saphyr::from_str(&read("tests/fixtures/alerts.yaml")).unwrap()
+}
+
+impl Monitored {
+    fn new(components: &[&str]) -> Self {
+        let enabled = components.iter().map(|component| format!(",{component}.enabled=true"));
+        let enabled = enabled.collect::<Vec<_>>().concat();
+        let objects =
+            template(&format!("{NOTHING},monitoring.enabled=true,proxy.configMap=kube-proxy{enabled}"))
+                .unwrap();
+        let of_kind = |kind: &'static str| objects.iter().filter(move |object| object["kind"] == kind);
+        let Fixture { mut healthy, others: mut jobs, .. } = fixture();
+        for monitor in of_kind("ServiceMonitor") {
+            let selector = monitor["spec"]["selector"]["matchLabels"].as_object().unwrap();
+            let selected = of_kind("Service").filter(|service| {
+                selector.iter().all(|(key, value)| service["metadata"]["labels"][key] == *value)
+            });
+            let [service] = selected.collect::<Vec<_>>()[..] else {
+                panic!("{monitor} must select one Service")
+            };
+            let (job, mut series) =
+                healthy.remove_entry(service["metadata"]["name"].as_str().unwrap()).unwrap();
+            series.insert("up{}".into(), "1+0x70".into());
+            jobs.insert(job, series);
+        }
+        assert_eq!(of_kind("ServiceMonitor").count(), components.len());
+        let groups = of_kind("PrometheusRule").flat_map(|rule| rule["spec"]["groups"].as_array().unwrap());
+        Self { groups: groups.cloned().collect(), jobs }
+    }
+
+    fn rules(&self) -> impl Iterator<Item = &Value> {
+        self.groups.iter().flat_map(|group| group["rules"].as_array().unwrap())
+    }
+
+    /// A promtool test that these alerts fire, with every label that their texts use, and that no other is even pending.
+    fn case(&self, jobs: &Jobs, fires: &[String]) -> Value {
+        let input = jobs.iter().flat_map(|(job, series)| {
+            let target = format!(r#"{{job="{job}",instance="192.0.2.1:1",pod="pod","#);
+            series
+                .iter()
+                .map(move |(name, values)| json!({"series": name.replace('{', &target), "values": values}))
+        });
+        let expect = |selector: &str, alerts: &[String]| {
+            let samples =
+                alerts.iter().map(|name| json!({"labels": format!(r#"{{alertname="{name}"}}"#), "value": 1}));
+            let expr = format!("group by (alertname) (ALERTS{{{selector}}})");
+            json!({"expr": expr, "eval_time": "70m", "exp_samples": samples.collect::<Vec<_>>()})
+        };
+        let label = Regex::new(r"\$labels\.(\w+)").unwrap();
+        let mut checks = vec![expect("", fires)];
+        for name in fires {
+            let texts =
+                self.rules().find(|rule| rule["alert"] == *name).expect(name)["annotations"].to_string();
+            let mut selector = vec![format!(r#"alertname="{name}",alertstate="firing""#)];
+            selector.extend(label.captures_iter(&texts).map(|used| format!(r#"{}!="""#, &used[1])));
+            checks.push(expect(&selector.join(","), std::slice::from_ref(name)));
+        }
+        json!({"interval": "1m", "input_series": input.collect::<Vec<_>>(), "promql_expr_test": checks})
+    }
+
+    fn promtool(&self, cases: &[Value]) {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, value: Value| {
+            std::fs::write(directory.path().join(name), value.to_string()).unwrap();
+        };
+        write("rules.json", json!({"groups": self.groups}));
+        write(
+            "tests.json",
+            json!({"rule_files": ["rules.json"], "evaluation_interval": "1m", "tests": cases}),
+        );
+        let script = format!("cd '{}'; promtool test rules tests.json >&2", directory.path().display());
+        sh(&script).unwrap_or_else(|report| panic!("{report}"));
+    }
+}
+
+#[rstest]
+#[case(EVERYTHING)]
+#[case::default(&["controllers", "ledger", "webhook"])]
+#[case::managed_cluster(&["ledger", "webhook"])]
+#[case(&["controllers"])]
+#[case(&["webhook"])]
+#[case(&["proxy"])]
+#[case(&["shadow"])]
+#[ignore = "needs helm and promtool"]
+fn a_healthy_cluster_is_quiet(#[case] components: &[&str]) {
+    let monitored = Monitored::new(components);
+    monitored.promtool(&[monitored.case(&monitored.jobs, &[])]);
+}
+
+#[test]
+#[ignore = "needs helm and promtool"]
+fn each_alert_fires_for_its_fault() {
+    let (monitored, faults) = (Monitored::new(EVERYTHING), fixture().faults);
+    let tested: BTreeSet<&str> = faults.iter().flat_map(|fault| &fault.fires).map(String::as_str).collect();
+    assert_eq!(tested, monitored.rules().map(|rule| rule["alert"].as_str().unwrap()).collect());
+    for rule in monitored.rules() {
+        assert!(
+            rule["annotations"]["summary"].is_string() && rule["annotations"]["description"].is_string(),
+            "{rule}"
+        );
+    }
+    let cases = faults.iter().map(|fault| {
+        let mut jobs = monitored.jobs.clone();
+        let series = jobs.get_mut(&fault.job).unwrap();
+        series.retain(|_, _| !fault.only);
+        series.extend(fault.series.clone());
+        monitored.case(&jobs, &fault.fires)
+    });
+    monitored.promtool(&cases.collect::<Vec<_>>());
+}

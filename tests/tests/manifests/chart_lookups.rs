@@ -1,0 +1,103 @@
+//! What the chart reads from the cluster, on kube-apiserver, which also validates every object.
+
+use service_tests::{
+    api_server::{ApiServer, ranges},
+    require,
+};
+
+use crate::{chart::CHART, files::sh};
+
+/// `upgrade NAMESPACE FLAG...` installs or upgrades the proxy, and `pod NAMESPACE` prints its pod as JSON.
+const HELPERS: &str = r#"
+# This server allows no privileged containers.
+upgrade() {
+    helm upgrade --install test "$CHART" --skip-crds --create-namespace --set proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
+}
+pod() { kubectl get daemonset service-node-proxy -o jsonpath='{.spec.template.spec}' --namespace "$1"; }
+kube_proxy() {
+    kubectl -n kube-system create configmap kube-proxy --from-literal="config.conf=mode: $1" --dry-run=client -o yaml | kubectl apply -f -
+}
+"#;
+
+struct Shell(tempfile::NamedTempFile);
+
+impl Shell {
+    fn run(&self, script: &str) -> Result<String, String> {
+        sh(&format!("export KUBECONFIG='{}' CHART={CHART}\n{HELPERS}\n{script}", self.0.path().display()))
+    }
+
+    #[track_caller]
+    fn prints(&self, script: &str, present: &[&str], absent: &[&str]) {
+        let output = self.run(script).unwrap();
+        assert!(present.iter().all(|text| output.contains(text)), "{script}\n{output}");
+        assert!(!absent.iter().any(|text| output.contains(text)), "{script}\n{output}");
+    }
+
+    #[track_caller]
+    fn fails(&self, script: &str, expected: &str) {
+        let error = self.run(script).unwrap_err();
+        assert!(error.contains(expected), "{script}\n{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
+async fn the_chart_takes_its_settings_from_the_cluster() {
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell(tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&shell.0, server.kubeconfig()).unwrap();
+    rejects_a_wrong_guess(&shell);
+    leaves_an_existing_installation_as_it_is(&shell);
+    uses_a_copy_in_another_namespace(&shell);
+    server.stop().await.unwrap();
+}
+
+fn rejects_a_wrong_guess(shell: &Shell) {
+    shell.fails("upgrade netplane", "proxy.apiServer.host is required");
+    shell.fails(
+        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: one}' 'spec: {podCIDR: 192.168.1.0/24}' |
+            kubectl create -f -
+        upgrade netplane --set proxy.apiServer.host=api",
+        "proxy.clusterCIDRs is required: set it to the cluster's pod ranges, which include 192.168.1.0/24",
+    );
+}
+
+/// Chart 0.1.0 installed into kube-system and ignored kube-proxy's ConfigMap.
+fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
+    let host = "--set proxy.apiServer.host=api";
+    let install =
+        format!("upgrade old {host},namespaceOverride=kube-system,proxy.clusterCIDRs={{10.244.0.0/16}}");
+    shell.prints(&install, &["only on each Node's primary addresses"], &["WARNING"]);
+    shell.prints(
+        &format!("kube_proxy iptables; upgrade old {host}; pod kube-system"),
+        &["in the namespace kube-system", "WARNING: proxy.clusterCIDRs", "--cluster-cidr=10.244.0.0/16"],
+        &["--config"],
+    );
+    shell.prints(
+        "upgrade old --reset-values --no-hooks; pod kube-system; helm uninstall test --namespace old",
+        &["--config=", r#""configMap":{"defaultMode":420,"name":"kube-proxy"}"#],
+        &["--cluster-cidr", "KUBERNETES_SERVICE_HOST", "WARNING"],
+    );
+}
+
+fn uses_a_copy_in_another_namespace(shell: &Shell) {
+    shell.fails("kube_proxy ipvs; upgrade netplane", "set proxy.mode");
+    shell.fails(
+        "kube_proxy nftables; kubectl label namespace old pod-security.kubernetes.io/enforce=baseline; upgrade old",
+        "enforce=privileged",
+    );
+    let values = "--set webhook.strict=true,shadow.enabled=true,controllers.resources.requests.memory=512Mi \
+        --set ledger.hostNetwork=true,ledger.securePort=10300,ledger.resources.limits.cpu=10m,proxy.apiServer.host=api";
+    let copy = "kubectl -n netplane get configmap service-node-proxy -o yaml";
+    shell.prints(
+        &format!("upgrade netplane {values}; pod netplane; {copy}"),
+        &["--config=", "--master=https://api:6443", r#""name":"service-node-proxy""#, "mode: nftables"],
+        &["--cluster-cidr"],
+    );
+    // Nothing that the proxy reads changes, so there is no hook to wait for.
+    shell.prints(
+        &format!("kubectl -n kube-system delete configmap kube-proxy; upgrade netplane {values}; {copy}"),
+        &["mode: nftables"],
+        &[],
+    );
+}

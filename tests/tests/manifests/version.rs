@@ -1,0 +1,43 @@
+//! Everything that names the product's version names the workspace's, and no release had that version.
+
+use crate::files::{objects, read, sh};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Add a version when it is released. Nodes do not pull a tag again, and `install-crds` compares versions.
+const RELEASED: [&str; 1] = ["0.1.0"];
+
+#[test]
+fn the_version_is_newer_than_every_release() {
+    let numbers =
+        |version: &str| version.split(['.', '-']).map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
+    assert!(
+        RELEASED.iter().all(|released| numbers(released) < numbers(VERSION)),
+        "raise the version {VERSION}"
+    );
+}
+
+#[test]
+fn the_chart_installs_this_version() {
+    let chart = &objects(&read("charts/service-controller-manager/Chart.yaml"))[0];
+    assert_eq!([&chart["version"], &chart["appVersion"]], [VERSION; 2]);
+}
+
+#[test]
+fn manifests_scripts_and_guides_name_this_image() {
+    let pattern = r"(service-controller-manager:|newTag: )[0-9]+\.[0-9.]*[0-9]";
+    let found = sh(&format!("grep -roE '{pattern}' manifests hack docs Dockerfile README.md")).unwrap();
+    assert!(found.contains("manifests/kustomization.yaml") && found.contains("hack/kind-up.sh"), "{found}");
+    let others: Vec<&str> =
+        found.lines().filter(|line| line.rsplit([':', ' ']).next() != Some(VERSION)).collect();
+    assert!(others.is_empty(), "{others:#?}");
+}
+
+#[test]
+fn every_crate_has_this_version() {
+    let metadata =
+        sh(&format!("'{}' metadata --offline --no-deps --format-version 1", env!("CARGO"))).unwrap();
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
+    for package in metadata["packages"].as_array().unwrap() {
+        assert_eq!(package["version"], VERSION, "{}", package["name"]);
+    }
+}
