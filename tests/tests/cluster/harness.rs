@@ -13,6 +13,15 @@ use tempfile::TempDir;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const CREATE_POOL: &str = "kubectl apply -f - <<END
+apiVersion: service-control-plane.io/v1alpha1
+kind: ServicePool
+metadata: {name: lifecycle}
+spec:
+  namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: default}}
+  addresses: [10.96.200.0/24]
+  nodePorts: [{firstPort: 32000, lastPort: 32099}]
+END";
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping it removes the cluster.
@@ -108,16 +117,11 @@ impl Cluster {
 
     /// Runs the commands under a heading of `docs/on-a-cluster.md`.
     pub(crate) fn follow(&self, heading: &str) -> String {
-        let page = guide::page("on-a-cluster.md");
-        let blocks =
-            guide::section(&page, heading).split("```").filter_map(|block| block.strip_prefix("sh\n"));
-        let script: String = blocks.collect();
-        assert!(!script.is_empty(), "{heading} has no commands");
-        self.sh(&script)
+        self.sh(&commands("on-a-cluster.md", heading))
     }
 
     pub(crate) fn install_controllers(&self) {
-        self.follow("Install the controllers");
+        self.follow("The controllers");
     }
 
     /// Creates the Deployment and the NodePort Service `default/web`.
@@ -140,6 +144,31 @@ impl Cluster {
             done"#
         );
         self.until(&script, "web-");
+    }
+
+    /// Creates the ServicePool `lifecycle` for the namespace `default`, and waits until the webhook applies it.
+    pub(crate) fn await_pool(&self) {
+        self.sh(CREATE_POOL);
+        // The webhook fails open.
+        self.until(
+            "kubectl create service clusterip probe --tcp=80 --dry-run=server -o yaml",
+            "clusterIP: 10.96.200.",
+        );
+    }
+
+    /// Asserts that a Service's address and port are from the pool, and that the ledger records the port.
+    pub(crate) fn assert_in_pool(&self, service: &str) {
+        let allocated = self
+            .sh(&format!("kubectl get service {service} -o jsonpath='{{.spec.clusterIP}} {{..nodePort}}'"));
+        let (address, port) = allocated.split_once(' ').unwrap();
+        assert!(address.starts_with("10.96.200.") && port.starts_with("320"), "{allocated}");
+        self.until(&format!("kubectl get nodeport {port}"), service);
+    }
+
+    /// Asserts that a node has kube-proxy's conntrack timeouts.
+    pub(crate) fn assert_conntrack_timeouts(&self, node: &str) {
+        let script = "cd /proc/sys/net/netfilter; cat nf_conntrack_tcp_timeout_close_wait nf_conntrack_tcp_timeout_established";
+        assert_eq!(self.on_node(node, script), "3600\n86400");
     }
 
     /// Starts a pod that keeps sending requests to the cluster IP of `default/web`.
@@ -171,23 +200,34 @@ impl Drop for Cluster {
 pub(crate) struct Traffic<'a>(&'a Cluster);
 
 impl Traffic<'_> {
-    /// Stops the client, and asserts that every request succeeded.
-    pub(crate) fn assert_no_failures(self) {
+    /// The log lines of the requests that have failed so far.
+    pub(crate) fn failures(&self) -> Vec<String> {
         // A request that is hanging now must be counted too.
         let sent = self.0.sh("kubectl logs traffic").lines().count();
         let log = self.0.retry("one more request", || {
             let (succeeded, log) = self.0.try_sh("kubectl logs traffic --timestamps");
             (succeeded && log.lines().count() > sent, log)
         });
-        let failed: Vec<&str> = log.lines().filter(|line| !line.contains(" ok web-")).collect();
-        assert!(
-            failed.is_empty(),
-            "{} of {} requests failed: {failed:#?}",
-            failed.len(),
-            log.lines().count()
-        );
+        let failed: Vec<String> =
+            log.lines().filter(|line| !line.contains(" ok web-")).map(Into::into).collect();
+        self.0.log(&format!("{} of {} requests failed", failed.len(), log.lines().count()));
+        failed
+    }
+
+    /// Stops the client, and asserts that every request succeeded.
+    pub(crate) fn assert_no_failures(self) {
+        assert_eq!(self.failures(), [""; 0]);
         self.0.sh("kubectl delete pod traffic");
     }
+}
+
+/// The commands between a heading of any level and the next.
+pub(crate) fn commands(page: &str, heading: &str) -> String {
+    let page = guide::page(page);
+    let section = page.split_once(&format!("## {heading}\n")).expect(heading).1.split("\n##").next().unwrap();
+    let script: String = section.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
+    assert!(!script.is_empty(), "{heading} has no commands");
+    script
 }
 
 fn printed(output: &Output) -> String {

@@ -4,17 +4,11 @@ use std::collections::BTreeSet;
 
 use service_tests::guide;
 
-use crate::harness::Cluster;
+use crate::{
+    harness::{Cluster, commands},
+    scrapes,
+};
 
-const CREATE_POOL: &str = "kubectl apply -f - <<END
-apiVersion: service-control-plane.io/v1alpha1
-kind: ServicePool
-metadata: {name: lifecycle}
-spec:
-  namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: default}}
-  addresses: [10.96.200.0/24]
-  nodePorts: [{firstPort: 32000, lastPort: 32099}]
-END";
 const CREATE_RANGE: &str = "kubectl apply -f - <<END
 apiVersion: service-control-plane.io/v1alpha1
 kind: NodePortRange
@@ -28,9 +22,9 @@ const CONTROLLERS: &str = "app.kubernetes.io/name=service-controller-manager";
 fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
     let cluster = Cluster::start();
     rejects_the_placeholder(&cluster);
-    cluster.follow("Install the node proxy");
+    cluster.follow("The node proxy");
     cluster.install_controllers();
-    cluster.follow("Install the ledger and the webhook");
+    cluster.follow("The ledger and the webhook");
     spreads_replicas(&cluster);
     allocates_from_a_pool(&cluster);
     carries_traffic_through_a_rollout(&cluster);
@@ -43,10 +37,9 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
 #[ignore = "needs root and hack/install-tools.sh, or a kind cluster"]
 fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
-    cluster.follow("Install with Helm");
-    // The webhook fails open, so wait until the API server can reach it.
-    cluster.sh(CREATE_POOL);
-    await_webhook(&cluster);
+    cluster.follow("Start a new cluster");
+    cluster.assert_conntrack_timeouts("n2");
+    cluster.await_pool();
     cluster.deploy_web();
     cluster.await_node_port("web");
     cluster.sh("kubectl delete -f hack/cluster/web.yaml; kubectl delete servicepool lifecycle");
@@ -54,9 +47,11 @@ fn the_kind_guide_works_on_a_helm_installation() {
     guide::follow(&guide::page("kind.md"), |command| cluster.try_sh(command));
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
     serves_metrics(&cluster);
+    scrapes::have_the_series_of_the_alert_tests(&cluster);
     runs_outside_the_cluster(&cluster);
 
-    cluster.sh(CREATE_POOL);
+    cluster.await_pool();
+    scrapes::show_failed_webhook_calls(&cluster);
     cluster.sh("helm uninstall service-controller-manager --namespace kube-system --wait");
     assert_eq!(
         cluster.sh("kubectl get servicepool lifecycle -o jsonpath='{.spec.addresses[0]}'"),
@@ -68,7 +63,7 @@ fn serves_metrics(cluster: &Cluster) {
     cluster.sh(
         "kubectl create namespace monitoring; kubectl -n monitoring create serviceaccount prometheus-k8s",
     );
-    let output = cluster.follow("Health and metrics");
+    let output = cluster.sh(&commands("metrics.md", "Read one replica"));
     assert!(
         output.contains("readyz check passed") && output.contains("leader_election_master_status"),
         "{output}"
@@ -101,30 +96,13 @@ fn spreads_replicas(cluster: &Cluster) {
     }
 }
 
-fn await_webhook(cluster: &Cluster) {
-    cluster.until(
-        "kubectl create service clusterip probe --tcp=80 --dry-run=server -o yaml",
-        "clusterIP: 10.96.200.",
-    );
-}
-
-/// Asserts that a Service's address and port are from the pool, and that the ledger records the port.
-fn assert_in_pool(cluster: &Cluster, service: &str) {
-    let allocated = cluster
-        .sh(&format!("kubectl get service {service} -o jsonpath='{{.spec.clusterIP}} {{..nodePort}}'"));
-    let (address, port) = allocated.split_once(' ').unwrap();
-    assert!(address.starts_with("10.96.200.") && port.starts_with("320"), "{allocated}");
-    cluster.until(&format!("kubectl get nodeport {port}"), service);
-}
-
 fn allocates_from_a_pool(cluster: &Cluster) {
-    cluster.sh(CREATE_POOL);
+    cluster.await_pool();
     cluster.sh(CREATE_RANGE);
     cluster
         .sh("kubectl wait --for=condition=Ready --timeout=2m servicepool/lifecycle nodeportrange/lifecycle");
-    await_webhook(cluster);
     cluster.deploy_web();
-    assert_in_pool(cluster, "web");
+    cluster.assert_in_pool("web");
 }
 
 fn carries_traffic_through_a_rollout(cluster: &Cluster) {
@@ -160,7 +138,7 @@ fn survives_a_control_plane_power_cut(cluster: &Cluster) {
     cluster.await_node_port("after-power-cut");
     cluster.await_node_port("web");
     cluster.until("kubectl get nodeports", "after-power-cut");
-    await_webhook(cluster);
+    cluster.await_pool();
 }
 
 fn survives_the_loss_of_the_leaders_node(cluster: &Cluster) {

@@ -9,4 +9,4 @@
 mod harness;
 mod lifecycle;
 mod migration;
-mod takeover;
+mod scrapes;

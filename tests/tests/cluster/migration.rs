@@ -1,72 +1,190 @@
-//! From kube-proxy to the node proxy and back, under traffic, with the commands in `docs/nodeproxy.md`.
+//! A stock kubeadm cluster under traffic: a failed installation, then the guide's three steps there and three back.
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, Traffic, commands};
 
-const MANUAL: &str = include_str!("../../../docs/nodeproxy.md");
+const GUIDE: &str = "on-a-cluster.md";
 const NODES: [&str; 2] = ["n1", "n2"];
-
-/// The first code block after this text.
-fn commands(after: &str) -> &'static str {
-    MANUAL.split_once(after).unwrap().1.split("```").nth(1).unwrap().strip_prefix("sh\n").unwrap()
-}
-
-fn await_kube_proxy(cluster: &Cluster) {
-    cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
-    for node in NODES {
-        cluster.retry("kube-proxy has synced", || {
-            let metrics =
-                cluster.on_node(node, "curl -s 127.0.0.1:10249/metrics | grep _last_timestamp || true");
-            (metrics.contains("IPv4"), metrics)
-        });
-    }
-}
+const SECOND_ADDRESS: &str = "198.51.100.112";
+const DISABLED: &str = "-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller";
+const PROXIES: &str = "-l app.kubernetes.io/name=service-node-proxy";
+const UPGRADE: &str = "helm upgrade --install service-controller-manager charts/service-controller-manager";
 
 #[test]
 #[ignore = "needs root and the tools of hack/install-tools.sh"]
-fn migration_in_both_directions_fails_no_request() {
-    let cluster = Cluster::start_with_controllers("*");
-    let everywhere = |script: &str| NODES.map(|node| cluster.on_node(node, script)).concat();
-    let (remove_proxy, start_kube_proxy) = commands("### Return to kube-proxy").split_once('\n').unwrap();
-    let (copy_table, delete_copy) = commands("keep a copy of the table").split_once('\n').unwrap();
-    let take_over = || {
-        cluster.sh(commands("## Replace kube-proxy"));
-        let log = cluster.sh("kubectl -n kube-system logs -l app.kubernetes.io/name=service-node-proxy --all-containers --tail=-1");
-        assert!(log.contains("the rules are in the kernel") && !log.contains("sysctls were not"), "{log}");
-        let saved = everywhere("iptables-save");
-        assert!(!saved.contains("KUBE-S"), "{saved}");
-        cluster.await_node_port("web");
-    };
-    let hand_back = |mode: &str| {
-        cluster.sh(remove_proxy);
-        cluster.sh(&format!("kubectl -n kube-system get configmap kube-proxy -o yaml | sed -E 's/mode: ..tables/mode: {mode}/' | kubectl replace -f -"));
-        if mode == "iptables" {
-            everywhere(copy_table);
-        }
-        cluster.sh(start_kube_proxy);
-        await_kube_proxy(&cluster);
-        assert_eq!(everywhere("curl -s 127.0.0.1:10249/proxyMode"), mode.repeat(2));
-    };
-
+fn traffic_survives_a_failed_installation_the_move_and_the_way_back() {
+    let cluster = Cluster::start_with_controllers("*,bootstrapsigner,tokencleaner");
     cluster.driver(&["kube-proxy", "iptables"]);
+    cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0"));
     cluster.deploy_web();
-    cluster.await_node_port("web");
+    await_every_address(&cluster, "web");
     let traffic = cluster.start_traffic();
-    everywhere("echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
-    take_over();
-    assert_eq!(
-        cluster.on_node("n2", "cat /proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait"),
-        "3600"
-    );
-    hand_back("nftables");
-    take_over();
-    hand_back("iptables");
-    everywhere(delete_copy);
-    assert!(!everywhere("nft list tables").contains("kube-proxy"));
-    cluster.await_node_port("web");
-    traffic.assert_no_failures();
 
-    cluster.sh(commands("## Replace kube-proxy").split_once("kubectl apply").unwrap().0);
+    shadows_upstream(&cluster);
+    fails_and_rolls_back_in_another_namespace(&cluster);
+    moves(&cluster);
+    upgrades(&cluster);
+    moves_back(&cluster, &traffic);
+
+    runs_from_kustomize_and_cleans_up(&cluster);
+}
+
+fn everywhere(cluster: &Cluster, script: &str) -> String {
+    NODES.map(|node| cluster.on_node(node, script)).join("\n")
+}
+
+/// Waits for the node port on every address that kube-proxy's default mode serves.
+fn await_every_address(cluster: &Cluster, service: &str) {
+    cluster.await_node_port(service);
+    let port = cluster.sh(&format!("kubectl get service {service} -o jsonpath='{{..nodePort}}'"));
+    cluster.until(&format!("curl -fsS --max-time 2 http://{SECOND_ADDRESS}:{port}/hostname"), "web-");
+    assert!(
+        cluster.on_node("n2", &format!("curl -fsS --max-time 20 127.0.0.1:{port}/hostname")).contains("web-")
+    );
+}
+
+/// Stale rules work until the endpoints change, so this replaces them.
+fn assert_kube_proxy_serves(cluster: &Cluster) {
+    let tables = everywhere(cluster, "nft list tables");
+    assert!(tables.contains("ip nat") && !tables.contains("proxy"), "{tables}");
+    cluster.roll_web();
+    await_every_address(cluster, "web");
+    everywhere(cluster, "curl -fsS --retry 20 --retry-all-errors --retry-delay 1 127.0.0.1:10256/healthz");
+}
+
+fn await_waiting_proxies(cluster: &Cluster, namespace: &str) {
+    let script =
+        format!("kubectl -n {namespace} logs {PROXIES} --tail=-1 | grep -c 'another proxy serves this node'");
+    cluster.until(&script, "2");
+    let ready = cluster.sh(&format!(
+        "kubectl -n {namespace} get pods {PROXIES} -o jsonpath='{{..containerStatuses[0].ready}}'"
+    ));
+    assert_eq!(ready, "false false");
+}
+
+fn await_controller_manager(cluster: &Cluster, controllers: &str) {
+    let script = "kubectl -n kube-system get pods -l component=kube-controller-manager \
+        -o jsonpath='{..containers[0].command} {..containerStatuses[0].ready}' | grep 'true$'";
+    cluster.until(script, &format!("\"--controllers=*,bootstrapsigner,tokencleaner{controllers}\""));
+}
+
+fn shadows_upstream(cluster: &Cluster) {
+    cluster.sh("sed -i s/--shadow-grace=30s/--shadow-grace=8s/ manifests/shadow/deployment.yaml");
+    cluster.follow("Try shadow mode first");
+    cluster.sh("while [ $SECONDS -lt 12 ]; do
+        kubectl set env deployment/web REVISION=$SECONDS; kubectl rollout status deployment/web
+    done");
+    let log = cluster.sh("kubectl -n kube-system logs deployment/service-shadow");
+    assert!(log.contains("shadow mode") && !log.contains("would "), "{log}");
+    cluster.sh("kubectl delete -k manifests/shadow");
+}
+
+fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
+    let upgrade = format!("{UPGRADE} --namespace netplane --wait");
+    cluster.sh(&format!(
+        "{upgrade} --create-namespace --set controllers.replicas=1,ledger.replicas=1,webhook.replicas=1"
+    ));
+    cluster.await_pool();
+    cluster.sh("kubectl expose deployment web --name=early --type=NodePort --port=8080");
+    cluster.assert_in_pool("early");
+
+    // The proxy waits for kube-proxy, and the only controller's replacement cannot start.
+    let failing = "--reuse-values --timeout=6s --set proxy.enabled=true,controllers.nodeSelector.node=absent";
+    let (succeeded, output) = cluster.try_sh(&format!("{upgrade} {failing}"));
+    assert!(!succeeded && output.contains("DaemonSet/netplane/service-node-proxy"), "{output}");
+    await_waiting_proxies(cluster, "netplane");
+    let notes = cluster.sh("helm get notes service-controller-manager --namespace netplane");
+    assert!(notes.contains("kube-proxy STILL SERVES") && notes.contains("a copy of"), "{notes}");
+    let ready =
+        "kubectl -n netplane get deployment service-controller-manager -o jsonpath='{.status.readyReplicas}'";
+    assert_eq!(cluster.sh(ready), "1");
+
+    cluster.sh("helm rollback service-controller-manager --namespace netplane --wait");
+    cluster.sh(&format!("kubectl -n netplane wait --for=delete pods {PROXIES} --timeout=2m"));
+    cluster.sh("helm uninstall service-controller-manager --namespace netplane");
+    assert_kube_proxy_serves(cluster);
+    cluster.until("kubectl -n netplane get pods", "No resources");
+}
+
+fn moves(cluster: &Cluster) {
+    // As on a node where kube-proxy never ran.
+    cluster.on_node("n2", "echo 60 >/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait");
+    cluster.follow("1. Install the chart");
+    await_waiting_proxies(cluster, "kube-system");
+    let log = cluster.until("kubectl -n kube-system logs deployment/service-controller-manager", DISABLED);
+    assert_eq!(log.matches("kube-controller-manager still runs").count(), 1, "{log}");
+
+    cluster.follow("2. Stop kube-proxy");
+    cluster.on_node("n1", &commands(GUIDE, "3. Disable upstream's endpoint controllers"));
+    await_controller_manager(cluster, &format!(",{DISABLED}"));
+
+    cluster.assert_conntrack_timeouts("n2");
+    assert!(!everywhere(cluster, "iptables-save").contains("KUBE-SVC"));
+    assert!(
+        cluster.on_node("n2", "nft list ruleset").contains("10.244.0.0/20"),
+        "the pod range of kube-proxy"
+    );
+    cluster.await_pool();
+    cluster.sh("kubectl expose deployment web --name=pooled --type=NodePort --port=8080");
+    cluster.assert_in_pool("pooled");
+    cluster.roll_web();
+    await_every_address(cluster, "pooled");
+    let slices = cluster.sh("kubectl get endpointslices -l kubernetes.io/service-name=pooled -o jsonpath='{..manager}' --show-managed-fields");
+    assert_eq!(slices, "service-controller-manager");
+}
+
+fn upgrades(cluster: &Cluster) {
+    let upgrade = format!("{UPGRADE} --namespace kube-system --reuse-values --wait");
+    // The autoscaler's taint fails /healthz, which must not hold up the other nodes.
+    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
+    cluster.sh(&format!("{upgrade} --set proxy.extraArgs={{--sync-period=20s}}"));
+    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler-");
+
+    let generations = "kubectl -n kube-system get daemonsets,deployments,statefulsets -o jsonpath='{..metadata.generation}'";
+    let before = cluster.sh(generations);
+    for (wrong, expected) in [
+        ("--set proxy.clusterCIDRs={10.244.0.0/99}", "10.244.0.0/99"),
+        (
+            "--set image.tag=absent,image.pullPolicy=Never --timeout=6s",
+            "service-node-proxy-check-image-and-flags",
+        ),
+    ] {
+        let (succeeded, output) = cluster.try_sh(&format!("{upgrade} {wrong}"));
+        assert!(!succeeded && output.contains(expected), "{output}");
+    }
+    assert_eq!(cluster.sh(generations), before);
+    cluster
+        .sh("kubectl -n kube-system delete job --ignore-not-found service-node-proxy-check-image-and-flags");
+}
+
+fn moves_back(cluster: &Cluster, traffic: &Traffic<'_>) {
+    cluster.on_node("n1", &commands(GUIDE, "1. Enable upstream's endpoint controllers"));
+    await_controller_manager(cluster, "");
+    assert_eq!(traffic.failures(), [""; 0]);
+
+    // kube-proxy deletes our table when it starts. The client sends one request at a time, so only one can fall into that gap.
+    cluster.follow("2. Start kube-proxy");
+    let lost = traffic.failures();
+    assert!(lost.len() <= 1, "{lost:#?}");
+
+    cluster.follow("3. Uninstall the chart");
+    cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
+    assert_eq!(cluster.sh(&format!("kubectl -n kube-system get pods {PROXIES} -o name")), "");
+    assert_kube_proxy_serves(cluster);
+    assert_eq!(traffic.failures(), lost);
+}
+
+fn runs_from_kustomize_and_cleans_up(cluster: &Cluster) {
+    cluster.sh("kubectl -n kube-system get configmap kube-proxy -o yaml |
+        sed 's/healthzBindAddress: .*/healthzBindAddress: 127.0.0.1:10256/' | kubectl replace -f -");
+    cluster.sh("kubectl apply -k manifests/proxy-kubeadm");
+    cluster.follow("2. Stop kube-proxy");
+    await_every_address(cluster, "web");
+
+    cluster.sh("kubectl delete -k manifests/proxy-kubeadm --cascade=foreground");
+    let manual = include_str!("../../../docs/nodeproxy.md");
+    let cleanup =
+        manual.split("```").find_map(|block| block.strip_prefix("sh\nkubectl run cleanup")).unwrap();
     let image = concat!("service-controller-manager:", env!("CARGO_PKG_VERSION"));
-    cluster.sh(&commands("has only the image").replace("IMAGE", image).replace("NODE", "n2"));
-    assert!(!cluster.on_node("n2", "iptables-save").contains("KUBE-S"));
+    cluster.sh(&format!("kubectl run cleanup{}", cleanup.replace("IMAGE", image).replace("NODE", "n2")));
+    assert!(!cluster.on_node("n2", "nft list tables").contains("proxy"));
 }

@@ -1,0 +1,58 @@
+//! The series that the alerts are tested with exist in real scrapes.
+
+use serde_json::Value;
+
+use crate::harness::Cluster;
+
+const FIXTURE: &str = include_str!("../../fixtures/alerts.yaml");
+
+/// Whether a scrape has a sample with the name and at least the labels of `series`.
+fn has(scrape: &str, series: &str) -> bool {
+    let (name, labels) = series.trim_end_matches('}').split_once('{').unwrap();
+    scrape.lines().any(|line| {
+        line.split(['{', ' ']).next() == Some(name) && labels.split(',').all(|label| line.contains(label))
+    })
+}
+
+/// Needs the ServiceAccount `monitoring/prometheus-k8s` with permission to read metrics.
+pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
+    let fixture: Value = serde_saphyr::from_str(FIXTURE).unwrap();
+    let token = cluster.sh("kubectl create token -n monitoring prometheus-k8s");
+    let replicas = |selector: &str| {
+        let addresses =
+            cluster.sh(&format!("kubectl -n kube-system get pods -l {selector} -o jsonpath='{{..podIP}}'"));
+        format!(
+            "for ip in {addresses}; do\n curl -fsSk -H 'Authorization: Bearer {token}' https://$ip:10257/metrics; done"
+        )
+    };
+    for (job, script) in [
+        ("service-controller-manager", replicas("app.kubernetes.io/name=service-controller-manager")),
+        ("service-ledger-metrics", replicas("app=service-ledger")),
+        ("service-webhook-metrics", replicas("app=service-webhook")),
+        ("service-node-proxy-metrics", "curl -fsS 127.0.0.1:10266/metrics".to_owned()),
+    ] {
+        let scrape = cluster.on_node("n1", &script);
+        let expected = fixture["healthy"][job].as_object().unwrap().keys();
+        let missing: Vec<_> = expected.filter(|series| !has(&scrape, series)).collect();
+        assert!(missing.is_empty(), "{job} lacks {missing:#?}\n{scrape}");
+    }
+}
+
+/// Leaves the webhook unreachable.
+pub(crate) fn show_failed_webhook_calls(cluster: &Cluster) {
+    for (policy, metric) in [("Ignore", "fail_open_count"), ("Fail", "rejection_count")] {
+        let start = format!(r#"apiserver_admission_webhook_{metric}{{name="mutate."#);
+        let series = FIXTURE.lines().map(str::trim).find(|line| line.starts_with(&start)).unwrap();
+        let series = series.split_once(": ").unwrap().0;
+        cluster.sh(&format!(
+            r#"kubectl patch mutatingwebhookconfiguration service-control-plane -p '{{"webhooks": [{{
+                "name": "mutate.service-control-plane.io", "failurePolicy": "{policy}", "clientConfig": {{"service": {{"name": "absent"}}}}}}]}}'"#
+        ));
+        cluster.retry(series, || {
+            cluster.try_sh("kubectl create service clusterip probe --tcp=80 --dry-run=server");
+            let (_, scrape) =
+                cluster.try_sh("kubectl get --raw /metrics | grep ^apiserver_admission_webhook");
+            (has(&scrape, series), scrape)
+        });
+    }
+}
