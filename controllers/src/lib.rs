@@ -11,7 +11,7 @@ pub mod shadow;
 use service_client::bounded;
 pub use service_client::{api, error, keys, leadership, objects, text, watch};
 pub use service_controllers_allocation::{allocation, ledger, servicecidr, webhook};
-pub use service_controllers_diagnostics::{check, explain, input, simulate, words};
+pub use service_controllers_diagnostics::{check, explain, input, probe, simulate, words};
 pub use service_controllers_endpoints::{
     differences, endpoints, endpointslice, feed, mirroring, reconcile, requests,
 };

@@ -66,6 +66,7 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     match parsed.map_err(|error| error.format(&mut command)) {
         Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
+        Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
         Ok((args::Action::InstallCrds(place), _)) => {
             run_to_completion(async { cmd::install_crds::run(&place).await.map(|()| true) }, FAILED)
         }

@@ -5,6 +5,7 @@
 pub mod check;
 pub mod explain;
 pub mod input;
+pub mod probe;
 pub mod simulate;
 pub mod words;
 

@@ -53,6 +53,15 @@ Examples:
   service-controller-manager simulate --from-server --set max-endpoints-per-slice=50
   service-controller-manager simulate -f cluster.yaml --set node.node-1=drained -o json";
 
+pub(super) const PROBE: &str = "\
+Examples:
+  # Find out why a Service does not respond
+  service-controller-manager probe demo/web
+  # Also check what a backend listens on, and whether it reaches its own Service
+  service-controller-manager probe demo/web --inspect-backend
+  # Show the pods that would run on two nodes, with an image from your registry
+  service-controller-manager probe web --node node-1,node-7 --image registry.example/busybox:1.37 --dry-run";
+
 pub(super) const PROXY: &str = "\
 Examples:
   # Program this node

@@ -4,7 +4,7 @@
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use super::{AddedFlags, CheckArgs, Cli, Command, PlaceArgs, examples};
+use super::{AddedFlags, CheckArgs, Cli, Command, PlaceArgs, ProbeArgs, examples};
 
 #[derive(Debug, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
@@ -21,6 +21,10 @@ pub(crate) enum Action {
     /// it could not check.
     #[command(after_help = examples::CHECK)]
     Check(Box<CheckArgs>),
+    /// Connect to a Service from short-lived pods and from this machine, and find the cause of each failure. Exits as `check`
+    /// does.
+    #[command(after_help = examples::PROBE)]
+    Probe(Box<ProbeArgs>),
     #[command(flatten)]
     Library(Box<Command>),
     /// Create or update the CustomResourceDefinitions, and wait until they are established.

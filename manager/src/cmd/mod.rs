@@ -11,6 +11,7 @@ mod logs;
 #[cfg(target_os = "linux")]
 mod node_proxy;
 mod private_directory;
+pub(crate) mod probe;
 mod proxy;
 mod ranges;
 mod run;

@@ -9,4 +9,5 @@
 mod harness;
 mod lifecycle;
 mod migration;
+mod probe;
 mod scrapes;

@@ -138,7 +138,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
 }
 
 impl CheckReport {
-    fn add(&mut self, snapshot: &Snapshot, id: &ObjectId, findings: Vec<Finding>) {
+    pub(crate) fn add(&mut self, snapshot: &Snapshot, id: &ObjectId, findings: Vec<Finding>) {
         let source = snapshot.related.sources.get(id);
         let place = source.filter(|source| !source.file.is_empty());
         for finding in findings {

@@ -121,7 +121,7 @@ fn wanted(subject: &Subject, kind: Kind) -> bool {
 }
 
 /// Loads what an explanation of `subject` needs.
-pub(super) async fn from_server(client: &Client, subject: Subject) -> Result<Input, FetchError> {
+pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Result<Input, FetchError> {
     let mut input = Input::new(Snapshot::of_server(subject.clone()), "default");
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);

@@ -189,6 +189,7 @@ fn a_missing_separator_is_reported() {
 #[test]
 fn every_code_is_expected_by_a_test() {
     let tests = [include_str!("mod.rs"), include_str!("causes.rs"), include_str!("codes.rs")].concat();
+    let tests = tests + include_str!("../../probe/tests.rs");
     let labels = tests.split('"').filter_map(|text| text.split(':').next());
     let expected: Vec<_> = labels.filter_map(|label| Code::named(label.rsplit(' ').next()?)).collect();
     let untested: Vec<_> = Code::ALL.iter().filter(|code| !expected.contains(code)).collect();

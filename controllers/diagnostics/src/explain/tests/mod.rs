@@ -371,6 +371,7 @@ fn the_page_and_the_schema_are_current() {
         "NodePortExplanation": schemars::schema_for!(NodePortExplanation),
         "ServiceCIDRExplanation": schemars::schema_for!(CidrExplanation),
         "CheckReport": schemars::schema_for!(crate::check::CheckReport),
+        "ProbeReport": schemars::schema_for!(crate::probe::ProbeReport),
         "Simulation": schemars::schema_for!(crate::simulate::report::Simulation),
     });
     let schema = serde_json::to_string_pretty(&all).unwrap() + "\n";

@@ -1,0 +1,154 @@
+//! Finds the cause of a failed connection by comparing it with the others.
+//!
+//! The layers are endpoints, cluster IP, node ports and external addresses. A failure that a lower layer explains has no
+//! cause of its own, so a fault is reported once.
+
+use super::connection::{ClientKind, Connection, Outcome, TargetKind};
+use super::plan::Plan;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Cause {
+    NoEndpoints,
+    /// An endpoint responds, but accepts no connection.
+    Refused,
+    /// Packets to an endpoint are lost even within its node, or no client on that node was tried.
+    Filtered,
+    CrossNode,
+    InternalLocal,
+    ExternalLocal,
+    Proxy,
+    Hairpin,
+    /// A node port works for some clients.
+    NodePortFiltered,
+    /// A node port times out for every client that was tried.
+    NodePortSilent,
+    ExternalAddress,
+    Dns,
+    /// An error that says nothing about the network.
+    Other,
+}
+
+/// The connections of one route, with the DNS lookups.
+pub(super) struct Evidence<'a> {
+    pub plan: &'a Plan,
+    pub connections: Vec<&'a Connection>,
+}
+
+impl Evidence<'_> {
+    pub(super) fn any(&self, kind: TargetKind, matches: impl Fn(&Connection) -> bool) -> bool {
+        self.connections.iter().any(|other| other.to.kind == kind && matches(other))
+    }
+
+    /// The cause of a failure, unless it is the effect of another one.
+    pub(super) fn cause(&self, failure: &Connection) -> Option<Cause> {
+        let Some(route) = failure.to.route.map(|route| &self.plan.routes[route]) else {
+            // A headless Service without ready endpoints has no records.
+            let has_no_records = self.plan.addresses.is_empty() && !self.plan.is_alias();
+            let is_expected = has_no_records && failure.outcome == Outcome::Unresolved;
+            return Some(if is_expected { Cause::NoEndpoints } else { Cause::Dns });
+        };
+        if route.endpoints.is_empty() {
+            return Some(Cause::NoEndpoints);
+        }
+        let drops = |policy: &Option<String>, node: &Option<String>| {
+            policy.as_deref() == Some("Local")
+                && node.is_some()
+                && !route.endpoints.iter().any(|endpoint| endpoint.node == *node)
+        };
+        let spec = self.plan.spec();
+        match failure.to.kind {
+            TargetKind::ClusterIP if drops(&spec.internal_traffic_policy, &failure.from.node) => {
+                Some(Cause::InternalLocal)
+            }
+            TargetKind::NodePort if drops(&spec.external_traffic_policy, &failure.to.node) => {
+                Some(Cause::ExternalLocal)
+            }
+            TargetKind::LoadBalancer | TargetKind::ExternalIP => self.of_external_address(failure),
+            _ if failure.outcome == Outcome::Failed => Some(Cause::Other),
+            TargetKind::Endpoint => Some(self.of_endpoint(failure)),
+            TargetKind::ClusterIP => self.of_cluster_ip(failure),
+            TargetKind::NodePort => self.of_node_port(failure),
+            TargetKind::Name => Some(Cause::Dns),
+        }
+    }
+
+    fn of_endpoint(&self, failure: &Connection) -> Cause {
+        // A node may reach its own pods despite a NetworkPolicy, so only pods show that a path is open.
+        let pod_got = |outcome| {
+            self.any(TargetKind::Endpoint, |other| {
+                other.to == failure.to && other.from.kind == ClientKind::Pod && other.outcome == outcome
+            })
+        };
+        let fails_locally = self.any(TargetKind::Endpoint, |other| {
+            other.to == failure.to
+                && is_local(other)
+                && !other.is_reached()
+                && other.outcome != Outcome::Refused
+        });
+        let is_remote = failure.to.node.is_some() && failure.from.node.is_some() && !is_local(failure);
+        let accepts = self.any(TargetKind::Endpoint, |other| other.to == failure.to && other.succeeded > 0);
+        if failure.outcome == Outcome::Refused && !accepts {
+            Cause::Refused
+        } else if is_remote && !fails_locally && (pod_got(Outcome::Reached) || pod_got(Outcome::Refused)) {
+            Cause::CrossNode
+        } else {
+            Cause::Filtered
+        }
+    }
+
+    fn of_cluster_ip(&self, failure: &Connection) -> Option<Cause> {
+        if failure.from.kind == ClientKind::Backend {
+            let has_neighbor = self.any(TargetKind::ClusterIP, |other| {
+                other.from.kind == ClientKind::Pod && other.from.node == failure.from.node
+            });
+            let others_fail = self.any(TargetKind::ClusterIP, |other| {
+                other.from.kind == ClientKind::Pod
+                    && !other.is_reached()
+                    && (!has_neighbor || other.from.node == failure.from.node)
+            });
+            return (!others_fail).then_some(Cause::Hairpin);
+        }
+        let endpoint_fails =
+            self.any(TargetKind::Endpoint, |other| other.from == failure.from && !other.is_reached());
+        (!endpoint_fails).then_some(Cause::Proxy)
+    }
+
+    fn of_node_port(&self, failure: &Connection) -> Option<Cause> {
+        let node = &failure.to.node;
+        let lower_layer_fails = self.any(TargetKind::Endpoint, |other| !other.is_reached())
+            || self.any(TargetKind::ClusterIP, |other| other.from.node == *node && self.blames_proxy(other));
+        if lower_layer_fails {
+            None
+        } else if self.any(TargetKind::NodePort, |other| other.to.node == *node && other.is_reached()) {
+            Some(Cause::NodePortFiltered)
+        } else if self.any(TargetKind::NodePort, |other| {
+            // The node's own connections pass no firewall for incoming traffic, and a port without a rule is closed.
+            other.to.node == *node
+                && is_local(other)
+                && (other.from.kind == ClientKind::Node || other.outcome == Outcome::Refused)
+        }) {
+            Some(Cause::Proxy)
+        } else {
+            Some(Cause::NodePortSilent)
+        }
+    }
+
+    fn of_external_address(&self, failure: &Connection) -> Option<Cause> {
+        let lacks_dns = failure.to.ip().is_none()
+            && self.any(TargetKind::Name, |other| {
+                other.from == failure.from && other.outcome == Outcome::TimedOut
+            });
+        let lower_layer_fails = self.any(TargetKind::Endpoint, |other| !other.is_reached())
+            || self.any(TargetKind::ClusterIP, |other| self.blames_proxy(other));
+        (!lacks_dns && !lower_layer_fails).then_some(Cause::ExternalAddress)
+    }
+
+    fn blames_proxy(&self, connection: &Connection) -> bool {
+        !connection.is_reached() && self.cause(connection) == Some(Cause::Proxy)
+    }
+}
+
+/// Whether the client and the target are on the same node.
+pub(super) fn is_local(connection: &Connection) -> bool {
+    connection.from.node.is_some() && connection.from.node == connection.to.node
+}

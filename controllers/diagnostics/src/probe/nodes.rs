@@ -1,0 +1,90 @@
+//! The sample of nodes on which a probe runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{self as core, Toleration};
+
+/// The most nodes in a sample.
+pub(super) const MAX_NODES: usize = 4;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Node {
+    /// Without a name, the scheduler chooses.
+    pub name: Option<String>,
+    pub internal: Vec<IpAddr>,
+    pub external: Vec<IpAddr>,
+    pub tolerations: Vec<Toleration>,
+    /// Whether it is a ready Linux node that is not cordoned.
+    usable: bool,
+}
+
+impl Node {
+    pub(super) fn named(name: &str) -> Self {
+        Self { name: Some(name.to_owned()), ..Self::default() }
+    }
+
+    fn of(node: &core::Node) -> Self {
+        let (spec, status) = (node.spec.as_ref(), node.status.as_ref());
+        let addresses = |kind: &str| {
+            let all = status.and_then(|status| status.addresses.as_ref()).into_iter().flatten();
+            all.filter(|entry| entry.type_ == kind).filter_map(|entry| entry.address.parse().ok()).collect()
+        };
+        let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
+        let os = node.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
+        let taints = spec.and_then(|spec| spec.taints.as_ref()).into_iter().flatten();
+        // Kubernetes' own taints say that the node is unfit, and the others that it is reserved.
+        let (unfit, reserved): (Vec<_>, Vec<_>) = taints
+            .filter(|taint| taint.effect != "PreferNoSchedule")
+            .partition(|taint| taint.key.starts_with("node.kubernetes.io/"));
+        let tolerate = |taint: &core::Taint| Toleration {
+            key: Some(taint.key.clone()),
+            operator: Some("Exists".to_owned()),
+            ..Toleration::default()
+        };
+        Self {
+            name: node.metadata.name.clone(),
+            internal: addresses("InternalIP"),
+            external: addresses("ExternalIP"),
+            tolerations: reserved.into_iter().map(tolerate).collect(),
+            usable: conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+                && os.is_none_or(|os| os == "linux")
+                && unfit.is_empty()
+                && spec.and_then(|spec| spec.unschedulable) != Some(true),
+        }
+    }
+
+    fn of_pod(pod: &core::Pod) -> Option<Self> {
+        let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref()?);
+        let addresses = status.host_ips.iter().flatten().map(|host| &host.ip).chain(&status.host_ip);
+        Some(Self {
+            internal: addresses.filter_map(|address| address.parse().ok()).collect(),
+            tolerations: spec.tolerations.clone().unwrap_or_default(),
+            usable: true,
+            ..Self::named(spec.node_name.as_ref()?)
+        })
+    }
+}
+
+/// The nodes by name. A user who cannot list them still sees those of the Service's pods.
+pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMap<String, Node> {
+    let nodes: Vec<Node> = match nodes {
+        Some(nodes) => nodes.iter().map(Node::of).collect(),
+        None => pods.iter().filter_map(Node::of_pod).collect(),
+    };
+    nodes.into_iter().filter_map(|node| Some((node.name.clone()?, node))).collect()
+}
+
+/// Nodes with an endpoint and nodes without, in equal numbers if possible: comparing them locates a fault.
+/// A reserved node is used only if the Service has an endpoint there.
+pub(super) fn sample(nodes: &BTreeMap<String, Node>, with_endpoint: &BTreeSet<&str>) -> Vec<Node> {
+    let usable = || nodes.iter().filter(|(_, node)| node.usable);
+    let with = usable().filter(|(name, _)| with_endpoint.contains(name.as_str()));
+    let without =
+        usable().filter(|(name, node)| !with_endpoint.contains(name.as_str()) && node.tolerations.is_empty());
+    let mut ranked: Vec<_> = with.enumerate().chain(without.enumerate()).collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.truncate(MAX_NODES);
+    ranked.sort_by_key(|(_, (name, _))| *name);
+    ranked.into_iter().map(|(_, (_, node))| node.clone()).collect()
+}

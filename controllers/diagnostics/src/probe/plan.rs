@@ -1,0 +1,405 @@
+//! Which clients connect to which of a Service's addresses. The size of a plan does not depend on the cluster's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{self as core, Service, ServicePort, ServiceSpec, Toleration};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use service_api::names::dns_subdomain;
+use service_api::service::{cluster_ips, families, ports, protocol, spec_of, type_of};
+
+use super::connection::{Client, ClientKind, Connection, Outcome, Target, TargetKind};
+use super::nodes::{self, MAX_NODES, Node};
+use crate::explain::report::Unknown;
+use crate::words::listed;
+
+const MAX_PORTS: usize = 4;
+/// For each port and IP family.
+pub(super) const MAX_ENDPOINTS: usize = 10;
+/// Load balancer addresses and external IPs, for each port and IP family.
+const MAX_EXTERNAL: usize = 2;
+/// Connections to a cluster IP: enough to meet each endpoint of a small Service several times.
+const SAMPLES_PER_ENDPOINT: u32 = 10;
+const MAX_SAMPLES: u32 = 50;
+/// Connections to a node port or an external address.
+const EXTERNAL_SAMPLES: u32 = 2;
+
+/// The objects from which a probe is planned.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Objects {
+    /// The Service.
+    pub service: Service,
+    /// Its EndpointSlices.
+    pub slices: Vec<EndpointSlice>,
+    /// The cluster's nodes, if the user may list them.
+    pub nodes: Option<Vec<core::Node>>,
+    /// Some of the Service's pods. They are read only if the nodes are unknown.
+    pub pods: Vec<core::Pod>,
+}
+
+/// The user's choices.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Nodes to use instead of a sample.
+    pub nodes: Vec<String>,
+    /// Service ports to test instead of the first ones.
+    pub ports: Vec<u16>,
+    /// Also connect from the nodes' own network.
+    pub host_network: bool,
+    /// Do not connect from the user's machine.
+    pub in_cluster_only: bool,
+}
+
+/// Why a Service cannot be probed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PlanError {
+    /// `--node` names no node.
+    #[error("node {0:?} not found; see `kubectl get nodes`")]
+    UnknownNode(String),
+    /// `--port` names no TCP port.
+    #[error("the Service has no TCP port {0}; --port takes a Service port, not a target port or node port")]
+    UnknownPort(u16),
+    /// A flag has too many values.
+    #[error("{0} takes at most {1} values; probe the others in another run")]
+    TooMany(&'static str, usize),
+    /// The sample is empty.
+    #[error(
+        "no pod can be scheduled: every Linux node is unready, cordoned or tainted; --node tolerates a node's taints"
+    )]
+    NoNodes,
+}
+
+/// The work of one client.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Task {
+    /// Who connects.
+    pub client: Client,
+    /// To what.
+    pub targets: Vec<Target>,
+    pub(super) tolerations: Vec<Toleration>,
+}
+
+/// One Service port in one IP family.
+#[derive(Debug)]
+pub(super) struct Route {
+    pub port: ServicePort,
+    pub ipv6: bool,
+    /// All ready endpoints, including those outside the sample.
+    pub endpoints: Vec<Target>,
+}
+
+/// The connections of one probe.
+#[derive(Debug)]
+pub struct Plan {
+    /// One task for each pod to start.
+    pub pods: Vec<Task>,
+    /// The task of the user's machine. It may have no targets.
+    pub outside: Task,
+    pub(super) service: Service,
+    pub(super) routes: Vec<Route>,
+    /// The addresses that the DNS name may resolve to.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    pub(super) untested: Vec<Unknown>,
+}
+
+impl Plan {
+    /// Plans the probe of a Service.
+    pub fn new(objects: &Objects, options: &Options) -> Result<Self, PlanError> {
+        let spec = spec_of(&objects.service);
+        let mut plan = Self {
+            pods: Vec::new(),
+            outside: task(ClientKind::Outside, &Node::default(), Vec::new()),
+            service: objects.service.clone(),
+            routes: Vec::new(),
+            addresses: cluster_ips(spec).iter().filter_map(|ip| ip.parse().ok()).collect(),
+            untested: Vec::new(),
+        };
+        if plan.addresses.is_empty() {
+            plan.addresses.extend(objects.slices.iter().flat_map(ready).map(|(ip, _)| ip));
+        }
+        for port in plan.choose_ports(spec, options)? {
+            for family in families(spec) {
+                let ipv6 = family == "IPv6";
+                let endpoints = endpoints(plan.routes.len(), port, ipv6, &objects.slices);
+                plan.routes.push(Route { port: port.clone(), ipv6, endpoints });
+            }
+        }
+        let nodes = plan.choose_nodes(objects, options)?;
+        let mut inside = Vec::new();
+        for route in 0..plan.routes.len() {
+            inside.extend(plan.choose_endpoints(route, &nodes));
+            inside.extend(plan.cluster_ip(route));
+            inside.extend(nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
+            let external = plan.choose_external(route);
+            // Docker Desktop and `minikube tunnel` publish a load balancer on the user's loopback interface.
+            let is_loopback =
+                |to: &Target| to.host == "localhost" || to.ip().is_some_and(|ip| ip.is_loopback());
+            inside.extend(external.iter().filter(|to| !is_loopback(to)).cloned());
+            let node_ports: Vec<_> =
+                nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
+            plan.outside.targets.extend(node_ports.into_iter().chain(external));
+        }
+        if options.in_cluster_only && !std::mem::take(&mut plan.outside.targets).is_empty() {
+            plan.skip("Outside", "--in-cluster-only is set", "access from outside the cluster is not tested");
+        }
+        let name = Target { route: None, port: None, ..target(0, TargetKind::Name, plan.name(), 0, 1) };
+        let with_name = [inside.as_slice(), &[name]].concat();
+        plan.pods.extend(nodes.iter().map(|node| task(ClientKind::Pod, node, with_name.clone())));
+        if options.host_network && !inside.is_empty() {
+            plan.pods.extend(nodes.iter().map(|node| task(ClientKind::Node, node, inside.clone())));
+        }
+        Ok(plan)
+    }
+
+    /// The task for an ephemeral container in one of the Service's pods: preferably one that refused a connection,
+    /// and otherwise one on a sampled node. There is none if no endpoint is a pod.
+    #[must_use]
+    pub fn backend(&self, so_far: &[Connection]) -> Option<Task> {
+        let refused = so_far.iter().filter(|connection| connection.outcome == Outcome::Refused);
+        let mut candidates = refused.map(|connection| &connection.to).chain(&self.pods.first()?.targets);
+        let Target { node, pod, .. } = candidates.find(|target| target.pod.is_some())?.clone();
+        Some(Task {
+            client: Client { kind: ClientKind::Backend, node, pod },
+            targets: (0..self.routes.len()).filter_map(|route| self.cluster_ip(route)).collect(),
+            tolerations: Vec::new(),
+        })
+    }
+
+    /// Whether these slices have the endpoints that were planned for.
+    #[must_use]
+    pub fn is_current(&self, slices: &[EndpointSlice]) -> bool {
+        let mut routes = self.routes.iter().enumerate();
+        routes.all(|(index, route)| endpoints(index, &route.port, route.ipv6, slices) == route.endpoints)
+    }
+
+    pub(super) fn spec(&self) -> &ServiceSpec {
+        spec_of(&self.service)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.service.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.service.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn is_alias(&self) -> bool {
+        type_of(self.spec()) == "ExternalName"
+    }
+
+    fn skip(&mut self, kind: &'static str, why: impl Into<String>, means: &'static str) {
+        if self.untested.iter().all(|unknown| unknown.kind != kind) {
+            self.untested.push(Unknown { kind, why: why.into(), means });
+        }
+    }
+
+    fn choose_ports<'a>(
+        &mut self,
+        spec: &'a ServiceSpec,
+        options: &Options,
+    ) -> Result<Vec<&'a ServicePort>, PlanError> {
+        if self.is_alias() || ports(spec).is_empty() {
+            self.skip("Port", "the Service is a DNS alias or has no ports", "only its name is tested");
+            return Ok(Vec::new());
+        }
+        let (mut chosen, others): (Vec<_>, Vec<_>) =
+            ports(spec).iter().partition(|port| protocol(port) == "TCP");
+        if !others.is_empty() {
+            let others = listed(others.iter().map(|port| format!("{}/{}", port.port, protocol(port))));
+            self.skip(
+                "Protocol",
+                format!("{others} cannot be tested without a payload"),
+                "only TCP is tested",
+            );
+        }
+        if options.ports.len() > MAX_PORTS {
+            return Err(PlanError::TooMany("--port", MAX_PORTS));
+        }
+        let count = chosen.len();
+        if !options.ports.is_empty() {
+            let is = |port: &ServicePort, number: u16| port.port == i32::from(number);
+            if let Some(number) =
+                options.ports.iter().find(|number| !chosen.iter().any(|port| is(port, **number)))
+            {
+                return Err(PlanError::UnknownPort(*number));
+            }
+            chosen.retain(|port| options.ports.iter().any(|number| is(port, *number)));
+        }
+        chosen.truncate(MAX_PORTS);
+        if chosen.len() < count {
+            self.skip(
+                "Port",
+                format!("the probe covers {} of {count} TCP ports", chosen.len()),
+                "choose others with --port",
+            );
+        }
+        Ok(chosen)
+    }
+
+    fn choose_nodes(&mut self, objects: &Objects, options: &Options) -> Result<Vec<Node>, PlanError> {
+        let (known, is_listed) =
+            (nodes::known(objects.nodes.as_deref(), &objects.pods), objects.nodes.is_some());
+        let named: BTreeSet<&String> = options.nodes.iter().collect();
+        if named.len() > MAX_NODES {
+            return Err(PlanError::TooMany("--node", MAX_NODES));
+        }
+        let find = |name: &String| {
+            let node = known.get(name).cloned().or_else(|| (!is_listed).then(|| Node::named(name)));
+            node.ok_or_else(|| PlanError::UnknownNode(name.clone()))
+        };
+        let mut chosen = named.into_iter().map(find).collect::<Result<Vec<_>, _>>()?;
+        if chosen.is_empty() {
+            let endpoints = self.routes.iter().flat_map(|route| &route.endpoints);
+            chosen =
+                nodes::sample(&known, &endpoints.filter_map(|endpoint| endpoint.node.as_deref()).collect());
+        }
+        if !is_listed {
+            self.skip(
+                "Node",
+                "nodes cannot be listed",
+                "only the nodes of the Service's pods and of --node are tested",
+            );
+            chosen.resize(chosen.len().max(1), Node::default());
+        } else if chosen.is_empty() {
+            return Err(PlanError::NoNodes);
+        } else if chosen.len() < known.len() {
+            self.skip(
+                "Node",
+                format!("the probe covers {} of {} nodes", chosen.len(), known.len()),
+                "choose others with --node",
+            );
+        }
+        Ok(chosen)
+    }
+
+    /// One endpoint from each node in turn, starting with the sampled nodes.
+    fn choose_endpoints(&mut self, route: usize, nodes: &[Node]) -> Vec<Target> {
+        let mut chosen = self.routes[route].endpoints.clone();
+        let mut turns = BTreeMap::new();
+        chosen.sort_by_cached_key(|endpoint| {
+            let turn = *turns.entry(endpoint.node.clone()).and_modify(|turn| *turn += 1).or_insert(0);
+            (turn, !nodes.iter().any(|node| node.name == endpoint.node))
+        });
+        if chosen.len() > MAX_ENDPOINTS {
+            let why = format!("the probe covers {MAX_ENDPOINTS} of {} endpoints", chosen.len());
+            self.skip("Endpoint", why, "the others are reached only through the Service");
+            chosen.truncate(MAX_ENDPOINTS);
+        }
+        chosen
+    }
+
+    fn cluster_ip(&self, index: usize) -> Option<Target> {
+        let route = &self.routes[index];
+        let ip = cluster_ips(self.spec())
+            .iter()
+            .filter_map(|ip| ip.parse().ok())
+            .find(|ip| route.has_family(*ip))?;
+        let endpoints = u32::try_from(route.endpoints.len()).unwrap_or(u32::MAX);
+        let samples = endpoints.saturating_mul(SAMPLES_PER_ENDPOINT).clamp(1, MAX_SAMPLES);
+        Some(target(index, TargetKind::ClusterIP, ip, route.port.port, samples))
+    }
+
+    fn node_port(&mut self, index: usize, node: &Node, from_outside: bool) -> Option<Target> {
+        let route = &self.routes[index];
+        let port = route.port.node_port.filter(|port| *port != 0)?;
+        let (first, second) =
+            if from_outside { (&node.external, &node.internal) } else { (&node.internal, &node.external) };
+        let Some(ip) = first.iter().chain(second).find(|ip| route.has_family(**ip)) else {
+            self.skip(
+                "NodePort",
+                "a node has no known address of the Service's IP family",
+                "its node port is not tested",
+            );
+            return None;
+        };
+        Some(Target {
+            node: node.name.clone(),
+            ..target(index, TargetKind::NodePort, ip, port, EXTERNAL_SAMPLES)
+        })
+    }
+
+    fn choose_external(&mut self, index: usize) -> Vec<Target> {
+        let route = &self.routes[index];
+        let ingress =
+            self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+        let balancers =
+            ingress.into_iter().flatten().filter_map(|entry| entry.ip.as_ref().or(entry.hostname.as_ref()));
+        let external_ips = self.spec().external_ips.iter().flatten().map(|ip| (TargetKind::ExternalIP, ip));
+        let is_primary = families(self.spec()).first().is_some_and(|family| (family == "IPv6") == route.ipv6);
+        let mut chosen: Vec<Target> = (balancers
+            .map(|host| (TargetKind::LoadBalancer, host))
+            .chain(external_ips))
+        .filter(|(_, host)| {
+            host.parse().map_or(is_primary && dns_subdomain(host).is_empty(), |ip| route.has_family(ip))
+        })
+        .map(|(kind, host)| target(index, kind, host, route.port.port, EXTERNAL_SAMPLES))
+        .collect();
+        if chosen.len() > MAX_EXTERNAL {
+            let why = format!("the probe covers {MAX_EXTERNAL} of {} external addresses", chosen.len());
+            self.skip("Address", why, "the others are not tested");
+            chosen.truncate(MAX_EXTERNAL);
+        }
+        chosen
+    }
+}
+
+impl Route {
+    fn has_family(&self, ip: IpAddr) -> bool {
+        ip.is_ipv6() == self.ipv6
+    }
+}
+
+fn task(kind: ClientKind, node: &Node, targets: Vec<Target>) -> Task {
+    Task {
+        client: Client { kind, node: node.name.clone(), pod: None },
+        targets,
+        tolerations: node.tolerations.clone(),
+    }
+}
+
+fn target(route: usize, kind: TargetKind, host: impl std::fmt::Display, port: i32, samples: u32) -> Target {
+    let (host, port) = (host.to_string(), u16::try_from(port).ok());
+    Target { route: Some(route), kind, node: None, pod: None, host, port, samples }
+}
+
+/// The ready endpoints of a slice. Proxies use only the first address of each.
+fn ready(
+    slice: &EndpointSlice,
+) -> impl Iterator<Item = (IpAddr, &k8s_openapi::api::discovery::v1::Endpoint)> {
+    let endpoints = slice.endpoints.iter().flatten();
+    endpoints
+        .filter(|endpoint| {
+            endpoint.conditions.as_ref().and_then(|conditions| conditions.ready) != Some(false)
+        })
+        .filter_map(|endpoint| Some((endpoint.addresses.first()?.parse().ok()?, endpoint)))
+}
+
+/// The ready endpoints of a route, sorted and without duplicates.
+fn endpoints(route: usize, port: &ServicePort, ipv6: bool, slices: &[EndpointSlice]) -> Vec<Target> {
+    let mut found = BTreeSet::new();
+    for slice in slices {
+        let own = slice.ports.iter().flatten().find(|own| {
+            own.name.as_deref().unwrap_or_default() == port.name.as_deref().unwrap_or_default()
+                && own.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
+        });
+        let Some(number) = own.and_then(|own| own.port) else { continue };
+        for (ip, endpoint) in ready(slice).filter(|(ip, _)| ip.is_ipv6() == ipv6) {
+            // A custom slice may refer to a pod of another namespace, which must not be mistaken for its namesake.
+            let pod = endpoint.target_ref.as_ref().filter(|pod| {
+                pod.kind.as_deref() == Some("Pod")
+                    && (pod.namespace.is_none() || pod.namespace == slice.metadata.namespace)
+            });
+            found.insert(Target {
+                node: endpoint.node_name.clone(),
+                pod: pod.and_then(|pod| pod.name.clone()).filter(|name| dns_subdomain(name).is_empty()),
+                ..target(route, TargetKind::Endpoint, ip, number, 1)
+            });
+        }
+    }
+    found.into_iter().collect()
+}

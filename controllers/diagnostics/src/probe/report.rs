@@ -1,0 +1,118 @@
+//! The result of a probe: the findings of `explain` and of the connections in one list, and what was not tested.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::connection::{ClientKind, Connection, TargetKind};
+use super::plan::{MAX_ENDPOINTS, Plan};
+use super::results::Results;
+use super::verdict::{self, Context};
+use crate::check::CheckReport;
+use crate::explain::code::Code;
+use crate::explain::related::{ObjectId, Policy, selects};
+use crate::explain::report::{API_VERSION, Finding, Unknown};
+use crate::explain::{self, Question, Snapshot};
+use crate::text::Labels;
+
+/// Suspicions from the objects that a connection to every endpoint disproves.
+const DISPROVED: [Code; 3] = [Code::NotListening, Code::ListensOnLoopback, Code::TargetPortNotDeclared];
+
+/// The result of a probe.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ProbeReport {
+    /// The findings, as `check` reports them, with the kind `ProbeReport`.
+    #[serde(flatten)]
+    pub check: CheckReport,
+    /// Who reached what.
+    pub connections: Vec<Connection>,
+}
+
+/// Explains the results of a plan. The snapshot is the one from which `explain` would explain the Service.
+#[must_use]
+pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Results) -> ProbeReport {
+    let mut context = policies(snapshot, plan);
+    let explanation = explain::service(snapshot, plan.namespace(), plan.name(), question);
+    context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
+    let mut findings = verdict::findings(plan, &results, &context);
+
+    let endpoints = || results.connections.iter().filter(|own| own.to.kind == TargetKind::Endpoint);
+    let all_listen = endpoints().next().is_some()
+        && endpoints().all(Connection::is_reached)
+        && !plan.untested.iter().any(|gap| matches!(gap.kind, "Port" | "Protocol" | "Endpoint"));
+    context.findings.retain(|suspected| {
+        let is_disproved = all_listen && DISPROVED.iter().any(|code| code.name() == suspected.reason);
+        !is_disproved
+            && !findings
+                .iter()
+                .any(|own| own.reason == suspected.reason && own.severity <= suspected.severity)
+    });
+    findings.extend(context.findings);
+    findings.sort_by_cached_key(Finding::rank);
+
+    let mut check = CheckReport {
+        api_version: API_VERSION,
+        kind: "ProbeReport",
+        services: 1,
+        findings: Vec::new(),
+        silenced: 0,
+        unknown: plan.untested.iter().cloned().chain(gaps(plan, &results)).collect(),
+    };
+    check.add(snapshot, &ObjectId::new("Service", plan.namespace(), plan.name()), findings);
+    ProbeReport { check, connections: results.connections }
+}
+
+fn policies(snapshot: &Snapshot, plan: &Plan) -> Context {
+    let space = snapshot.index.namespace(plan.namespace());
+    let pods =
+        plan.pods.iter().take(1).flat_map(|task| &task.targets).filter_map(|target| target.pod.as_deref());
+    let backends: Vec<&Labels> = pods.filter_map(|pod| Some(space?.pods.get(pod)?.1)).collect();
+    let covers_backend = |policy: &Policy| backends.iter().any(|labels| selects(&policy.selector, labels));
+    let names = |applies: &dyn Fn(&Policy) -> bool| {
+        let all = snapshot.related.policies.iter();
+        all.filter(|(key, policy)| key.0 == plan.namespace() && applies(policy))
+            .map(|(key, _)| key.1.clone())
+            .collect()
+    };
+    let is_listed = !snapshot.related.unreadable.iter().any(|(kind, _)| *kind == "NetworkPolicy");
+    Context {
+        findings: Vec::new(),
+        policies: is_listed.then(|| {
+            names(&|policy| {
+                (policy.ingress.is_some() && covers_backend(policy))
+                    || (policy.egress.is_some() && selects(&policy.selector, &Labels::default()))
+            })
+        }),
+        backend_egress: names(&|policy| policy.egress.is_some() && covers_backend(policy)),
+    }
+}
+
+/// What the results leave open, in addition to what the plan left out.
+fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
+    let mut gaps = Vec::new();
+    if results.endpoints_changed {
+        let why = "the endpoints changed during the probe".to_owned();
+        gaps.push(Unknown {
+            kind: "EndpointSlice",
+            why,
+            means: "a failure may be a pod that was stopping, so run it again",
+        });
+    }
+    let most = plan.routes.iter().map(|route| route.endpoints.len()).max().unwrap_or_default();
+    let is_sticky = plan.spec().session_affinity.as_deref() == Some("ClientIP");
+    let why = if plan.backend(&[]).is_none_or(|task| task.targets.is_empty()) {
+        None
+    } else if !results.connections.iter().any(|own| own.from.kind == ClientKind::Backend) {
+        Some("the test needs --inspect-backend, and permission to patch pods/ephemeralcontainers")
+    } else if most > MAX_ENDPOINTS || (is_sticky && most > 1) {
+        Some("with many endpoints or session affinity, the backend may never have been sent to itself")
+    } else {
+        None
+    };
+    gaps.extend(why.map(|why| Unknown {
+        kind: "Hairpin",
+        why: why.to_owned(),
+        means: "a pod may fail to reach its own Service",
+    }));
+    gaps
+}

@@ -1,0 +1,75 @@
+//! Reads the termination messages that `agent.sh` writes.
+
+use std::net::SocketAddr;
+
+use super::connection::{ClientKind, Connection, Outcome, TargetKind};
+use super::plan::{Plan, Task};
+
+/// A termination message that lacks a result.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its results are incomplete")]
+#[non_exhaustive]
+pub struct Incomplete;
+
+/// Everything that a probe observed.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Results {
+    /// One entry for each client and target.
+    pub connections: Vec<Connection>,
+    /// Whether the Service's endpoints changed during the probe.
+    pub endpoints_changed: bool,
+    /// The name and the listening TCP sockets of the backend that was inspected.
+    pub(super) listeners: Option<(String, Vec<SocketAddr>)>,
+}
+
+impl Results {
+    /// Adds the results in the termination message of a task's container.
+    pub fn read(&mut self, plan: &Plan, task: &Task, message: &str) -> Result<(), Incomplete> {
+        let lines: Vec<_> = message.lines().map(|line| line.split_once(' ').unwrap_or((line, ""))).collect();
+        let values = |key: &str| -> Vec<&str> {
+            lines.iter().filter(|(own, _)| *own == key).map(|(_, value)| *value).collect()
+        };
+        if values("end").is_empty() {
+            return Err(Incomplete);
+        }
+        for (index, target) in task.targets.iter().enumerate() {
+            let line = values(&index.to_string()).pop().ok_or(Incomplete)?;
+            let mut connection = parse(Connection::new(&task.client, target), line).ok_or(Incomplete)?;
+            let is_foreign = !connection.addresses.iter().any(|address| plan.addresses.contains(address));
+            if target.kind == TargetKind::Name && connection.is_reached() && is_foreign && !plan.is_alias() {
+                (connection.outcome, connection.succeeded, connection.failed) = (Outcome::WrongAddress, 0, 1);
+            }
+            self.connections.push(connection);
+        }
+        if task.client.kind == ClientKind::Backend {
+            let sockets =
+                values("listen").into_iter().map(socket).collect::<Option<_>>().ok_or(Incomplete)?;
+            self.listeners = Some((task.client.pod.clone().unwrap_or_default(), sockets));
+        }
+        Ok(())
+    }
+}
+
+fn parse(mut connection: Connection, line: &str) -> Option<Connection> {
+    let mut words = line.split(' ');
+    connection.outcome = match words.next()? {
+        "reached" => Outcome::Reached,
+        "refused" => Outcome::Refused,
+        "timeout" => Outcome::TimedOut,
+        "unreachable" => Outcome::Unreachable,
+        "unresolved" => Outcome::Unresolved,
+        "failed" => Outcome::Failed,
+        _ => return None,
+    };
+    connection.succeeded = words.next()?.parse().ok()?;
+    connection.failed = words.next()?.parse().ok()?;
+    connection.addresses = words.filter_map(|address| address.parse().ok()).collect();
+    Some(connection)
+}
+
+/// `netstat` prints IPv6 addresses without brackets, and the IPv4 address of an IPv6 socket as `::ffff:127.0.0.1`.
+fn socket(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.rsplit_once(':')?;
+    Some(SocketAddr::new(address.parse::<std::net::IpAddr>().ok()?.to_canonical(), port.parse().ok()?))
+}

@@ -1,0 +1,392 @@
+//! Plans, manifests and verdicts. The cluster test plants the same causes with real packets.
+
+use std::time::Duration;
+
+use rstest::rstest;
+use serde_json::{Value, json};
+
+use super::ClientKind::{Backend, Node, Outside, Pod};
+use super::TargetKind::{ClusterIP, Endpoint, LoadBalancer, Name, NodePort};
+use super::*;
+use crate::explain::{Question, Snapshot, Subject};
+use crate::input::{Input, Object};
+
+const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: default, uid: s}, spec: {type: NodePort, \
+    selector: {app: web}, clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ipFamilies: [IPv4], \
+    ports: [{port: 80, targetPort: 8080, nodePort: 30080, protocol: TCP}]}, status: {}}";
+const BALANCER: &[&str] =
+    &["NodePort => LoadBalancer", "status: {} => status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}}"];
+const HEADLESS: &[&str] = &["NodePort => ClusterIP", "10.96.0.9 => None", ", nodePort: 30080 => "];
+const ALIAS: &[&str] = &[
+    "NodePort => ExternalName, externalName: db.example",
+    "clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => ",
+];
+
+/// The Service `default/web` on nodes `n1`, `n2` and so on, with a pod `web-N` on each of the first ones.
+struct Cluster {
+    objects: Objects,
+    options: Options,
+    others: Vec<Value>,
+}
+
+impl Cluster {
+    fn new(nodes: usize, pods: usize, edits: &[&str]) -> Self {
+        let service = edits.iter().fold(SERVICE.to_owned(), |text, edit| {
+            let (from, to) = edit.split_once(" => ").unwrap();
+            assert!(text.contains(from), "{from}");
+            text.replace(from, to)
+        });
+        let ip = |n: usize| format!("10.1.{}.{}", n / 250, n % 250);
+        let ready = json!([{"type": "Ready", "status": "True"}]);
+        let node = |n| {
+            let addresses = json!([{"type": "InternalIP", "address": ip(n).replace("10.1.", "10.0.")}]);
+            json!({"metadata": {"name": format!("n{n}")}, "status": {"conditions": ready, "addresses": addresses}})
+        };
+        let pod = |n| {
+            json!({"apiVersion": "v1", "kind": "Pod",
+                "metadata": {"name": format!("web-{n}"), "namespace": "default", "uid": "p", "labels": {"app": "web"}},
+                "spec": {"nodeName": format!("n{n}"), "containers": [{"name": "c", "ports": [{"containerPort": 9}]}]},
+                "status": {"phase": "Running", "hostIP": "10.0.0.1", "podIP": ip(n), "podIPs": [{"ip": ip(n)}], "conditions": ready}})
+        };
+        let endpoint = |n| json!({"addresses": [ip(n)], "nodeName": format!("n{n}"), "targetRef": {"kind": "Pod", "name": format!("web-{n}")}});
+        let endpoints: Value = (1..=pods).map(endpoint).collect();
+        let slice =
+            json!({"metadata": {}, "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": endpoints});
+        let objects = Objects {
+            service: serde_saphyr::from_str(&service).unwrap(),
+            slices: vec![serde_json::from_value(slice).unwrap()],
+            nodes: Some(serde_json::from_value((1..=nodes).map(node).collect()).unwrap()),
+            pods: serde_json::from_value((1..=pods).map(pod).collect()).unwrap(),
+        };
+        let others = (1..=pods).map(pod).chain([serde_json::to_value(&objects.service).unwrap()]).collect();
+        Self { objects, options: Options::default(), others }
+    }
+
+    fn plan(&self) -> Plan {
+        Plan::new(&self.objects, &self.options).unwrap()
+    }
+
+    fn nodes(&self) -> Vec<String> {
+        self.plan().pods.into_iter().map(|task| task.client.node.unwrap_or_default()).collect()
+    }
+
+    fn restrict(&mut self, node: usize, spec: Value) {
+        self.objects.nodes.as_mut().unwrap()[node - 1].spec = serde_json::from_value(spec).unwrap();
+    }
+
+    /// Runs the plan on a network that returns the agent's line for each connection that is not sound.
+    fn probe(&self, listeners: Option<&str>, network: impl Fn(Path) -> Option<&'static str>) -> ProbeReport {
+        let (plan, mut results) = (self.plan(), Results::default());
+        let run = |results: &mut Results, task: &Task| {
+            let number = |node: &Option<String>| node.as_ref().map_or(0, |name| name[1..].parse().unwrap());
+            let own = plan.addresses.first().map_or("192.0.2.1".to_owned(), ToString::to_string);
+            let line = |(index, target): (usize, &Target)| {
+                let fault =
+                    network((task.client.kind, number(&task.client.node), target.kind, number(&target.node)));
+                format!("{index} {}", fault.unwrap_or(&format!("reached 1 0 {own}")))
+            };
+            let mut lines: Vec<_> = task.targets.iter().enumerate().map(line).collect();
+            lines.extend(
+                listeners.unwrap_or_default().split_whitespace().map(|socket| format!("listen {socket}")),
+            );
+            results.read(&plan, task, &(lines.join("\n") + "\nend\n")).unwrap();
+        };
+        for task in plan.pods.iter().chain([&plan.outside]) {
+            run(&mut results, task);
+        }
+        if let Some(task) = listeners.and_then(|_| plan.backend(&results.connections)) {
+            run(&mut results, &task);
+        }
+        let subject = Subject::Service { namespace: "default".into(), name: "web".into() };
+        let mut input = Input::new(Snapshot::of_server(subject), "default");
+        for object in &self.others {
+            let group = object["apiVersion"].as_str().unwrap().trim_end_matches("v1").trim_end_matches('/');
+            input
+                .add(Object::new(group, object["kind"].as_str().unwrap(), object.to_string().as_bytes()))
+                .unwrap();
+        }
+        input.snapshot().know(crate::explain::Kind::Pod);
+        report(&input.finish(0), &Question::default(), &plan, results)
+    }
+}
+
+/// The client and its node, then the target and its node. Node 0 is none.
+type Path = (ClientKind, usize, TargetKind, usize);
+type Network = fn(Path) -> Option<&'static str>;
+
+const REFUSED: &str = "refused 0 2";
+const LOST: &str = "timeout 0 2";
+const SOMETIMES: &str = "timeout 3 2";
+
+/// Asserts the first finding, written as `Severity Code: part of the message`, and that no other is a problem.
+#[track_caller]
+fn assert_cause(report: &ProbeReport, expected: &str) {
+    let findings = &report.check.findings;
+    let found: Vec<_> =
+        findings.iter().map(|own| format!("{} {}: {}", own.severity, own.code, own.message)).collect();
+    let (label, part) = expected.split_once(": ").unwrap();
+    assert!(
+        found.first().is_some_and(|first| first.starts_with(label) && first.contains(part)),
+        "{found:#?}"
+    );
+    assert!(!found[1..].iter().any(|other| other.starts_with("Problem")), "{found:#?}");
+}
+
+fn gaps(report: &ProbeReport) -> Vec<&str> {
+    report.check.unknown.iter().map(|gap| gap.kind).collect()
+}
+
+#[rstest]
+#[case(&[], &["Hairpin"])]
+#[case(BALANCER, &["Hairpin"])]
+#[case(HEADLESS, &[])]
+fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[case] untested: &[&str]) {
+    let report = Cluster::new(2, 2, edits).probe(None, |_| None);
+    assert!(
+        report.check.findings.iter().all(|own| own.code == "HeadlessPortMapping"),
+        "{:?}",
+        report.check.findings
+    );
+    assert_eq!(gaps(&report), untested);
+}
+
+#[rstest]
+#[case("Problem NotListening: or the process listens only on loopback; --inspect-backend", &[], |(_, _, to, _)| (to != Name).then_some(REFUSED))]
+#[case("Problem NotListening: endpoint 10.1.0.2:8080 on n2 from", &[], |path| match path {
+    (_, _, Endpoint, 2) => Some(REFUSED),
+    (_, _, ClusterIP | NodePort, _) => Some("refused 1 2"),
+    _ => None,
+})]
+#[case("Problem TrafficDropped: No NetworkPolicy applies", &[], |(_, _, to, _)| (to != Name).then_some(LOST))]
+#[case("Problem CrossNodeTrafficFails: from n1 to n2, from n2 to n1, from n3 to n1", &[], |path| match path {
+    (_, from, Endpoint, to) if from != to => Some(LOST),
+    (_, _, ClusterIP | NodePort, _) => Some(SOMETIMES),
+    _ => None,
+})]
+#[case("Problem ProxyMissingOrStale: proxy on n2 is missing or stale, or pod traffic bypasses its rules; --host-network", &[], |path| match path {
+    (_, 2, ClusterIP, _) => Some(LOST),
+    (_, _, NodePort, 2) => Some(REFUSED),
+    _ => None,
+})]
+#[case("Problem ProxyMissingOrStale: proxy on n3 has a stale one", &[], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(SOMETIMES))]
+#[case("Problem ProxyMissingOrStale: nodePortAddresses", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(REFUSED))]
+#[case("Problem DNSFails: Either cluster DNS is down", &[], |(_, _, to, _)| (to == Name).then_some("timeout 0 1"))]
+#[case("Problem DNSFails: Other nodes resolve it", &[], |path| matches!(path, (_, 2, Name, _)).then_some("timeout 0 1"))]
+#[case("Problem DNSFails: has no record", HEADLESS, |(_, _, to, _)| (to == Name).then_some("unresolved 0 1"))]
+#[case("Problem DNSFails: returns 10.96.0.1,", &[], |(_, _, to, _)| (to == Name).then_some("reached 1 0 10.96.0.1"))]
+#[case("Problem DNSFails: db.example does not exist", ALIAS, |_| Some("unresolved 0 1"))]
+#[case("Problem NodePortBlocked: works inside the cluster", &[], |(from, _, _, _)| (from == Outside).then_some(LOST))]
+#[case("Problem NodePortBlocked: --host-network shows which", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(LOST))]
+#[case("Warning NodePortBlocked: Other clients reach it", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(LOST))]
+#[case("Note NodePortBlocked: from this machine", BALANCER, |path| matches!(path, (Outside, _, NodePort, _)).then_some(LOST))]
+#[case("Problem ExternalAddressUnreachable: 192.0.2.7:80", BALANCER, |(from, _, _, _)| (from == Outside).then_some(LOST))]
+#[case("Warning ExternalAddressUnreachable: pods can use", BALANCER, |path| matches!(path, (Pod, _, LoadBalancer, _)).then_some(LOST))]
+#[case("Warning ExternalAddressUnreachable: not in 10.9.0.0/16", &[BALANCER[0], BALANCER[1], "selector => loadBalancerSourceRanges: [10.9.0.0/16], selector"],
+    |(_, _, to, _)| (to == LoadBalancer).then_some(LOST))]
+#[case("Problem LocalPolicyDrops: from a pod on n3", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 3, ClusterIP, _)).then_some(LOST))]
+#[case("Problem LocalPolicyDrops: 30080 on n3", &["selector => externalTrafficPolicy: Local, selector"], |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
+#[case("Problem ProxyMissingOrStale: n1", &["selector => internalTrafficPolicy: Local, selector"], |path| matches!(path, (_, 1, ClusterIP, _)).then_some(LOST))]
+#[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, selector"],
+    |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
+#[case("Warning ConnectionFails: One connection", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("reached 20 1"))]
+#[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
+fn the_cause_comes_first_and_its_effects_are_left_out(
+    #[case] expected: &str,
+    #[case] edits: &[&str],
+    #[case] network: Network,
+) {
+    assert_cause(&Cluster::new(3, 2, edits).probe(None, network), expected);
+}
+
+#[rstest]
+#[case(
+    "Problem ListensOnLoopback: only on 127.0.0.1:8080, [::1]:8080",
+    "::ffff:127.0.0.1:8080 ::1:8080 0.0.0.0:9"
+)]
+#[case("Problem NotListening: listens on [::]:80 instead", ":::80")]
+#[case("Problem NotListening: no TCP port", "")]
+#[case("Problem TrafficDropped: a firewall rejects", ":::8080")]
+fn the_backends_sockets_separate_the_causes_of_a_refusal(#[case] expected: &str, #[case] sockets: &str) {
+    let network = |path| matches!(path, (_, _, Endpoint, 2) | (_, _, ClusterIP, _)).then_some(REFUSED);
+    let report = Cluster::new(2, 2, &[]).probe(Some(sockets), network);
+    assert_cause(&report, expected);
+    assert!(report.check.findings[0].message.contains("Pod web-2"));
+}
+
+#[test]
+fn hairpin_traffic_is_tested_from_a_backend() {
+    let network = |(from, ..): Path| (from == Backend).then_some(SOMETIMES);
+    let report = Cluster::new(2, 2, &[]).probe(Some(""), network);
+    assert_cause(&report, "Problem HairpinFails: from backend web-1");
+    assert!(gaps(&report).is_empty());
+    let sticky = Cluster::new(2, 2, &["selector => sessionAffinity: ClientIP, selector"]);
+    assert_eq!(gaps(&sticky.probe(Some(""), |_| None)), ["Hairpin"]);
+}
+
+#[rstest]
+#[case("Problem ProxyMissingOrStale: br_netfilter", |path| matches!(path, (Pod, 2, ClusterIP, _)).then_some(LOST))]
+#[case("Problem ProxyMissingOrStale: is not running", |path| matches!(path, (_, 2, ClusterIP, _)).then_some(LOST))]
+#[case("Problem ProxyMissingOrStale: nodePortAddresses", |path| matches!(path, (_, _, NodePort, 2)).then_some(LOST))]
+#[case("Problem NodePortBlocked: a firewall", |(from, _, to, _)| (from != Node && to == NodePort).then_some(LOST))]
+#[case("Problem TrafficDropped: the application works", |(from, _, to, _)| (from != Node && to != Name).then_some(LOST))]
+fn the_host_network_separates_causes(#[case] expected: &str, #[case] network: Network) {
+    let mut cluster = Cluster::new(2, 2, &[]);
+    cluster.options.host_network = true;
+    assert_cause(&cluster.probe(None, network), expected);
+}
+
+#[rstest]
+#[case("Either NetworkPolicy deny or a firewall", json!({"podSelector": {"matchLabels": {"app": "web"}}, "policyTypes": ["Ingress"]}))]
+#[case("Either NetworkPolicy deny or a firewall", json!({"podSelector": {}, "policyTypes": ["Egress"]}))]
+#[case("No NetworkPolicy applies", json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress", "Egress"]}))]
+fn a_policy_is_named_if_it_selects_either_end(#[case] expected: &str, #[case] spec: Value) {
+    let mut cluster = Cluster::new(2, 2, &[]);
+    let metadata = json!({"name": "deny", "namespace": "default", "uid": "n"});
+    cluster.others.push(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}));
+    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));
+    assert_cause(&report, &format!("Problem TrafficDropped: {expected}"));
+}
+
+#[test]
+fn a_silent_endpoint_on_an_untested_node_has_two_causes() {
+    let mut cluster = Cluster::new(2, 1, &[]);
+    cluster.options.nodes = vec!["n2".into()];
+    let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));
+    assert_cause(&report, "Problem TrafficDropped: Traffic between nodes may fail instead; if so, --node n1");
+}
+
+#[test]
+fn a_cause_in_the_objects_is_not_repeated() {
+    let network = |(_, _, to, _): Path| (to != Name).then_some(REFUSED);
+    assert_cause(&Cluster::new(2, 0, &[]).probe(None, network), "Problem NoPods: ");
+    let mut unpublished = Cluster::new(2, 2, &[]);
+    unpublished.objects.slices.clear();
+    assert_cause(&unpublished.probe(None, network), "Problem NoReadyEndpoint: EndpointSlices");
+}
+
+#[test]
+fn every_failure_and_pair_of_failures_is_reported() {
+    let mut cluster = Cluster::new(2, 1, BALANCER);
+    cluster.options.host_network = true;
+    let paths = std::cell::RefCell::new(Vec::new());
+    let sound = cluster.probe(Some(""), |path| {
+        paths.borrow_mut().push(path);
+        None
+    });
+    assert!(sound.check.findings.is_empty());
+    let paths = paths.into_inner();
+    for (index, first) in paths.iter().enumerate() {
+        for second in &paths[index..] {
+            let report = cluster.probe(Some(""), |path| (path == *first || path == *second).then_some(LOST));
+            assert!(
+                report.check.findings.iter().any(|own| own.message.starts_with("Cannot")),
+                "{first:?} {second:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_size_of_a_plan_is_bounded() {
+    let size = |nodes| {
+        let plan = Cluster::new(nodes, nodes / 2, BALANCER).plan();
+        let targets = plan.pods.iter().chain([&plan.outside]).flat_map(|task| &task.targets);
+        (plan.pods.len(), targets.map(|target| target.samples).sum::<u32>())
+    };
+    assert_eq!([size(30), size(3000)], [(4, 294); 2]);
+    let report = Cluster::new(30, 15, &[]).probe(None, |_| None);
+    assert_eq!(gaps(&report), ["Node", "Endpoint", "Hairpin"]);
+}
+
+#[test]
+fn the_sample_has_usable_nodes_with_and_without_endpoints() {
+    let mut cluster = Cluster::new(9, 4, &[]);
+    let reserved = json!({"taints": [{"key": "gpu", "effect": "NoSchedule"}]});
+    cluster.restrict(1, json!({"unschedulable": true}));
+    cluster.restrict(2, reserved.clone());
+    cluster.restrict(5, reserved);
+    cluster.restrict(
+        6,
+        json!({"taints": [{"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"}]}),
+    );
+    assert_eq!(cluster.nodes(), ["n2", "n3", "n7", "n8"]);
+    assert_eq!(
+        Template::default().pod(0, &cluster.plan().pods[0], None)["spec"]["tolerations"][0]["key"],
+        "gpu"
+    );
+    cluster.objects.nodes = None;
+    assert_eq!(cluster.nodes(), ["n1", "n2", "n3", "n4"]);
+    cluster.objects.pods.clear();
+    assert_eq!(cluster.nodes(), [""]);
+}
+
+#[test]
+fn impossible_requests_are_errors() {
+    let error = |nodes: &[&str], ports: &[u16]| {
+        let options = Options {
+            nodes: nodes.iter().map(|name| (*name).into()).collect(),
+            ports: ports.into(),
+            ..Options::default()
+        };
+        Plan::new(&Cluster::new(0, 0, &[]).objects, &options).unwrap_err()
+    };
+    assert_eq!(error(&[], &[]), PlanError::NoNodes);
+    assert_eq!(error(&["n9"], &[]), PlanError::UnknownNode("n9".into()));
+    assert_eq!(error(&["a", "b", "c", "d", "e"], &[]), PlanError::TooMany("--node", 4));
+    assert_eq!(error(&[], &[8080]), PlanError::UnknownPort(8080));
+}
+
+#[test]
+fn only_the_services_own_tcp_addresses_are_targets() {
+    let edits = [
+        "NodePort => LoadBalancer",
+        "[10.96.0.9], ipFamilies: [IPv4] => [10.96.0.9, 'fd00::9'], ipFamilies: [IPv4, IPv6]",
+        "TCP}] => TCP}, {name: dns, port: 53, protocol: UDP}]",
+        "status: {} => status: {loadBalancer: {ingress: [{hostname: '$(reboot)'}, {hostname: '-e'}, {hostname: lb.example}, {ip: 127.0.0.1}]}}",
+    ];
+    let mut cluster = Cluster::new(1, 1, &edits);
+    let targets = |task: &Task| task.targets.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let plan = cluster.plan();
+    assert_eq!(
+        targets(&plan.pods[0]),
+        "endpoint 10.1.0.1:8080 on n1, cluster IP 10.96.0.9:80, node port 10.0.0.1:30080 on n1, load balancer lb.example:80, \
+         cluster IP [fd00::9]:80, DNS name web"
+    );
+    assert_eq!(
+        targets(&plan.outside),
+        "node port 10.0.0.1:30080 on n1, load balancer lb.example:80, load balancer 127.0.0.1:80"
+    );
+    assert!(plan.untested[0].why.starts_with("53/UDP"));
+    cluster.options.in_cluster_only = true;
+    assert!(cluster.plan().outside.targets.is_empty());
+    assert_eq!(targets(&Cluster::new(1, 1, ALIAS).plan().pods[0]), "DNS name web");
+}
+
+#[test]
+fn a_pod_has_no_labels_and_takes_names_as_arguments() {
+    let template =
+        Template { name: "probe".into(), deadline: Duration::from_secs(70), ..Template::default() };
+    let pod = template.pod(0, &Cluster::new(1, 0, HEADLESS).plan().pods[0], Some("uid"));
+    assert!(pod["metadata"]["labels"].is_null());
+    assert_eq!(pod["metadata"]["ownerReferences"][0]["name"], template.job()["metadata"]["name"]);
+    let container = &pod["spec"]["containers"][0];
+    assert_eq!(container["command"][2], include_str!("agent.sh"));
+    assert_eq!(container["args"], json!(["2", "name", "web", "0", "1"]));
+}
+
+#[rstest]
+#[case("")]
+#[case("0 reached 1 0\n")]
+#[case("end\n")]
+#[case("0 reached\nend\n")]
+fn a_missing_result_is_never_a_success(#[case] message: &str) {
+    let plan = Cluster::new(1, 0, HEADLESS).plan();
+    assert_eq!(Results::default().read(&plan, &plan.pods[0], message), Err(Incomplete));
+}
+
+#[test]
+fn a_change_of_endpoints_is_noticed() {
+    let plan = Cluster::new(2, 2, &[]).plan();
+    assert!(plan.is_current(&Cluster::new(2, 2, &[]).objects.slices));
+    assert!(!plan.is_current(&Cluster::new(2, 1, &[]).objects.slices));
+}

@@ -1,0 +1,361 @@
+//! Turns failed connections into findings: one for each cause and route. If the results fit two causes, the message names
+//! both and the test that separates them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use service_api::service::type_of;
+
+use super::cause::{Cause, Evidence, is_local};
+use super::connection::{ClientKind, Connection, Outcome, TargetKind};
+use super::plan::{MAX_ENDPOINTS, Plan};
+use super::results::Results;
+use crate::explain::code::Code;
+use crate::explain::report::{Finding, Severity};
+use crate::words::listed;
+
+/// What the objects add to the results.
+#[derive(Debug, Default)]
+pub(super) struct Context {
+    /// The findings of `explain`.
+    pub findings: Vec<Finding>,
+    /// The NetworkPolicies that apply between a pod without labels and the backends, unless they cannot be listed.
+    pub policies: Option<Vec<String>>,
+    /// The NetworkPolicies that limit the backends' own connections.
+    pub backend_egress: Vec<String>,
+}
+
+pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for route in (0..plan.routes.len()).map(Some).chain([None]) {
+        let related =
+            results.connections.iter().filter(|other| other.to.route.is_none_or(|own| Some(own) == route));
+        let evidence = Evidence { plan, connections: related.collect() };
+        let mut by_cause: BTreeMap<Cause, Vec<&Connection>> = BTreeMap::new();
+        for failure in evidence.connections.iter().filter(|own| own.to.route == route && !own.is_reached()) {
+            if let Some(cause) = evidence.cause(failure) {
+                by_cause.entry(cause).or_default().push(failure);
+            }
+        }
+        for (cause, failures) in by_cause {
+            found.extend(Fault { evidence: &evidence, results, context, failures }.finding(cause));
+        }
+    }
+    let lossy: Vec<_> = results.connections.iter().filter(|own| own.is_reached() && own.failed > 0).collect();
+    if found.is_empty() && !lossy.is_empty() {
+        found.push(Code::ConnectionFails.warning(format!(
+            "One connection to {} from {} failed, and the others succeeded.",
+            listed(lossy.iter().map(|own| &own.to)),
+            listed(lossy.iter().map(|own| &own.from))
+        )));
+    }
+    found
+}
+
+/// The failures of one route that have the same cause.
+struct Fault<'a> {
+    evidence: &'a Evidence<'a>,
+    results: &'a Results,
+    context: &'a Context,
+    failures: Vec<&'a Connection>,
+}
+
+impl Fault<'_> {
+    fn finding(&self, cause: Cause) -> Option<Finding> {
+        let (code, severity, reason) = match cause {
+            Cause::NoEndpoints
+                if self.context.findings.iter().any(|own| own.severity == Severity::Problem) =>
+            {
+                return None;
+            }
+            Cause::NoEndpoints => {
+                problem(Code::NoReadyEndpoint, "The EndpointSlices have no ready endpoint for it.")
+            }
+            Cause::Refused => self.refused(),
+            Cause::Filtered => self.filtered(),
+            Cause::CrossNode => self.cross_node(),
+            Cause::InternalLocal => problem(
+                Code::LocalPolicyDrops,
+                "internalTrafficPolicy is Local, and the client's node has no ready endpoint.",
+            ),
+            Cause::ExternalLocal => self.external_local(),
+            Cause::Proxy => self.proxy(),
+            Cause::Hairpin => self.hairpin(),
+            Cause::NodePortFiltered | Cause::NodePortSilent => self.node_port(cause),
+            Cause::ExternalAddress => self.external_address(),
+            Cause::Dns => self.dns(),
+            Cause::Other => problem(
+                Code::ConnectionFails,
+                "The client reported an error that is not a refusal, a timeout or a missing route.",
+            ),
+        };
+        let message = format!("{} {reason}", self.symptom());
+        Some(Finding { severity, reason: code.name(), message })
+    }
+
+    fn symptom(&self) -> String {
+        let how = if self.all(|own| own.succeeded == 0) { "Cannot" } else { "Cannot always" };
+        format!(
+            "{how} {} {} from {} ({}).",
+            if self.all(|own| own.to.kind == TargetKind::Name) { "resolve" } else { "connect to" },
+            listed(self.failures.iter().map(|own| &own.to)),
+            listed(self.failures.iter().map(|own| &own.from)),
+            listed(self.failures.iter().map(|own| own.outcome))
+        )
+    }
+
+    fn all(&self, matches: impl Fn(&Connection) -> bool) -> bool {
+        self.failures.iter().all(|own| matches(own))
+    }
+
+    fn fails_outside(&self) -> bool {
+        !self.all(|own| own.from.kind != ClientKind::Outside)
+    }
+
+    fn is_balanced(&self) -> bool {
+        type_of(self.evidence.plan.spec()) == "LoadBalancer"
+    }
+
+    /// The names of the NetworkPolicies that apply to the probe's connections, if there are any.
+    fn policies(&self) -> Option<String> {
+        self.context.policies.as_ref().filter(|names| !names.is_empty()).map(listed)
+    }
+
+    fn refused(&self) -> Reason {
+        let inspected = self.results.listeners.as_ref().and_then(|(pod, sockets)| {
+            Some((pod, sockets, &self.failures.iter().find(|own| own.to.pod.as_ref() == Some(pod))?.to))
+        });
+        let Some((pod, sockets, endpoint)) = inspected else {
+            let is_suspected =
+                self.context.findings.iter().any(|own| own.reason == Code::ListensOnLoopback.name());
+            let test = if self.all(|own| own.to.pod.is_some()) {
+                "--inspect-backend"
+            } else {
+                "`ss -ltn` on the backend"
+            };
+            let policy = self
+                .policies()
+                .map(|names| format!(" Some network plugins also refuse what NetworkPolicy {names} denies."));
+            return problem(
+                if is_suspected { Code::ListensOnLoopback } else { Code::NotListening },
+                format!(
+                    "Either nothing listens on that port, or the process listens only on loopback; {test} shows which.{}",
+                    policy.unwrap_or_default()
+                ),
+            );
+        };
+        let on_port: Vec<&SocketAddr> =
+            sockets.iter().filter(|socket| Some(socket.port()) == endpoint.port).collect();
+        // A socket on `::` usually accepts IPv4 too.
+        let accepts = |socket: &&SocketAddr| {
+            endpoint.ip().is_some_and(|ip| {
+                socket.ip() == ip || (socket.ip().is_unspecified() && (socket.is_ipv6() || ip.is_ipv4()))
+            })
+        };
+        if on_port.iter().any(accepts) {
+            let policy =
+                self.policies().map(|names| format!("NetworkPolicy {names} or ")).unwrap_or_default();
+            problem(
+                Code::TrafficDropped,
+                format!(
+                    "Pod {pod} listens on {}, so {policy}a firewall rejects the traffic.",
+                    listed(on_port)
+                ),
+            )
+        } else if !on_port.is_empty() && on_port.iter().all(|socket| socket.ip().is_loopback()) {
+            problem(Code::ListensOnLoopback, format!("Pod {pod} listens only on {}.", listed(on_port)))
+        } else if sockets.is_empty() {
+            problem(Code::NotListening, format!("Pod {pod} listens on no TCP port."))
+        } else {
+            problem(Code::NotListening, format!("Pod {pod} listens on {} instead.", listed(sockets)))
+        }
+    }
+
+    fn filtered(&self) -> Reason {
+        let tried_locally = |own: &Connection| {
+            self.evidence.any(TargetKind::Endpoint, |other| other.to == own.to && is_local(other))
+        };
+        let mut reason = match (self.policies(), &self.context.policies) {
+            (Some(names), _) => format!(
+                "Either NetworkPolicy {names} or a firewall drops the traffic. The probe's pods have no labels, so the policy may be \
+                 meant to exclude them; connecting from a pod that it admits shows which."
+            ),
+            (None, Some(_)) => "No NetworkPolicy applies, so a firewall or a policy of the network plugin drops the traffic.".to_owned(),
+            (None, None) => "Either a NetworkPolicy or a firewall drops the traffic; `kubectl get networkpolicies` shows whether one applies.".to_owned(),
+        };
+        let untried =
+            self.failures.iter().filter(|own| !tried_locally(own)).find_map(|own| own.to.node.as_ref());
+        if let Some(node) = untried {
+            reason = format!(
+                "{reason} Traffic between nodes may fail instead; if so, --node {node} reaches the endpoint there."
+            );
+        } else if self.all(|own| own.to.node.is_none()) {
+            reason += " The backend may also be down; try it from its own network.";
+        } else if self.all(|own| self.node_reaches(own)) {
+            reason += " The endpoint's own node reaches it, so the application works.";
+        }
+        problem(Code::TrafficDropped, reason)
+    }
+
+    /// Whether the host network reaches a failure's target, on the target's node or else on the client's.
+    fn node_reaches(&self, failure: &Connection) -> bool {
+        let node = failure.to.node.as_ref().or(failure.from.node.as_ref());
+        self.evidence.any(failure.to.kind, |other| {
+            other.to == failure.to
+                && other.from.kind == ClientKind::Node
+                && other.from.node.as_ref() == node
+                && other.is_reached()
+        })
+    }
+
+    fn cross_node(&self) -> Reason {
+        let name = |node: &Option<String>| node.clone().unwrap_or_default();
+        let paths = self
+            .failures
+            .iter()
+            .map(|own| format!("from {} to {}", name(&own.from.node), name(&own.to.node)));
+        problem(
+            Code::CrossNodeTrafficFails,
+            format!("Other pods get a response, so pod traffic between nodes fails: {}.", listed(paths)),
+        )
+    }
+
+    fn external_local(&self) -> Reason {
+        let reason = "externalTrafficPolicy is Local, and that node has no ready endpoint.";
+        if self.is_balanced() {
+            (
+                Code::LocalPolicyDrops,
+                Severity::Note,
+                format!("{reason} The load balancer's health check should avoid it."),
+            )
+        } else {
+            problem(Code::LocalPolicyDrops, reason)
+        }
+    }
+
+    fn proxy(&self) -> Reason {
+        let nodes =
+            listed(self.failures.iter().map(|own| {
+                own.to.node.as_ref().or(own.from.node.as_ref()).map_or("that node", String::as_str)
+            }));
+        let mut routes = self.failures.iter().filter_map(|own| own.to.route);
+        let is_sampled = routes.any(|route| self.evidence.plan.routes[route].endpoints.len() > MAX_ENDPOINTS);
+        let sometimes = !self.all(|own| own.succeeded == 0);
+        let reason = if self.all(|own| own.to.kind == TargetKind::NodePort) {
+            format!(
+                "The endpoints respond, so the proxy on {nodes} is stale or serves node ports on other addresses; see its nodePortAddresses."
+            )
+        } else if sometimes && is_sampled {
+            format!(
+                "Either the proxy on {nodes} has a stale endpoint, or an endpoint outside the sample fails; then every node is affected."
+            )
+        } else if sometimes {
+            format!("Every endpoint responds, so the proxy on {nodes} has a stale one.")
+        } else if self.all(|own| self.node_reaches(own)) {
+            format!(
+                "The host network of {nodes} reaches it, so the rules exist, but pod traffic bypasses them or is filtered. With a bridge, check br_netfilter."
+            )
+        } else if self.evidence.any(TargetKind::ClusterIP, |other| other.from.kind == ClientKind::Node) {
+            format!("The endpoints respond, so the proxy on {nodes} is not running or its rules are stale.")
+        } else {
+            format!(
+                "The endpoints respond, so either the proxy on {nodes} is missing or stale, or pod traffic bypasses its rules; --host-network shows which."
+            )
+        };
+        problem(Code::ProxyMissingOrStale, reason)
+    }
+
+    fn hairpin(&self) -> Reason {
+        let reason =
+            "Other pods reach it, so connections fail when they lead back to the pod that made them.";
+        match self.context.backend_egress.as_slice() {
+            [] => problem(Code::HairpinFails, reason),
+            names => problem(
+                Code::HairpinFails,
+                format!(
+                    "{reason} NetworkPolicy {} may deny the egress instead; then the pod cannot reach other endpoints either.",
+                    listed(names)
+                ),
+            ),
+        }
+    }
+
+    fn node_port(&self, cause: Cause) -> Reason {
+        let reason = if cause == Cause::NodePortSilent {
+            "The endpoints respond, so either a firewall drops the traffic or the proxy does not serve that address; --host-network shows which."
+        } else if self.fails_outside() {
+            "It works inside the cluster, so either a firewall blocks the port or this machine has no route to the node, as with private \
+             nodes or Docker Desktop. If another port of the node responds, it is the firewall."
+        } else {
+            "Other clients reach it, so a firewall between the nodes or an egress policy blocks these."
+        };
+        // Only the load balancer needs to reach its node ports.
+        let balancer_works = self.evidence.any(TargetKind::LoadBalancer, |other| {
+            other.from.kind == ClientKind::Outside && other.is_reached()
+        });
+        let severity = if balancer_works {
+            Severity::Note
+        } else if !self.is_balanced() && (self.fails_outside() || cause == Cause::NodePortSilent) {
+            Severity::Problem
+        } else {
+            Severity::Warning
+        };
+        (Code::NodePortBlocked, severity, reason.to_owned())
+    }
+
+    fn external_address(&self) -> Reason {
+        let ranges = self.evidence.plan.spec().load_balancer_source_ranges.as_deref().unwrap_or_default();
+        let is_restricted = !ranges.is_empty() && !ranges.iter().any(|range| range.trim().ends_with("/0"));
+        let code = Code::ExternalAddressUnreachable;
+        if is_restricted && self.all(|own| own.to.kind == TargetKind::LoadBalancer) {
+            let reason = format!(
+                "Either the client is not in {} or the load balancer fails; try a client in that range.",
+                listed(ranges)
+            );
+            (code, if self.fails_outside() { Severity::Warning } else { Severity::Note }, reason)
+        } else if !self.fails_outside() {
+            (code, Severity::Warning, "Some load balancers do not accept their own backends' nodes as clients; pods can use the cluster IP.".to_owned())
+        } else if self.all(|own| own.outcome == Outcome::Unresolved) {
+            problem(code, "The name of a new load balancer can take minutes to appear in DNS.")
+        } else {
+            problem(
+                code,
+                "The endpoints respond, so either the address does not lead to the nodes or this machine has no route to it; \
+                 a client in the nodes' network shows which.",
+            )
+        }
+    }
+
+    fn dns(&self) -> Reason {
+        let reason = if !self.all(|own| own.outcome != Outcome::WrongAddress) {
+            format!(
+                "Cluster DNS returns {}, which is not an address of the Service.",
+                listed(self.failures.iter().flat_map(|own| &own.addresses))
+            )
+        } else if self.all(|own| own.outcome == Outcome::Unresolved) {
+            match self.evidence.plan.spec().external_name.as_ref().filter(|_| self.evidence.plan.is_alias()) {
+                Some(name) => format!("Either {name} does not exist or cluster DNS cannot resolve it; look it up from this machine."),
+                None => "Cluster DNS responds, but has no record. Its data is stale, or its zone is not the kubelet's clusterDomain.".to_owned(),
+            }
+        } else if self.evidence.any(TargetKind::Name, Connection::is_reached) {
+            "Other nodes resolve it, so the path from these nodes to cluster DNS, or their DNS cache, fails."
+                .to_owned()
+        } else {
+            let policy = self
+                .policies()
+                .map(|names| format!(", for example by NetworkPolicy {names}"))
+                .unwrap_or_default();
+            format!(
+                "Either cluster DNS is down or the queries are dropped{policy}; probing its Service, usually kube-system/kube-dns, shows which."
+            )
+        };
+        problem(Code::DNSFails, reason)
+    }
+}
+
+/// A code, its severity, and the sentences that follow the symptom.
+type Reason = (Code, Severity, String);
+
+fn problem(code: Code, reason: impl Into<String>) -> Reason {
+    (code, Severity::Problem, reason.into())
+}

@@ -1,0 +1,83 @@
+//! `probe`: connection tests for one Service.
+
+use std::time::Duration;
+
+use clap::Args;
+use service_api::names::{dns_label, dns_subdomain};
+
+use super::{ColorMode, ExplainFormat, GoDuration, LoggingArgs, PlaceArgs, check::FailOn};
+
+/// The BusyBox of Kubernetes' own tests, pinned by the digest of its multi-architecture index.
+const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9";
+
+#[derive(Debug, Args)]
+pub(crate) struct ProbeArgs {
+    /// The Service: `web`, `demo/web` or `svc/web`.
+    #[arg(value_name = "SERVICE", value_parser = service)]
+    pub(crate) service: (Option<String>, String),
+    /// Namespace of the Service, where the pods run too. Defaults to the context's namespace.
+    #[arg(short, long, env = "SCM_NAMESPACE", value_name = "NAMESPACE", value_parser = label)]
+    pub(crate) namespace: Option<String>,
+    /// Image of the pods. Any image with BusyBox's tools works.
+    #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
+    pub(crate) image: String,
+    /// Start pods on these nodes, at most four, instead of a sample.
+    #[arg(long, env = "SCM_NODE", value_name = "NAME[,NAME]", value_delimiter = ',', value_parser = node)]
+    pub(crate) node: Vec<String>,
+    /// Test these Service ports, at most four, instead of the first four.
+    #[arg(long, env = "SCM_PORT", value_name = "PORT[,PORT]", value_delimiter = ',')]
+    pub(crate) port: Vec<u16>,
+    /// Also list a backend's sockets and test hairpin traffic, in an ephemeral container that stays in that pod's spec.
+    /// Needs permission to patch pods/ephemeralcontainers.
+    #[arg(long, env = "SCM_INSPECT_BACKEND")]
+    pub(crate) inspect_backend: bool,
+    /// Also connect from the nodes' own network. Needs a namespace with the privileged Pod Security level.
+    #[arg(long, env = "SCM_HOST_NETWORK")]
+    pub(crate) host_network: bool,
+    /// Do not connect to node ports and load balancers from this machine.
+    #[arg(long, env = "SCM_IN_CLUSTER_ONLY")]
+    pub(crate) in_cluster_only: bool,
+    /// Print the objects that would be created, and neither create them nor connect to the Service.
+    #[arg(long, env = "SCM_DRY_RUN")]
+    pub(crate) dry_run: bool,
+    /// Maximum time for the pods to start and finish. If the command is killed, the cluster removes them 10 s later.
+    #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "1m", value_parser = timeout)]
+    pub(crate) timeout: Duration,
+    /// Exit with status 1 if a finding has at least this severity.
+    #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "problem", ignore_case = true)]
+    pub(crate) fail_on: FailOn,
+    #[command(flatten)]
+    pub(crate) place: PlaceArgs,
+    /// Output format.
+    #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
+    pub(crate) output: ExplainFormat,
+    /// When to use color.
+    #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
+    pub(crate) color: ColorMode,
+    #[command(flatten)]
+    pub(crate) logging: LoggingArgs,
+}
+
+/// The namespace, if there is one, and the name.
+fn service(text: &str) -> Result<(Option<String>, String), String> {
+    let text =
+        ["svc/", "service/", "services/"].iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
+    match text.split_once('/') {
+        Some((namespace, name)) => Ok((Some(label(namespace)?), label(name)?)),
+        None => Ok((None, label(text)?)),
+    }
+}
+
+fn label(text: &str) -> Result<String, String> {
+    dns_label(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
+}
+
+fn node(text: &str) -> Result<String, String> {
+    dns_subdomain(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
+}
+
+fn timeout(text: &str) -> Result<Duration, String> {
+    let GoDuration(duration) = text.parse::<GoDuration>().map_err(|error| error.to_string())?;
+    let is_valid = (Duration::from_secs(1)..=Duration::from_hours(1)).contains(&duration);
+    is_valid.then_some(duration).ok_or_else(|| "expected a duration from 1s to 1h".to_owned())
+}

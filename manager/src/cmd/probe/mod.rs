@@ -1,0 +1,173 @@
+//! `probe`: loads a Service, runs the connection tests that `service_controllers::probe` plans, and prints its verdict.
+
+mod objects;
+mod pods;
+mod text;
+
+use std::io::{self, ErrorKind, Write as _};
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use service_client::source::printable;
+use service_controllers::explain::{self, Question, Subject};
+use service_controllers::probe::{
+    self, CONNECT_TIMEOUT, Connection, Options, Outcome, Plan, PlanError, Results, Task, Template,
+};
+use service_controllers::words::counted;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+use self::pods::{PodError, Pods};
+use super::explain::{ExplainError, load};
+use crate::args::{ExplainFormat, ProbeArgs, SubjectError};
+use crate::cluster::{self, ClusterError, Watched};
+use crate::objects::live::FetchError;
+use crate::output::{printed, to_stdout};
+use crate::paint::Paint;
+use crate::shutdown;
+use crate::trace::{self, TraceError};
+
+/// How long after `--timeout` the cluster removes the pods, so that the command's own error comes first.
+const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
+
+/// Why the Service was not probed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProbeError {
+    #[error(transparent)]
+    Trace(#[from] TraceError),
+    #[error(transparent)]
+    Subject(#[from] SubjectError),
+    #[error("{}", cluster::with_next_step(.0))]
+    Cluster(#[from] ClusterError),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+    #[error("cannot read the Service and its EndpointSlices: {}", printable(.0))]
+    Forbidden(String),
+    #[error(transparent)]
+    NotFound(#[from] ExplainError),
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error("{}", printable(&.0.to_string()))]
+    Pod(#[from] PodError),
+    #[error("cannot listen for signals: {0}")]
+    Signals(io::Error),
+    #[error("interrupted before the probe finished")]
+    Interrupted,
+    #[error("cannot write to standard output: {0}")]
+    Output(#[from] io::Error),
+}
+
+/// Prints the findings and returns whether the probe passed.
+pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
+    trace::start(&args.logging, true, None)?;
+    let (namespace, name) = &args.service;
+    if let Some((own, flag)) =
+        namespace.as_ref().zip(args.namespace.as_ref()).filter(|(own, flag)| own != flag)
+    {
+        return Err(SubjectError::Namespaces(own.clone(), flag.clone()).into());
+    }
+    let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+    let namespace = namespace.as_deref().or(args.namespace.as_deref()).unwrap_or(client.default_namespace());
+    let question = Question { now: Timestamp::now().as_second(), ..Question::default() };
+    let subject = Subject::Service { namespace: namespace.to_owned(), name: name.clone() };
+    let snapshot = load::from_server(&client, subject).await?.finish(question.now);
+    let Some(objects) =
+        objects::load(&client, namespace, name, snapshot.selector_of(namespace, name)).await?
+    else {
+        let near = explain::near_names(&snapshot, snapshot.subject());
+        return Err(ExplainError::NotFound { what: format!("Service {namespace}/{name}"), near }.into());
+    };
+
+    let mut options = Options::default();
+    (options.nodes, options.ports) = (args.node.clone(), args.port.clone());
+    (options.host_network, options.in_cluster_only) = (args.host_network, args.in_cluster_only);
+    let plan = Plan::new(&objects, &options)?;
+    let mut template = Template::default();
+    template.name = format!("service-probe-{:08x}", uuid::Uuid::new_v4().as_fields().0);
+    (template.namespace, template.image) = (namespace.to_owned(), args.image.clone());
+    template.deadline = args.timeout + DEADLINE_MARGIN;
+    template.user_is_assigned = objects::assigns_users(&client, namespace).await;
+    if args.dry_run {
+        to_stdout(&dry_run(args, &plan, &template))?;
+        return Ok(true);
+    }
+
+    let interrupted = shutdown::on_signal().map_err(ProbeError::Signals)?;
+    let mut pods = Pods::new(&client, &template, args.timeout);
+    // Creation is never cancelled: a request in flight could create a pod after the clean-up.
+    let results = match pods.create(&plan).await {
+        Ok(()) => interrupted
+            .run_until_cancelled(connect(args, &plan, &pods))
+            .await
+            .unwrap_or(Err(ProbeError::Interrupted)),
+        Err(error) => Err(error.into()),
+    };
+    pods.remove().await;
+    let mut results = results?;
+    results.endpoints_changed =
+        objects::slices(&client, namespace, name).await.is_ok_and(|slices| !plan.is_current(&slices));
+
+    let report = probe::report(&snapshot, &question, &plan, results);
+    let subject = format!("{namespace}/{name}");
+    to_stdout(&printed(args.output, &report, || text::report(&subject, &report, Paint::of(args.color))))?;
+    Ok(!args.fail_on.is_met(&report.check))
+}
+
+fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
+    let pods =
+        plan.pods.iter().enumerate().map(|(index, task)| template.pod(index, task, Some("uid-of-the-job")));
+    let backend =
+        plan.backend(&[]).filter(|_| args.inspect_backend).map(|task| template.backend_patch(&task));
+    let items: Vec<Value> = [template.job()].into_iter().chain(pods).chain(backend).collect();
+    for target in &plan.outside.targets {
+        progress(&format!("This machine would connect to {target}."));
+    }
+    let format = if args.output == ExplainFormat::Json { args.output } else { ExplainFormat::Yaml };
+    printed(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
+}
+
+async fn connect(args: &ProbeArgs, plan: &Plan, pods: &Pods<'_>) -> Result<Results, ProbeError> {
+    progress(&format!("Waiting for {} to connect...", counted(plan.pods.len(), "pod")));
+    let (mut results, outside) =
+        tokio::try_join!(pods.results(plan), async { Ok(connect_from_here(&plan.outside).await) })?;
+    if let Some(task) = plan.backend(&results.connections).filter(|_| args.inspect_backend) {
+        progress(&format!("Inspecting {}...", task.client));
+        pods.inspect(plan, &task, &mut results).await?;
+    }
+    results.connections.extend(outside);
+    Ok(results)
+}
+
+async fn connect_from_here(task: &Task) -> Vec<Connection> {
+    let connections = task.targets.iter().map(|target| async {
+        let mut connection = Connection::new(&task.client, target);
+        while connection.is_pending() {
+            connection.record(handshake(&target.host, target.port.unwrap_or_default()).await);
+        }
+        connection
+    });
+    join_all(connections).await
+}
+
+/// Opens a connection and closes it without sending data.
+async fn handshake(host: &str, port: u16) -> Outcome {
+    let Ok(addresses) = lookup_host((host, port)).await else { return Outcome::Unresolved };
+    let addresses: Vec<_> = addresses.collect();
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(&*addresses))
+        .await
+        .map(|result| result.map_err(|error| error.kind()))
+    {
+        Ok(Ok(_)) => Outcome::Reached,
+        Ok(Err(ErrorKind::ConnectionRefused)) => Outcome::Refused,
+        Ok(Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable)) => Outcome::Unreachable,
+        Ok(Err(ErrorKind::TimedOut)) | Err(_) => Outcome::TimedOut,
+        Ok(Err(_)) => Outcome::Failed,
+    }
+}
+
+/// Writes a line to standard error. A closed pipe must not prevent the clean-up.
+fn progress(line: &str) {
+    let _ = writeln!(io::stderr(), "{}", printable(line));
+}

@@ -1,0 +1,78 @@
+//! Reads the objects from which a probe is planned.
+
+use k8s_openapi::api::core::v1::{Event, Namespace};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::{Client, ResourceExt as _};
+use serde::de::DeserializeOwned;
+use service_client::source::{self, Item, Query};
+use service_controllers::explain::Kind;
+use service_controllers::keys::SERVICE_NAME;
+use service_controllers::probe::Objects;
+
+use super::ProbeError;
+use crate::objects::live::Fetched;
+
+/// The most pods that are read to learn their nodes.
+const PODS: usize = 50;
+
+/// Returns nothing if the Service does not exist.
+pub(super) async fn load(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    selector: Option<String>,
+) -> Result<Option<Objects>, ProbeError> {
+    let Some(service) = read(client, Query::one(&Kind::Service.path(Some(namespace)), name)).await?.pop()
+    else {
+        return Ok(None);
+    };
+    let mut objects = Objects::default();
+    objects.service = service;
+    objects.slices = slices(client, namespace, name).await?;
+    objects.nodes = optional(read(client, Query::list(Kind::Node.path(None))).await)?;
+    if let (None, Some(selector)) = (&objects.nodes, selector) {
+        let pods =
+            Query::list(Kind::Pod.path(Some(namespace))).selected("labelSelector", &selector).first(PODS);
+        objects.pods = optional(read(client, pods).await)?.unwrap_or_default();
+    }
+    Ok(Some(objects))
+}
+
+pub(super) async fn slices(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> Result<Vec<EndpointSlice>, ProbeError> {
+    let all = Query::list(Kind::EndpointSlice.path(Some(namespace)));
+    read(client, all.selected("labelSelector", &format!("{SERVICE_NAME}={name}"))).await
+}
+
+/// Whether OpenShift has given the namespace a range of user IDs.
+pub(super) async fn assigns_users(client: &Client, namespace: &str) -> bool {
+    let found =
+        read::<Namespace>(client, Query::one("/api/v1/namespaces", namespace)).await.unwrap_or_default();
+    found.iter().any(|namespace| namespace.annotations().contains_key("openshift.io/sa.scc.uid-range"))
+}
+
+/// The message of a pod's latest warning Event, if it can be read.
+pub(super) async fn last_warning(client: &Client, namespace: &str, pod: &str) -> Option<String> {
+    let all = Query::list(Kind::Event.path(Some(namespace)));
+    let warnings = all.selected("fieldSelector", &format!("type=Warning,involvedObject.name={pod}"));
+    read::<Event>(client, warnings).await.ok()?.pop()?.message
+}
+
+async fn read<T: DeserializeOwned>(client: &Client, query: Query) -> Result<Vec<T>, ProbeError> {
+    let mut found = Vec::new();
+    let mut keep = |item: Item<'_>| serde_json::from_slice(item.json).map(|object| found.push(object));
+    match source::fetch(client, &query, &mut keep).await? {
+        Fetched::Refused(why) => Err(ProbeError::Forbidden(why)),
+        Fetched::Whole | Fetched::NotFound => Ok(found),
+    }
+}
+
+fn optional<T>(result: Result<T, ProbeError>) -> Result<Option<T>, ProbeError> {
+    match result {
+        Err(ProbeError::Forbidden(_)) => Ok(None),
+        other => other.map(Some),
+    }
+}

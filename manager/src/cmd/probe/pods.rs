@@ -1,0 +1,235 @@
+//! Creates a probe's pods, waits for their results, and removes them.
+
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::{Api, Client};
+use serde::de::DeserializeOwned;
+use service_controllers::error::{in_a_line, with_causes};
+use service_controllers::probe::{ClientKind, Incomplete, Plan, Results, Task, Template};
+use tokio::time::{Instant, sleep};
+
+use super::{objects, progress};
+
+/// A few pods for a few seconds do not justify a watch, or the permission for one.
+const POLL: Duration = Duration::from_millis(400);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PodError {
+    #[error("cannot {action}: {}{}", describe(source), if is_status(source, 403) { *needs } else { "" })]
+    Request { action: &'static str, needs: &'static str, source: Box<kube::Error> },
+    #[error("cannot build a manifest: {0}")]
+    Manifest(#[from] serde_json::Error),
+    #[error("{pod} cannot be scheduled: {why} Choose other nodes with --node")]
+    Unschedulable { pod: String, why: String },
+    #[error("{pod} cannot pull its image: {why}; choose another with --image")]
+    Image { pod: String, why: String },
+    #[error("the container in {pod} failed: {why}; --image must have BusyBox's tools")]
+    Container { pod: String, why: String },
+    #[error("{pod} failed: {why}")]
+    Failed { pod: String, why: String },
+    #[error("{pod} did not finish in time: {why}; raise --timeout, or choose other nodes with --node")]
+    Timeout { pod: String, why: String },
+    #[error("cannot read the termination message of {pod}: {source}")]
+    Results { pod: String, source: Incomplete },
+}
+
+const NEEDS_PODS: &str = "; probe needs to create, get and delete pods in the Service's namespace";
+const NEEDS_HOST_NETWORK: &str = "; --host-network needs a namespace with the privileged Pod Security level";
+const NEEDS_EPHEMERAL: &str = "; --inspect-backend needs permission to patch pods/ephemeralcontainers";
+
+fn failed(action: &'static str, needs: &'static str) -> impl FnOnce(kube::Error) -> PodError {
+    move |source| PodError::Request { action, needs, source: Box::new(source) }
+}
+
+fn describe(error: &kube::Error) -> String {
+    match error {
+        kube::Error::Api(status) => in_a_line(&status.message),
+        error => with_causes(error),
+    }
+}
+
+fn is_status(error: &kube::Error, code: u16) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == code)
+}
+
+/// The objects of one probe. Call [`Self::remove`] whatever [`Self::create`] returns.
+pub(super) struct Pods<'a> {
+    client: &'a Client,
+    api: Api<Pod>,
+    jobs: Api<Job>,
+    template: &'a Template,
+    deadline: Instant,
+    /// What may exist. It is set before each request, because one that fails may still have taken effect.
+    has_job: bool,
+    started: usize,
+}
+
+impl<'a> Pods<'a> {
+    pub(super) fn new(client: &'a Client, template: &'a Template, timeout: Duration) -> Self {
+        let namespace = &template.namespace;
+        let (api, jobs) =
+            (Api::namespaced(client.clone(), namespace), Api::namespaced(client.clone(), namespace));
+        Self { client, api, jobs, template, deadline: Instant::now() + timeout, has_job: false, started: 0 }
+    }
+
+    pub(super) async fn create(&mut self, plan: &Plan) -> Result<(), PodError> {
+        // Nothing is created unless it can be removed. A request for a missing object tests the permission.
+        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+        if let Some(task) = plan.pods.first() {
+            self.create_pod(&dry_run, 0, task, None).await?;
+        }
+        delete(&self.api, &self.template.pod_name(0)).await.map_err(failed("delete pods", NEEDS_PODS))?;
+        let job = self.create_job().await?;
+        for (index, task) in plan.pods.iter().enumerate() {
+            self.started += 1;
+            self.create_pod(&PostParams::default(), index, task, job.as_deref()).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_pod(
+        &self,
+        params: &PostParams,
+        index: usize,
+        task: &Task,
+        job: Option<&str>,
+    ) -> Result<(), PodError> {
+        let needs = if task.client.kind == ClientKind::Node { NEEDS_HOST_NETWORK } else { NEEDS_PODS };
+        let created =
+            self.api.create(params, &serde_json::from_value(self.template.pod(index, task, job))?).await;
+        created.map(drop).map_err(failed("create pods", needs))
+    }
+
+    /// Returns the UID of the Job that removes the pods if the command is killed. The probe also works without it.
+    async fn create_job(&mut self) -> Result<Option<String>, PodError> {
+        let job = serde_json::from_value(self.template.job())?;
+        let created = async {
+            delete(&self.jobs, &self.template.name).await?;
+            self.has_job = true;
+            self.jobs.create(&PostParams::default(), &job).await
+        };
+        match created.await {
+            Ok(job) => Ok(job.metadata.uid),
+            Err(error @ kube::Error::Api(_)) => {
+                let why = describe(&error);
+                progress(&format!(
+                    "warning: if this command is killed, its pods stop but are not deleted: {why}"
+                ));
+                Ok(None)
+            }
+            Err(error) => Err(failed("create a Job", "")(error)),
+        }
+    }
+
+    pub(super) async fn results(&self, plan: &Plan) -> Result<Results, PodError> {
+        let waits = plan.pods.iter().enumerate().map(|(index, task)| async move {
+            let pod = self.template.pod_name(index);
+            let message = self.termination_message(&pod, task).await?;
+            progress(&format!("Finished from {}.", task.client));
+            Ok::<_, PodError>((pod, task, message))
+        });
+        let mut results = Results::default();
+        for (pod, task, message) in try_join_all(waits).await? {
+            results.read(plan, task, &message).map_err(|source| PodError::Results { pod, source })?;
+        }
+        Ok(results)
+    }
+
+    /// Runs a task in an ephemeral container of its backend pod.
+    pub(super) async fn inspect(
+        &self,
+        plan: &Plan,
+        task: &Task,
+        results: &mut Results,
+    ) -> Result<(), PodError> {
+        let pod = task.client.pod.clone().unwrap_or_default();
+        let patch = Patch::Strategic(self.template.backend_patch(task));
+        let patched = self.api.patch_ephemeral_containers(&pod, &PatchParams::default(), &patch).await;
+        patched.map_err(failed("add an ephemeral container", NEEDS_EPHEMERAL))?;
+        let message = self.termination_message(&pod, task).await?;
+        results.read(plan, task, &message).map_err(|source| PodError::Results { pod, source })
+    }
+
+    async fn termination_message(&self, name: &str, task: &Task) -> Result<String, PodError> {
+        let node = task.client.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+        let pod = format!("pod {name}{node}");
+        loop {
+            let current = self.api.get(name).await.map_err(failed("get pods", NEEDS_PODS))?;
+            let status = current.status.unwrap_or_default();
+            if let Some(ended) = ended(&pod, &status, &self.template.name) {
+                return ended;
+            }
+            if Instant::now() >= self.deadline {
+                let warning = objects::last_warning(self.client, &self.template.namespace, name).await;
+                let why = warning.unwrap_or_else(|| format!("it is {}", status.phase.unwrap_or_default()));
+                return Err(PodError::Timeout { pod, why: in_a_line(&why) });
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// A failure only prints a warning, so that it hides neither the results nor an earlier error.
+    pub(super) async fn remove(self) {
+        let names: Vec<_> = (0..self.started).map(|index| self.template.pod_name(index)).collect();
+        let pods = join_all(names.iter().map(|name| delete(&self.api, name))).await;
+        let job = if self.has_job { delete(&self.jobs, &self.template.name).await } else { Ok(()) };
+        if let Some(error) = pods.into_iter().chain([job]).find_map(Result::err) {
+            let (name, why) = (&self.template.name, describe(&error));
+            progress(&format!("warning: cannot delete Job {name} and pods {name}-*: {why}"));
+        }
+    }
+}
+
+/// A container's termination message, or why there will be none. Returns nothing while that is open.
+fn ended(pod: &str, status: &PodStatus, container: &str) -> Option<Result<String, PodError>> {
+    let pod = pod.to_owned();
+    let why = |reason: &Option<String>, message: &Option<String>| {
+        in_a_line(
+            message
+                .as_deref()
+                .filter(|text| !text.is_empty())
+                .or(reason.as_deref())
+                .unwrap_or("no reason given")
+                .trim(),
+        )
+    };
+    let mut containers =
+        status.container_statuses.iter().chain(&status.ephemeral_container_statuses).flatten();
+    let state =
+        containers.find(|own| own.name == container).and_then(|own| own.state.clone()).unwrap_or_default();
+    if let Some(end) = state.terminated.as_ref().filter(|end| end.exit_code == 0) {
+        return Some(Ok(end.message.clone().unwrap_or_default()));
+    }
+    // The kubelet gives a reason if it rejects or evicts the pod.
+    if status.phase.as_deref() == Some("Failed") && status.reason.is_some() {
+        return Some(Err(PodError::Failed { pod, why: why(&status.reason, &status.message) }));
+    }
+    if let Some(end) = state.terminated {
+        return Some(Err(PodError::Container { pod, why: why(&end.reason, &end.message) }));
+    }
+    if let Some(waiting) = state.waiting {
+        let why = why(&waiting.reason, &waiting.message);
+        return match waiting.reason.as_deref()? {
+            "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName" => {
+                Some(Err(PodError::Image { pod, why }))
+            }
+            "CreateContainerConfigError" => Some(Err(PodError::Failed { pod, why })),
+            _ => None,
+        };
+    }
+    let condition =
+        status.conditions.iter().flatten().find(|own| own.reason.as_deref() == Some("Unschedulable"))?;
+    Some(Err(PodError::Unschedulable { pod, why: why(&condition.reason, &condition.message) }))
+}
+
+/// Deletes an object and its dependents, unless it is already gone.
+async fn delete<K: Clone + DeserializeOwned + std::fmt::Debug>(api: &Api<K>, name: &str) -> kube::Result<()> {
+    match api.delete(name, &DeleteParams::background()).await {
+        Err(error) if !is_status(&error, 404) => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,78 @@
+//! The result of a probe as text: the findings, then a table of who reached what.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use service_client::source::printable;
+use service_controllers::explain::report::Severity;
+use service_controllers::probe::{Client, Connection, ProbeReport, Target};
+use service_controllers::words::counted;
+
+use crate::cmd::check::text::findings;
+use crate::paint::{Look, Paint};
+
+/// A longer table shows only the targets with a failure.
+const ROWS: usize = 16;
+
+pub(super) fn report(service: &str, report: &ProbeReport, paint: Paint) -> String {
+    let mut out = findings(&report.check.findings, paint) + &table(&report.connections, paint);
+    let passed = report.connections.iter().filter(|connection| connection.is_reached()).count();
+    let mut totals = vec![format!("{passed} of {} passed", counted(report.connections.len(), "test"))];
+    let count =
+        |severity| report.check.findings.iter().filter(|finding| finding.severity == severity).count();
+    let others = [
+        (count(Severity::Problem), "problem"),
+        (count(Severity::Warning), "warning"),
+        (report.check.silenced, "silenced finding"),
+    ];
+    totals
+        .extend(others.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun)));
+    let _ = writeln!(
+        out,
+        "\n{}",
+        paint.text(Look::Bold, &format!("Probed Service {service}: {}.", totals.join(", ")))
+    );
+    for unknown in &report.check.unknown {
+        let _ = writeln!(out, "Unknown ({}): {}; {}.", unknown.kind, printable(&unknown.why), unknown.means);
+    }
+    out
+}
+
+fn table(connections: &[Connection], paint: Paint) -> String {
+    let mut clients: Vec<&Client> = connections.iter().map(|connection| &connection.from).collect();
+    clients.dedup();
+    let mut targets: BTreeMap<&Target, Vec<&Connection>> = BTreeMap::new();
+    for connection in connections {
+        targets.entry(&connection.to).or_default().push(connection);
+    }
+    let all = targets.len();
+    targets.retain(|_, row| all <= ROWS || row.iter().any(|connection| connection.failed > 0));
+
+    let heading =
+        clients.iter().map(|client| (Look::Bold, client.to_string().trim_start_matches("a ").to_owned()));
+    let mut rows = vec![[(Look::Bold, "to \\ from".to_owned())].into_iter().chain(heading).collect()];
+    for (target, row) in &targets {
+        let cells = clients
+            .iter()
+            .map(|client| cell(row.iter().find(|connection| connection.from == **client).copied()));
+        rows.push([(Look::Plain, target.to_string())].into_iter().chain(cells).collect());
+    }
+    match (targets.len(), all - targets.len()) {
+        (0, _) => format!("  Every client reached all of its targets ({all} in total).\n"),
+        (_, 0) => paint.table(&rows),
+        (_, hidden) => {
+            format!("{}  Not shown: {} without a failure.\n", paint.table(&rows), counted(hidden, "target"))
+        }
+    }
+}
+
+fn cell(connection: Option<&Connection>) -> (Look, String) {
+    let Some(Connection { outcome, succeeded, failed, .. }) = connection else {
+        return (Look::Faint, "-".to_owned());
+    };
+    match (succeeded, failed) {
+        (_, 0) => (Look::Green, outcome.to_string()),
+        (0, _) => (Look::Red, outcome.to_string()),
+        _ => (Look::Yellow, format!("{failed} of {} failed", succeeded + failed)),
+    }
+}
