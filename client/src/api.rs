@@ -151,6 +151,11 @@ impl ReplyMeta {
     }
 }
 
+/// Decodes the metadata in the protobuf response to a write.
+pub fn metadata_from_protobuf(body: &Bytes) -> Result<crate::objects::MetaWire, DecodeError> {
+    crate::protobuf::decode::<crate::objects::messages::PartialObjectMetadata, _>(&Envelope::open(body)?.raw)
+}
+
 /// The answer to a write that shadow mode withholds: it is told of as a difference, not as a failure.
 pub const WITHHELD: &str = "shadow mode: nothing is written";
 

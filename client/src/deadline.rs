@@ -1,7 +1,7 @@
 //! Time limits of requests, all by one timer.
 //!
 //! A timer of its own for each request would be the earliest of the process, and setting the earliest one costs a turn of the event
-//! loop (docs/decisions/0006). Limits are kept to a second. Owns the timer; what is limited is
+//! loop. Limits are kept to a second. Owns the timer; what is limited is
 //! not its business.
 
 use std::collections::BTreeMap;

@@ -8,12 +8,11 @@ pub mod overlap;
 pub mod runtime;
 pub mod shadow;
 
-use service_client::bounded;
 pub use service_client::{api, error, keys, leadership, objects, text, watch};
 pub use service_controllers_allocation::{allocation, ledger, servicecidr, webhook};
 pub use service_controllers_diagnostics::{check, explain, input, probe, simulate, words};
+#[allow(deprecated)]
 pub use service_controllers_endpoints::{
     differences, endpoints, endpointslice, feed, mirroring, reconcile, requests,
 };
-use service_controllers_runtime::client;
 pub use service_controllers_runtime::{cache, controller, index, lease, readiness, report, verdict};

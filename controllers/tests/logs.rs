@@ -165,6 +165,7 @@ impl Running {
             .without_time()
             .with_target(false)
             .with_writer(move || written.clone())
+            .with_env_filter("info,kube_runtime=warn")
             .finish();
         let log = tracing::subscriber::set_default(log);
         let asked = Arc::clone(&server);
@@ -288,10 +289,9 @@ async fn the_first_answer_after_an_outage_ends_the_wait_of_all_watches() {
     run.server.away.store(false, Ordering::Relaxed);
     // Whether it is back is asked every two seconds.
     run.lines_of(3).await;
-    // Four kinds, and slices once more as metadata when the controllers began to work.
     assert_eq!(
         (all, watches() - all),
-        (5, 4),
+        (KINDS, KINDS),
         "each has begun again, though it had to wait for up to a minute"
     );
 }

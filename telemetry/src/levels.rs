@@ -5,8 +5,10 @@ use std::str::FromStr;
 
 use service_controllers::controller::Controller;
 
-/// What the client and its TLS say of a failed request, whoever made it says too, and knows what for.
-const TOLD_ELSEWHERE: &str = "kube_client::client=off,rustls_platform_verifier=off";
+/// The caller of a failed request logs it with more context than the client and TLS libraries do.
+/// kube-runtime's span around each reconcile would repeat the object's name in front of every line.
+const TOLD_ELSEWHERE: &str =
+    "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
 /// What is ours.
 const OURS: [&str; 7] = [
     "service_client",

@@ -214,7 +214,9 @@ fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a st
 fn the_modules_of_a_crate_do_not_go_in_circles() {
     let mut found = Vec::new();
     for name in CRATES {
-        let references = Reader::read(&root(name));
+        let mut references = Reader::read(&root(name));
+        // Modules re-export their deprecated items from `compat`, which is built on them.
+        references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
         for (parent, arrows) in arrows(&references) {
             for (module, used) in circles(&arrows) {
                 let used: Vec<_> = used.into_iter().collect();

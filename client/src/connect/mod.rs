@@ -153,6 +153,7 @@ impl Place {
 /// Connects a long-running component: by the given file, `KUBECONFIG`, or the pod's service account.
 ///
 /// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
+/// In a pod, an unreachable server is only logged, and the component's watches wait for it.
 /// The client does not retry: a create that is sent twice may be applied twice.
 pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     connect_with(place, watched, ContentType::default()).await
@@ -164,25 +165,35 @@ pub async fn connect_with(
     watched: Watched,
     content_type: ContentType,
 ) -> Result<Client, ClusterError> {
-    start(Source { content_type, ..place.into().source(false) }, watched).await
+    let source = Source { content_type, ..place.into().source(false) };
+    let is_pod = source.files.is_empty() && source.address.is_none();
+    let (client, url) = build(source, watched).await?;
+    match reach(&client, &url).await {
+        // The node's Service proxy may not run yet. A restart would only add the kubelet's backoff to the wait.
+        Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) if is_pod => {
+            tracing::warn!(%error, "waiting for the API server");
+        }
+        reached => reached?,
+    }
+    Ok(client)
 }
 
 /// Connects a one-off command to the server that kubectl would use, in JSON. GET requests are [retried](retrying).
 pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
-    Ok(retrying(
-        &start(Source { content_type: ContentType::Json, ..place.into().source(true) }, watched).await?,
-    ))
+    let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
+    let (client, url) = build(source, watched).await?;
+    reach(&client, &url).await?;
+    Ok(retrying(&client))
 }
 
-async fn start(mut source: Source, watched: Watched) -> Result<Client, ClusterError> {
+/// Builds a client without sending a request, and returns it with the server's URL.
+async fn build(mut source: Source, watched: Watched) -> Result<(Client, String), ClusterError> {
     let config = source.read().await?;
     let url = config.cluster_url.to_string();
     if let Some(authority) = config.cluster_url.authority() {
         watched.requests.name_host(authority.as_str());
     }
-    let client = client(config, source, watched).await?;
-    reach(&client, &url).await?;
-    Ok(client)
+    Ok((client(config, source, watched).await?, url))
 }
 
 /// The files of `KUBECONFIG` that exist, if the variable is set. kubectl skips missing ones too.

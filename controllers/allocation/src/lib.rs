@@ -4,9 +4,10 @@
 //! read it; the rules that they apply are in `service-allocators`. The ServiceCIDR controller is here too.
 
 pub mod allocation;
+mod compat;
 pub mod ledger;
 pub mod servicecidr;
 pub mod webhook;
 
-use service_client::{api, backoff, bounded, keys, leadership, objects, text, watch};
-use service_controllers_runtime::{cache, client, controller, index, readiness, reconcile, report};
+use service_client::{api, backoff, keys, objects, text, watch};
+use service_controllers_runtime::{cache, client, controller, index, report};

@@ -1,16 +1,36 @@
 //! The EndpointSlice, Endpoints and EndpointSlice mirroring controllers.
 //!
-//! Each follows `watch -> cache -> key -> plan -> apply -> report`. The plans are pure functions, which the
-//! diagnostics call too.
+//! A pod event reaches its write through three files:
+//!
+//! 1. `watches.rs` updates the cache and enqueues the Services that select the pod.
+//! 2. `reconcilers/endpointslice.rs` reconciles such a Service, when the runtime gives it a permit.
+//! 3. `slices/mod.rs` sends the planned writes.
+//!
+//! The plans are pure functions, which the diagnostics call too.
 
+mod compat;
+mod confirm;
+mod context;
 pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;
-pub mod feed;
 pub mod mirroring;
-pub mod reconcile;
+mod overlay;
+mod reconcilers;
 pub mod requests;
+mod slices;
+mod start;
+mod state;
+mod takeover;
 pub mod target_ports;
+#[cfg(test)]
+mod tests;
+mod trigger_times;
+mod watches;
+
+#[allow(deprecated)]
+pub use compat::{feed, reconcile};
+pub use start::EndpointControllers;
 
 use service_client::{api, backoff, keys, objects, text};
 use service_controllers_runtime::{cache, controller, index, report, subsets, verdict};

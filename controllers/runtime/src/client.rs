@@ -1,9 +1,7 @@
-//! The API server behind a `kube::Client`: requests out, answers and their meaning back.
-//!
-//! Owns status codes, `Retry-After`, the rate limit, and that nothing is written without the lease; never decides what to
-//! write.
+//! The controllers' requests to the API server: the encoding, the rate limit, timeouts, and no write without the Lease.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -20,14 +18,14 @@ use service_client::protobuf::{ContentType, PROTOBUF_REJECTED};
 use service_client::status::PROTOBUF_METADATA;
 use tokio::time::Instant;
 
-use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, WITHHELD, Write};
+use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, Write};
 use crate::concurrency::ConcurrencyLimit;
 use crate::deadline::Deadlines;
 use crate::error::with_causes;
 use crate::keys;
 use crate::leadership::{Leadership, NotLeading};
 use crate::objects::partial;
-use crate::objects::{EndpointsWire, SliceWire};
+use crate::objects::{EndpointsWire, MetaWire, SliceWire};
 use crate::report::look;
 use crate::report::metrics::RequestMetrics;
 
@@ -43,6 +41,11 @@ const JSON: HeaderValue = HeaderValue::from_static(ContentType::Json.as_str());
 const ACCEPT_METADATA: HeaderValue = HeaderValue::from_static(PROTOBUF_METADATA);
 const USER_AGENT: HeaderValue = HeaderValue::from_static(keys::USER_AGENT);
 
+/// The response extension with which shadow mode says that it withholds all writes.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct WritesWithheld;
+
 /// An API server reached through kube's client.
 pub struct KubeApi {
     client: kube::Client,
@@ -53,8 +56,10 @@ pub struct KubeApi {
     metrics: RequestMetrics,
     /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
-    /// Whether the server, a gateway or shadow mode has rejected a protobuf body all the same.
+    /// Whether the server or a gateway has rejected a protobuf body all the same.
     rejects_protobuf: AtomicBool,
+    /// Whether a response had the extension [`WritesWithheld`]. The first lists set this before any write.
+    withheld: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for KubeApi {
@@ -70,8 +75,10 @@ impl KubeApi {
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
         let limit = (qps > 0.0).then(|| RateLimit::new(qps, burst));
         let (concurrency, metrics) = (ConcurrencyLimit::new(), RequestMetrics::default());
+        let withheld = Arc::<AtomicBool>::default();
         Self {
-            client,
+            client: noticing_shadow_mode(client, Arc::clone(&withheld)),
+            withheld,
             limit,
             concurrency,
             deadlines: Deadlines::default(),
@@ -91,6 +98,76 @@ impl KubeApi {
     /// Sends protobuf from the first write on, for a server that has already responded in it.
     pub fn expect_protobuf(&self) {
         self.offers_protobuf.store(true, Relaxed);
+    }
+
+    /// The client, for watches. It is neither limited nor fenced.
+    #[must_use]
+    pub const fn client(&self) -> &kube::Client {
+        &self.client
+    }
+
+    /// A client for kube's `Api`, whose requests time out and whose writes need the Lease.
+    #[must_use]
+    pub fn fenced_client(&self) -> kube::Client {
+        self.leadership.fence(&service_client::bounded::bounded(&self.client))
+    }
+
+    /// Whether the process runs in shadow mode.
+    pub(crate) fn writes_are_withheld(&self) -> bool {
+        self.withheld.load(Relaxed)
+    }
+
+    /// Sends the write that `encode` returns, and returns the stored metadata, which includes what admission added.
+    ///
+    /// If the server rejects protobuf, this and all later writes are sent as JSON.
+    pub async fn store(&self, encode: impl Fn(ContentType) -> Answer<Write>) -> Answer<MetaWire> {
+        let write = encode(self.content_type())?;
+        match self.send_write(&write).await {
+            Err(error) if is_rejected_protobuf(&write, &error) => {
+                self.send_write(&encode(ContentType::Json)?).await
+            }
+            response => response,
+        }
+    }
+
+    async fn send_write(&self, write: &Write) -> Answer<MetaWire> {
+        let mut path = write.resource.path(write.namespace.as_deref());
+        if let Some(name) = &write.name {
+            path.extend(["/", name]);
+        }
+        if write.status {
+            path += "/status";
+        }
+        let encoding = ContentType::of(&write.body).as_str();
+        let (method, content_type) = match write.verb {
+            Verb::Create => (Method::POST, encoding),
+            Verb::Update => (Method::PUT, encoding),
+            Verb::Merge => (Method::PATCH, "application/merge-patch+json"),
+            Verb::Delete => (Method::DELETE, "application/json"),
+        };
+        let response =
+            self.send(method, path, content_type, write.body.clone()).await.inspect_err(|error| {
+                if is_rejected_protobuf(write, error) && !self.rejects_protobuf.swap(true, Relaxed) {
+                    tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
+                }
+            })?;
+        // The rest of the response repeats the request, and arrives on the watch.
+        let metadata = if ContentType::of(&response) == ContentType::Protobuf {
+            self.offers_protobuf.store(true, Relaxed);
+            service_client::api::metadata_from_protobuf(&response).map_err(unreadable)?
+        } else {
+            partial::metadata::<MetaWire>(&response).map_err(unreadable)?
+        };
+        let stored = matches!(write.verb, Verb::Create | Verb::Update);
+        if stored && (metadata.uid.is_empty() || metadata.resource_version.is_empty()) {
+            return Err(RequestError::Unknown("the response does not identify the stored object".to_owned()));
+        }
+        Ok(metadata)
+    }
+
+    /// Reads the JSON at a path.
+    pub async fn get(&self, path: String) -> Answer<Bytes> {
+        self.send(Method::GET, path, "", Bytes::new()).await
     }
 
     async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
@@ -139,8 +216,7 @@ impl KubeApi {
     }
 
     async fn read<T: DeserializeOwned>(&self, path: String) -> Answer<T> {
-        let body = self.send(Method::GET, path, "", Bytes::new()).await?;
-        serde_json::from_slice(&body).map_err(unreadable)
+        serde_json::from_slice(&self.get(path).await?).map_err(unreadable)
     }
 
     async fn slices(&self, namespace: &str, selector: &str) -> Answer<Vec<SliceWire>> {
@@ -165,6 +241,25 @@ impl KubeApi {
     }
 }
 
+/// Wraps a client so that it sets `withheld` when a response comes from shadow mode.
+fn noticing_shadow_mode(client: kube::Client, withheld: Arc<AtomicBool>) -> kube::Client {
+    let namespace = client.default_namespace().to_owned();
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let (client, withheld) = (client.clone(), Arc::clone(&withheld));
+        async move {
+            let response = client.send(request).await?;
+            withheld.fetch_or(response.extensions().get::<WritesWithheld>().is_some(), Relaxed);
+            Ok::<_, kube::Error>(response)
+        }
+    });
+    kube::Client::new(service, namespace)
+}
+
+fn is_rejected_protobuf(write: &Write, error: &RequestError) -> bool {
+    matches!(error, RequestError::Rejected { code: 415, .. })
+        && ContentType::of(&write.body) == ContentType::Protobuf
+}
+
 fn unreadable(error: impl std::fmt::Display) -> RequestError {
     RequestError::Unknown(format!("invalid response: {error}"))
 }
@@ -172,53 +267,26 @@ fn unreadable(error: impl std::fmt::Display) -> RequestError {
 impl ApiServer for KubeApi {
     fn content_type(&self) -> ContentType {
         let usable = self.offers_protobuf.load(Relaxed) && !self.rejects_protobuf.load(Relaxed);
-        if usable { ContentType::Protobuf } else { ContentType::Json }
+        // Shadow mode compares JSON.
+        if usable && !self.writes_are_withheld() { ContentType::Protobuf } else { ContentType::Json }
     }
 
     fn write<'a>(&'a self, write: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
         async move {
-            let mut path = write.resource.path(write.namespace.as_deref());
-            if let Some(name) = &write.name {
-                path.extend(["/", name]);
+            // Events describe what was done, and shadow mode does nothing.
+            if write.resource == Resource::Events && self.writes_are_withheld() {
+                return Ok(Reply::default());
             }
-            if write.status {
-                path += "/status";
-            }
-            let sent = ContentType::of(&write.body);
-            let (method, kind) = match write.verb {
-                Verb::Create => (Method::POST, sent.as_str()),
-                Verb::Update => (Method::PUT, sent.as_str()),
-                Verb::Merge => (Method::PATCH, "application/merge-patch+json"),
-                Verb::Delete => (Method::DELETE, "application/json"),
-            };
-            let response = match self.send(method, path, kind, write.body.clone()).await {
-                Err(RequestError::Rejected { code: 415, message }) if sent == ContentType::Protobuf => {
-                    let is_first = !self.rejects_protobuf.swap(true, Relaxed);
-                    if message.contains(WITHHELD) {
-                        return Err(RequestError::Busy { message, after: None });
-                    }
-                    if is_first {
-                        tracing::info!("{PROTOBUF_REJECTED}; sending JSON");
-                    }
-                    let message = format!("{PROTOBUF_REJECTED}: {message}");
-                    return Err(RequestError::Busy { message, after: None });
+            match self.send_write(write).await {
+                Ok(MetaWire { name, uid, resource_version, generation, .. }) => {
+                    Ok(Reply { metadata: ReplyMeta { name, uid, resource_version, generation } })
                 }
-                response => response?,
-            };
-            // The rest of the response repeats the request, or arrives on the watch.
-            let metadata: ReplyMeta = if ContentType::of(&response) == ContentType::Protobuf {
-                self.offers_protobuf.store(true, Relaxed);
-                ReplyMeta::from_protobuf(&response).map_err(unreadable)?
-            } else {
-                partial::metadata(&response).map_err(unreadable)?
-            };
-            let stored = matches!(write.verb, Verb::Create | Verb::Update);
-            if stored && (metadata.uid.is_empty() || metadata.resource_version.is_empty()) {
-                return Err(RequestError::Unknown(
-                    "the response does not identify the stored object".to_owned(),
-                ));
+                // The caller encodes its next attempt as JSON.
+                Err(error) if is_rejected_protobuf(write, &error) => {
+                    Err(RequestError::Busy { message: format!("{PROTOBUF_REJECTED}: {error}"), after: None })
+                }
+                Err(error) => Err(error),
             }
-            Ok(Reply { metadata })
         }
         .boxed()
     }
@@ -283,7 +351,6 @@ impl RateLimit {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
@@ -373,17 +440,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn shadow_mode_switches_to_json_without_blaming_the_server() {
+    async fn a_read_through_shadow_mode_selects_json() {
         let service = tower::service_fn(|_: Request<Body>| {
-            let status = serde_json::json!({"message": WITHHELD}).to_string().into_bytes();
-            std::future::ready(http::Response::builder().status(415).body(Body::from(status)))
+            std::future::ready(http::Response::builder().extension(WritesWithheld).body(Body::empty()))
         });
         let api = KubeApi::new(kube::Client::new(service, "default"), 0.0, 0, Leadership::without_election());
         api.expect_protobuf();
-        let object = crate::objects::messages::Endpoints::default();
-        let body = Bytes::from(service_client::protobuf::encode("v1", "Endpoints", &object));
-        let response = api.write(&Write { body, ..update() }).await;
-        assert_eq!(response, Err(RequestError::Busy { message: WITHHELD.into(), after: None }));
+        assert_eq!(api.content_type(), ContentType::Protobuf);
+        api.get("/".to_owned()).await.unwrap();
         assert_eq!(api.content_type(), ContentType::Json);
     }
 

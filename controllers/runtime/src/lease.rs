@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::{RequestError, WatchError};
 use crate::client::request_error_of;
 use crate::leadership::{Leadership, Moment};
+use crate::readiness::{LEASE_CHECK, Pending, Readiness};
 use crate::report::cause::Cause;
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
@@ -109,6 +110,9 @@ pub struct Election {
     watches: WatchHealth,
     /// Since when every renewal has succeeded and found a failing watch.
     stale_since: Option<Instant>,
+    readiness: Readiness,
+    /// Keeps the process unready until it has read the Lease, and whenever it is forbidden to.
+    unready: Option<Pending>,
 }
 
 impl Election {
@@ -125,13 +129,31 @@ impl Election {
         let limit = (candidate.renew_deadline / 2).max(LAST_ATTEMPT);
         let api = Api::namespaced(bounded_by(&client, limit), &candidate.namespace);
         let watches = WatchHealth::default();
-        Self { api, candidate, leadership, seen: None, failed: None, failures, watches, stale_since: None }
+        let (readiness, unready) = (Readiness::default(), None);
+        Self {
+            api,
+            candidate,
+            leadership,
+            seen: None,
+            failed: None,
+            failures,
+            watches,
+            stale_since: None,
+            readiness,
+            unready,
+        }
     }
 
     /// Makes this replica leave the Lease to others while one of `watches` is stale.
     #[must_use]
     pub fn requiring_fresh(self, watches: WatchHealth) -> Self {
         Self { watches, ..self }
+    }
+
+    /// Makes the process ready only while it is allowed to use the Lease. Otherwise it could never lead.
+    #[must_use]
+    pub fn reporting_to(self, readiness: &Readiness) -> Self {
+        Self { readiness: readiness.clone(), unready: Some(readiness.wait_for(LEASE_CHECK)), ..self }
     }
 
     /// The reason to step down, if a watch has been failing for too long. Throttling and relists do not count: another
@@ -261,7 +283,7 @@ impl Election {
         let subject = Subject::Lease(self.candidate.name.as_str().into());
         let error = match tried {
             Ok(Ok(attempt)) => {
-                self.failed = None;
+                (self.failed, self.unready) = (None, None);
                 self.failures.works(&subject);
                 return Some(attempt);
             }
@@ -270,6 +292,9 @@ impl Election {
             Err(_) if within < LAST_ATTEMPT => return None,
             Err(_) => RequestError::Unreachable(format!("timed out after {within:.1?}")),
         };
+        if matches!(error, RequestError::Rejected { code: 403, .. }) {
+            self.unready.get_or_insert_with(|| self.readiness.wait_for(LEASE_CHECK));
+        }
         self.failed = Some(error.to_string());
         let about = About { verb: Some(verb), ..About::default() };
         let failure = Failure { about, cause: &Cause::of(&error), why: &error };

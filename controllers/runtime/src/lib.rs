@@ -1,10 +1,11 @@
-//! What the Service controllers share: work queue, leader election, caches, Events and reports.
+//! What the Service controllers share: start-up, scheduling, leader election, caches, Events and reports.
 //!
 //! The index is here because the endpoint controllers, the ServiceCIDR controller and the diagnostics all read it. This
 //! crate contains no controller.
 
 pub mod cache;
 pub mod client;
+mod compat;
 mod concurrency;
 pub mod controller;
 pub mod index;
@@ -12,6 +13,7 @@ pub mod lease;
 pub mod readiness;
 pub mod reconcile;
 pub mod report;
+pub mod startup;
 pub mod subsets;
 pub mod verdict;
 

@@ -10,6 +10,9 @@ use service_client::watch::health::WatchHealth;
 /// A watch may fail for this long before the process is unready. A routine reconnect takes less.
 const STALE_AFTER: Duration = Duration::from_secs(5);
 
+/// The name of the check that this replica can use its Lease.
+pub(crate) const LEASE_CHECK: &str = "lease";
+
 /// The checks; shared by everyone who reports or asks.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
@@ -69,6 +72,9 @@ impl Readiness {
         let checks = self.checks.lock();
         let line = |(name, state): (&String, &State)| match state {
             State::Done => format!("[+]{name} ok\n"),
+            State::Pending if name == LEASE_CHECK => {
+                format!("[-]{name} failed: the Lease cannot be used; see the log\n")
+            }
             State::Pending => format!("[-]{name} failed: its first list is not complete\n"),
         };
         let stale = self.stale().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));

@@ -40,21 +40,21 @@ pub struct Settings {
     pub kube_api_qps: f64,
     /// `--kube-api-burst`
     pub kube_api_burst: u32,
-    /// `--leader-elect` and its companions; none to run at once.
+    /// `--leader-elect` and its companions; `None` runs without an election.
     pub leader_election: Option<Candidate>,
-    /// Whether this process leads, told by that election to whoever else writes.
+    /// Whether this process leads, which the election also shares with the ledger's controllers.
     pub leadership: Leadership,
-    /// Where counts go.
+    /// The metrics of the process.
     pub metrics: Metrics,
-    /// Whom it is told what was reconciled, beside the log.
+    /// The listeners that get each reconcile, in addition to the log.
     pub told: Told,
-    /// What is told of failures; the process's other controllers tell theirs there too.
+    /// The failure log, which all controllers of the process share.
     pub failures: Arc<FailureLog>,
     /// Allocators have so long to notice that a ServiceCIDR is being removed.
     pub service_cidr_grace: Duration,
-    /// Told when the first lists are complete.
+    /// Cancelled when the first lists are complete.
     pub ready: CancellationToken,
-    /// Told which first lists are complete.
+    /// Waits for the first lists and for access to the Lease.
     pub readiness: Readiness,
     /// Notified when there are new credentials: waits that began because the old ones were refused end then.
     pub renewed: Arc<Notify>,
@@ -90,7 +90,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// How many keys of a controller are looked at at a time.
+    /// How many keys a controller reconciles at a time.
     #[must_use]
     pub fn concurrency(&self, controller: Controller) -> usize {
         match controller {

@@ -22,6 +22,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use service_client::protobuf::ContentType;
+use service_controllers_runtime::client::WritesWithheld;
 use tokio::time::Instant;
 use tower::{BoxError, service_fn};
 
@@ -238,11 +239,13 @@ impl Differences {
             let (differences, inner) = (Arc::clone(&differences), inner.clone());
             async move {
                 if request.method() == Method::GET {
-                    return inner.send(request).await.map_err(BoxError::from);
+                    let mut response = inner.send(request).await?;
+                    response.extensions_mut().insert(WritesWithheld::default());
+                    return Ok(response);
                 }
                 let (parts, body) = request.into_parts();
                 let body: Bytes = body.collect().await?.to_bytes();
-                // Differences are computed in JSON. This status makes the controllers switch to it.
+                // Differences are computed in JSON, which the controllers send once a read has shown them the extension.
                 if ContentType::of(&body) == ContentType::Protobuf {
                     return rejection(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UnsupportedMediaType");
                 }

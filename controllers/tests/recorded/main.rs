@@ -2,6 +2,7 @@
 //!
 //! What crosses the wire is JSON as on the wire; what is left out is HTTP, time and concurrency. The
 //! same cases run against a real server in the crate `service-tests`.
+#![allow(deprecated)] // It also shows that the released step-by-step interface still works.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 #[path = "../common/mod.rs"]

@@ -121,10 +121,9 @@ async fn ranges_that_wait_for_a_look_are_counted() {
     let text = exposition(&registry).unwrap();
     let unreadable = "service_controller_unreadable_objects_total{kind=\"servicecidrs\"} 1";
     assert!(text.contains(unreadable), "a range that cannot be read is counted, and not looked at: {text}");
-    // Five are looked at and wait for the answer to a write; two wait for them. A new range matters to all others, so those
-    // that are looked at are called for once more.
+    // Five reconciles wait for the response to a write, and two keys wait for a permit.
     assert_eq!(server.patched.load(Ordering::Relaxed), 5);
-    assert_eq!((value("workqueue_depth"), value("workqueue_adds_total")), (7, 12));
+    assert_eq!((value("workqueue_depth"), value("workqueue_adds_total")), (2, 7));
     assert_eq!(value("workqueue_queue_duration_seconds_count"), 5);
     assert!(value("workqueue_longest_running_processor_seconds") >= 2);
     server.patches.add_permits(1000);
@@ -135,7 +134,7 @@ async fn ranges_that_wait_for_a_look_are_counted() {
         "each has got its finalizer, and nothing else is written before the watch tells of that"
     );
     let adds = value("workqueue_adds_total");
-    assert!(adds >= 12, "{adds}");
+    assert!(adds >= 7, "{adds}");
     assert_eq!(value("workqueue_depth"), 0);
     assert_eq!(value("workqueue_queue_duration_seconds_count"), adds, "what was added was looked at");
     assert_eq!(value("workqueue_work_duration_seconds_count"), adds);

@@ -7,6 +7,8 @@ mod ending;
 mod follow;
 mod ledger_watches;
 mod metrics;
+mod ranges;
+mod readings;
 mod shadow_cidrs;
 mod standby;
 mod undecodable;

@@ -29,8 +29,6 @@ struct Server {
     taken: Notify,
     lists: Mutex<usize>,
     writes: Mutex<Vec<String>>,
-    /// Of each watch of slices, whether metadata will do.
-    partial: Mutex<Vec<bool>>,
 }
 
 impl Server {
@@ -50,13 +48,12 @@ impl Server {
             return Some(SLICE.to_owned());
         }
         if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
-            if path.ends_with("/endpointslices") {
-                let accept = request.headers()["accept"].to_str().unwrap();
-                self.partial.lock().push(accept.contains("as=PartialObjectMetadata"));
-            }
             return None;
         }
-        *self.lists.lock() += 1;
+        // A list of one object asks only for the server's resource version.
+        if !request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "limit=1")) {
+            *self.lists.lock() += 1;
+        }
         let items = match path.rsplit('/').next() {
             Some("services") => SERVICE,
             Some("endpointslices") => self.slices,
@@ -104,7 +101,6 @@ async fn take_over(slices: &'static str) -> (Vec<String>, usize) {
     *server.released.lock() = true;
     server.taken.notified().await;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(*server.partial.lock(), [false, true], "a leader knows its echoes by their metadata");
     shutdown.cancel();
     set.await.unwrap().unwrap();
     let (writes, more) = (server.writes.lock().clone(), *server.lists.lock() - lists);

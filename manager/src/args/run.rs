@@ -251,14 +251,19 @@ pub struct LeaseArgs {
         default_value = "service-controller-manager"
     )]
     pub leader_elect_resource_name: String,
-    /// Namespace of the Lease.
+    /// Namespace of the Lease. In a pod, it defaults to the pod's namespace.
     #[arg(
         long,
         env = "SCM_LEADER_ELECT_RESOURCE_NAMESPACE",
         value_name = "NAMESPACE",
-        default_value = "kube-system"
+        default_value_t = own_namespace()
     )]
     pub leader_elect_resource_namespace: String,
+}
+
+/// The namespace of the pod in which this process runs; `kube-system` outside a pod.
+fn own_namespace() -> String {
+    kube::Config::incluster().map_or_else(|_| "kube-system".to_owned(), |pod| pod.default_namespace)
 }
 
 /// Lease times that cannot work together.

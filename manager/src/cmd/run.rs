@@ -1,6 +1,6 @@
 //! `run`: the controllers against any API server, alone or as one of several replicas.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
@@ -28,9 +28,6 @@ use crate::{
     shutdown,
     trace::Verbosity,
 };
-
-/// Sooner than the time limit of any request.
-const NEAR: Duration = Duration::from_secs(10);
 
 /// Runs until a signal comes or the lease is lost.
 pub(super) async fn run(
@@ -108,7 +105,6 @@ pub(super) async fn run(
     });
     let serving = tokio::spawn(admin.serve(shown, shutdown.child_token()));
     tokio::spawn(certificate.keep_fresh());
-    tokio::spawn(keep_a_timer_near());
     if !args.shadow {
         let selection = args.controllers.selection.clone();
         let enabled = move |controller: service_controllers::controller::Controller| {
@@ -156,15 +152,6 @@ pub(super) fn certificate(args: &ServingArgs) -> Result<Arc<Certificate>, Comman
         (Some(certificate), Some(key)) => Certificate::from_files(certificate, key)?,
         _ => Certificate::made(&[args.bind_address])?,
     })
-}
-
-/// tokio wakes its driver, by a system call and a turn of its loop, for a timer that is due before all others. With one that
-/// is always near, the time limit of a request is not.
-async fn keep_a_timer_near() {
-    let mut near = tokio::time::interval(NEAR);
-    loop {
-        near.tick().await;
-    }
 }
 
 fn election(args: &LeaseArgs) -> Candidate {

@@ -10,7 +10,7 @@ use super::Line;
 use crate::logfmt::unquoted;
 
 /// The fields of lines for people that may stand without quotes: their values end where the next one begins.
-const FIELDS: [&str; 45] = [
+const FIELDS: [&str; 47] = [
     "address",
     "affected",
     "again",
@@ -29,6 +29,7 @@ const FIELDS: [&str; 45] = [
     "lasted",
     "leader",
     "lease",
+    "left",
     "level",
     "lost",
     "name",
@@ -37,6 +38,7 @@ const FIELDS: [&str; 45] = [
     "object",
     "objects",
     "planning",
+    "pod",
     "queued",
     "reason",
     "service",

@@ -61,14 +61,25 @@ fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
     let of_kinds =
         objects.filter_map(|object| object.split_once('/')).filter(|(kind, _)| *kind != "services");
     let asked = asked_of(line).filter(|_| line.field("namespace").is_none());
-    kinds.into_iter().filter_map(|kind| line.field(kind)).chain(of_kinds.map(|(_, name)| name)).chain(asked)
+    kinds
+        .into_iter()
+        .filter_map(|kind| line.field(kind))
+        .chain(of_kinds.map(|(_, name)| name))
+        .chain(asked)
+        .chain(line.field("address"))
 }
 
 /// The names of what is in the namespace of a line that it is about: what is worked for, what called for it, what is written.
 fn namespaced(line: &Line) -> impl Iterator<Item = &str> {
     let written = line.field("slices").into_iter().flat_map(|slices| slices.split([',', ' ']));
     let called = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
-    written.chain(called).chain(line.field("service")).chain(asked_of(line))
+    let left = line
+        .field("left")
+        .into_iter()
+        .flat_map(|pods| pods.split(", "))
+        .filter_map(|pod| pod.split(' ').next());
+    let fields = ["service", "pod"].into_iter().filter_map(|field| line.field(field));
+    written.chain(called).chain(left).chain(fields).chain(asked_of(line))
 }
 
 /// A controller's name as the web UI shows it.
@@ -148,7 +159,7 @@ mod tests {
 
     fn line() -> Line {
         parse(
-            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" id=00c0ffee00c0ffee"#,
+            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" left="web-2, web-3 and 4 more" id=00c0ffee00c0ffee"#,
         )
         .unwrap()
     }
@@ -172,6 +183,9 @@ mod tests {
     #[case("demo/hello", true)]
     #[case("demo/web-1", true)]
     #[case("demo/hello-y", true)]
+    #[case("demo/web-2", true)]
+    #[case("demo/web-3", true)]
+    #[case("demo/more", false)]
     #[case("demo/hell", false)]
     #[case("demo/not", false)]
     #[case("other/hello", false)]
@@ -193,6 +207,9 @@ mod tests {
         {
             assert_eq!(wants(object).takes(&given), expected, "{object}");
         }
+        let endpoint = "2026-11-30T13:59:57Z DEBUG endpoint removed namespace=\"demo\" service=\"web\" pod=\"web-1\" address=\"10.244.0.7\"";
+        let endpoint = parse(endpoint).unwrap();
+        assert!(wants("demo/web-1").takes(&endpoint) && wants("10.244.0.7").takes(&endpoint));
         let request = "2026-11-30T13:59:57Z  WARN refused namespace=\"demo\" service=\"hello\" object=\"endpointslices/x-1\"";
         assert!(wants("demo/x-1").takes(&parse(request).unwrap()));
     }

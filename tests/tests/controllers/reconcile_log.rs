@@ -112,6 +112,36 @@ fn logs(log: &str, arguments: &[&str]) -> (String, String) {
 }
 
 #[tokio::test]
+async fn the_log_says_why_a_pod_left() {
+    let beside = start(&[SLICES_ALONE, "--v=4"]).await;
+    let changes = [
+        (json!({"ports": [{"port": 80, "targetPort": 8080}]}), "ports 80/TCP -> 8080/TCP"),
+        (json!({"ports": [{"port": 80, "targetPort": "typo"}]}), "the slice has no port (was 8080/TCP)"),
+        (json!({"selector": {"app": "helo"}}), "selector app=hello -> app=helo"),
+    ];
+    for (spec, expected) in changes {
+        beside.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
+        beside.until_logged(&["wrote slices", expected]).await.unwrap();
+    }
+    let log = beside.output();
+    let writes: Vec<Line> =
+        log.lines().filter_map(parse).filter(|line| line.message == "wrote slices").collect();
+    let decisions: Vec<&str> = writes.iter().filter_map(|line| line.field("decision")).collect();
+    assert_eq!(decisions.iter().filter(|decision| decision.contains("+1 endpoint")).count(), 1, "{log}");
+    assert!(decisions.last().unwrap().starts_with("-1 endpoint"), "{log}");
+    assert_eq!(writes.last().unwrap().field("left"), Some("web-1"));
+    assert!(
+        !log.contains("reconcile{") && !log.contains("reconciling object"),
+        "a span repeats fields: {log}"
+    );
+    for object in [&format!("{}/web-1", beside.server.namespace), "10.1.0.5"] {
+        let (shown, _) = logs(&log, &["--object", object]);
+        assert!(shown.contains("endpoint added") && shown.contains("endpoint removed"), "{object}: {shown}");
+    }
+    beside.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn logs_shows_what_happened_to_an_object() {
     let beside = start(&[SLICES_ALONE, "--log-format", "logfmt"]).await;
     let other = service("other", &json!({"selector": {"app": "other"}, "ports": [{"port": 80}]}));
@@ -257,7 +287,12 @@ async fn the_level_of_one_controller_is_changed_while_it_runs() {
     assert_eq!(levels, (200, r#"{"controllers":{"endpointslice-controller":4},"v":0}"#.to_owned()));
     set_ready(&beside, false).await;
     beside.until_logged(&["DEBUG", "waits is left out"]).await.unwrap();
-    let of_others = |line: &str| line.contains("DEBUG") && !line.contains("waits is left out");
+    beside.until_logged(&["wrote slices", "no longer ready"]).await.unwrap();
+    let of_others = |line: &str| {
+        line.contains("DEBUG")
+            && !line.contains("waits is left out")
+            && !line.contains("endpointslice-controller")
+    };
     assert_eq!(beside.output().lines().find(|line| of_others(line)), None);
     let (code, said) = beside.ask_controllers_to("DELETE", own, "", None).await.unwrap();
     assert_eq!((code, said.as_str()), (200, "endpointslice-controller logs at the global level\n"));

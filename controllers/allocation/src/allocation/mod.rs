@@ -1,23 +1,21 @@
-//! The controllers of Services' addresses and node ports, on the ledger that they share.
+//! The five controllers that share the ledger of cluster IPs and node ports.
 //!
-//! ```text
-//!   ledger --> changes --> queues --> service/   gives values, and frees them     service-allocation-controller
-//!                                     audit/     compares, tells and repairs      the two audit controllers
-//!                                     ranges/    conditions of ranges and pools   the controllers of those
-//! ```
+//! | Module | Controllers | Job |
+//! | --- | --- | --- |
+//! | `service` | service-allocation-controller | Allocates and releases the values of a Service |
+//! | `audit` | The two audit controllers | Compare Services with the ledger, and report and repair differences |
+//! | `ranges` | The controllers of NodePortRanges and ServicePools | Maintain finalizers, conditions and usage |
 //!
-//! Owns start and end of these controllers. They know what happens whether or not this replica leads, and write only
-//! while it does.
+//! The ledger is current on every replica. Only the leader writes.
 
 mod audit;
 mod draft;
 mod gauges;
 mod ranges;
 mod run;
-mod sent;
 mod service;
 mod trend;
-mod triggers;
+mod work;
 mod writes;
 
 pub use audit::reconcile::Repair;

@@ -1,12 +1,12 @@
 //! The ServiceCIDR controller: a range is not removed while addresses depend on it (KEP-1880).
 //!
-//! A kube-runtime `Controller` with its `finalizer`. `reconcile` is its table of contents, `run` puts it on the watch that all
-//! kinds have, `state` is what is remembered of the ranges, `object` what is read of a ServiceCIDR, `plan` decides, and
-//! `apply` writes.
+//! `controller` has the watches and the reconciler, `plan` decides, and `object` is a ServiceCIDR as it is read and written.
 
-mod apply;
+pub(crate) mod controller;
 pub(crate) mod object;
 pub mod plan;
-pub mod reconcile;
-pub mod run;
-pub mod state;
+
+pub use controller::add_to;
+
+#[allow(deprecated)]
+pub use crate::compat::servicecidr::{reconcile, run, state};

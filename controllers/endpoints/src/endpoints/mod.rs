@@ -1,9 +1,6 @@
-//! The Endpoints controller: the legacy object that lists a Service's pods by their ports.
-//!
-//! `reconcile` is its table of contents. `state` says what is out of date and takes in answers, `plan` decides, and `apply` sends what was
-//! decided.
+//! The Endpoints controller: it maintains the legacy object that lists a Service's pods by their ports.
 
-mod apply;
 pub mod plan;
-pub mod reconcile;
-pub mod state;
+
+#[allow(deprecated)]
+pub use crate::compat::endpoints::{reconcile, state};

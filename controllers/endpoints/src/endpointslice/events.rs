@@ -1,5 +1,5 @@
-//! What a person should know of a Service's slices, told once for each new state: what became of the hints, and pods
-//! that are left out because their node does not exist.
+//! The Events about a Service's slices, each emitted once for each new state: changes of the hints, and pods that are left
+//! out because their Node does not exist.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,11 +12,10 @@ use crate::cache::{AddressType, Hinting, Pod, Service, Traffic};
 use crate::controller::Controller;
 use crate::index::Index;
 use crate::index::pods::PodIndex;
-use crate::reconcile::dirty::Dirty;
 use crate::report::note::Note;
 use crate::text::Text;
 
-/// What was last told of a family's hints.
+/// The state of an IP family's hints in the last Event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HintState {
     /// They are given.
@@ -25,19 +24,19 @@ enum HintState {
     Withheld(WithheldCause),
 }
 
-/// What a person was told of one Service.
+/// Which Events were emitted for one Service.
 #[derive(Debug, Default)]
-pub(super) struct ServiceEvents {
+pub(crate) struct ServiceEvents {
     hints: SmallVec<[(AddressType, HintState); 2]>,
-    /// Pods that were told to be left out.
+    /// The pods that were reported as left out.
     left_out: BTreeSet<Text>,
-    /// Whether it was told that some endpoints alone are in a zone.
+    /// Whether it was reported that only some endpoints have a zone.
     zones_incomplete: bool,
 }
 
 impl ServiceEvents {
     /// Forgets the warnings that were emitted, so that the next plan repeats those that still apply. Returns whether there were any.
-    pub(super) fn forget_warnings(&mut self) -> bool {
+    pub(crate) fn forget_warnings(&mut self) -> bool {
         let hints = self.hints.len();
         self.hints.retain(|(_, state)| *state == HintState::Given);
         let left_out = std::mem::take(&mut self.left_out);
@@ -45,7 +44,7 @@ impl ServiceEvents {
     }
 
     /// What became of the topology hints, as notes: one for each new state, not for each plan.
-    pub(super) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
+    pub(crate) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
         let mut notes = Vec::new();
         if !service.topology_auto {
             if let Some((family, _)) = self.hints.iter().find(|(_, state)| *state == HintState::Given) {
@@ -97,7 +96,7 @@ impl ServiceEvents {
 
     /// Hints by zone that only a part of the ready endpoints can have, as a note, once until that is over: readers ignore
     /// the hints of all of them then (KEP-3015).
-    pub(super) fn incomplete_zones(
+    pub(crate) fn incomplete_zones(
         &mut self,
         service: &Service,
         pods: &PodIndex,
@@ -132,23 +131,18 @@ impl ServiceEvents {
         Some(Note::on(service, Controller::Slices, "TrafficDistributionIncomplete", message))
     }
 
-    /// Pods that have an address and are no endpoints, as a note: not for each plan, but where one comes to those that were
-    /// told of. `looked_at` says which pods the plan looked at.
-    pub(super) fn left_out(
+    /// The Event about pods that are left out for lack of a Node, if there is a new one. `changed` has the pods that the plan
+    /// covered, or is `None` if it covered all.
+    pub(crate) fn left_out(
         &mut self,
         service: &Service,
         pods: &PodIndex,
         plan: &SlicePlan,
-        looked_at: &Dirty,
+        changed: Option<&BTreeSet<Text>>,
     ) -> Option<Note> {
         let left_out: BTreeSet<&Text> = plan.without_node.iter().collect();
-        if looked_at.is_all() {
-            self.left_out.retain(|pod| left_out.contains(pod));
-        } else {
-            for pod in looked_at.pods().filter(|pod| !left_out.contains(pod)) {
-                self.left_out.remove(pod);
-            }
-        }
+        self.left_out
+            .retain(|pod| left_out.contains(pod) || changed.is_some_and(|changed| !changed.contains(pod)));
         let fresh: Vec<&Text> = left_out.into_iter().filter(|pod| !self.left_out.contains(*pod)).collect();
         let first = fresh.first()?;
         let node = pods.pod_of(&service.name, first).and_then(|pod| pod.node.as_ref());

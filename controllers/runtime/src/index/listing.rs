@@ -7,9 +7,8 @@ use std::sync::Arc;
 use foldhash::HashSet;
 
 use super::Index;
-use crate::cache::UNKNOWN_VERSION;
 use crate::objects::ObjectKind;
-use crate::text::{Text, Uid};
+use crate::text::Text;
 
 /// The list of one kind that is under way, if one is.
 #[derive(Debug, Default)]
@@ -23,17 +22,11 @@ impl Listing {
         self.seen = Some(HashSet::default());
     }
 
-    /// An object is in the list, or was written by us while it was read.
+    /// An object is in the list.
     pub(crate) fn see(&mut self, namespace: &str, name: &Text) {
         if let Some(seen) = &mut self.seen {
             seen.insert((namespace.into(), Arc::clone(name)));
         }
-    }
-
-    /// Whether a list is being read.
-    #[must_use]
-    pub(crate) fn is_open(&self) -> bool {
-        self.seen.is_some()
     }
 
     /// The list ends; gives which of the known objects it did not have.
@@ -58,10 +51,6 @@ pub(crate) struct Listings {
     pub endpoints: Listing,
     /// IPAddresses.
     pub addresses: Listing,
-    /// Slices that were deleted before the list of slices began: it can not have them.
-    pub(crate) tombstones_before: HashSet<Uid>,
-    /// The list of Endpoints is the first of a server that was put back to an earlier state.
-    endpoints_restored: bool,
     /// Existing objects of which some version failed to decode.
     undecodable: HashSet<(ObjectKind, (Text, Text))>,
 }
@@ -86,6 +75,7 @@ pub(crate) type Missing = Vec<(Text, Text)>;
 
 impl Index {
     /// A list of this kind begins.
+    #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_begins(&mut self, kind: ObjectKind) {
         // With no pod cached, the list can miss none, and tracking their names would raise the peak memory.
         if kind == ObjectKind::Pods
@@ -95,9 +85,7 @@ impl Index {
             return;
         }
         self.listings.of(kind).begin();
-        if kind == ObjectKind::Slices {
-            self.listings.tombstones_before = self.tombstones.clone();
-        }
+        self.write_records.list_begins(kind);
     }
 
     /// An object is there, though it could not be read: the list under way does not count it as deleted.
@@ -126,33 +114,9 @@ impl Index {
         self.listings.undecodable.contains(&(kind, (Arc::clone(namespace), Arc::clone(name))))
     }
 
-    /// The server was put back to an earlier state: no version that is known says anything about those
-    /// to come, and what was deleted may be there again.
-    pub fn restored(&mut self, kind: ObjectKind) {
-        match kind {
-            ObjectKind::Slices => {
-                self.tombstones.clear();
-                self.listings.tombstones_before.clear();
-                for space in self.namespaces.values_mut() {
-                    for set in space.slices.values_mut().chain(space.mirrors.values_mut()) {
-                        set.forget_versions();
-                    }
-                }
-            }
-            ObjectKind::Endpoints => {
-                self.listings.endpoints_restored = true;
-                for space in self.namespaces.values_mut() {
-                    for object in space.endpoints.values_mut() {
-                        object.version = UNKNOWN_VERSION;
-                    }
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// The list of this kind is complete; gives the known objects that it did not have, which are gone.
     #[must_use = "what is missing is gone"]
+    #[allow(deprecated, reason = "the deprecated write records follow the lists")]
     pub fn list_ends(&mut self, kind: ObjectKind) -> Missing {
         let spaces = &self.namespaces;
         let listing = match kind {
@@ -180,16 +144,8 @@ impl Index {
             }
             _ => listing.missing(self.addresses.keys().map(|ip| ("".into(), ip.to_string().into()))),
         };
-        if kind == ObjectKind::Slices {
-            let before = std::mem::take(&mut self.listings.tombstones_before);
-            self.tombstones.retain(|uid| !before.contains(uid));
-        }
+        self.write_records.list_ends(kind);
         missing
-    }
-
-    /// Whether the list of `Endpoints` that just ended was the first of a server that was put back.
-    pub fn take_endpoints_restored(&mut self) -> bool {
-        std::mem::take(&mut self.listings.endpoints_restored)
     }
 }
 

@@ -6,7 +6,6 @@
 pub mod addresses;
 pub mod effect;
 pub mod endpoints;
-pub mod events;
 pub(crate) mod listing;
 pub mod oddities;
 pub mod pods;
@@ -19,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashSet};
+use foldhash::HashMap;
 
 use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
@@ -28,8 +27,10 @@ use self::pods::{PodChange, PodIndex};
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use crate::cache::{Interners, Node, Pod, Service, SliceKeeper};
+#[allow(deprecated)]
+pub use crate::compat::events;
 use crate::objects::{NodeWire, PodWire, ServiceWire};
-use crate::text::{Labels, Text, Uid};
+use crate::text::{Labels, Text};
 
 /// What is known of one namespace.
 #[derive(Debug, Default)]
@@ -43,7 +44,7 @@ pub struct Namespace {
     /// Mirrored slices, by Service.
     pub mirrors: HashMap<Text, SliceSet>,
     /// Who keeps a slice, and for which Service.
-    homes: HashMap<Text, Home>,
+    pub(crate) homes: HashMap<Text, Home>,
     /// `Endpoints` by name.
     pub endpoints: HashMap<Text, EndpointsObject>,
 }
@@ -126,8 +127,9 @@ pub struct Index {
     /// Strings, labels and ports that objects share.
     pub shared: Interners,
     pub(crate) listings: Listings,
-    /// Slices that we deleted and whose end has not been seen yet.
-    pub(crate) tombstones: HashSet<Uid>,
+    /// Empty, unless a program calls the deprecated methods that record its writes.
+    #[allow(deprecated)]
+    pub(crate) write_records: crate::compat::WriteRecords,
     topology_services: BTreeSet<(Text, Text)>,
 }
 

@@ -1,19 +1,18 @@
 //! The slices that one controller keeps for one Service, and which of them holds a pod's endpoint.
 //!
-//! Kept up by events and by the answers to our own writes. Nothing here is ever rebuilt for a key.
+//! Each watch event updates it. It is rebuilt only while a pod is in several slices.
 
 use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use crate::cache::{AddressType, Slice, UNKNOWN_VERSION, version};
-use crate::objects::SliceWire;
+use crate::cache::{AddressType, Slice};
 use crate::text::Text;
 
 /// The slices one controller keeps for one Service, and which of them holds a pod's endpoint.
 #[derive(Debug, Default)]
 pub struct SliceSet {
-    slices: Vec<Arc<Slice>>,
+    pub(crate) slices: Vec<Arc<Slice>>,
     by_pod: [HashMap<Text, u32>; 2],
     doubled: bool,
     /// Whether the pods are indexed; the mirroring controller has no use for it.
@@ -41,21 +40,6 @@ impl SliceSet {
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Arc<Slice>> {
         self.slices.iter().find(|s| &*s.name == name)
-    }
-
-    /// Whatever version is seen next of a slice counts.
-    pub(crate) fn forget_versions(&mut self) {
-        for slice in &mut self.slices {
-            Arc::make_mut(slice).version = UNKNOWN_VERSION;
-        }
-    }
-
-    /// Forgets the version of a slice if it is later than that of what was found.
-    pub(crate) fn forget_version_after(&mut self, found: &SliceWire) {
-        let known = self.slices.iter_mut().find(|s| *s.name == *found.metadata.name);
-        if let Some(known) = known.filter(|k| k.version > version(&found.metadata)) {
-            Arc::make_mut(known).version = UNKNOWN_VERSION;
-        }
     }
 
     /// Puts in a slice in place of the one of the same name.
@@ -142,7 +126,7 @@ impl SliceSet {
         self.by_pod.iter().any(|index| index.contains_key(pod))
     }
 
-    /// Notes that a look at all slices found every pod in one slice at most.
+    /// Checks again whether a pod is in several slices, if one was.
     pub fn settle(&mut self) {
         if self.doubled {
             self.doubled = false;

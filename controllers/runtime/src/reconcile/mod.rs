@@ -1,5 +1,25 @@
-//! The work queue: deduplication, batching, backoff and concurrency of reconciles.
+//! How a controller runs: on kube-runtime's `Controller`, with pacing, a fair limiter and reports.
+//!
+//! ```text
+//! WorkQueue::enqueue -> kube's Controller -> due? -> permit? -> Reconciler::reconcile -> report -> Action
+//! ```
+//!
+//! `run` connects these steps. `schedule` decides when a key is due, and `limiter` which due key goes next; both are pure.
 
+mod attempt;
+mod limiter;
 pub mod pacing;
-pub mod pending;
-pub mod runner;
+mod queue;
+mod run;
+mod schedule;
+#[cfg(test)]
+mod tests;
+
+pub use attempt::{Attempt, WriteTarget};
+pub use queue::WorkQueue;
+pub use run::{Error, Outcome, Reconciler};
+pub(crate) use run::{Reports, run};
+pub use schedule::WorkItem;
+
+#[allow(deprecated)]
+pub use crate::compat::{pending, runner};

@@ -76,8 +76,8 @@ impl Reconcile<'_> {
         words::few(self.written.iter().map(words::versions))
     }
 
-    /// Writes the line.
-    fn line(&self) {
+    /// Writes the log line. `left` names the pods that left service.
+    fn line(&self, left: Option<&str>) {
         let (controller, named) = (self.key.controller, Named::of(self.key));
         let (objects, failed) = (self.objects(), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
@@ -93,6 +93,7 @@ impl Reconcile<'_> {
             servicepool = named.servicepool,
             trigger = self.trigger.to_string(),
             decision = self.decision(),
+            left,
             writes = self.written.len(),
             failed,
             slices = (objects_are == Objects::Slices).then_some(&*objects),
@@ -169,6 +170,17 @@ impl Told {
 
     /// Tells of the look with this number what it wrote, if anybody hears it; `reconcile` is made only then.
     pub fn tell<'a>(&self, controller: Controller, id: LookId, reconcile: impl FnOnce() -> Reconcile<'a>) {
+        self.report(controller, id, None, reconcile);
+    }
+
+    /// Like [`tell`](Self::tell), with the names of the pods that left service for the log line.
+    pub(crate) fn report<'a>(
+        &self,
+        controller: Controller,
+        id: LookId,
+        left: Option<&str>,
+        reconcile: impl FnOnce() -> Reconcile<'a>,
+    ) {
         let logged = enabled_of!(controller, INFO);
         let heard = || self.listeners.iter().filter(|listener| listener.wants(id));
         if !logged && heard().next().is_none() {
@@ -176,7 +188,7 @@ impl Told {
         }
         let reconcile = reconcile();
         if logged && !reconcile.written.is_empty() {
-            reconcile.line();
+            reconcile.line(left);
         }
         heard().for_each(|listener| listener.reconciled(&reconcile));
     }

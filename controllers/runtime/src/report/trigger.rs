@@ -169,13 +169,15 @@ pub struct Trigger {
     /// How many more events came.
     more: u32,
     retry: bool,
+    /// What changed in the Service, such as its selector.
+    detail: Option<Text>,
 }
 
 impl Trigger {
     /// That of an event without an object.
     #[must_use]
     pub const fn of(event: Event) -> Self {
-        Self { first: Some((event, None)), more: 0, retry: false }
+        Self { first: Some((event, None)), more: 0, retry: false, detail: None }
     }
 
     /// An event came, of the object of this name.
@@ -186,10 +188,17 @@ impl Trigger {
         }
     }
 
+    /// Adds what the latest event changed.
+    pub(crate) fn describe(&mut self, detail: Option<Text>) {
+        self.detail = detail.or(self.detail.take());
+    }
+
     /// What this one called for failed: it calls for it again, beside what came meanwhile.
     pub fn again(&mut self, failed: Self) {
         let meanwhile = self.more + u32::from(self.first.is_some());
-        *self = Self { more: failed.more.saturating_add(meanwhile), retry: true, ..failed };
+        let detail = self.detail.take().or(failed.detail);
+        *self =
+            Self { first: failed.first, more: failed.more.saturating_add(meanwhile), retry: true, detail };
     }
 
     /// The event that came first.
@@ -213,6 +222,9 @@ impl fmt::Display for Trigger {
             0 => {}
             1 => f.write_str(" and 1 more event")?,
             more => write!(f, " and {more} more events")?,
+        }
+        if let Some(detail) = &self.detail {
+            write!(f, " ({detail})")?;
         }
         f.write_str(if self.retry { ", again" } else { "" })
     }

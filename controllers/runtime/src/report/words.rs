@@ -34,7 +34,7 @@ pub(super) fn versions(written: &Written) -> String {
 
 /// What became of endpoints and slices, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
 #[must_use]
-pub(super) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
+pub(crate) fn of_slices(planned: &Planned, written: &[Written], max: usize) -> String {
     let moved = moved(planned);
     let slices = slices(written);
     let fills: Vec<&Written> = written.iter().filter(|written| written.endpoints.is_some()).collect();

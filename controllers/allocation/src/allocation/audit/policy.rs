@@ -6,28 +6,26 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Kind, Violation};
+use service_controllers_runtime::reconcile::Attempt;
 use tokio::time::Instant;
 
-use super::reconcile::{Audit, Repair, SETTLE};
+use super::SETTLE;
 use crate::allocation::writes::now;
 use crate::controller::Controller;
-use crate::ledger::Known;
-use crate::report::look::LookId;
+use crate::ledger::{Known, Ledger};
 use crate::report::note::Note;
 
 /// Violations, each with the time at which its Event is due; `None` once it is emitted.
 type Schedule = Vec<(Violation, Option<Instant>)>;
 
-/// The violations that both audits have seen.
+/// The violations that an audit has seen.
 #[derive(Debug, Default)]
-pub(crate) struct PolicyAudit(Mutex<HashMap<(Controller, ServiceKey), Schedule>>);
+pub(crate) struct PolicyAudit(Mutex<HashMap<ServiceKey, Schedule>>);
 
 /// Each audit reports its own kind of value.
-fn violations(audit: &Audit, known: &Known, key: &ServiceKey) -> Vec<Violation> {
+fn violations(controller: Controller, known: &Known, key: &ServiceKey) -> Vec<Violation> {
     let mut found = known.violations_of(key, now());
-    found.retain(|violation| {
-        (violation.value.kind() == Kind::Port) == (audit.controller == Controller::NodePorts)
-    });
+    found.retain(|violation| (violation.value.kind() == Kind::Port) == (controller == Controller::NodePorts));
     found
 }
 
@@ -38,19 +36,18 @@ impl PolicyAudit {
     }
 
     /// Whether the Service has violations, or had some.
-    pub(crate) fn wants(&self, audit: &Audit, known: &Known, key: &ServiceKey) -> bool {
-        !violations(audit, known, key).is_empty()
-            || self.0.lock().contains_key(&(audit.controller, key.clone()))
+    pub(crate) fn concerns(&self, controller: Controller, known: &Known, key: &ServiceKey) -> bool {
+        !violations(controller, known, key).is_empty() || self.0.lock().contains_key(key)
     }
 
     /// Emits the Events that are due. Returns when to check again.
-    pub(crate) fn reconcile(&self, audit: &Audit, key: &ServiceKey, id: LookId) -> Option<Duration> {
-        let (found, uid) = audit
-            .ledger
-            .with(|known| (violations(audit, known, key), known.service(key).map(|facts| facts.uid.clone())));
-        let slot = (audit.controller, key.clone());
-        let before = self.0.lock().remove(&slot).unwrap_or_default();
-        let uid = uid.filter(|_| !found.is_empty() && audit.repair != Repair::Off)?;
+    pub(crate) fn reconcile(&self, attempt: &Attempt, ledger: &Ledger, key: &ServiceKey) -> Option<Duration> {
+        let controller = attempt.key().controller;
+        let (found, uid) = ledger.with(|known| {
+            (violations(controller, known, key), known.service(key).map(|facts| facts.uid.clone()))
+        });
+        let before = self.0.lock().remove(key).unwrap_or_default();
+        let uid = uid.filter(|_| !found.is_empty())?;
         let (mut schedule, now) = (Schedule::new(), Instant::now());
         for violation in found {
             // The delay lets the watches of namespaces and pools catch up with that of Services.
@@ -68,14 +65,14 @@ impl PolicyAudit {
                     warning: true,
                     reason: violation.reason(),
                     message: format!("{violation}; {}", violation.remedy()),
-                    controller: audit.controller,
+                    controller,
                 };
-                audit.reporter.tell_of(note, Some(id));
+                attempt.emit(note);
             }
             schedule.push((violation, due));
         }
         let next = schedule.iter().filter_map(|(_, due)| *due).min();
-        self.0.lock().insert(slot, schedule);
+        self.0.lock().insert(key.clone(), schedule);
         next.map(|due| due - now)
     }
 }

@@ -1,34 +1,35 @@
-//! A look at one Service's values: wait until what is wrong lasts, read it anew, tell it once, put it right.
+//! The reconciler of an audit: wait until a finding lasts, confirm it with fresh reads, report it once, and repair it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use parking_lot::Mutex;
 use service_allocators::{Finding, ServiceKey};
+use service_client::api::Answer;
+use service_client::text::Uid;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler};
+use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::trigger::Event;
 
+use super::SETTLE;
 use super::plan::{self, Verdict};
+use super::policy::PolicyAudit;
 use super::words;
-use crate::allocation::sent::{Sent, What};
-use crate::allocation::writes::{Server, now};
-use crate::api::{Answer, RequestError, Verb};
-use crate::controller::Controller;
+use crate::allocation::work::{Queues, Subject};
+use crate::allocation::writes::{Server, forget, now, unless_overtaken};
 use crate::ledger::{Entry, EntryKind, Known, Ledger};
-use crate::report::events::Reporter;
-use crate::report::note::Note;
-use crate::text::Uid;
 
-/// What is wrong has to last so long before it is read anew.
-pub(crate) const SETTLE: Duration = Duration::from_secs(2);
-
-/// What is done about what is found.
+/// What an audit does about its findings.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Repair {
-    /// It is counted.
+    /// Count them in a metric.
     Off,
-    /// It is told in Events, too.
+    /// Also emit Events.
     Report,
-    /// And put right where no living object can lose by it.
+    /// Also repair those whose repair cannot harm an existing object.
     #[default]
     Safe,
 }
@@ -38,28 +39,56 @@ pub(crate) struct Audit {
     pub(crate) controller: Controller,
     pub(crate) server: Server,
     pub(crate) ledger: Ledger,
-    pub(crate) reporter: Reporter,
+    pub(crate) queues: Queues,
+    pub(crate) policy: PolicyAudit,
     pub(crate) repair: Repair,
     /// Whether IPAddresses in use get a finalizer.
     pub(crate) protect: bool,
-    /// What is found of each Service: the text of each finding, with its reason, and whether it was told.
+    /// The findings of each Service, by their identity.
     pub(crate) found: Mutex<HashMap<ServiceKey, BTreeMap<String, Found>>>,
 }
 
-/// Something that was found.
+/// The state of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
-    pub(crate) reason: &'static str,
-    told: bool,
+    reason: &'static str,
+    reported: bool,
     /// Whether its Event is about to expire and has to be emitted again.
-    pub(crate) repeat: bool,
+    repeat: bool,
+}
+
+impl Reconciler for Audit {
+    fn enqueue_all(&self) {
+        self.enqueue_affected(Event::Start);
+    }
+
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        match Subject::of(attempt) {
+            Subject::Everything(event) => {
+                self.enqueue_affected(event);
+                Ok(None)
+            }
+            Subject::One(service) => {
+                let violations = (self.repair != Repair::Off)
+                    .then(|| self.policy.reconcile(attempt, &self.ledger, &service));
+                let findings = self.audit(attempt, &service).await?;
+                Ok(findings.into_iter().chain(violations.flatten()).min())
+            }
+        }
+    }
+
+    fn repeat_warnings(&self) {
+        self.policy.forget();
+        self.found.lock().values_mut().flat_map(BTreeMap::values_mut).for_each(|found| found.repeat = true);
+        self.queues.enqueue_everything(self.controller, Urgency::Now, Event::Time);
+    }
 }
 
 impl Audit {
     /// How many findings there are now, by reason.
     pub(crate) fn counts(&self) -> BTreeMap<&'static str, usize> {
         let mut counts = BTreeMap::new();
-        for found in self.found.lock().values().flat_map(BTreeMap::values).filter(|found| found.told) {
+        for found in self.found.lock().values().flat_map(BTreeMap::values).filter(|found| found.reported) {
             *counts.entry(found.reason).or_default() += 1;
         }
         counts
@@ -72,21 +101,18 @@ impl Audit {
         }
     }
 
-    /// Whether there is anything to do or to tell about a Service, now or later.
-    pub(crate) fn wants(&self, known: &Known, key: &ServiceKey) -> bool {
-        let verdict = self.plan(known, key);
-        !verdict.is_clean() || verdict.later.is_some()
+    /// Enqueues the Services that have findings or violations, or had some.
+    fn enqueue_affected(&self, event: Event) {
+        let known_findings: HashSet<ServiceKey> = self.found.lock().keys().cloned().collect();
+        self.queues.enqueue_services(self.controller, &self.ledger, event, |known, service| {
+            let verdict = self.plan(known, service);
+            let has_work = !verdict.is_clean() || verdict.later.is_some() || known_findings.contains(service);
+            has_work || self.policy.concerns(self.controller, known, service)
+        });
     }
 
-    /// Looks at one Service; gives when to look again.
-    ///
-    /// # Errors
-    /// What the server said to a read or write that has to be tried again.
-    pub(crate) async fn look(
-        &self,
-        key: &ServiceKey,
-        sent: &Sent<'_>,
-    ) -> Result<Option<Duration>, RequestError> {
+    /// Audits one Service. Returns when to audit it again.
+    async fn audit(&self, attempt: &Attempt, key: &ServiceKey) -> Answer<Option<Duration>> {
         let verdict = self.ledger.with(|known| self.plan(known, key));
         let later = verdict.later.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
         if verdict.is_clean() {
@@ -94,29 +120,28 @@ impl Audit {
             return Ok(later);
         }
         if self.repair == Repair::Safe {
-            sent.decided(|| Verdict { guards: verdict.guards.clone(), ..Verdict::default() }.words());
-            self.guard(&verdict.guards, true, sent).await?;
+            attempt.decided(|| Verdict { guards: verdict.guards.clone(), ..Verdict::default() }.words());
+            self.set_finalizers(attempt, &verdict.guards, true).await?;
         }
         if !verdict.is_doubtful() {
             return Ok(later);
         }
-        if !verdict.findings.is_empty() && self.is_new(key, &verdict) {
-            return Ok(Some(SETTLE));
-        }
-        if !self.read_anew(key, &verdict).await? {
+        if (!verdict.findings.is_empty() && self.is_new(key, &verdict))
+            || !self.confirm(key, &verdict).await?
+        {
             return Ok(Some(SETTLE));
         }
         let verdict = self.ledger.with(|known| self.plan(known, key));
-        self.tell(key, &verdict.findings, sent);
+        self.report(attempt, key, &verdict.findings);
         if self.repair == Repair::Safe {
-            sent.decided(|| verdict.words());
-            self.put_right(&verdict, sent).await?;
+            attempt.decided(|| verdict.words());
+            self.repair(attempt, &verdict).await?;
         }
         Ok(later)
     }
 
-    /// Takes note of what is found; says whether any of it was not there before and has to last first. The entry of a living
-    /// Service that was there and is gone is put back at once, before anybody else takes the value.
+    /// Records the findings. Returns whether one is new and has to last first. An entry that was deleted under its Service
+    /// does not wait, because another Service could take the value.
     fn is_new(&self, key: &ServiceKey, verdict: &Verdict) -> bool {
         let (reasons, lost) = self.ledger.with(|known| {
             let reasons: Vec<&'static str> =
@@ -135,58 +160,43 @@ impl Audit {
             let text = words::identity(finding);
             let found = before.get(&text).copied();
             is_new |= found.is_none();
-            after.insert(text, found.unwrap_or(Found { reason, told: false, repeat: false }));
+            after.insert(text, found.unwrap_or(Found { reason, reported: false, repeat: false }));
         }
         all.insert(key.clone(), after);
         is_new && !lost
     }
 
-    /// Reads the entries, and then the Service: what is missing before the Service is read and named by it then is missing.
-    /// Says whether what is known is what there is; where the server has what is not known, a watch will tell of it.
-    async fn read_anew(&self, key: &ServiceKey, verdict: &Verdict) -> Result<bool, RequestError> {
+    /// Reads the entries and then the Service, in the order in which an API server writes them. Returns whether the ledger
+    /// is now current for all of them.
+    async fn confirm(&self, key: &ServiceKey, verdict: &Verdict) -> Answer<bool> {
         let of_findings = verdict.findings.iter().filter_map(plan::entry_of);
-        let of_frees = verdict.frees.iter().chain(&verdict.unguards);
-        let of_frees = of_frees.map(|entry| (entry.kind, entry.name.to_string()));
-        let mut all_known = true;
-        for (kind, name) in of_findings.chain(of_frees) {
-            if kind == EntryKind::Port && !self.ledger.with(|known| known.serves("nodeports")) {
-                continue;
+        let of_releases =
+            verdict.frees.iter().chain(&verdict.unguards).map(|entry| (entry.kind, entry.name.to_string()));
+        let mut is_current = true;
+        for (kind, name) in of_findings.chain(of_releases) {
+            if kind == EntryKind::Address || self.ledger.with(|known| known.serves("nodeports")) {
+                is_current &= self.server.refresh_entry(&self.ledger, kind, &name).await?.1;
             }
-            let mark = self.ledger.with(|known| known.mark_of_entry(kind, &name));
-            let found = self.server.entry(kind, &name).await?;
-            all_known &= self.ledger.with(|known| match found {
-                Some(entry) => known.answer_entry(entry, now()),
-                None => known.entry_not_found(kind, &name, &mark, now()),
-            });
         }
-        let mark = self.ledger.with(|known| known.mark_of_service(key));
-        let service = self.server.service(key).await?;
-        all_known &= self.ledger.with(|known| match service {
-            Some(service) => known.answer_service(&service, now()),
-            None => known.service_not_found(key, &mark, now()),
-        });
-        Ok(all_known)
+        Ok(self.server.refresh_service(&self.ledger, key).await? && is_current)
     }
 
-    /// Tells what was not told yet, one Event each.
-    fn tell(&self, key: &ServiceKey, findings: &[Finding], sent: &Sent<'_>) {
+    /// Emits one Event for each finding that has not been reported.
+    fn report(&self, attempt: &Attempt, key: &ServiceKey, findings: &[Finding]) {
         for finding in findings {
             let (reason, uid) =
                 self.ledger.with(|known| (words::reason(known, finding), uid_of(known, finding)));
-            let news = {
-                let mut all = self.found.lock();
-                let found = all.entry(key.clone()).or_default().entry(words::identity(finding));
-                let found = found.or_insert(Found { reason, told: false, repeat: false });
-                let repeat = std::mem::take(&mut found.repeat);
-                !std::mem::replace(&mut found.told, true) || repeat
-            };
-            if news && self.repair != Repair::Off {
-                self.reporter.tell_of(self.note(finding, reason, &uid), Some(sent.id()));
+            let mut all = self.found.lock();
+            let found = all.entry(key.clone()).or_default().entry(words::identity(finding));
+            let found = found.or_insert(Found { reason, reported: false, repeat: false });
+            if (!found.reported || found.repeat) && self.repair != Repair::Off {
+                attempt.emit(self.event(finding, reason, &uid));
             }
+            (found.reported, found.repeat) = (true, false);
         }
     }
 
-    fn note(&self, finding: &Finding, reason: &'static str, uid: &str) -> Note {
+    fn event(&self, finding: &Finding, reason: &'static str, uid: &str) -> Note {
         let (kind, api_version, namespace, name) = match (finding.service(), plan::entry_of(finding)) {
             (Some(service), _) => ("Service", "v1", service.namespace().into(), service.name().into()),
             (None, Some((_, name))) => ("IPAddress", "networking.k8s.io/v1", "".into(), name.as_str().into()),
@@ -205,95 +215,40 @@ impl Audit {
         }
     }
 
-    /// Puts the finalizer on entries, or takes it off.
-    async fn guard(&self, entries: &[Entry], guarded: bool, sent: &Sent<'_>) -> Result<(), RequestError> {
+    /// Adds the finalizer to entries, or removes it.
+    async fn set_finalizers(&self, attempt: &Attempt, entries: &[Entry], present: bool) -> Answer<()> {
         for entry in entries {
-            let begun = sent.elapsed();
-            let answer = self.server.guard(entry, guarded).await;
-            let what = What::of(Verb::Merge, entry.kind, &entry.name, Some(entry.version));
-            let Some(written) = carried_out(answer, what, begun, sent)? else { continue };
-            if !written.going || written.guarded {
-                self.ledger.with(|known| known.answer_entry(written, now()));
-            }
+            let stored = unless_overtaken(self.server.set_finalizer(attempt, entry, present).await)?;
+            // A deleted entry is gone once it has lost the finalizer.
+            self.record(stored.filter(|stored| !stored.going || stored.guarded));
         }
         Ok(())
     }
 
-    async fn put_right(&self, verdict: &Verdict, sent: &Sent<'_>) -> Result<(), RequestError> {
-        self.guard(&verdict.unguards, false, sent).await?;
+    async fn repair(&self, attempt: &Attempt, verdict: &Verdict) -> Answer<()> {
+        self.set_finalizers(attempt, &verdict.unguards, false).await?;
         for draft in &verdict.creates {
-            let begun = sent.elapsed();
-            match self.server.create(draft).await {
-                Ok(entry) => {
-                    let what = What::of(Verb::Create, draft.kind, &draft.name, None);
-                    sent.wrote(what, Some(entry.version), begun);
-                    self.ledger.with(|known| known.answer_entry(entry, now()));
-                }
-                // Somebody else was faster; the watch will tell.
-                Err(RequestError::Exists(_)) => sent.failed(),
-                Err(error) => {
-                    sent.failed();
-                    return Err(error);
-                }
-            }
+            self.record(unless_overtaken(self.server.create(attempt, draft).await)?);
         }
         for (entry, draft) in &verdict.claims {
-            let begun = sent.elapsed();
-            let answer = self.server.claim(entry, draft).await;
-            let what = What::of(Verb::Merge, entry.kind, &entry.name, Some(entry.version));
-            if let Some(written) = carried_out(answer, what, begun, sent)? {
-                self.ledger.with(|known| known.answer_entry(written, now()));
-            }
+            self.record(unless_overtaken(self.server.claim(attempt, entry, draft).await)?);
         }
         for entry in &verdict.frees {
-            let begun = sent.elapsed();
-            match self.server.free(entry).await {
-                Ok(()) => {
-                    let what = What::of(Verb::Delete, entry.kind, &entry.name, Some(entry.version));
-                    sent.wrote(what, None, begun);
-                    // With a finalizer it goes when that does, and the watch tells that it is on its way.
-                    if !entry.guarded {
-                        let mark = Some((entry.uid.clone(), entry.version));
-                        self.ledger.with(|known| {
-                            known.entry_not_found(entry.kind, &entry.name, &mark, now());
-                        });
-                    }
-                }
-                Err(RequestError::Conflict(_)) => sent.failed(),
-                Err(error) => {
-                    sent.failed();
-                    return Err(error);
-                }
+            if self.server.release(attempt, entry).await? {
+                self.ledger.with(|known| forget(known, entry));
             }
         }
         Ok(())
     }
-}
 
-/// The entry that a change of it gave; nothing if somebody else changed it first, of which the watch will tell.
-fn carried_out(
-    answer: Answer<Entry>,
-    what: What<'_>,
-    begun: Duration,
-    sent: &Sent<'_>,
-) -> Answer<Option<Entry>> {
-    match answer {
-        Ok(written) => {
-            sent.wrote(what, Some(written.version), begun);
-            Ok(Some(written))
-        }
-        Err(RequestError::Conflict(_) | RequestError::NotFound(_)) => {
-            sent.failed();
-            Ok(None)
-        }
-        Err(error) => {
-            sent.failed();
-            Err(error)
+    fn record(&self, stored: Option<Entry>) {
+        if let Some(stored) = stored {
+            self.ledger.with(|known| known.answer_entry(stored, now()));
         }
     }
 }
 
-/// The uid of the object that an Event about a finding stands on.
+/// The UID of the object that gets the Event about a finding.
 fn uid_of(known: &Known, finding: &Finding) -> String {
     let of_service = finding.service().and_then(|key| known.service(key)).map(|facts| facts.uid.to_string());
     let entry = || {

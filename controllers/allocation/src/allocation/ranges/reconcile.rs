@@ -1,161 +1,157 @@
-//! A look at a NodePortRange or a ServicePool: decide, write, tell.
+//! The reconcilers of NodePortRanges and ServicePools.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::{Patch, PatchParams};
 use kube::core::ClusterResourceScope;
-use kube::{Api, Client, ResourceExt as _};
+use kube::{Api, Client};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use service_api::crds::{GROUP, NodePortRange, ServicePool, VERSION};
+use serde_json::json;
+use service_api::crds::{NodePortRange, ServicePool};
+use service_client::api::{Answer, Resource, Verb};
+use service_client::status::request_error_of;
+use service_client::text::{Text, Uid};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler, WriteTarget};
+use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::trigger::Event;
 
 use super::plan::{self, RangeDecision};
 use super::pools;
-use crate::allocation::sent::{Sent, What};
-use crate::api::{Answer, RequestError, Resource, Verb};
-use crate::client::request_error_of;
-use crate::controller::Controller;
+use crate::allocation::work::{Queues, Subject};
+use crate::allocation::writes::{unless_overtaken, version};
 use crate::ledger::Ledger;
-use crate::report::events::Reporter;
-use crate::report::note::Note;
-use crate::text::Uid;
 
-/// The API version of our kinds, as Events name it.
 const API_VERSION: &str = "service-control-plane.io/v1alpha1";
+/// The longest wait for a violation to expire.
+const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
-/// Which controller looks at which kind.
-#[derive(Clone, Copy)]
-struct Of {
-    controller: Controller,
-    kind: &'static str,
-    resource: Resource,
-}
-
-fn number(version: Option<&str>) -> Option<u64> {
-    version?.parse().ok()
-}
-
-/// What the looks at ranges and pools share.
-pub(crate) struct Ranges {
+/// node-port-range-controller or service-pool-controller.
+pub(crate) struct RangeController {
+    pub(crate) controller: Controller,
     pub(crate) client: Client,
     pub(crate) ledger: Ledger,
-    pub(crate) reporter: Reporter,
+    pub(crate) queues: Queues,
 }
 
-impl Ranges {
-    /// Reconciles the object of that name. Returns when its status will change by itself.
-    ///
-    /// # Errors
-    /// What the server said to a write that has to be tried again.
-    pub(crate) async fn look(
-        &self,
-        controller: Controller,
-        name: &str,
-        sent: &Sent<'_>,
-    ) -> Result<Option<Duration>, RequestError> {
-        debug_assert_eq!(API_VERSION, format!("{GROUP}/{VERSION}"));
-        let now = Timestamp::now();
-        if controller == Controller::Pools {
-            let decided = self.ledger.with(|known| {
-                known.count_users();
-                known.index_violations(now.as_second());
-                let pool = known.pools().get(name)?;
-                let expiry = known.violations().filter_map(|(_, violation)| violation.until).min();
-                Some((pools::decide(known, pool, now), pool.metadata.clone(), expiry))
-            });
-            let Some((decision, meta, expiry)) = decided else { return Ok(None) };
-            let of = Of { controller, kind: "ServicePool", resource: Resource::Pools };
-            self.carry_out::<ServicePool>(&meta, decision, of, sent).await?;
-            return Ok(expiry.map(|until| {
-                Duration::from_secs(until.abs_diff(now.as_second())).min(Duration::from_hours(24))
-            }));
+impl Reconciler for RangeController {
+    fn enqueue_all(&self) {
+        self.enqueue_each(Event::Start);
+    }
+
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        match Subject::of(attempt) {
+            Subject::Everything(event) => {
+                self.enqueue_each(event);
+                Ok(None)
+            }
+            Subject::One(pool) if self.controller == Controller::Pools => {
+                self.reconcile_pool(attempt, pool.name()).await
+            }
+            Subject::One(range) => self.reconcile_range(attempt, range.name()).await,
         }
-        let decided = self.ledger.with(|known| {
+    }
+}
+
+impl RangeController {
+    fn enqueue_each(&self, event: Event) {
+        let names: Vec<String> = self.ledger.with(|known| match self.controller {
+            Controller::Pools => known.pools().keys().cloned().collect(),
+            _ => known.port_ranges().keys().cloned().collect(),
+        });
+        for name in names {
+            self.queues.enqueue(
+                Key::new(self.controller, &Text::default(), &name.into()),
+                Urgency::Now,
+                event,
+            );
+        }
+    }
+
+    /// Returns when a violation expires, which changes the status without any event.
+    async fn reconcile_pool(&self, attempt: &Attempt, name: &str) -> Outcome {
+        let now = Timestamp::now();
+        let planned = self.ledger.with(|known| {
+            known.count_users();
+            known.index_violations(now.as_second());
+            let pool = known.pools().get(name)?;
+            let expiry = known.violations().filter_map(|(_, violation)| violation.until).min();
+            Some((pools::decide(known, pool, now), pool.metadata.clone(), expiry))
+        });
+        let Some((decision, metadata, expiry)) = planned else { return Ok(None) };
+        self.apply::<ServicePool>(attempt, ("ServicePool", Resource::Pools), metadata, decision).await?;
+        Ok(expiry.map(|until| Duration::from_secs(until.abs_diff(now.as_second())).min(LONGEST_WAIT)))
+    }
+
+    async fn reconcile_range(&self, attempt: &Attempt, name: &str) -> Outcome {
+        let now = Timestamp::now();
+        let planned = self.ledger.with(|known| {
             known.index_violations(now.as_second());
             let range = known.port_ranges().get(name)?;
             Some((plan::decide(known, range, now), range.metadata.clone()))
         });
-        let Some((decision, meta)) = decided else { return Ok(None) };
-        let of = Of { controller, kind: "NodePortRange", resource: Resource::NodePortRanges };
-        self.carry_out::<NodePortRange>(&meta, decision, of, sent).await.map(|()| None)
+        if let Some((decision, metadata)) = planned {
+            self.apply::<NodePortRange>(
+                attempt,
+                ("NodePortRange", Resource::NodePortRanges),
+                metadata,
+                decision,
+            )
+            .await?;
+        }
+        Ok(None)
     }
 
-    async fn carry_out<K>(
+    /// Patches the object and then its status, and emits the Event.
+    async fn apply<K>(
         &self,
-        meta: &ObjectMeta,
+        attempt: &Attempt,
+        (kind, resource): (&'static str, Resource),
+        mut metadata: ObjectMeta,
         decision: RangeDecision,
-        Of { controller, kind, resource }: Of,
-        sent: &Sent<'_>,
-    ) -> Result<(), RequestError>
+    ) -> Answer<()>
     where
-        K: kube::Resource<Scope = ClusterResourceScope, DynamicType = ()>
-            + Clone
-            + DeserializeOwned
-            + std::fmt::Debug,
+        K: kube::Resource<Scope = ClusterResourceScope, DynamicType = ()> + Clone + DeserializeOwned + Debug,
     {
-        let api: Api<K> = Api::all(self.client.clone());
-        let name = meta.name.as_deref().unwrap_or_default();
-        let mut version = meta.resource_version.clone();
-        sent.decided(|| decision.words.join("; "));
-        for (patch, is_status) in [(&decision.object, false), (&decision.status, true)] {
-            let Some(patch) = patch else { continue };
-            let (begun, before) = (sent.elapsed(), number(version.as_deref()));
-            let answer = send(&api, meta, version.as_deref(), patch, is_status).await;
-            let Some(written) = overtaken(answer).inspect_err(|_| sent.failed())? else {
-                sent.failed();
-                return Ok(());
+        let (api, name, params) =
+            (Api::<K>::all(self.client.clone()), &attempt.key().name, PatchParams::default());
+        attempt.decided(|| decision.words.join("; "));
+        for (patch, is_status) in [(decision.object, false), (decision.status, true)] {
+            let Some(mut patch) = patch else { continue };
+            patch["metadata"]["uid"] = json!(metadata.uid);
+            patch["metadata"]["resourceVersion"] = json!(metadata.resource_version);
+            let request = async {
+                let patch = Patch::Merge(&patch);
+                let stored = if is_status {
+                    api.patch_status(name, &params, &patch).await
+                } else {
+                    api.patch(name, &params, &patch).await
+                };
+                stored.map(|stored| stored.meta().clone()).map_err(|error| request_error_of(&error))
             };
-            version = written.resource_version();
-            sent.wrote(What { verb: Verb::Merge, resource, name, before }, number(version.as_deref()), begun);
+            let target = WriteTarget::new(Verb::Merge, resource, name, version(&metadata));
+            let response =
+                attempt.write(target, request, |stored, written| written.after = version(stored)).await;
+            let Some(stored) = unless_overtaken(response)? else { return Ok(()) };
+            metadata.resource_version = stored.resource_version;
         }
         if let Some((reason, message)) = decision.event {
-            let uid = Uid::from(meta.uid.as_deref().unwrap_or_default());
-            let note = Note {
+            attempt.emit(Note {
                 kind,
                 api_version: API_VERSION,
-                namespace: "".into(),
-                name: name.into(),
-                uid,
+                namespace: Text::default(),
+                name: name.clone(),
+                uid: Uid::from(metadata.uid.as_deref().unwrap_or_default()),
                 warning: true,
                 reason,
                 message,
-                controller,
-            };
-            self.reporter.tell_of(note, Some(sent.id()));
+                controller: self.controller,
+            });
         }
         Ok(())
-    }
-}
-
-async fn send<K>(
-    api: &Api<K>,
-    meta: &ObjectMeta,
-    version: Option<&str>,
-    patch: &Value,
-    status: bool,
-) -> Answer<K>
-where
-    K: Clone + DeserializeOwned + std::fmt::Debug,
-{
-    let mut patch = patch.clone();
-    patch["metadata"]["uid"] = json!(meta.uid);
-    patch["metadata"]["resourceVersion"] = json!(version);
-    let (name, params) = (meta.name.as_deref().unwrap_or_default(), PatchParams::default());
-    let patch = Patch::Merge(&patch);
-    let sent = if status {
-        api.patch_status(name, &params, &patch).await
-    } else {
-        api.patch(name, &params, &patch).await
-    };
-    sent.map_err(|error| request_error_of(&error))
-}
-
-/// The watch tells of what somebody else wrote, and the object is looked at then.
-fn overtaken<K>(answer: Answer<K>) -> Answer<Option<K>> {
-    match answer {
-        Err(RequestError::Conflict(_) | RequestError::NotFound(_)) => Ok(None),
-        answer => answer.map(Some),
     }
 }

@@ -1,8 +1,9 @@
-//! service-allocation-controller: Services that their API server gave no values get them.
+//! service-allocation-controller: allocates the values of Services whose API server does not.
 //!
-//! The entry of a value is made first: making it *is* the allocation, and of two who try one fails. Then the Service is
-//! patched, if it is still the one that was decided on. A process that ends in between leaves an entry that bears the
-//! Service's uid; whoever comes next uses it for that Service, or frees it when no Service has that uid any more.
+//! Creating the IPAddress or NodePort object is the allocation, so of two attempts one fails. The Service is then patched if
+//! it is unchanged. A process that stops in between leaves an object with the Service's UID. Its successor uses it for that
+//! Service, or releases it if no Service has that UID any more.
 
+mod apply;
+pub(crate) mod controller;
 pub(crate) mod plan;
-pub(crate) mod reconcile;

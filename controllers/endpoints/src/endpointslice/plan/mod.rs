@@ -25,7 +25,7 @@ use crate::text::{Labels, Text, Uid};
 /// What to write for a Service, and what is worth telling.
 #[derive(Clone, Debug, Default)]
 pub struct SlicePlan {
-    /// The writes; they do not depend on each other.
+    /// The writes, in no particular order.
     pub writes: Vec<SliceWrite>,
     /// Endpoints that are new in their slices.
     pub added: usize,
@@ -187,12 +187,14 @@ fn writes(inputs: &Inputs<'_>, family: AddressType, works: Vec<Work>, out: &mut 
 
 /// `fresh` in the place of `old`: what others put on that object stays.
 fn take_place(fresh: Slice, old: &Slice, trigger: Option<i64>) -> Slice {
+    let is_foreign = |owner: &&Owner| fresh.owners.iter().all(|ours| ours.uid != owner.uid);
     Slice {
         name: Arc::clone(&old.name),
         uid: old.uid.clone(),
         version: old.version,
         generation: old.generation,
         annotations: triggered(&old.annotations, trigger),
+        owners: fresh.owners.iter().chain(old.owners.iter().filter(is_foreign)).cloned().collect(),
         finalizers: Arc::clone(&old.finalizers),
         ..fresh
     }
@@ -227,4 +229,13 @@ pub(crate) fn group_of(groups: &mut Vec<Group>, ports: &Ports) -> usize {
     }
     groups.push(Group::new(ports.clone()));
     groups.len() - 1
+}
+
+/// Whether there is an empty slice other than a lone placeholder. It exists for pods that have its ports but are left out,
+/// and goes with them, which a plan from the changed pods cannot detect.
+pub(crate) fn has_extra_empty_slice(slices: &[Arc<Slice>]) -> bool {
+    let is_lone = |slice: &Slice| {
+        slice.ports.is_empty() && slices.iter().filter(|other| other.family == slice.family).count() == 1
+    };
+    slices.iter().any(|slice| slice.endpoints.is_empty() && !is_lone(slice))
 }

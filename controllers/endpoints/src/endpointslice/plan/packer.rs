@@ -2,7 +2,7 @@
 //!
 //! An endpoint stays where it is. Slices that are written anyway are filled first, the fullest
 //! before the others; what is left goes into the one other slice that it fills best, or into a new
-//! one. Slices are never merged, and one without endpoints is deleted.
+//! one. A slice without endpoints is deleted. Merging slices is left to `repack`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ mod queue;
 mod sizes;
 mod watches;
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use prometheus_client::metrics::histogram::Histogram;
@@ -89,9 +89,12 @@ impl Planned {
     }
 }
 
-/// The metrics of the set.
+/// The metrics of all controllers of a process. Clones share them.
 #[derive(Clone, Debug)]
-pub struct Metrics {
+pub struct Metrics(Arc<Families>);
+
+#[derive(Debug)]
+struct Families {
     slices: ControllerMetrics,
     endpoints: ControllerMetrics,
     mirrors: ControllerMetrics,
@@ -115,7 +118,7 @@ impl Metrics {
     /// Registers all metrics.
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
+        let metrics = Families {
             slices: ControllerMetrics::slices(registry),
             mirrors: ControllerMetrics::mirrors(registry),
             endpoints: ControllerMetrics::plain(registry, "endpoints_controller"),
@@ -137,53 +140,53 @@ impl Metrics {
             metrics.writes_per_change.clone(),
         );
         registry.register_collector(Box::new(metrics.source.clone()));
-        metrics
+        Self(Arc::new(metrics))
     }
 
     /// Where sizes are read from.
     pub fn attach(&self, source: Weak<dyn Measured>) {
-        self.source.attach(source);
+        self.0.source.attach(source);
     }
 
     /// Whose lease is held, or waited for.
     pub fn elect(&self, lease: &str, leadership: Leadership) {
-        self.source.elect(lease, leadership);
+        self.0.source.elect(lease, leadership);
     }
 
     /// Those of requests to the API server.
     #[must_use]
     pub fn requests(&self) -> &RequestMetrics {
-        &self.requests
+        &self.0.requests
     }
 
     /// Those of watches.
     #[must_use]
     pub fn watches(&self) -> &WatchMetrics {
-        &self.watches
+        &self.0.watches
     }
 
     fn of(&self, controller: Controller) -> &ControllerMetrics {
         match controller {
-            Controller::Slices => &self.slices,
-            Controller::Cidrs => &self.cidrs,
-            Controller::Endpoints => &self.endpoints,
-            Controller::Mirrors => &self.mirrors,
-            Controller::Allocation => &self.of_the_ledger[0],
-            Controller::Addresses => &self.of_the_ledger[1],
-            Controller::NodePorts => &self.of_the_ledger[2],
-            Controller::PortRanges => &self.of_the_ledger[3],
-            Controller::Pools => &self.of_the_ledger[4],
+            Controller::Slices => &self.0.slices,
+            Controller::Cidrs => &self.0.cidrs,
+            Controller::Endpoints => &self.0.endpoints,
+            Controller::Mirrors => &self.0.mirrors,
+            Controller::Allocation => &self.0.of_the_ledger[0],
+            Controller::Addresses => &self.0.of_the_ledger[1],
+            Controller::NodePorts => &self.0.of_the_ledger[2],
+            Controller::PortRanges => &self.0.of_the_ledger[3],
+            Controller::Pools => &self.0.of_the_ledger[4],
         }
     }
 
     /// A look at a key begins, which was due for so long, if that is known. It lasts until what this gives is dropped.
     pub fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
-        self.queues.begin(controller, waited)
+        self.0.queues.begin(controller, waited)
     }
 
     /// A look at a key failed and is taken again.
     pub fn retried(&self, controller: Controller) {
-        self.queues.retried(controller);
+        self.0.queues.retried(controller);
     }
 
     /// A look at a key ended.
@@ -200,13 +203,13 @@ impl Metrics {
     #[allow(clippy::cast_precision_loss)] // counts of endpoints
     pub fn wrote_for(&self, changes: usize, writes: usize) {
         if changes > 0 {
-            self.writes_per_change.observe(writes as f64 / changes as f64);
+            self.0.writes_per_change.observe(writes as f64 / changes as f64);
         }
     }
 
     /// Changes of endpoints are in their slices, so long after the first event, and after the change of a pod if it was one.
     pub fn in_slices(&self, since_event: Duration, since_change: Option<Duration>) {
-        self.latency.observe(since_event, since_change);
+        self.0.latency.observe(since_event, since_change);
     }
 
     /// A write succeeded.

@@ -1,12 +1,38 @@
-//! How watches fare, by kind.
+//! The state of the watches, by kind: lists, errors, restores and lag.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use service_client::watch::health::WatchHealth;
+use tokio::time::Instant;
 
 use super::labels::{WatchLabel, Word};
 use crate::objects::ObjectKind;
+
+/// The watches notice a restore one after the other. Within this time it counts as the same restore.
+const SAME_RESTORE: Duration = Duration::from_mins(1);
+/// How often lasting lag is logged.
+const LAG_REMINDER: Duration = Duration::from_mins(5);
+
+/// When a line was last logged.
+#[derive(Clone, Debug, Default)]
+struct LastLogged(Arc<Mutex<Option<Instant>>>);
+
+impl LastLogged {
+    /// Whether the line is due. If so, it counts as logged now.
+    fn is_due(&self, interval: Duration) -> bool {
+        let mut last = self.0.lock();
+        let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 /// What is counted of watches.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +40,10 @@ pub struct WatchMetrics {
     lists: Family<WatchLabel, Counter>,
     errors: Family<WatchLabel, Counter>,
     unreadable: Family<WatchLabel, Counter>,
+    restores: Family<WatchLabel, Counter>,
+    lags: Family<WatchLabel, Counter>,
+    restore_logged: LastLogged,
+    lag_logged: LastLogged,
     health: WatchHealth,
 }
 
@@ -29,6 +59,12 @@ impl WatchMetrics {
                 "unreadable_objects",
                 "Objects skipped because they cannot be decoded, by kind",
                 &new.unreadable,
+            ),
+            ("restores", "Lists that showed a restore of the API server, by kind", &new.restores),
+            (
+                "cache_lags",
+                "Reconciles postponed because a cache was behind the API server, by kind",
+                &new.lags,
             ),
         ] {
             registry.register(format!("service_controller_{name}"), help, family.clone());
@@ -51,6 +87,29 @@ impl WatchMetrics {
     /// A watch of a kind failed.
     pub fn failed(&self, kind: ObjectKind) {
         self.errors.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+    }
+
+    /// A list showed that the API server was restored from a backup. Logs one line for all kinds.
+    pub fn restored(&self, kind: ObjectKind) {
+        self.restores.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        if self.restore_logged.is_due(SAME_RESTORE) {
+            tracing::warn!(
+                watch = kind.resource(),
+                "the API server was restored to an earlier state; replacing the caches"
+            );
+        }
+    }
+
+    /// A reconcile was postponed because the cache of a kind was behind. Logs it if it `lasts`.
+    pub fn lagged(&self, kind: ObjectKind, lasts: bool) {
+        self.lags.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        if lasts && self.lag_logged.is_due(LAG_REMINDER) {
+            tracing::warn!(
+                watch = kind.resource(),
+                "the API server's watch lags behind its storage; the affected Services keep their endpoints until it \
+                 catches up. If this lasts, restart that API server"
+            );
+        }
     }
 
     /// An object of a kind could not be read.

@@ -1,0 +1,105 @@
+//! From changes of the ledger to the keys of its controllers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use foldhash::HashSet;
+use service_allocators::ServiceKey;
+use service_client::text::Text;
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{Attempt, WorkItem, WorkQueue};
+use service_controllers_runtime::report::trigger::Event;
+
+use crate::ledger::{Changes, Known, Ledger};
+
+/// How many Services are examined before the ledger's lock is released.
+const SERVICES_PER_LOCK: usize = 512;
+
+/// The work queues of the enabled controllers.
+///
+/// A key with an empty name stands for all keys of its controller. It is debounced, and its reconcile enqueues them.
+#[derive(Clone, Debug)]
+pub(crate) struct Queues(pub(super) BTreeMap<Controller, Arc<WorkQueue>>);
+
+impl Queues {
+    /// Enqueues what a change of the ledger affects.
+    pub(crate) fn ledger_changed(&self, changes: &Changes) {
+        let event = if changes.ranges { Event::RangesOrPools } else { Event::Fill };
+        for (controller, queue) in &self.0 {
+            if matches!(controller, Controller::PortRanges | Controller::Pools) {
+                if changes.ranges || changes.fill {
+                    // A new range needs its finalizer before an administrator can delete it.
+                    let urgency = if changes.ranges { Urgency::Now } else { Urgency::Settle };
+                    self.enqueue_everything(*controller, urgency, event);
+                }
+                continue;
+            }
+            for (service, (event, object)) in &changes.services {
+                queue.enqueue(
+                    WorkItem::new(key(*controller, service), Urgency::Now, *event).about(object.as_ref()),
+                );
+            }
+            if changes.ranges {
+                self.enqueue_everything(*controller, Urgency::Settle, event);
+            }
+        }
+    }
+
+    pub(crate) fn enqueue_everything(&self, controller: Controller, urgency: Urgency, event: Event) {
+        self.enqueue(Key::new(controller, &Text::default(), &Text::default()), urgency, event);
+    }
+
+    pub(crate) fn enqueue(&self, key: Key, urgency: Urgency, event: Event) {
+        if let Some(queue) = self.0.get(&key.controller) {
+            queue.enqueue(WorkItem::new(key, urgency, event));
+        }
+    }
+
+    /// Enqueues the Services that need work, including deleted ones that still hold values. Most Services need none, and
+    /// queueing all of them would take more memory than the ledger.
+    pub(crate) fn enqueue_services(
+        &self,
+        controller: Controller,
+        ledger: &Ledger,
+        event: Event,
+        needs_work: impl Fn(&Known, &ServiceKey) -> bool,
+    ) {
+        let services: Vec<ServiceKey> = ledger.with(|known| {
+            let parents = known.entries().filter_map(|entry| entry.parent.as_ref());
+            let deleted: HashSet<&ServiceKey> =
+                parents.filter(|parent| known.service(parent).is_none()).collect();
+            known.services().map(|(service, _)| service).chain(deleted).cloned().collect()
+        });
+        for chunk in services.chunks(SERVICES_PER_LOCK) {
+            let selected: Vec<&ServiceKey> =
+                ledger.with(|known| chunk.iter().filter(|service| needs_work(known, service)).collect());
+            for service in selected {
+                self.enqueue(key(controller, service), Urgency::Now, event);
+            }
+        }
+    }
+}
+
+fn key(controller: Controller, service: &ServiceKey) -> Key {
+    Key::new(controller, &service.namespace().into(), &service.name().into())
+}
+
+/// What a reconcile is for.
+pub(crate) enum Subject {
+    /// The object of this name; its namespace is empty for ranges and pools.
+    One(ServiceKey),
+    /// All keys, because of this event.
+    Everything(Event),
+}
+
+impl Subject {
+    pub(crate) fn of(attempt: &Attempt) -> Self {
+        let Key { namespace, name, .. } = attempt.key();
+        if name.is_empty() {
+            Self::Everything(attempt.first_event().unwrap_or(Event::Time))
+        } else {
+            Self::One(ServiceKey::new(&**namespace, &**name))
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! What the reconcilers of the three controllers share: their state, their queues and the API server.
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use service_client::api::{Answer, ApiServer, RequestError, Write};
+use service_client::objects::MetaWire;
+use service_client::protobuf::ContentType;
+use service_controllers_runtime::client::KubeApi;
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+use service_controllers_runtime::reconcile::{Attempt, WorkItem};
+
+use crate::state::State;
+use crate::takeover::Takeover;
+
+/// Encodes a write.
+pub(crate) type Encode<'a> = &'a (dyn Fn(ContentType) -> Result<Write, serde_json::Error> + Sync);
+
+/// The requests that the controllers send. Unit tests replace the API server here.
+pub(crate) trait Server: ApiServer {
+    /// Sends a write, and returns the stored metadata.
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>>;
+
+    /// Reads the JSON at a path.
+    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>>;
+}
+
+impl Server for KubeApi {
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
+        let unencodable =
+            |error: serde_json::Error| RequestError::Rejected { code: 0, message: error.to_string() };
+        Self::store(self, move |content_type| encode(content_type).map_err(unencodable)).boxed()
+    }
+
+    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
+        Self::get(self, path).boxed()
+    }
+}
+
+pub(crate) struct Context {
+    pub(crate) state: Mutex<State>,
+    pub(crate) api: std::sync::Arc<dyn Server>,
+    /// Passes a work item to the queue of its controller.
+    pub(crate) enqueue: Box<dyn Fn(WorkItem) + Send + Sync>,
+    pub(crate) takeover: Takeover,
+    /// `--max-endpoints-per-slice`
+    pub(crate) max_per_slice: usize,
+    /// `--mirroring-max-endpoints-per-subset`
+    pub(crate) max_per_subset: usize,
+}
+
+impl Context {
+    /// Changes the state, and then enqueues the work that the change requested.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let (result, work) = (change(&mut state), std::mem::take(&mut state.work));
+        drop(state);
+        work.into_iter().for_each(&self.enqueue);
+        result
+    }
+
+    /// Reads the Endpoints object of the reconciled Service from the API server, with its addresses.
+    pub(crate) async fn read_endpoints(&self, attempt: &Attempt) -> Answer<Option<EndpointsObject>> {
+        let key = attempt.key();
+        match attempt.read("get", "endpoints", self.api.endpoints(&key.namespace, &key.name)).await {
+            Ok(found) => Ok(Some(EndpointsObject::read(found, &mut self.state.lock().index.shared))),
+            Err(RequestError::NotFound(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Whether the objects must be read again after a write failed with this error. Only an overloaded server has certainly
+/// stored nothing and has not shown that our copy is wrong.
+pub(crate) fn requires_read(error: &RequestError) -> bool {
+    !matches!(error, RequestError::Busy { .. })
+}

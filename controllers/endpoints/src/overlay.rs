@@ -1,0 +1,248 @@
+//! Our own writes, laid over the cache until the watch delivers them. Pure.
+//!
+//! Only the watch writes to the cache, and it may lag. Without the overlay, the next plan would create a slice twice, or
+//! update an outdated version. The overlay also tells the events of our own writes from those of other clients.
+
+use std::sync::Arc;
+
+use service_client::text::{Text, Uid};
+use service_controllers_runtime::cache::Slice;
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+
+/// An object that a controller writes.
+pub(crate) trait Managed {
+    /// Its UID and resource version.
+    fn identity(&self) -> (&Uid, u64);
+}
+
+impl Managed for Arc<Slice> {
+    fn identity(&self) -> (&Uid, u64) {
+        (&self.uid, self.version)
+    }
+}
+
+impl Managed for EndpointsObject {
+    fn identity(&self) -> (&Uid, u64) {
+        (&self.uid, self.version)
+    }
+}
+
+/// A watch event of a managed object.
+#[derive(Clone, Debug)]
+pub(crate) struct Observed {
+    pub(crate) name: Text,
+    pub(crate) uid: Uid,
+    pub(crate) version: u64,
+    /// Whether it was deleted, or no longer belongs to this Service.
+    pub(crate) is_gone: bool,
+    /// Whether a finalizer delays its deletion.
+    pub(crate) is_terminating: bool,
+    /// Whether anything that the controller manages differs from the previous event.
+    pub(crate) is_changed: bool,
+}
+
+/// What the API server has told us about one Service's objects, and the watch has not.
+#[derive(Debug)]
+pub(crate) struct Overlay<T> {
+    entries: Vec<Entry<T>>,
+    /// Present while requests are in flight. An event may overtake its response, so it is judged afterwards.
+    deferred: Option<Vec<Observed>>,
+    needs_read: bool,
+}
+
+#[derive(Debug)]
+struct Entry<T> {
+    name: Text,
+    uid: Uid,
+    version: u64,
+    /// `None` if the object is deleted.
+    object: Option<T>,
+}
+
+impl<T> Default for Overlay<T> {
+    fn default() -> Self {
+        Self { entries: Vec::new(), deferred: None, needs_read: false }
+    }
+}
+
+impl<T: Managed> Overlay<T> {
+    /// Whether the cache alone is as current as our knowledge.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.deferred.is_none() && !self.needs_read
+    }
+
+    /// The objects as we know them: those of the cache, with our writes applied.
+    pub(crate) fn over<'a>(
+        &'a self,
+        cached: impl Iterator<Item = (&'a Text, &'a T)>,
+    ) -> impl Iterator<Item = &'a T> {
+        let untouched = cached.filter(|(name, _)| self.entries.iter().all(|entry| entry.name != **name));
+        untouched
+            .map(|(_, object)| object)
+            .chain(self.entries.iter().filter_map(|entry| entry.object.as_ref()))
+    }
+
+    /// Requires a read from the API server before the next plan.
+    pub(crate) fn invalidate(&mut self) {
+        self.needs_read = true;
+    }
+
+    /// Begins the read, if one is required.
+    pub(crate) fn begin_read(&mut self) -> bool {
+        let needs_read = std::mem::take(&mut self.needs_read);
+        if needs_read {
+            self.begin();
+        }
+        needs_read
+    }
+
+    /// Requests are about to be sent.
+    pub(crate) fn begin(&mut self) {
+        self.deferred.get_or_insert_default();
+    }
+
+    /// A response showed this object.
+    pub(crate) fn stored(&mut self, name: &Text, object: T) {
+        let (uid, version) = object.identity();
+        self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: Some(object) });
+    }
+
+    /// A response showed that this object no longer exists.
+    pub(crate) fn deleted(&mut self, name: &Text, object: &T) {
+        let (uid, version) = object.identity();
+        self.put(Entry { name: name.clone(), uid: uid.clone(), version, object: None });
+    }
+
+    fn put(&mut self, entry: Entry<T>) {
+        self.entries.retain(|other| other.name != entry.name);
+        self.entries.push(entry);
+    }
+
+    /// All responses are recorded. Returns the changes of other clients that the watch delivered meanwhile.
+    pub(crate) fn end<'a>(&mut self, cached: impl Fn(&Text) -> Option<&'a T>) -> Vec<Observed>
+    where
+        T: 'a,
+    {
+        let mut deferred = self.deferred.take().unwrap_or_default();
+        deferred.retain(|event| self.observe(event));
+        // No event follows a read, or an update that changed nothing.
+        self.entries.retain(|entry| {
+            entry.object.is_none()
+                || cached(&entry.name).is_none_or(|cached| cached.identity() != (&entry.uid, entry.version))
+        });
+        deferred
+    }
+
+    /// Takes a watch event. Returns whether it shows a change by another client that the last plan did not know.
+    pub(crate) fn observe(&mut self, event: &Observed) -> bool {
+        if let Some(deferred) = &mut self.deferred {
+            deferred.push(event.clone());
+            return false;
+        }
+        let Some(position) = self.entries.iter().position(|entry| entry.name == event.name) else {
+            return event.is_changed;
+        };
+        let entry = &self.entries[position];
+        let (same_object, is_newer) = (event.uid == entry.uid, event.version > entry.version);
+        let (is_ours, is_foreign) = if entry.object.is_some() {
+            (
+                same_object && event.version == entry.version && !event.is_gone,
+                is_newer || (same_object && event.is_gone),
+            )
+        } else {
+            (same_object && (event.is_gone || event.is_terminating), !same_object && is_newer)
+        };
+        // Otherwise the event is older than the entry.
+        if is_ours || is_foreign {
+            self.entries.swap_remove(position);
+        }
+        is_foreign
+    }
+
+    /// A list has replaced the cache. Returns whether a read must decide between the list and our writes: resource versions
+    /// cannot, because the API server may have been restored.
+    pub(crate) fn relisted(&mut self) -> bool {
+        self.needs_read |= !self.is_empty();
+        self.entries.clear();
+        self.needs_read
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Managed for (Uid, u64) {
+        fn identity(&self) -> (&Uid, u64) {
+            (&self.0, self.1)
+        }
+    }
+
+    fn event(uid: &str, version: u64, is_gone: bool) -> Observed {
+        Observed {
+            name: "a".into(),
+            uid: uid.into(),
+            version,
+            is_gone,
+            is_terminating: false,
+            is_changed: true,
+        }
+    }
+
+    fn written(version: u64) -> Overlay<(Uid, u64)> {
+        let mut overlay = Overlay::default();
+        overlay.stored(&"a".into(), ("u".into(), version));
+        overlay
+    }
+
+    #[rstest::rstest]
+    #[case::an_older_event(event("u", 4, false), false, false)]
+    #[case::the_deletion_of_a_predecessor(event("old", 4, true), false, false)]
+    #[case::our_write(event("u", 5, false), false, true)]
+    #[case::a_later_write(event("u", 6, false), true, true)]
+    #[case::a_deletion(event("u", 6, true), true, true)]
+    fn a_write_lasts_until_the_watch_reaches_it(
+        #[case] event: Observed,
+        #[case] foreign: bool,
+        #[case] ends: bool,
+    ) {
+        let mut overlay = written(5);
+        assert_eq!((overlay.observe(&event), overlay.is_empty()), (foreign, ends));
+    }
+
+    #[test]
+    fn a_deleted_object_stays_hidden_while_the_watch_replays_its_life() {
+        let (mut overlay, name, cached) = (Overlay::default(), "a".into(), ("u".into(), 6));
+        overlay.deleted(&name, &("u".into(), 5));
+        assert!(!overlay.observe(&event("u", 6, false)));
+        assert_eq!(overlay.over([(&name, &cached)].into_iter()).count(), 0);
+        assert!(!overlay.observe(&event("u", 7, true)) && overlay.is_empty());
+    }
+
+    #[test]
+    fn an_event_that_overtakes_its_response_is_ours() {
+        let mut overlay = Overlay::default();
+        overlay.begin();
+        assert!(!overlay.observe(&event("u", 5, false)) && !overlay.observe(&event("u", 6, false)));
+        overlay.stored(&"a".into(), (Uid::from("u"), 5));
+        let foreign: Vec<u64> = overlay.end(|_| None).iter().map(|event| event.version).collect();
+        assert_eq!((foreign, overlay.is_empty()), (vec![6], true));
+    }
+
+    #[test]
+    fn an_update_that_changed_nothing_awaits_no_event() {
+        let (mut overlay, cached) = (written(5), ("u".into(), 5));
+        overlay.end(|_| Some(&cached));
+        assert!(overlay.is_empty());
+    }
+
+    #[test]
+    fn a_list_without_our_write_requires_a_read() {
+        let mut overlay = written(5);
+        overlay.observe(&event("u", 3, false));
+        assert!(
+            overlay.relisted() && overlay.over(std::iter::empty()).next().is_none() && overlay.begin_read()
+        );
+        assert!(!Overlay::<(Uid, u64)>::default().relisted());
+    }
+}

@@ -1,0 +1,201 @@
+//! The reconciler of the Endpoints controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::objects::{MetaWire, ObjectKind};
+use service_controllers_runtime::cache;
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler, WriteTarget};
+use service_controllers_runtime::report::note::Note;
+
+use crate::context::{Context, requires_read};
+use crate::endpoints::plan::{self, Desired};
+use crate::requests::endpoints as requests;
+use crate::state::State;
+
+/// Up to this many pods, every change is written immediately.
+const FEW_PODS: u32 = 100;
+/// The object is rebuilt from all pods, so a larger Service pauses for this long per pod after each plan.
+const PAUSE_PER_POD: Duration = Duration::from_micros(200);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct EndpointsController(pub(crate) Arc<Context>);
+
+/// A write of an Endpoints object.
+#[expect(clippy::large_enum_variant, reason = "a reconcile holds one")]
+enum Job {
+    /// Creates the object, or updates `old`. `new` has the metadata, and `desired` the addresses.
+    Put {
+        old: Option<EndpointsObject>,
+        new: EndpointsObject,
+        desired: Desired,
+    },
+    Delete(EndpointsObject),
+}
+
+impl Reconciler for EndpointsController {
+    /// Also enqueues Endpoints without a Service. As upstream, only the start takes them for leftovers.
+    fn enqueue_all(&self) {
+        self.0.update(|state| {
+            state.start(Controller::Endpoints, |namespace| {
+                let objects = namespace.endpoints.iter().filter(|(_, object)| !object.is_lock());
+                namespace.services.keys().chain(objects.map(|(name, _)| name)).collect()
+            });
+        });
+    }
+
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let Self(context) = self;
+        self.refresh(attempt).await?;
+        let mut job = self.plan(attempt);
+        if job.is_some() && context.takeover.is_unconfirmed(attempt.key()) {
+            context.confirm_inputs(attempt).await?;
+            job = self.plan(attempt);
+        }
+        if let Some(job) = job {
+            self.write(attempt, &job).await?;
+        }
+        context.state.lock().synced(attempt.key());
+        Ok(None)
+    }
+}
+
+impl EndpointsController {
+    /// Reads the object again if a failed write or a relist has left its state in doubt.
+    async fn refresh(&self, attempt: &Attempt) -> Answer<()> {
+        let key = attempt.key();
+        let Some(known) =
+            self.0.update(|state| state.of(key).endpoints.begin_read().then(|| state.endpoints(key)))
+        else {
+            return Ok(());
+        };
+        let found = self.0.read_endpoints(attempt).await;
+        self.0.update(|state| {
+            let overlay = &mut state.of(key).endpoints;
+            match (&found, &known) {
+                (Ok(Some(found)), _) => overlay.stored(&key.name, found.clone()),
+                (Ok(None), Some(known)) => overlay.deleted(&key.name, known),
+                (Ok(None), None) => {}
+                (Err(_), _) => overlay.invalidate(),
+            }
+            state.end_requests(key);
+        });
+        found.map(drop)
+    }
+
+    fn plan(&self, attempt: &Attempt) -> Option<Job> {
+        let key @ Key { namespace, name, .. } = attempt.key();
+        let state = &mut *self.0.state.lock();
+        let old = state.endpoints(key);
+        let State { index, keys, .. } = state;
+        let state = keys.entry(key.clone()).or_default();
+        let Some(service) = index.service(namespace, name) else {
+            state.is_orphaned &=
+                old.is_some() && !index.is_undecodable(ObjectKind::Services, namespace, name);
+            return old.filter(|_| state.is_orphaned).map(Job::Delete);
+        };
+        state.is_orphaned = false;
+        if !service.has_slices() {
+            state.begin_plan_without_pods();
+            // An ExternalName keeps nothing that was made from pods. Otherwise the object now belongs to the user.
+            return old.filter(|old| service.external_name && old.is_made_here()).map(Job::Delete);
+        }
+
+        let pods = &index.namespace(namespace)?.pods;
+        attempt.hold_back(pause(index.pods_of(namespace, name)));
+        state.begin_plan(service, pods);
+        let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
+            index.nodes.contains_key(node)
+        });
+        let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
+        Some(Job::Put { old, new, desired })
+    }
+
+    /// Sends a write, and records the response in the overlay.
+    async fn write(&self, attempt: &Attempt, job: &Job) -> Answer<()> {
+        let key @ Key { namespace, name, .. } = attempt.key();
+        let (verb, old, (ready, not_ready)) = match job {
+            Job::Put { old: None, desired, .. } => (Verb::Create, None, desired.addresses()),
+            Job::Put { old: Some(old), desired, .. } => (Verb::Update, Some(old), desired.addresses()),
+            Job::Delete(old) => (Verb::Delete, Some(old), (0, 0)),
+        };
+        let encode = |content_type| match job {
+            Job::Put { new, desired, .. } => requests::put_as(
+                content_type,
+                namespace,
+                name,
+                old,
+                &new.labels,
+                &new.annotations,
+                &desired.subsets,
+            ),
+            Job::Delete(old) => requests::delete(namespace, name, old),
+        };
+        attempt.wrote_addresses(ready, not_ready);
+        self.0.state.lock().of(key).endpoints.begin();
+        let target = WriteTarget::new(verb, Resource::Endpoints, name, old.map(|old| old.version));
+        let response = attempt.write(target, self.0.api.store(&encode), |stored, written| {
+            written.after = (verb != Verb::Delete).then(|| cache::version(stored));
+        });
+        let response = response.await;
+
+        self.0.update(|state| {
+            let result = record(state, key, job, response);
+            state.end_requests(key);
+            if let (Err(error @ RequestError::Rejected { .. }), Some(service)) =
+                (&result, state.index.service(namespace, name))
+            {
+                let message = format!("Failed to update endpoint {namespace}/{name}: {error}");
+                attempt.emit_on_failure(Note::on(service, key.controller, "FailedToUpdateEndpoint", message));
+            }
+            result
+        })
+    }
+}
+
+fn record(state: &mut State, key: &Key, job: &Job, response: Answer<MetaWire>) -> Answer<()> {
+    match (job, response) {
+        (Job::Put { new, .. }, Ok(metadata)) => {
+            // The metadata comes from the response, because admission may have added to it.
+            let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
+            state
+                .of(key)
+                .endpoints
+                .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
+        }
+        (Job::Put { .. }, Err(RequestError::NamespaceTerminating)) => {}
+        // A conflict means that the name now belongs to another object.
+        (Job::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
+            let state = state.of(key);
+            state.endpoints.deleted(&key.name, old);
+            state.is_orphaned = false;
+        }
+        (_, Err(error)) => {
+            if requires_read(&error) {
+                state.of(key).endpoints.invalidate();
+            }
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+fn pause(pods: u32) -> Duration {
+    if pods > FEW_PODS { (PAUSE_PER_POD * pods).min(LONGEST_PAUSE) } else { Duration::ZERO }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_services_pause() {
+        assert_eq!(
+            [100, 500, 1_000_000].map(pause),
+            [Duration::ZERO, Duration::from_millis(100), LONGEST_PAUSE]
+        );
+    }
+}

@@ -1,0 +1,161 @@
+//! The reconciler of the mirroring controller.
+
+use std::sync::Arc;
+
+use service_client::api::Answer;
+use service_client::objects::ObjectKind;
+use service_controllers_runtime::cache::SliceKeeper;
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
+use service_controllers_runtime::report::metrics::Planned;
+use service_controllers_runtime::report::note::Note;
+
+use crate::context::Context;
+use crate::mirroring::plan::{self, MirrorPlan};
+
+pub(crate) struct MirrorController(pub(crate) Arc<Context>);
+
+/// What a mirror is made from.
+enum Source {
+    /// An object that could not be decoded. The mirror stays as it is.
+    Unknown,
+    /// Nothing, so the mirror is deleted.
+    None,
+    /// The Service has a selector, and slices from its pods replace the mirror.
+    Pods,
+    Endpoints(EndpointsObject),
+}
+
+impl Reconciler for MirrorController {
+    fn enqueue_all(&self) {
+        self.0.update(|state| {
+            state.start(Controller::Mirrors, |namespace| {
+                let without_selector =
+                    namespace.services.iter().filter(|(_, service)| service.selector.is_none());
+                without_selector.map(|(name, _)| name).chain(namespace.mirrors.keys()).collect()
+            });
+        });
+    }
+
+    async fn reconcile(&self, attempt: &Attempt) -> Outcome {
+        let Self(context) = self;
+        context.refresh_slices(attempt).await?;
+        let mut source = self.source(attempt).await?;
+        let mut plan = self.plan(attempt, &source);
+        if !plan.writes.is_empty() && context.takeover.is_unconfirmed(attempt.key()) {
+            context.confirm_inputs(attempt).await?;
+            source = self.source(attempt).await?;
+            plan = self.plan(attempt, &source);
+        }
+        if matches!(source, Source::Pods) && !plan.writes.is_empty() {
+            self.require_slices_from_pods(attempt).await?;
+        }
+        let MirrorPlan { writes, skipped, invalid, added, updated, removed } = plan;
+        let planned = Planned { added, updated, removed, skipped: skipped + invalid, ..Planned::default() };
+        context.write_slices(attempt, writes, &planned, context.max_per_subset).await?;
+        context.state.lock().synced(attempt.key());
+        Ok(None)
+    }
+
+    fn repeat_warnings(&self) {
+        self.0.update(|state| {
+            state.repeat_warnings(Controller::Mirrors, |key| std::mem::take(&mut key.not_mirrored) != (0, 0));
+        });
+    }
+}
+
+impl MirrorController {
+    async fn source(&self, attempt: &Attempt) -> Answer<Source> {
+        match self.cached_source(attempt.key()) {
+            // The cache drops the addresses of objects that the Endpoints controller wrote. Such an object is mirrored after
+            // its Service loses its selector.
+            Source::Endpoints(cached) if cached.subsets.is_none() => {
+                let current = self.0.read_endpoints(attempt).await?.filter(plan::is_mirrored);
+                Ok(current.map_or(Source::None, Source::Endpoints))
+            }
+            source => Ok(source),
+        }
+    }
+
+    fn cached_source(&self, Key { namespace, name, .. }: &Key) -> Source {
+        let state = self.0.state.lock();
+        let is_undecodable = |kind| state.index.is_undecodable(kind, namespace, name);
+        match (state.index.service(namespace, name), state.index.endpoints(namespace, name)) {
+            (None, _) if is_undecodable(ObjectKind::Services) => Source::Unknown,
+            (_, None) if is_undecodable(ObjectKind::Endpoints) => Source::Unknown,
+            (Some(service), _) if service.has_slices() && state.running.contains(&Controller::Slices) => {
+                Source::Pods
+            }
+            (Some(service), Some(endpoints))
+                if service.selector.is_none() && plan::is_mirrored(endpoints) =>
+            {
+                Source::Endpoints(endpoints.clone())
+            }
+            _ => Source::None,
+        }
+    }
+
+    fn plan(&self, attempt: &Attempt, source: &Source) -> MirrorPlan {
+        let (key, max) = (attempt.key(), self.0.max_per_subset);
+        let state = &mut *self.0.state.lock();
+        let slices = state.slices(key);
+        match source {
+            Source::Unknown => MirrorPlan::default(),
+            Source::None | Source::Pods => {
+                let removed = slices.iter().map(|slice| slice.endpoints.len()).sum();
+                MirrorPlan { writes: plan::remove(&slices), removed, ..MirrorPlan::default() }
+            }
+            Source::Endpoints(endpoints) => {
+                let subsets = endpoints.subsets.as_deref().map_or(&[][..], Vec::as_slice);
+                let plan = plan::plan(&key.name, endpoints, subsets, &slices, max);
+                let not_mirrored = (plan.skipped, plan.invalid);
+                if std::mem::replace(&mut state.of(key).not_mirrored, not_mirrored) != not_mirrored {
+                    for event in warnings(key, endpoints, not_mirrored, max) {
+                        attempt.emit(event);
+                    }
+                }
+                plan
+            }
+        }
+    }
+
+    /// Succeeds when the EndpointSlice controller has stored a slice for a Service that gained a selector.
+    async fn require_slices_from_pods(&self, attempt: &Attempt) -> Result<(), Error> {
+        let slices = self.0.read_slices(attempt, SliceKeeper::Slices).await?;
+        // Ownership is not required, because a placeholder is kept whoever owns it.
+        if slices.iter().any(|slice| !slice.deleting) { Ok(()) } else { Err(Error::Postponed) }
+    }
+}
+
+/// The Events about addresses that are not mirrored.
+pub(crate) fn warnings(
+    key: &Key,
+    endpoints: &EndpointsObject,
+    (excess, invalid): (usize, usize),
+    max: usize,
+) -> Vec<Note> {
+    let warning = |reason, message| Note {
+        kind: "Endpoints",
+        api_version: "v1",
+        namespace: key.namespace.clone(),
+        name: key.name.clone(),
+        uid: endpoints.uid.clone(),
+        warning: true,
+        reason,
+        message,
+        controller: Controller::Mirrors,
+    };
+    let mut warnings = Vec::new();
+    if invalid > 0 {
+        let message = format!("Skipped {invalid} invalid IP addresses when mirroring to EndpointSlices");
+        warnings.push(warning("InvalidIPAddress", message));
+    }
+    if excess > 0 {
+        let message = format!(
+            "A max of {max} addresses can be mirrored to EndpointSlices per Endpoints subset. {excess} addresses were skipped"
+        );
+        warnings.push(warning("TooManyAddressesToMirror", message));
+    }
+    warnings
+}

@@ -1,0 +1,161 @@
+//! Reads and writes slices, for the EndpointSlice and the mirroring controller.
+
+mod order;
+mod summary;
+
+use std::sync::Arc;
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::objects::{MetaWire, SliceWire};
+use service_controllers_runtime::cache::{self, Slice, SliceKeeper};
+use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
+use service_controllers_runtime::report::metrics::Planned;
+use service_controllers_runtime::report::note::Note;
+
+use crate::context::{Context, requires_read};
+use crate::requests::slices::{SliceWrite, request_as};
+use crate::state::keeper;
+
+/// How many writes of one Service are in flight at a time.
+const CONCURRENT_WRITES: usize = 32;
+
+impl Context {
+    /// Reads the slices that a controller manages for the reconciled Service from the API server.
+    pub(crate) async fn read_slices(
+        &self,
+        attempt: &Attempt,
+        keeper: SliceKeeper,
+    ) -> Answer<Vec<Arc<Slice>>> {
+        let key = attempt.key();
+        let found =
+            attempt.read("list", "endpointslices", self.api.slices_of(&key.namespace, &key.name)).await?;
+        let managed = found.into_iter().filter(|slice| cache::keeper(&slice.metadata) == Some(keeper));
+        let shared = &mut self.state.lock().index.shared;
+        Ok(managed.map(|slice| Arc::new(Slice::read(slice, shared))).collect())
+    }
+
+    /// Reads the slices again if a failed write or a relist has left their state in doubt.
+    pub(crate) async fn refresh_slices(&self, attempt: &Attempt) -> Answer<()> {
+        let key = attempt.key();
+        let Some(known) = self.update(|state| state.of(key).slices.begin_read().then(|| state.slices(key)))
+        else {
+            return Ok(());
+        };
+        let found = self.read_slices(attempt, keeper(key)).await;
+        self.update(|state| {
+            let overlay = &mut state.of(key).slices;
+            match &found {
+                Ok(found) => {
+                    for slice in &known {
+                        overlay.deleted(&slice.name, slice);
+                    }
+                    for slice in found {
+                        overlay.stored(&slice.name, Arc::clone(slice));
+                    }
+                }
+                Err(_) => overlay.invalidate(),
+            }
+            state.of(key).plan_all_pods();
+            state.end_requests(key);
+        });
+        found.map(drop)
+    }
+
+    /// Sends the writes of a plan. A write that removes endpoints is sent only after their replacement is stored.
+    pub(crate) async fn write_slices(
+        &self,
+        attempt: &Attempt,
+        writes: Vec<SliceWrite>,
+        planned: &Planned,
+        capacity: usize,
+    ) -> Answer<()> {
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let key = attempt.key();
+        attempt.metrics().planned(key.controller, planned, writes.len());
+        attempt.metrics().wrote_for(planned.changes(), writes.len());
+        self.state.lock().of(key).slices.begin();
+        let (mut stored, mut result) = (Vec::new(), Ok(()));
+        for stage in order::stages(writes) {
+            let requests: Vec<_> =
+                stage.iter().map(|write| self.write_slice(attempt, write).boxed()).collect();
+            let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
+            for (write, response) in stage.into_iter().zip(responses) {
+                match response {
+                    Ok(()) => stored.push(write),
+                    Err(error) => result = result.and(Err(error)),
+                }
+            }
+            if result.is_err() {
+                break;
+            }
+        }
+        self.update(|state| state.end_requests(key));
+        if attempt.is_reported() {
+            summary::report(attempt, &stored, capacity);
+        }
+        if let Err(error @ RequestError::Rejected { .. }) = &result
+            && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)
+        {
+            let message =
+                format!("Error updating Endpoint Slices for Service {}/{}: {error}", key.namespace, key.name);
+            attempt.emit_on_failure(Note::on(
+                service,
+                key.controller,
+                "FailedToUpdateEndpointSlices",
+                message,
+            ));
+        }
+        result
+    }
+
+    /// Sends one write, and records the response in the overlay.
+    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite) -> Answer<()> {
+        let key = attempt.key();
+        let (verb, old, new) = match write {
+            SliceWrite::Create(new) => (Verb::Create, None, Some(new)),
+            SliceWrite::Update { old, new } => (Verb::Update, Some(old), Some(new)),
+            SliceWrite::Delete(old) => (Verb::Delete, Some(old), None),
+        };
+        let target = WriteTarget::new(
+            verb,
+            Resource::Slices,
+            old.map_or("", |old| &old.name),
+            old.map(|old| old.version),
+        );
+        let encode = |content_type| request_as(content_type, &key.namespace, write);
+        let response = attempt.write(target, self.api.store(&encode), |stored: &MetaWire, written| {
+            if let Some(new) = new {
+                (written.name, written.after) = (stored.name.clone(), Some(cache::version(stored)));
+                written.endpoints = Some(new.endpoints.len());
+            }
+        });
+        let response = response.await;
+
+        let state = &mut *self.state.lock();
+        match (write, response) {
+            (SliceWrite::Create(new) | SliceWrite::Update { new, .. }, Ok(metadata)) => {
+                // The metadata comes from the response, because admission may have added to it.
+                let stored =
+                    Slice::read(SliceWire { metadata, ..SliceWire::default() }, &mut state.index.shared);
+                let (family, ports, endpoints) = (new.family, new.ports.clone(), Arc::clone(&new.endpoints));
+                let name = stored.name.clone();
+                state.of(key).slices.stored(&name, Arc::new(Slice { family, ports, endpoints, ..stored }));
+            }
+            // A conflict means that the name now belongs to another object.
+            (SliceWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
+                state.of(key).slices.deleted(&old.name, old);
+            }
+            (SliceWrite::Create(_), Err(RequestError::NamespaceTerminating)) => {}
+            (_, Err(error)) => {
+                if requires_read(&error) {
+                    state.of(key).slices.invalidate();
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}

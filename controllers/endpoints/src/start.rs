@@ -1,0 +1,142 @@
+//! Adds the three controllers and their watches to a runtime.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use service_client::objects::{EndpointPodWire, Lenient, ObjectKind, Read, Watched};
+use service_client::text::Text;
+use service_client::watch::stream::WatchEvent;
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::index::oddities::Oddities;
+use service_controllers_runtime::index::sizes::Sizes;
+use service_controllers_runtime::startup::{Runtime, Watch};
+
+use crate::context::Context;
+use crate::reconcilers::endpoints::EndpointsController;
+use crate::reconcilers::endpointslice::SliceController;
+use crate::reconcilers::mirroring::MirrorController;
+use crate::state::State;
+use crate::takeover::Takeover;
+
+/// The EndpointSlice, Endpoints and mirroring controllers, which share one cache.
+pub struct EndpointControllers {
+    context: Arc<Context>,
+    watches: Vec<Watch>,
+}
+
+impl EndpointControllers {
+    /// Adds the controllers that have a queue in `runtime`, and starts the watches that they need.
+    pub fn add_to(runtime: &mut Runtime, max_per_slice: usize, max_per_subset: usize) -> Self {
+        let queues = runtime.queues();
+        let [slices, endpoints, mirrors] = [Controller::Slices, Controller::Endpoints, Controller::Mirrors]
+            .map(|name| queues.contains_key(&name));
+        let context = Arc::new(Context {
+            state: Mutex::default(),
+            api: runtime.api().clone(),
+            enqueue: Box::new(move |item| {
+                if let Some(queue) = queues.get(&item.key.controller) {
+                    queue.enqueue(item);
+                }
+            }),
+            takeover: Takeover::default(),
+            max_per_slice,
+            max_per_subset,
+        });
+        runtime.add_controller(Controller::Slices, SliceController(Arc::clone(&context)));
+        runtime.add_controller(Controller::Endpoints, EndpointsController(Arc::clone(&context)));
+        runtime.add_controller(Controller::Mirrors, MirrorController(Arc::clone(&context)));
+
+        let mut this = Self { context, watches: Vec::new() };
+        if slices || endpoints || mirrors {
+            this.watch(runtime, |state, service| {
+                state.apply_service(&service);
+                false
+            });
+        }
+        if slices || mirrors {
+            this.watch(runtime, State::apply_slice);
+        }
+        if endpoints || mirrors {
+            this.watch(runtime, State::apply_endpoints);
+        }
+        if slices || endpoints {
+            this.watch(runtime, |state, node| {
+                state.apply_node(&node);
+                false
+            });
+            this.watch(runtime, |state, pod: EndpointPodWire| {
+                state.apply_pod(&pod.0);
+                false
+            });
+        }
+        this
+    }
+
+    /// Starts the watch of a kind. `apply` returns whether the object shows that the API server was restored.
+    fn watch<K: Watched>(&mut self, runtime: &mut Runtime, apply: fn(&mut State, K) -> bool) {
+        let (context, metrics, kind) =
+            (Arc::clone(&self.context), runtime.metrics().watches().clone(), K::KIND);
+        let watch = runtime.watch(kind);
+        // Pods are listed last, so that they are at least as recent as the slices that were planned from them.
+        let after = if kind == ObjectKind::Pods { &self.watches[..] } else { &[] };
+        let mut is_restored = false;
+        runtime.follow(watch.clone(), after, move |event: WatchEvent<Lenient<K>>| {
+            context.update(|state| {
+                match event {
+                    WatchEvent::ListBegins => state.index.list_begins(kind),
+                    WatchEvent::Seen(object) => match object.read {
+                        Read::Whole(object) => is_restored |= apply(state, *object),
+                        Read::Partial(meta) => {
+                            state.index.mark_undecodable(kind, &meta.namespace, &meta.name);
+                        }
+                        Read::Unreadable(unreadable) => {
+                            let (object, error) = *unreadable;
+                            metrics.unreadable(kind);
+                            object.log_undecodable(kind, &error);
+                            state.index.mark_undecodable(kind, &object.namespace, &object.name);
+                        }
+                    },
+                    WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
+                    WatchEvent::Restored => context.takeover.restored(kind),
+                    WatchEvent::ListEnds => {
+                        state.list_ends(kind);
+                        if std::mem::take(&mut is_restored) {
+                            metrics.restored(kind);
+                        }
+                    }
+                }
+                context.takeover.watch_event(kind, &state.work);
+            });
+        });
+        self.watches.push(watch);
+    }
+
+    /// Declares that another replica may have written since the caches were filled.
+    pub fn take_over(&self) {
+        self.context.takeover.begin(&self.watches);
+    }
+
+    /// The sizes of the caches.
+    #[must_use]
+    pub fn sizes(&self) -> Sizes {
+        self.context.state.lock().index.sizes(self.context.max_per_slice, self.context.max_per_subset)
+    }
+
+    /// Counts the pods that are left out, and the Services whose slices and Endpoints disagree.
+    #[must_use]
+    pub fn oddities(&self) -> Oddities {
+        let namespaces: Vec<Text> = self.context.state.lock().index.namespaces.keys().cloned().collect();
+        let mut found = Oddities::default();
+        for namespace in namespaces {
+            // The lock is released between namespaces, to let events in.
+            self.context.state.lock().index.count_oddities(&namespace, &mut found);
+        }
+        found
+    }
+}
+
+impl std::fmt::Debug for EndpointControllers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EndpointControllers").field("watches", &self.watches).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,227 @@
+//! What the three controllers know: the cache, and what each remembers about each Service. Pure.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use service_client::text::Text;
+use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceKeeper};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::endpoints::EndpointsObject;
+use service_controllers_runtime::index::pods::PodIndex;
+use service_controllers_runtime::index::{Index, Namespace};
+use service_controllers_runtime::reconcile::WorkItem;
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::report::trigger::Event;
+use tokio::time::Instant;
+
+use crate::endpointslice::events::ServiceEvents;
+use crate::overlay::{Observed, Overlay};
+use crate::trigger_times::{TriggerTimes, sooner};
+
+/// Everything behind the controllers' one lock.
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// The cache. Only watch events change it.
+    pub(crate) index: Index,
+    pub(crate) keys: HashMap<Key, KeyState>,
+    /// The controllers that run. A standby has none, and only keeps its cache current.
+    pub(crate) running: BTreeSet<Controller>,
+    /// Reconciles to request when the lock is released.
+    pub(crate) work: Vec<WorkItem>,
+}
+
+/// What one controller remembers about one Service.
+#[derive(Debug, Default)]
+pub(crate) struct KeyState {
+    /// The pods that changed since the last plan, or `None` if the next plan must cover all pods.
+    changed_pods: Option<BTreeSet<Text>>,
+    /// Whether the last plan was stored completely.
+    is_synced: bool,
+    trigger_times: TriggerTimes,
+    /// The value of the annotation `last-change-trigger-time` for the next write.
+    pub(crate) trigger_time: Option<Seconds>,
+    pub(crate) slices: Overlay<Arc<Slice>>,
+    pub(crate) endpoints: Overlay<EndpointsObject>,
+    /// Whether the Endpoints object has outlived its Service. Other Endpoints without a Service belong to their author.
+    pub(crate) is_orphaned: bool,
+    /// When to merge slices.
+    pub(crate) repack_at: Option<Instant>,
+    pub(crate) slice_events: ServiceEvents,
+    /// The numbers of excess and invalid addresses in the last Events of the mirroring controller.
+    pub(crate) not_mirrored: (usize, usize),
+}
+
+impl State {
+    pub(crate) fn of(&mut self, key: &Key) -> &mut KeyState {
+        self.keys.entry(key.clone()).or_default()
+    }
+
+    /// Requests a reconcile that covers all pods, if the controller runs.
+    pub(crate) fn enqueue(&mut self, item: WorkItem) {
+        if self.running.contains(&item.key.controller) {
+            self.of(&item.key).plan_all_pods();
+            self.work.push(item);
+        }
+    }
+
+    /// Starts a controller, and enqueues the names that `select` returns for each namespace.
+    pub(crate) fn start(&mut self, controller: Controller, select: impl Fn(&Namespace) -> Vec<&Text>) {
+        self.running.insert(controller);
+        let namespaces = self.index.namespaces.iter();
+        let keys: BTreeSet<Key> = namespaces
+            .flat_map(|(namespace, objects)| {
+                select(objects).into_iter().map(|name| Key::new(controller, namespace, name))
+            })
+            .collect();
+        for key in keys {
+            self.of(&key).is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
+        }
+    }
+
+    /// Enqueues the keys of a controller for which `forget_warnings` returns true.
+    pub(crate) fn repeat_warnings(
+        &mut self,
+        controller: Controller,
+        forget_warnings: impl Fn(&mut KeyState) -> bool,
+    ) {
+        let keys = self.keys.iter_mut().filter(|(key, _)| key.controller == controller);
+        let warned: Vec<Key> =
+            keys.filter_map(|(key, state)| forget_warnings(state).then(|| key.clone())).collect();
+        for key in warned {
+            self.enqueue(WorkItem::new(key, Urgency::Settle, Event::Time));
+        }
+    }
+
+    /// Enqueues a key because another client changed one of its objects.
+    ///
+    /// This waits a moment: edits by hand come in series, and the object may have been deleted together with its Service.
+    pub(crate) fn changed_by_others(&mut self, key: &Key, object: &Observed) {
+        let item = |event| WorkItem::new(key.clone(), Urgency::Settle, event);
+        if key.controller != Controller::Endpoints {
+            let event = if object.is_gone { Event::SliceDeleted } else { Event::SliceChanged };
+            self.enqueue(item(event).about(Some(&object.name)));
+        } else if self.index.service(&key.namespace, &key.name).is_some() {
+            self.enqueue(item(if object.is_gone {
+                Event::EndpointsDeleted
+            } else {
+                Event::EndpointsChanged
+            }));
+        }
+    }
+
+    /// The slices of a key, with our own writes applied.
+    pub(crate) fn slices(&self, key: &Key) -> Vec<Arc<Slice>> {
+        let cached = cached_slices(&self.index, key);
+        match self.keys.get(key) {
+            Some(state) => {
+                state.slices.over(cached.iter().map(|slice| (&slice.name, slice))).cloned().collect()
+            }
+            None => cached.to_vec(),
+        }
+    }
+
+    /// The Endpoints object of a key, with our own writes applied.
+    pub(crate) fn endpoints(&self, key: &Key) -> Option<EndpointsObject> {
+        let cached = self.index.endpoints(&key.namespace, &key.name);
+        match self.keys.get(key) {
+            Some(state) => {
+                state.endpoints.over(cached.into_iter().map(|object| (&key.name, object))).next().cloned()
+            }
+            None => cached.cloned(),
+        }
+    }
+
+    /// Ends the requests of a key, after their responses were recorded in its overlay.
+    pub(crate) fn end_requests(&mut self, key: &Key) {
+        let Some(state) = self.keys.get_mut(key) else { return };
+        let index = &self.index;
+        let foreign = if key.controller == Controller::Endpoints {
+            state.endpoints.end(|name| index.endpoints(&key.namespace, name))
+        } else {
+            state.slices.end(|name| cached_slices(index, key).iter().find(|slice| slice.name == *name))
+        };
+        for object in foreign {
+            self.changed_by_others(key, &object);
+        }
+    }
+
+    /// The last plan of a key was stored completely.
+    pub(crate) fn synced(&mut self, key: &Key) {
+        let state = self.of(key);
+        (state.is_synced, state.trigger_time) = (true, None);
+        self.forget_if_unused(key);
+    }
+
+    /// Drops what is remembered about a Service that no longer exists.
+    pub(crate) fn forget_if_unused(&mut self, key: &Key) {
+        let is_unused = |state: &KeyState| {
+            let awaits_cleanup = state.is_orphaned && key.controller == Controller::Endpoints;
+            state.slices.is_empty() && state.endpoints.is_empty() && !awaits_cleanup
+        };
+        if self.index.service(&key.namespace, &key.name).is_none()
+            && self.keys.get(key).is_some_and(is_unused)
+        {
+            self.keys.remove(key);
+        }
+    }
+}
+
+impl KeyState {
+    /// Makes the next plan cover all pods.
+    pub(crate) fn plan_all_pods(&mut self) {
+        self.changed_pods = None;
+    }
+
+    /// Records a pod for the next plan.
+    pub(crate) fn pod_changed(&mut self, name: &Text) {
+        if let Some(pods) = &mut self.changed_pods {
+            pods.insert(name.clone());
+        }
+    }
+
+    /// Whether anything has happened that no plan has seen.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())
+    }
+
+    /// Forgets what was seen of a deleted Service, so that a new one of its name starts afresh.
+    pub(crate) fn service_deleted(&mut self) {
+        (self.trigger_times, self.slice_events) = Default::default();
+        self.is_orphaned = true;
+    }
+
+    /// Begins a plan. Returns the pods that it has to cover, or `None` for all, and updates the trigger time from them.
+    pub(crate) fn begin_plan(&mut self, service: &Service, pods: &PodIndex) -> Option<BTreeSet<Text>> {
+        let is_incremental = std::mem::take(&mut self.is_synced) && self.trigger_times.is_known();
+        let changed = self.changed_pods.replace(BTreeSet::new()).filter(|_| is_incremental);
+        let earliest = match &changed {
+            Some(changed) => {
+                let changed =
+                    changed.iter().map(|name| (name, pods.pod_of(&service.name, name).map(Arc::as_ref)));
+                self.trigger_times.observe(service, changed)
+            }
+            None => self.trigger_times.observe_all(service, pods.pods_of(&service.name).map(Arc::as_ref)),
+        };
+        if let Some(earliest) = earliest {
+            self.trigger_time = Some(sooner(self.trigger_time, earliest));
+        }
+        changed
+    }
+
+    /// Begins a plan for a Service that selects no pods.
+    pub(crate) fn begin_plan_without_pods(&mut self) {
+        (self.changed_pods, self.trigger_times) = (Some(BTreeSet::new()), TriggerTimes::default());
+    }
+}
+
+/// Which slices a controller manages.
+pub(crate) fn keeper(key: &Key) -> SliceKeeper {
+    if key.controller == Controller::Mirrors { SliceKeeper::Mirrors } else { SliceKeeper::Slices }
+}
+
+/// The slices of a key as the watch delivered them.
+pub(crate) fn cached_slices<'a>(index: &'a Index, key: &Key) -> &'a [Arc<Slice>] {
+    index.namespace(&key.namespace).map_or(&[], |namespace| namespace.slices_of(keeper(key), &key.name))
+}

@@ -1,0 +1,179 @@
+//! Runs one reconcile at a time, and serves its requests from the API server in memory.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::channel::oneshot::{self, Sender};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use service_client::api::{Answer, ApiServer, Reply, RequestError, Write};
+use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
+use service_client::protobuf::ContentType;
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{Attempt, Reconciler, WorkItem};
+use service_controllers_runtime::report::metrics::Metrics;
+use service_controllers_runtime::report::reconcile::Told;
+use service_controllers_runtime::report::trigger::{Event, Trigger};
+
+use super::server::Sim;
+use crate::context::{Context, Encode, Server};
+use crate::reconcilers::endpoints::EndpointsController;
+use crate::reconcilers::endpointslice::SliceController;
+use crate::reconcilers::mirroring::MirrorController;
+use crate::takeover::Takeover;
+
+/// What a controller process has sent and enqueued.
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    requests: Mutex<VecDeque<Request>>,
+    work: Mutex<Vec<WorkItem>>,
+}
+
+#[derive(Debug)]
+enum Request {
+    Write(Write, Sender<Answer<MetaWire>>),
+    Slices(Sender<Answer<Vec<SliceWire>>>),
+    Endpoints(Sender<Answer<EndpointsWire>>),
+}
+
+impl Outbox {
+    fn send<T: Send + 'static>(&self, request: impl FnOnce(Sender<T>) -> Request) -> BoxFuture<'_, T> {
+        let (sender, response) = oneshot::channel();
+        self.requests.lock().push_back(request(sender));
+        response.map(Result::unwrap).boxed()
+    }
+
+    /// A new process, on standby.
+    pub(super) fn process(self: &Arc<Self>, max_per_slice: usize, max_per_subset: usize) -> Arc<Context> {
+        self.work.lock().clear();
+        let outbox = Arc::clone(self);
+        let enqueue = Box::new(move |item| outbox.work.lock().push(item));
+        let (state, takeover) = (Mutex::default(), Takeover::default());
+        Arc::new(Context { state, api: self.clone(), enqueue, takeover, max_per_slice, max_per_subset })
+    }
+}
+
+impl Server for Outbox {
+    fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
+        self.send(|sender| Request::Write(encode(ContentType::Json).unwrap(), sender))
+    }
+
+    fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
+        panic!("only a takeover reads {path}")
+    }
+}
+
+impl ApiServer for Outbox {
+    fn write<'a>(&'a self, _: &'a Write) -> BoxFuture<'a, Answer<Reply>> {
+        panic!("only Events are written like this")
+    }
+
+    fn slices_of<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<Vec<SliceWire>>> {
+        self.send(Request::Slices)
+    }
+
+    fn slice<'a>(&'a self, _: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
+        panic!("no controller reads the single slice {name}")
+    }
+
+    fn endpoints<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Answer<EndpointsWire>> {
+        self.send(Request::Endpoints)
+    }
+}
+
+impl Sim {
+    /// Starts the three controllers.
+    pub(crate) fn lead(&self) {
+        SliceController(Arc::clone(&self.context)).enqueue_all();
+        EndpointsController(Arc::clone(&self.context)).enqueue_all();
+        MirrorController(Arc::clone(&self.context)).enqueue_all();
+    }
+
+    /// Empties the queues.
+    pub(crate) fn take_work(&self) -> Vec<(Key, Urgency)> {
+        self.outbox.work.lock().drain(..).map(|item| (item.key, item.urgency)).collect()
+    }
+
+    /// Reconciles until the queues are empty. Returns the number of stored writes.
+    pub(crate) fn settle(&mut self) -> usize {
+        let before: usize = self.writes.values().sum();
+        for _ in 0..500 {
+            let keys: BTreeSet<Key> = self.take_work().into_iter().map(|(key, _)| key).collect();
+            if keys.is_empty() {
+                return self.writes.values().sum::<usize>() - before;
+            }
+            for key in &keys {
+                self.reconcile(key);
+            }
+        }
+        panic!("the controllers do not settle")
+    }
+
+    /// Reconciles one of the queued keys, and leaves the others queued.
+    pub(crate) fn reconcile_one(&mut self, choice: usize) {
+        let keys: BTreeSet<Key> = self.outbox.work.lock().iter().map(|item| item.key.clone()).collect();
+        if let Some(key) = keys.iter().cycle().nth(choice) {
+            self.outbox.work.lock().retain(|item| item.key != *key);
+            self.reconcile(key);
+        }
+    }
+
+    /// Reconciles a key, and enqueues it again if that fails.
+    pub(crate) fn reconcile(&mut self, key: &Key) {
+        thread_local!(static METRICS: Metrics = Metrics::default());
+        let attempt =
+            METRICS.with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Told::default()));
+        let context = Arc::clone(&self.context);
+        let mut reconcile = Box::pin(async {
+            match key.controller {
+                Controller::Slices => SliceController(context).reconcile(&attempt).await,
+                Controller::Endpoints => EndpointsController(context).reconcile(&attempt).await,
+                _ => MirrorController(context).reconcile(&attempt).await,
+            }
+        });
+        let outcome = loop {
+            if let Some(outcome) = reconcile.as_mut().now_or_never() {
+                break outcome;
+            }
+            let request = self.outbox.requests.lock().pop_front();
+            if let Some(request) = request {
+                self.serve(key, request);
+            }
+        };
+        self.notes.extend(attempt.take_events());
+        if outcome.is_err() {
+            self.outbox.work.lock().push(WorkItem::new(key.clone(), Urgency::Now, Event::Time));
+        }
+    }
+
+    fn serve(&mut self, key: &Key, request: Request) {
+        match request {
+            Request::Write(write, response) => {
+                response.send(self.write(&write)).unwrap();
+                if let Some(service) = &self.always_complete {
+                    let listed: BTreeSet<_> = self.listed(service).into_iter().collect();
+                    assert_eq!(listed.into_iter().collect::<Vec<_>>(), self.wanted(service));
+                }
+            }
+            Request::Slices(response) => {
+                let found: Vec<SliceWire> = self.slices_of(&key.name).cloned().collect();
+                if self.vanish_during_read {
+                    for slice in &found {
+                        self.foreign_delete(&slice.metadata.name);
+                    }
+                }
+                response.send(Ok(found)).unwrap();
+            }
+            Request::Endpoints(response) => {
+                let found = self.endpoints.get(&*key.name).cloned();
+                if self.vanish_during_read && found.is_some() {
+                    self.foreign_delete_endpoints(&key.name);
+                }
+                response.send(found.ok_or_else(|| RequestError::NotFound(key.name.to_string()))).unwrap();
+            }
+        }
+    }
+}

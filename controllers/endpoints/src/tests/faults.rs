@@ -1,0 +1,315 @@
+//! Whatever the server does to writes and watches, in the end the slices are right and nothing is
+//! there twice.
+
+use proptest::prelude::*;
+use service_client::api::Verb;
+use service_client::keys;
+use service_client::objects::MetaWire;
+
+use super::objects::{annotation, bare, endpoints, only_slice, served};
+use super::server::{Fate, Sim, named_port, pod, service, with_ports};
+
+fn fate() -> impl Strategy<Value = Fate> {
+    prop_oneof![
+        3 => Just(Fate::Done),
+        1 => Just(Fate::Lost),
+        1 => Just(Fate::Timeout),
+        1 => Just(Fate::Conflict),
+        1 => Just(Fate::Busy),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
+
+    #[test]
+    fn failures_leave_no_trace(
+        fates in prop::collection::vec(fate(), 0..30),
+        slow in any::<bool>(),
+        cuts in prop::collection::vec(any::<bool>(), 6),
+    ) {
+        let mut sim = Sim::new(3);
+        sim.slow_watch = slow;
+        sim.fates = fates;
+        sim.service(service("web", "web"));
+        for (step, cut) in (0_u8..).zip(&cuts) {
+            for i in 0..4 {
+                sim.pod(pod(&format!("p{step}-{i}"), "web", &format!("10.0.{step}.{i}")));
+            }
+            if step > 1 {
+                sim.remove_pod(&format!("p{}-1", step - 1));
+                sim.set_ready(&format!("p{}-2", step - 2), step % 2 == 0);
+            }
+            sim.settle();
+            if *cut {
+                sim.cut_watch();
+            } else {
+                sim.catch_up();
+            }
+        }
+        sim.fates.clear();
+        sim.catch_up();
+        sim.settle();
+        sim.catch_up();
+        sim.settle();
+        prop_assert_eq!(sim.listed("web"), sim.wanted("web"));
+        prop_assert!(sim.slices.values().all(|s| s.endpoints.len() <= 3));
+        sim.restart();
+        prop_assert_eq!(sim.settle(), 0);
+    }
+}
+
+#[test]
+fn a_slow_watch_does_not_double_slices() {
+    let mut sim = Sim::new(100);
+    sim.slow_watch = true;
+    sim.service(service("web", "web"));
+    for i in 0..10 {
+        sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.0.{i}")));
+        sim.settle();
+    }
+    assert_eq!(sim.slices.len(), 1);
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    let writes = sim.writes.clone();
+    sim.catch_up();
+    sim.settle();
+    assert_eq!(sim.writes, writes, "late echoes of our own writes cause none");
+}
+
+#[test]
+fn a_slice_that_was_made_without_an_answer_is_found_again() {
+    let mut sim = Sim::new(100);
+    sim.slow_watch = true;
+    sim.fates = vec![Fate::Done, Fate::Lost];
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    assert_eq!(sim.slices.len(), 1, "read before it is made again");
+    assert_eq!(sim.writes[&("endpointslices", "create")], 1);
+}
+
+#[test]
+fn a_server_that_was_put_back_is_put_right() {
+    for writes_after in [false, true] {
+        put_back(writes_after);
+    }
+}
+
+fn put_back(writes_after: bool) {
+    let mut sim = Sim::new(100);
+    for i in 0..3 {
+        sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.0.{i}")));
+    }
+    sim.service(service("web", "web"));
+    sim.settle();
+    let kept = sim.saved();
+    sim.set_ready("p1", false);
+    sim.settle();
+    sim.put_back(&kept);
+    sim.settle();
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    if writes_after {
+        sim.set_ready("p2", false);
+        sim.settle();
+    }
+    assert_eq!(sim.refused, 0);
+    sim.restart();
+    assert_eq!(sim.settle(), 0);
+}
+
+/// A read is under way when the watch shows what happened after it was answered.
+#[test]
+fn what_the_watch_shows_during_a_read_counts_more() {
+    let mut sim = Sim::new(100);
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    // The writes are done, so that the reads find all as it should be.
+    sim.fates = vec![Fate::Lost, Fate::Lost];
+    sim.vanish_during_read = true;
+    sim.set_ready("p", false);
+    sim.settle();
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert!(sim.endpoints.contains_key("web"), "Endpoints that went during the read are made again");
+    sim.restart();
+    assert_eq!(sim.settle(), 0);
+}
+
+#[test]
+fn the_late_end_of_earlier_endpoints_is_not_that_of_those_made_since() {
+    let mut sim = Sim::new(100);
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    sim.slow_watch = true;
+    sim.foreign_delete_endpoints("web");
+    sim.set_ready("p", false);
+    sim.settle();
+    assert_eq!(sim.writes[&("endpoints", "create")], 2, "the object was found missing and made again");
+    while sim.show_next() {
+        assert_eq!(sim.settle(), 0);
+    }
+    assert_eq!(sim.refused, 1, "only the update of what was gone");
+}
+
+#[test]
+fn a_deletion_that_did_not_last_is_done_again() {
+    let mut sim = Sim::new(100);
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    let mut extra = sim.slices.values().next().unwrap().clone();
+    extra.metadata.name = "extra".into();
+    extra.metadata.uid = "uid-of-extra".into();
+    sim.foreign_slice(extra.clone());
+    sim.settle();
+    assert_eq!(sim.slices.len(), 1);
+    let lasting = sim.slices.keys().next().unwrap().clone();
+    assert_ne!(lasting, "extra");
+    sim.slices.insert("extra".into(), extra);
+    sim.cut_watch();
+    sim.settle();
+    assert_eq!(sim.slices.keys().collect::<Vec<_>>(), [&lasting]);
+}
+
+#[test]
+fn endless_conflicts_are_ended_by_a_read() {
+    let mut sim = Sim::new(100);
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    // The watch never shows the versions these have now.
+    sim.slow_watch = true;
+    for slice in sim.slices.values_mut() {
+        slice.metadata.resource_version = "2".into();
+    }
+    for endpoints in sim.endpoints.values_mut() {
+        endpoints.metadata.resource_version = "2".into();
+    }
+    sim.set_ready("p", false);
+    sim.settle();
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+}
+
+#[test]
+fn a_list_replaces_the_cache_although_its_objects_are_older() {
+    let mut sim = served();
+    let (slices, endpoints, _) = sim.saved();
+    sim.set_ready("p2", false);
+    sim.settle();
+    // A restore with a revision bump.
+    sim.put_back(&(slices, endpoints, 1000));
+    assert_eq!(sim.settle(), 2);
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+    assert_eq!(sim.endpoints["web"].subsets[0].not_ready_addresses.len(), 1);
+}
+
+#[rstest::rstest]
+fn what_admission_adds_survives_the_next_update(#[values(false, true)] slow_watch: bool) {
+    let mut sim = Sim::new(100);
+    sim.slow_watch = slow_watch;
+    sim.admit = |verb, metadata: &mut MetaWire| {
+        if verb == Verb::Create {
+            metadata.annotations.0.push(("policy".into(), "kept".into()));
+            metadata.finalizers.push("example.test/hold".into());
+        }
+        annotation(metadata, "policy").is_some() && metadata.finalizers.len() == 1
+    };
+    sim.pod(pod("p", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    sim.set_ready("p", false);
+    assert_eq!((sim.settle(), sim.refused), (2, 0));
+}
+
+/// Reconciles every queued key a few times while creates are rejected.
+fn while_creates_are_rejected(sim: &mut Sim) {
+    sim.admit = |verb, _| verb != Verb::Create;
+    (0..12).for_each(|choice| sim.reconcile_one(choice));
+    assert!(sim.refused > 0);
+    sim.admit = |_, _| true;
+}
+
+#[test]
+fn a_restored_slice_stays_until_its_replacement_is_stored() {
+    let mut sim = served();
+    let mut restored = only_slice(&sim, "web").clone();
+    restored.metadata.owner_references.clear();
+    sim.foreign_slice(restored);
+    sim.always_complete = Some("web".into());
+    while_creates_are_rejected(&mut sim);
+    assert_eq!(sim.settle(), 2);
+}
+
+#[test]
+fn an_endpoint_stays_in_its_slice_until_its_new_slice_is_stored() {
+    let mut sim = Sim::new(100);
+    for (name, ip, port) in [("p1", "10.0.0.1", 8080), ("p2", "10.0.0.2", 9090)] {
+        sim.pod(with_ports(pod(name, "web", ip), &[("http", port, "TCP")]));
+    }
+    sim.service(service("web", "web"));
+    sim.settle();
+    sim.always_complete = Some("web".into());
+    sim.change_service("web", |service| service.spec.ports = vec![named_port("", 80, "http")]);
+    while_creates_are_rejected(&mut sim);
+    sim.settle();
+    assert_eq!(sim.slices.len(), 2);
+}
+
+#[test]
+fn a_rejected_create_does_not_keep_an_unready_pod_in_service() {
+    let mut sim = Sim::new(1);
+    sim.pod(pod("p1", "web", "10.0.0.1"));
+    sim.service(service("web", "web"));
+    sim.settle();
+    sim.pod(pod("p2", "web", "10.0.0.2"));
+    sim.set_ready("p1", false);
+    while_creates_are_rejected(&mut sim);
+    assert_eq!(sim.listed("web"), [("p1".into(), "10.0.0.1".into(), false)]);
+}
+
+fn manager(sim: &Sim) -> &str {
+    let labels = &only_slice(sim, "web").metadata.labels.0;
+    &labels.iter().find(|(key, _)| key == keys::MANAGED_BY).unwrap().1
+}
+
+#[test]
+fn slices_outlive_a_removed_selector_until_the_mirror_is_stored() {
+    let mut sim = served();
+    sim.change_service("web", |service| service.spec.selector = None);
+    while_creates_are_rejected(&mut sim);
+    assert_eq!(manager(&sim), keys::SLICE_MANAGER);
+    sim.settle();
+    assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
+}
+
+#[test]
+fn a_mirror_outlives_an_added_selector_until_the_slices_are_stored() {
+    let mut sim = Sim::new(100);
+    sim.service(bare("web"));
+    sim.foreign_endpoints(endpoints("web", &["10.0.0.1"]));
+    sim.settle();
+    sim.service(service("web", "web"));
+    while_creates_are_rejected(&mut sim);
+    assert_eq!(manager(&sim), keys::MIRROR_MANAGER);
+    sim.settle();
+    assert_eq!(manager(&sim), keys::SLICE_MANAGER);
+}
+
+#[rstest::rstest]
+fn nothing_is_remembered_of_a_deleted_service(#[values(false, true)] slow_watch: bool) {
+    let mut sim = served();
+    sim.slow_watch = slow_watch;
+    sim.set_ready("p1", false);
+    sim.settle();
+    sim.service_deleted("web");
+    sim.foreign_delete(&only_slice(&sim, "web").metadata.name.clone());
+    sim.settle();
+    sim.catch_up();
+    sim.settle();
+    assert!(sim.endpoints.is_empty());
+    assert_eq!(
+        sim.context.state.lock().keys.keys().collect::<Vec<_>>(),
+        Vec::<&crate::controller::Key>::new()
+    );
+}

@@ -1,0 +1,19 @@
+//! The real event handlers and reconcilers against an API server in memory, which can reject writes, lose responses, and
+//! delay or cut watches. The tests choose the order of events and reconciles themselves, so no clock is involved.
+
+mod details;
+mod driver;
+mod edits;
+mod faults;
+mod histories;
+mod indexes;
+mod left_out;
+mod mirrors;
+mod objects;
+mod order;
+mod packing;
+mod reports;
+mod server;
+mod spellings;
+mod triggers;
+mod wakes;

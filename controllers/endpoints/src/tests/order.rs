@@ -1,0 +1,327 @@
+//! The result depends on the cluster's state, never on the order of events: a running controller ends where a fresh
+//! one would. `PROPTEST_CASES` runs more histories.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use service_client::keys;
+use service_client::objects::{EndpointsWire, MetaWire, SliceWire};
+
+use super::objects::{bare, endpoints, only_slice, served};
+use super::server::{Fate, Sim, node, pod, service};
+
+const SERVICES: [&str; 2] = ["web", "db"];
+
+#[derive(Clone, Copy, Debug)]
+enum Shape {
+    Selector,
+    PreferClose,
+    TopologyMode,
+    NoSelector,
+    ExternalName,
+    ExternalNameWithSelector,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Op {
+    Service(&'static str, Shape),
+    /// A new UID without a delete event, as a relist shows a restored Service.
+    ReplaceService(&'static str),
+    DeleteService(&'static str),
+    Pod {
+        id: usize,
+        app: &'static str,
+        node: usize,
+        ready: bool,
+    },
+    DeletePod(usize),
+    Node(usize, Option<&'static str>),
+    DeleteNode(usize),
+    UserEndpoints(&'static str, usize),
+    DeleteEndpoints(&'static str),
+    DeleteSlice(usize),
+    StripOwners(usize),
+    Relabel(usize, &'static str, &'static str),
+    Backup,
+    RestoreSlice {
+        choice: usize,
+        owners: bool,
+    },
+    RestoreEndpoints(usize),
+    NextWrite(Fate),
+    DeliverOne,
+    ReconcileOne(usize),
+    Pause,
+    Relist,
+    Restart,
+}
+
+fn op() -> impl Strategy<Value = Op> {
+    use prop::sample::select;
+    let name = || select(SERVICES.to_vec());
+    let shape = select(vec![
+        Shape::Selector,
+        Shape::PreferClose,
+        Shape::TopologyMode,
+        Shape::NoSelector,
+        Shape::ExternalName,
+        Shape::ExternalNameWithSelector,
+    ]);
+    let manager = select(vec![keys::SLICE_MANAGER, keys::MIRROR_MANAGER, "other.example.test"]);
+    let (few, nodes) = (|| 0..6_usize, || 1..4_usize);
+    prop_oneof![
+        5 => (name(), shape).prop_map(|(name, shape)| Op::Service(name, shape)),
+        1 => name().prop_map(Op::ReplaceService),
+        1 => name().prop_map(Op::DeleteService),
+        6 => (few(), name(), nodes(), any::<bool>()).prop_map(|(id, app, node, ready)| Op::Pod { id, app, node, ready }),
+        1 => few().prop_map(Op::DeletePod),
+        2 => (nodes(), select(vec![None, Some("zone-a"), Some("zone-b")])).prop_map(|(id, zone)| Op::Node(id, zone)),
+        1 => nodes().prop_map(Op::DeleteNode),
+        2 => (name(), few()).prop_map(|(name, host)| Op::UserEndpoints(name, host)),
+        1 => name().prop_map(Op::DeleteEndpoints),
+        1 => few().prop_map(Op::DeleteSlice),
+        1 => few().prop_map(Op::StripOwners),
+        1 => (few(), name()).prop_map(|(choice, name)| Op::Relabel(choice, keys::SERVICE_NAME, name)),
+        1 => (few(), manager).prop_map(|(choice, manager)| Op::Relabel(choice, keys::MANAGED_BY, manager)),
+        1 => Just(Op::Backup),
+        3 => (few(), any::<bool>()).prop_map(|(choice, owners)| Op::RestoreSlice { choice, owners }),
+        2 => few().prop_map(Op::RestoreEndpoints),
+        1 => select(vec![Fate::Lost, Fate::Timeout, Fate::Busy]).prop_map(Op::NextWrite),
+        5 => Just(Op::DeliverOne),
+        9 => few().prop_map(Op::ReconcileOne),
+        4 => Just(Op::Pause),
+        1 => Just(Op::Relist),
+        1 => Just(Op::Restart),
+    ]
+}
+
+/// A cluster whose watches lag, and a backup from which objects are restored one at a time.
+struct History {
+    sim: Sim,
+    slices: Vec<SliceWire>,
+    endpoints: Vec<EndpointsWire>,
+    steps: usize,
+}
+
+fn pick<'a, T: Clone + 'a>(all: impl Iterator<Item = &'a T> + Clone, choice: usize) -> Option<T> {
+    all.cycle().nth(choice).cloned()
+}
+
+fn labelled(meta: &MetaWire, key: &str, value: &str) -> bool {
+    meta.labels.0.iter().any(|(k, v)| k == key && v == value)
+}
+
+impl History {
+    /// An empty cluster, with the backup of another one whose pods no longer exist.
+    fn new() -> Self {
+        let mut old = served();
+        old.service(bare("db"));
+        old.foreign_endpoints(endpoints("db", &["10.1.0.9"]));
+        old.settle();
+        let rename = |mut slice: SliceWire| {
+            slice.metadata.name += "-old";
+            slice
+        };
+        let mut sim = Sim::new(2);
+        sim.slow_watch = true;
+        Self {
+            sim,
+            slices: old.slices.into_values().map(rename).collect(),
+            endpoints: old.endpoints.into_values().collect(),
+            steps: 0,
+        }
+    }
+
+    /// Applies an operation, unless the object that it needs is missing.
+    fn apply(&mut self, op: Op) -> Option<()> {
+        self.steps += 1;
+        let (sim, uid) = (&mut self.sim, format!("uid-{}", self.steps));
+        match op {
+            Op::Service(name, shape) => {
+                let selectorless = matches!(shape, Shape::NoSelector | Shape::ExternalName);
+                let mut new = if selectorless { bare(name) } else { service(name, name) };
+                new.metadata.uid = sim.services.get(name).map_or(uid, |old| old.metadata.uid.clone());
+                match shape {
+                    Shape::Selector | Shape::NoSelector => {}
+                    Shape::PreferClose => new.spec.traffic_distribution = Some("PreferClose".into()),
+                    Shape::TopologyMode => {
+                        new.metadata.annotations.0.push((keys::TOPOLOGY_MODE.into(), "Auto".into()));
+                    }
+                    Shape::ExternalName | Shape::ExternalNameWithSelector => {
+                        new.spec.r#type = "ExternalName".into();
+                    }
+                }
+                sim.service(new);
+            }
+            Op::ReplaceService(name) => {
+                sim.services.get(name)?;
+                sim.change_service(name, |service| service.metadata.uid = uid);
+            }
+            Op::DeleteService(name) => {
+                sim.services.remove(name)?;
+                sim.service_deleted(name);
+            }
+            Op::Pod { id, app, node, ready } => {
+                let mut new = pod(&format!("p{id}"), app, &format!("10.2.{node}.{id}"));
+                new.spec.node_name = format!("n{node}");
+                new.status.conditions[0].status = if ready { "True" } else { "False" }.into();
+                sim.pod(new);
+            }
+            Op::DeletePod(choice) => sim.remove_pod(&pick(sim.pods.keys(), choice)?),
+            Op::Node(id, zone) => sim.node(node(&format!("n{id}"), zone)),
+            Op::DeleteNode(id) => {
+                let old = sim.nodes.remove(&format!("n{id}"))?;
+                sim.node_deleted(&old.metadata.name);
+            }
+            Op::UserEndpoints(name, host) => {
+                let mut new = endpoints(name, &[&format!("192.0.2.{host}")]);
+                new.metadata.uid = sim.endpoints.get(name).map_or(uid, |old| old.metadata.uid.clone());
+                sim.foreign_endpoints(new);
+            }
+            Op::DeleteEndpoints(name) => {
+                sim.endpoints.get(name)?;
+                sim.foreign_delete_endpoints(name);
+            }
+            Op::DeleteSlice(choice) => sim.foreign_delete(&pick(sim.slices.keys(), choice)?),
+            Op::StripOwners(choice) => {
+                let mut slice = pick(sim.slices.values(), choice)?;
+                slice.metadata.owner_references.clear();
+                sim.foreign_slice(slice);
+            }
+            Op::Relabel(choice, key, value) => {
+                let mut slice = pick(sim.slices.values(), choice)?;
+                slice.metadata.labels.0.iter_mut().find(|(k, _)| k == key)?.1 = value.into();
+                slice.metadata.generation += 1;
+                sim.foreign_slice(slice);
+            }
+            Op::Backup => {
+                self.slices = sim.slices.values().cloned().collect();
+                self.endpoints = sim.endpoints.values().cloned().collect();
+            }
+            Op::RestoreSlice { choice, owners } => {
+                let mut slice = pick(self.slices.iter(), choice)?;
+                if sim.slices.contains_key(&slice.metadata.name) {
+                    sim.foreign_delete(&slice.metadata.name);
+                }
+                slice.metadata.uid = uid;
+                slice.metadata.owner_references.retain(|_| owners);
+                sim.foreign_slice(slice);
+            }
+            Op::RestoreEndpoints(choice) => {
+                let mut object = pick(self.endpoints.iter(), choice)?;
+                if sim.endpoints.contains_key(&object.metadata.name) {
+                    sim.foreign_delete_endpoints(&object.metadata.name);
+                }
+                object.metadata.uid = uid;
+                sim.foreign_endpoints(object);
+            }
+            Op::NextWrite(fate) => sim.fates.push(fate),
+            Op::DeliverOne => _ = sim.show_next(),
+            Op::ReconcileOne(choice) => sim.reconcile_one(choice),
+            Op::Pause => self.pause(),
+            Op::Relist => sim.cut_watch(),
+            Op::Restart => sim.restart(),
+        }
+        Some(())
+    }
+
+    /// Waits until the watches have caught up and the controllers are idle, then checks the result.
+    fn pause(&mut self) {
+        self.sim.slow_watch = false;
+        self.sim.catch_up();
+        self.sim.settle();
+        self.sim.slow_watch = true;
+        for name in SERVICES {
+            self.check_addresses(name);
+        }
+        let mut fresh = Sim::new(2);
+        fresh.services.clone_from(&self.sim.services);
+        fresh.pods.clone_from(&self.sim.pods);
+        fresh.nodes.clone_from(&self.sim.nodes);
+        fresh.put_back(&self.sim.saved());
+        // As upstream, Endpoints without a Service are deleted only at start-up: a restore creates them before the Service.
+        fresh.endpoints.retain(|name, _| self.sim.services.contains_key(name));
+        fresh.restart();
+        assert_eq!(fresh.settle(), 0, "a fresh controller wrote {:?}", fresh.writes);
+    }
+
+    /// Slices and Endpoints agree with each other and with the pods.
+    fn check_addresses(&self, name: &str) {
+        let sim = &self.sim;
+        let Some(service) = sim.services.get(name) else { return };
+        let sorted = |mut addresses: Vec<String>| {
+            addresses.sort();
+            addresses
+        };
+        let managed_by = |manager: &str| {
+            let slices = sim.slices_of(name).filter(|s| labelled(&s.metadata, keys::MANAGED_BY, manager));
+            sorted(slices.flat_map(|s| &s.endpoints).map(|e| e.addresses[0].clone()).collect())
+        };
+        let in_endpoints = sorted(sim.in_endpoints(name));
+        let mirrored = if service.spec.selector.is_none() { &in_endpoints[..] } else { &[] };
+        assert_eq!(managed_by(keys::MIRROR_MANAGER), mirrored, "mirror of {name}");
+        if service.spec.r#type == "ExternalName" {
+            let from_pods = |e: &EndpointsWire| {
+                labelled(&e.metadata, keys::ENDPOINTS_MANAGED_BY, keys::ENDPOINTS_MANAGER)
+            };
+            assert!(!sim.endpoints.get(name).is_some_and(from_pods), "ExternalName {name} has Endpoints");
+        } else if service.spec.selector.is_some() {
+            let pods = sim
+                .wanted(name)
+                .into_iter()
+                .filter(|(pod, ..)| sim.nodes.contains_key(&sim.pods[pod].spec.node_name));
+            let wanted = sorted(pods.map(|(_, ip, _)| ip).collect());
+            assert_eq!(managed_by(keys::SLICE_MANAGER), wanted, "slices of {name}");
+            assert_eq!(in_endpoints, wanted, "Endpoints of {name}");
+        }
+    }
+}
+
+fn run(ops: &[Op]) {
+    let mut history = History::new();
+    for op in ops {
+        history.apply(*op);
+    }
+    history.pause();
+}
+
+fn seeded() -> ProptestConfig {
+    let mut config = ProptestConfig { failure_persistence: None, ..ProptestConfig::default() };
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(1);
+    }
+    config
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn any_order_ends_where_a_fresh_controller_would(
+        ops in prop::collection::vec(op(), 1..80),
+    ) {
+        run(&ops);
+    }
+}
+
+const POD: Op = Op::Pod { id: 0, app: "web", node: 1, ready: true };
+const WEB: Op = Op::Service("web", Shape::Selector);
+
+#[rstest::rstest]
+#[case::slice_before_service(&[Op::RestoreSlice { choice: 1, owners: false }, Op::Pause, POD, WEB])]
+#[case::mirror_before_endpoints(&[Op::RestoreSlice { choice: 0, owners: false }])]
+#[case::endpoints_replaced_during_a_relist(&[POD, WEB, Op::Pause, Op::RestoreEndpoints(1), Op::Relist])]
+#[case::node_deleted(&[POD, WEB, Op::Pause, Op::DeleteNode(1)])]
+#[case::external_name_without_selector(&[POD, WEB, Op::Pause, Op::Service("web", Shape::ExternalName)])]
+fn known_orders(#[case] ops: &[Op]) {
+    run(ops);
+}
+
+#[test]
+fn an_orphaning_delete_keeps_the_slice() {
+    let mut sim = served();
+    sim.change_service("web", |s| s.metadata.deletion_timestamp = Some("2031-01-01T00:00:00Z".into()));
+    let mut slice = only_slice(&sim, "web").clone();
+    slice.metadata.owner_references.clear();
+    sim.foreign_slice(slice);
+    assert_eq!(sim.settle(), 0);
+}

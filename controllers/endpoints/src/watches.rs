@@ -1,0 +1,292 @@
+//! From watch events to keys: each event updates the cache and enqueues the Services that it affects. Pure.
+
+use std::sync::Arc;
+
+use service_client::objects::{
+    EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire,
+};
+use service_client::text::{Labels, Text};
+use service_controllers_runtime::cache::{self, Service, Slice, SliceKeeper, TargetPort};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::effect::Effect;
+use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
+use service_controllers_runtime::reconcile::WorkItem;
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::report::trigger::Event;
+
+use crate::overlay::Observed;
+use crate::state::{KeyState, State, cached_slices};
+
+/// The controllers that publish pods.
+const OF_PODS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
+
+impl State {
+    pub(crate) fn apply_pod(&mut self, pod: &PodWire) {
+        if let Some(change) = self.index.apply_pod(pod) {
+            self.pod_changed(&change);
+        }
+    }
+
+    fn pod_changed(&mut self, PodFact { namespace, name, change }: &PodFact) {
+        for (service, joined_or_left) in &change.services {
+            let effect = if *joined_or_left {
+                let pods = self.index.namespace(namespace).map(|namespace| &namespace.pods);
+                Effect::of_moving(change, pods.is_some_and(|pods| pods.pod_of(service, name).is_some()))
+            } else {
+                Effect::of(change)
+            };
+            let urgency = match effect {
+                Effect::None => continue,
+                // The next plan reads the new transition time, which alone changes no endpoint.
+                Effect::Times => None,
+                Effect::Look | Effect::In => Some(Urgency::In),
+                Effect::Out => Some(Urgency::Out),
+            };
+            for controller in OF_PODS {
+                if self.running.contains(&controller) {
+                    let key = Key::new(controller, namespace, service);
+                    self.of(&key).pod_changed(name);
+                    let item = |urgency| WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
+                    self.work.extend(urgency.map(item));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn apply_node(&mut self, node: &NodeWire) {
+        let change = self.index.apply_node(node);
+        self.node_changed(&change);
+    }
+
+    fn node_changed(&mut self, change: &NodeChange) {
+        // Endpoints objects have no zones.
+        let controllers = if change.moved { &OF_PODS[..1] } else { &OF_PODS };
+        for (namespace, service) in &change.services {
+            for controller in controllers {
+                let key = Key::new(*controller, namespace, service);
+                self.enqueue(
+                    WorkItem::new(key, Urgency::Now, Event::of_node(change)).about(Some(&change.name)),
+                );
+            }
+        }
+        for (namespace, service) in &change.shares {
+            self.enqueue(WorkItem::new(
+                Key::new(Controller::Slices, namespace, service),
+                Urgency::Now,
+                Event::ZoneShares,
+            ));
+        }
+    }
+
+    pub(crate) fn apply_service(&mut self, service: &ServiceWire) {
+        let change = self.index.apply_service(service);
+        self.service_changed(&change);
+    }
+
+    fn service_changed(&mut self, change: &ServiceChange) {
+        let ServiceChange { namespace, name, old, new } = change;
+        let item = |controller| {
+            let mut item =
+                WorkItem::new(Key::new(controller, namespace, name), Urgency::Now, Event::of_service(change));
+            item.detail = old.as_ref().zip(new.as_ref()).and_then(|(old, new)| describe(old, new));
+            item
+        };
+        for item in OF_PODS.map(item) {
+            let key = item.key.clone();
+            if old != new || self.keys.get(&key).is_some_and(KeyState::has_changes) {
+                self.enqueue(item);
+            }
+            if let Some(state) = self.keys.get_mut(&key).filter(|_| new.is_none()) {
+                state.service_deleted();
+            }
+        }
+        let mirror = item(Controller::Mirrors);
+        let is_obsolete = !is_mirrored(new.as_ref()) && !cached_slices(&self.index, &mirror.key).is_empty();
+        if is_obsolete || is_mirrored(old.as_ref()) != is_mirrored(new.as_ref()) {
+            self.enqueue(mirror);
+        } else {
+            self.forget_if_unused(&mirror.key);
+        }
+    }
+
+    /// Returns whether the slice is older than the cached one, which only a restore explains.
+    pub(crate) fn apply_slice(&mut self, slice: SliceWire) -> bool {
+        let (namespace, version) =
+            (Text::from(slice.metadata.namespace.as_str()), cache::version(&slice.metadata));
+        let change = self.index.apply_slice(slice);
+        if let Some((home, old)) = change.left.and_then(|left| Some((left.home, left.old?))) {
+            self.slice_changed(&namespace, &home, &Observed { version, is_gone: true, ..observed(&old) });
+        }
+        let Some((home, old, new)) = change.kept.and_then(|kept| Some((kept.home, kept.old, kept.new?)))
+        else {
+            return false;
+        };
+        let is_changed = old.as_ref().is_none_or(|old| {
+            (&old.endpoints, &old.ports, &old.labels, &old.owners, old.deleting)
+                != (&new.endpoints, &new.ports, &new.labels, &new.owners, new.deleting)
+        });
+        self.slice_changed(&namespace, &home, &Observed { is_changed, ..observed(&new) });
+        old.is_some_and(|old| old.version > new.version)
+    }
+
+    fn slice_changed(&mut self, namespace: &Text, (keeper, service): &Home, slice: &Observed) {
+        let (own, other) = match keeper {
+            SliceKeeper::Slices => (Controller::Slices, Controller::Mirrors),
+            SliceKeeper::Mirrors => (Controller::Mirrors, Controller::Slices),
+        };
+        let key = Key::new(own, namespace, service);
+        if self.keys.get_mut(&key).map_or(slice.is_changed, |state| state.slices.observe(slice)) {
+            self.changed_by_others(&key, slice);
+        } else {
+            self.forget_if_unused(&key);
+        }
+        // After a selector is added or removed, the other controller waits for this slice before it deletes its own.
+        let other = Key::new(other, namespace, service);
+        if slice.is_changed && !slice.is_gone && !cached_slices(&self.index, &other).is_empty() {
+            self.enqueue(WorkItem::new(other, Urgency::Settle, Event::SliceChanged).about(Some(&slice.name)));
+        }
+    }
+
+    /// Returns whether the object is older than the cached one, which only a restore explains.
+    pub(crate) fn apply_endpoints(&mut self, endpoints: EndpointsWire) -> bool {
+        let (namespace, name) = self.index.names(&endpoints.metadata.namespace, &endpoints.metadata.name);
+        let old = self.index.endpoints(&namespace, &name).cloned();
+        self.index.apply_endpoints(endpoints);
+        let Some(new) = self.index.endpoints(&namespace, &name) else { return false };
+        // After a restore, the same resource version can stand for other content.
+        let is_changed = old.as_ref().is_none_or(|old| {
+            (&old.uid, old.version, old.digest, &old.labels)
+                != (&new.uid, new.version, new.digest, &new.labels)
+        });
+        let is_older = old.is_some_and(|old| old.uid == new.uid && old.version > new.version);
+        let (uid, version, is_terminating) = (new.uid.clone(), new.version, new.deleting);
+        self.endpoints_changed(
+            &namespace,
+            &Observed { name, uid, version, is_gone: false, is_terminating, is_changed },
+        );
+        is_older
+    }
+
+    fn endpoints_changed(&mut self, namespace: &Text, object: &Observed) {
+        let key = Key::new(Controller::Endpoints, namespace, &object.name);
+        if self.keys.get_mut(&key).map_or(object.is_changed, |state| state.endpoints.observe(object)) {
+            self.changed_by_others(&key, object);
+        }
+        self.forget_if_unused(&key);
+        let mirror = Key { controller: Controller::Mirrors, ..key };
+        let has_mirror = !cached_slices(&self.index, &mirror).is_empty();
+        if object.is_changed && (has_mirror || is_mirrored(self.index.service(namespace, &object.name))) {
+            let event = if object.is_gone { Event::EndpointsDeleted } else { Event::EndpointsChanged };
+            self.enqueue(WorkItem::new(mirror, Urgency::Now, event));
+        }
+    }
+
+    /// An object of any kind was deleted.
+    pub(crate) fn delete(&mut self, kind: ObjectKind, object: &IdentityWire) {
+        let (namespace, name) = self.index.names(&object.namespace, &object.name);
+        let version = object.resource_version.parse().unwrap_or(0);
+        self.index.clear_undecodable(kind, &namespace, &name);
+        match kind {
+            ObjectKind::Pods => {
+                let change = self.index.delete_pod(&namespace, &name);
+                self.pod_changed(&change);
+            }
+            ObjectKind::Nodes => {
+                let change = self.index.delete_node(&name);
+                self.node_changed(&change);
+            }
+            ObjectKind::Services => {
+                if let Some(change) = self.index.delete_service(&namespace, &name) {
+                    self.service_changed(&change);
+                }
+            }
+            ObjectKind::Slices => {
+                if let Some((home, Some(old))) = self.index.slice_gone(&namespace, &name) {
+                    self.slice_changed(
+                        &namespace,
+                        &home,
+                        &Observed { version, is_gone: true, ..observed(&old) },
+                    );
+                }
+            }
+            ObjectKind::Endpoints => {
+                if let Some(uid) = self.index.endpoints(&namespace, &name).map(|old| old.uid.clone()) {
+                    self.index.endpoints_gone(&namespace, &name);
+                    let object = Observed {
+                        name,
+                        uid,
+                        version,
+                        is_gone: true,
+                        is_terminating: false,
+                        is_changed: true,
+                    };
+                    self.endpoints_changed(&namespace, &object);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// A list is complete, and replaces both the cache and our record of our own writes.
+    pub(crate) fn list_ends(&mut self, kind: ObjectKind) {
+        for (namespace, name) in self.index.list_ends(kind) {
+            let (namespace, name) = (namespace.to_string(), name.to_string());
+            self.delete(kind, &IdentityWire { name, namespace, ..IdentityWire::default() });
+        }
+        let needs_read = |state: &mut KeyState| match kind {
+            ObjectKind::Slices => state.slices.relisted(),
+            ObjectKind::Endpoints => state.endpoints.relisted(),
+            _ => false,
+        };
+        let keys: Vec<Key> =
+            self.keys.iter_mut().filter_map(|(key, state)| needs_read(state).then(|| key.clone())).collect();
+        for key in keys {
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::Time));
+        }
+    }
+}
+
+fn is_mirrored(service: Option<&Arc<Service>>) -> bool {
+    service.is_some_and(|service| service.selector.is_none())
+}
+
+fn observed(slice: &Slice) -> Observed {
+    let (name, uid) = (slice.name.clone(), slice.uid.clone());
+    Observed {
+        name,
+        uid,
+        version: slice.version,
+        is_gone: false,
+        is_terminating: slice.deleting,
+        is_changed: true,
+    }
+}
+
+/// Describes a changed selector and changed target ports for the log, as in `selector app=web -> app=shop`.
+fn describe(old: &Service, new: &Service) -> Option<Text> {
+    let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(",") };
+    let selector = |service: &Service| {
+        list(
+            service
+                .selector
+                .iter()
+                .flat_map(Labels::iter)
+                .map(|(key, value)| format!("{key}={value}"))
+                .collect(),
+        )
+    };
+    let targets = |service: &Service| {
+        let targets = service.ports.iter().map(|port| match &port.target {
+            TargetPort::Number(number) => number.to_string(),
+            TargetPort::Name(name) => name.to_string(),
+        });
+        list(targets.collect())
+    };
+    let fields = [("selector", selector(old), selector(new)), ("targetPort", targets(old), targets(new))];
+    let changed: Vec<String> = fields
+        .iter()
+        .filter(|(_, old, new)| old != new)
+        .map(|(field, old, new)| format!("{field} {old} -> {new}"))
+        .collect();
+    (!changed.is_empty()).then(|| changed.join(", ").into())
+}

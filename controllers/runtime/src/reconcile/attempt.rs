@@ -1,0 +1,299 @@
+//! One reconcile of one key. It records the requests and decisions, from which the log line, the Events and the trace are made.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use service_client::api::{Answer, RequestError, Resource, Verb};
+use tokio::time::Instant;
+
+use super::pacing::Pacing;
+use super::schedule::Work;
+use crate::controller::Key;
+use crate::report::cause::Cause;
+use crate::report::events::Reporter;
+use crate::report::failures::Subject;
+use crate::report::log::{About, Failure, FailureLog};
+use crate::report::look::{Look, LookId, Times, WRITES};
+use crate::report::metrics::{Metrics, Planned};
+use crate::report::note::Note;
+use crate::report::reconcile::{Decision, Reconcile, Told, Written};
+use crate::report::trigger::{Event, Trigger};
+use crate::report::words;
+
+/// A reconcile in progress.
+#[derive(Debug)]
+pub struct Attempt {
+    key: Key,
+    look: Look,
+    waited: Times,
+    retries: u32,
+    metrics: Metrics,
+    listeners: Told,
+    record: Mutex<Record>,
+}
+
+#[derive(Debug, Default)]
+struct Record {
+    trigger: Trigger,
+    /// The time until the first write was sent.
+    planning: Option<Duration>,
+    /// Each decision in words, with the number of writes that were stored before it.
+    decisions: Vec<(usize, String)>,
+    /// The decision of an endpoint controller.
+    summary: Option<Decision<'static>>,
+    left: Option<String>,
+    writes_sent: usize,
+    written: Vec<Written>,
+    reads: usize,
+    /// The verb, the object and the error of each failed request.
+    failed: Vec<(&'static str, String, RequestError)>,
+    events: Vec<Note>,
+    failure_event: Option<Note>,
+    hold_back: Duration,
+}
+
+/// The object of a write.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteTarget<'a> {
+    verb: Verb,
+    resource: Resource,
+    name: &'a str,
+    version: Option<u64>,
+}
+
+impl<'a> WriteTarget<'a> {
+    /// `name` is empty if the API server generates it. `version` is the resource version that the write replaces.
+    #[must_use]
+    pub const fn new(verb: Verb, resource: Resource, name: &'a str, version: Option<u64>) -> Self {
+        Self { verb, resource, name, version }
+    }
+}
+
+impl Attempt {
+    /// Begins a reconcile.
+    #[must_use]
+    pub fn new(key: Key, trigger: Trigger, metrics: &Metrics, listeners: &Told) -> Self {
+        Self {
+            key,
+            look: listeners.begin(),
+            waited: Times::default(),
+            retries: 0,
+            metrics: metrics.clone(),
+            listeners: listeners.clone(),
+            record: Mutex::new(Record { trigger, ..Record::default() }),
+        }
+    }
+
+    pub(super) fn after(self, work: &Work) -> Self {
+        Self { waited: work.waited, retries: work.retries, ..self }
+    }
+
+    /// What is reconciled.
+    pub const fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// The reconcile ID.
+    pub const fn id(&self) -> LookId {
+        self.look.id
+    }
+
+    /// When the reconcile began.
+    pub const fn started(&self) -> Instant {
+        self.look.begun
+    }
+
+    /// The time since the first event that led to this reconcile.
+    pub fn since_first_event(&self) -> Duration {
+        self.waited.total() + self.look.begun.elapsed()
+    }
+
+    /// The first event that led to this reconcile.
+    pub fn first_event(&self) -> Option<Event> {
+        self.record.lock().trigger.event()
+    }
+
+    /// How many reconciles of this key in a row have failed or were postponed.
+    pub const fn retries(&self) -> u32 {
+        self.retries
+    }
+
+    /// The metrics of the process.
+    pub const fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    /// Whether the log or a listener gets the report, so that it is worth describing decisions.
+    pub fn is_reported(&self) -> bool {
+        self.listeners.is_heard(self.key.controller, self.look.id)
+    }
+
+    /// Replaces the trigger in the report.
+    pub fn set_trigger(&self, event: Event) {
+        self.record.lock().trigger = Trigger::of(event);
+    }
+
+    /// Describes the writes that follow. It replaces an earlier description if none of its writes was stored.
+    pub fn decided(&self, words: impl FnOnce() -> String) {
+        if self.is_reported() {
+            let (words, record) = (words(), &mut *self.record.lock());
+            let stored = record.written.len();
+            record.decisions.retain(|(before, _)| *before < stored);
+            record.decisions.extend((!words.is_empty()).then_some((stored, words)));
+        }
+    }
+
+    /// Describes the stored slices: their endpoints, their capacity, a remark on their ports, and the pods that left.
+    pub fn wrote_slices(
+        &self,
+        endpoints: Planned,
+        capacity: usize,
+        ports: Option<String>,
+        left: Option<String>,
+    ) {
+        let record = &mut *self.record.lock();
+        record.left = left;
+        match ports {
+            None => record.summary = Some(Decision::Slices(endpoints, capacity)),
+            Some(ports) => {
+                let slices = words::of_slices(&endpoints, &record.written, capacity);
+                record.decisions = vec![(0, format!("{ports}; {slices}"))];
+            }
+        }
+    }
+
+    /// Describes a write of an Endpoints object by its ready and unready addresses.
+    pub fn wrote_addresses(&self, ready: usize, not_ready: usize) {
+        self.record.lock().summary = Some(Decision::Addresses(ready, not_ready));
+    }
+
+    /// Emits an Event, and logs it if it is a warning.
+    pub fn emit(&self, event: Note) {
+        self.record.lock().events.push(event);
+    }
+
+    /// Emits an Event if this reconcile fails for a cause that has not been reported recently.
+    pub fn emit_on_failure(&self, event: Note) {
+        self.record.lock().failure_event = Some(event);
+    }
+
+    /// Removes the Events that are waiting to be emitted.
+    pub fn take_events(&self) -> Vec<Note> {
+        std::mem::take(&mut self.record.lock().events)
+    }
+
+    /// Delays the next reconcile of this key, whatever its urgency.
+    pub fn hold_back(&self, delay: Duration) {
+        self.record.lock().hold_back = delay;
+    }
+
+    /// Sends a read, and records its verb and resource for the log in case it fails.
+    pub async fn read<T>(
+        &self,
+        verb: &'static str,
+        resource: &str,
+        request: impl Future<Output = Answer<T>>,
+    ) -> Answer<T> {
+        let response = request.await;
+        let record = &mut *self.record.lock();
+        match &response {
+            Ok(_) => record.reads += 1,
+            Err(error) => record.failed.push((verb, resource.to_owned(), error.clone())),
+        }
+        response
+    }
+
+    /// Sends a write and records it. `complete` adds what the response says, such as the new resource version.
+    pub async fn write<T>(
+        &self,
+        target: WriteTarget<'_>,
+        request: impl Future<Output = Answer<T>>,
+        complete: impl FnOnce(&T, &mut Written),
+    ) -> Answer<T> {
+        let WriteTarget { verb, resource, name, version: before } = target;
+        let sent = self.look.begun.elapsed();
+        let place = {
+            let record = &mut *self.record.lock();
+            record.planning.get_or_insert(sent);
+            record.writes_sent += 1;
+            record.writes_sent as u64 - 1
+        };
+        let response = self.look.trace(WRITES + place, Box::pin(request)).await;
+        match &response {
+            Ok(stored) => {
+                self.metrics.wrote(self.key.controller, verb);
+                let (name, took) = (name.to_owned(), self.look.begun.elapsed().saturating_sub(sent));
+                let mut written =
+                    Written { verb, resource, name, before, after: None, endpoints: None, place, sent, took };
+                complete(stored, &mut written);
+                self.record.lock().written.push(written);
+            }
+            Err(error) => {
+                let plural = resource.plural();
+                let object = if name.is_empty() { plural.to_owned() } else { format!("{plural}/{name}") };
+                self.record.lock().failed.push((verb.name(), object, error.clone()));
+            }
+        }
+        response
+    }
+
+    pub(super) fn a_request_succeeded(&self) -> bool {
+        let record = self.record.lock();
+        record.reads > 0 || !record.written.is_empty()
+    }
+
+    /// Records the writes of this reconcile, which delay the next one.
+    pub(super) fn pace(&self, pacing: &mut Pacing, now: Instant) {
+        let record = self.record.lock();
+        if let Some(planning) = record.planning {
+            pacing.wrote(&self.key, record.writes_sent, self.look.begun + planning);
+        }
+        if !record.hold_back.is_zero() {
+            pacing.rest(&self.key, record.hold_back, now);
+        }
+    }
+
+    /// Emits the Events, and reports the writes to the log and the listeners.
+    pub(super) fn report(&self, events: &Reporter) {
+        for event in self.take_events() {
+            events.tell_of(event, Some(self.look.id));
+        }
+        let record = self.record.lock();
+        let Some(planning) = record.planning else { return };
+        let writing = self.look.begun.elapsed().saturating_sub(planning);
+        let words =
+            record.decisions.iter().map(|(_, words)| words.as_str()).collect::<Vec<_>>().join("; then ");
+        self.listeners.report(self.key.controller, self.look.id, record.left.as_deref(), || Reconcile {
+            id: self.look.id,
+            key: &self.key,
+            trigger: &record.trigger,
+            decision: record.summary.unwrap_or(Decision::Words(&words)),
+            written: record.written.clone(),
+            failed: record.writes_sent - record.written.len(),
+            times: Times { planning, writing, ..self.waited },
+        });
+    }
+
+    /// Logs the error that ended the reconcile, with the request that caused it.
+    pub(super) fn report_failure(
+        &self,
+        error: &RequestError,
+        backoff: Duration,
+        log: &FailureLog,
+        events: &Reporter,
+    ) {
+        let record = &mut *self.record.lock();
+        let trigger = record.trigger.to_string();
+        let request = record.failed.iter().find(|(.., failed)| failed == error);
+        let about = About {
+            trigger: Some(&trigger),
+            verb: request.map(|(verb, ..)| *verb),
+            object: request.map(|(_, object, _)| object.as_str()),
+        };
+        let failure = Failure { about, cause: &Cause::of(error), why: error };
+        let is_new = log.failed(&Subject::Key(self.key.clone()), &[failure], Some(backoff));
+        if let Some(event) = record.failure_event.take().filter(|_| is_new) {
+            events.send(event, Some(self.look.id));
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Where the keys of a controller are enqueued: the lock around its schedule, and the input of kube's `Controller`.
+
+use std::time::Duration;
+
+use futures::channel::mpsc;
+use k8s_openapi::api::core::v1::Service;
+use kube::core::{ObjectMeta, PartialObjectMeta};
+use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
+use kube::runtime::watcher::Event;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::schedule::{Schedule, WorkItem};
+use crate::controller::{Controller, Key};
+
+/// A key as kube's `Controller` sees it, whatever kind it names. The `Controller` reconciles only what is in its store, so
+/// the store holds the pending keys instead of the objects. A deleted object can then still be reconciled.
+pub(super) type StoredKey = PartialObjectMeta<Service>;
+
+/// The keys of one controller that need a reconcile. It ignores keys until the controller runs, as on a standby.
+#[derive(Debug)]
+pub struct WorkQueue {
+    pub(super) controller: Controller,
+    state: Mutex<(Schedule, Option<Input>)>,
+}
+
+/// The input of a running `Controller`.
+#[derive(Debug)]
+struct Input {
+    store: Writer<StoredKey>,
+    triggers: mpsc::UnboundedSender<ObjectRef<StoredKey>>,
+}
+
+impl WorkQueue {
+    /// A queue that reconciles up to `concurrency` keys at a time, and in which changes of pods wait for `batch`.
+    pub(crate) fn new(controller: Controller, concurrency: usize, batch: Duration) -> Self {
+        Self { controller, state: Mutex::new((Schedule::new(concurrency, batch), None)) }
+    }
+
+    /// Requests a reconcile.
+    pub fn enqueue(&self, item: WorkItem) {
+        if self.state.lock().1.is_some() {
+            self.update(|schedule, now| schedule.enqueue(item, now));
+        }
+    }
+
+    /// How many keys are due and not running, and how often a key was enqueued in all.
+    #[must_use]
+    pub fn depth(&self) -> (usize, u64) {
+        let (schedule, _) = &*self.state.lock();
+        (schedule.depth(Instant::now()), schedule.added)
+    }
+
+    /// Ends the backoffs that wait for the API server.
+    pub(crate) fn server_returned(&self) {
+        self.update(Schedule::server_returned);
+    }
+
+    /// Starts to accept keys. Returns the store and the triggers for kube's `Controller`.
+    pub(super) fn open(&self) -> (Store<StoredKey>, mpsc::UnboundedReceiver<ObjectRef<StoredKey>>) {
+        let ((reader, mut store), (triggers, receiver)) = (reflector::store(), mpsc::unbounded());
+        store.apply_watcher_event(&Event::InitDone);
+        self.state.lock().1 = Some(Input { store, triggers });
+        (reader, receiver)
+    }
+
+    /// Changes the schedule, and wakes the keys that it names.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut Schedule, Instant) -> T) -> T {
+        let (schedule, input) = &mut *self.state.lock();
+        let result = change(schedule, Instant::now());
+        if let Some(input) = input {
+            for key in schedule.wakeups.drain(..) {
+                input.wake(&key);
+            }
+        }
+        result
+    }
+
+    /// Ends the reconcile of a key. Returns the time until it is due again.
+    pub(super) fn finish(&self, key: &Key) -> Option<Duration> {
+        let (schedule, input) = &mut *self.state.lock();
+        let (again, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);
+        if again.is_none() {
+            input.store.apply_watcher_event(&Event::Delete(stored(key)));
+        }
+        for key in schedule.wakeups.drain(..) {
+            input.wake(&key);
+        }
+        again
+    }
+
+    /// The key that kube's `Controller` woke.
+    pub(super) fn key(&self, stored: &StoredKey) -> Key {
+        let text = |text: &Option<String>| text.as_deref().unwrap_or_default().into();
+        let ObjectMeta { namespace, name, .. } = &stored.metadata;
+        Key { controller: self.controller, namespace: text(namespace), name: text(name) }
+    }
+}
+
+impl Input {
+    fn wake(&mut self, key: &Key) {
+        let stored = stored(key);
+        let reference = ObjectRef::from_obj(&stored);
+        self.store.apply_watcher_event(&Event::Apply(stored));
+        // This fails only after the controller has stopped.
+        let _ = self.triggers.unbounded_send(reference);
+    }
+}
+
+fn stored(key: &Key) -> StoredKey {
+    let (namespace, name) = (Some(key.namespace.to_string()), Some(key.name.to_string()));
+    StoredKey { metadata: ObjectMeta { namespace, name, ..ObjectMeta::default() }, ..StoredKey::default() }
+}

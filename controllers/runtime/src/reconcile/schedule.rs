@@ -1,0 +1,263 @@
+//! The keys of a controller that need a reconcile: why, when they are due, and whether they hold a permit. Pure.
+//!
+//! kube's `Controller` wakes each key. A key that is not due yet is requeued. A due key without a permit waits in the
+//! limiter, not in a task, because kube's runner polls all of its tasks whenever one of them finishes.
+
+use std::time::Duration;
+
+use foldhash::HashMap;
+use service_client::api::RequestError;
+use service_client::backoff::Backoff;
+use service_client::text::Text;
+use tokio::time::Instant;
+
+use super::limiter::{Limiter, Ticket};
+use super::pacing::{Pacing, Urgency};
+use crate::controller::Key;
+use crate::report::look::Times;
+use crate::report::trigger::{Event, Trigger};
+
+/// [`Urgency::Settle`] waits until there has been no event for this long.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// The longest that [`Urgency::Settle`] waits.
+const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
+/// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
+const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
+
+/// A request to reconcile a key.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WorkItem {
+    /// What to reconcile.
+    pub key: Key,
+    /// How soon.
+    pub urgency: Urgency,
+    /// Why, for the log.
+    pub event: Event,
+    /// The name of the object that the event is about, unless it is the key's.
+    pub object: Option<Text>,
+    /// What changed in that object.
+    pub detail: Option<Text>,
+}
+
+impl WorkItem {
+    /// A request because of an event of the key's own object.
+    #[must_use]
+    pub const fn new(key: Key, urgency: Urgency, event: Event) -> Self {
+        Self { key, urgency, event, object: None, detail: None }
+    }
+
+    /// Names the object that the event is about.
+    #[must_use]
+    pub fn about(self, object: Option<&Text>) -> Self {
+        Self { object: object.cloned(), ..self }
+    }
+}
+
+/// The state of all keys of one controller.
+#[derive(Debug)]
+pub(super) struct Schedule {
+    entries: HashMap<Key, Entry>,
+    limiter: Limiter,
+    pub(super) pacing: Pacing,
+    /// `--…-batch-period`: how long changes of pods wait.
+    batch: Duration,
+    /// How often a key was enqueued.
+    pub(super) added: u64,
+    /// The keys that kube's `Controller` has to wake now.
+    pub(super) wakeups: Vec<Key>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    phase: Phase,
+    /// The events since the last reconcile began.
+    events: Option<Events>,
+    trigger: Trigger,
+    is_removal: bool,
+    /// When the last reconcile asked for the next one.
+    retry_at: Option<Instant>,
+    /// Whether the end of an outage, or new credentials, end that wait.
+    awaits_server: bool,
+    backoff: Backoff,
+    retries: u32,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Scheduled,
+    Waiting(Ticket),
+    Granted,
+    Running,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Events {
+    urgency: Urgency,
+    first: Instant,
+    last: Instant,
+}
+
+/// What a key that was woken may do.
+#[derive(Debug)]
+pub(super) enum Turn {
+    /// Nothing. It is woken again when it gets a permit or an event.
+    Wait,
+    /// It is due after this time.
+    Later(Duration),
+    /// It holds a permit until [`Schedule::finish`].
+    Run(Work),
+}
+
+/// Why a key is reconciled, and how long it waited.
+#[derive(Clone, Debug)]
+pub(super) struct Work {
+    pub(super) trigger: Trigger,
+    pub(super) waited: Times,
+    pub(super) retries: u32,
+    is_removal: bool,
+}
+
+impl Schedule {
+    pub(super) fn new(concurrency: usize, batch: Duration) -> Self {
+        Self {
+            entries: HashMap::default(),
+            limiter: Limiter::new(concurrency),
+            pacing: Pacing::default(),
+            batch,
+            added: 0,
+            wakeups: Vec::new(),
+        }
+    }
+
+    pub(super) fn enqueue(&mut self, item: WorkItem, now: Instant) {
+        let WorkItem { key, urgency, event, object, detail } = item;
+        self.added += 1;
+        let entry = self.entries.entry(key.clone()).or_default();
+        entry.trigger.note(event, object.as_ref());
+        entry.trigger.describe(detail);
+        let is_sooner = entry.events.is_none_or(|events| urgency < events.urgency);
+        let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
+        (events.urgency, events.last) = (events.urgency.min(urgency), now);
+        let is_removal = urgency == Urgency::Out || event == Event::NodeDeleted;
+        entry.is_removal |= is_removal;
+        match entry.phase {
+            Phase::Scheduled if is_sooner => self.wakeups.push(key),
+            Phase::Waiting(ticket) if is_removal => self.limiter.promote(&key, ticket),
+            _ => {}
+        }
+    }
+
+    /// When a key is due: for its events or for its retry, whichever is sooner.
+    fn due(&self, key: &Key, entry: &Entry) -> Option<Instant> {
+        let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
+            Urgency::Settle if self.batch < DEBOUNCE => (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE),
+            Urgency::Out | Urgency::In | Urgency::Settle if !self.batch.is_zero() => first + self.batch,
+            _ => self.pacing.due(key, urgency, first),
+        });
+        for_events.into_iter().chain(entry.retry_at).min().map(|due| self.pacing.rested(key, due))
+    }
+
+    /// A key was woken.
+    pub(super) fn start(&mut self, key: &Key, now: Instant) -> Turn {
+        let Some(due) = self.entries.get(key).and_then(|entry| self.due(key, entry)) else {
+            return Turn::Wait;
+        };
+        if let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.phase == Phase::Scheduled) {
+            if due > now {
+                return Turn::Later(due - now);
+            }
+            entry.phase = Phase::Waiting(self.limiter.push(key.clone(), entry.is_removal));
+            self.grant_permits();
+            self.wakeups.retain(|granted| granted != key);
+        }
+        let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.phase == Phase::Granted) else {
+            return Turn::Wait;
+        };
+        let running = Entry { phase: Phase::Running, backoff: entry.backoff, ..Entry::default() };
+        let Entry { events, trigger, is_removal, retries, .. } = std::mem::replace(entry, running);
+        let first = events.map_or(due, |events| events.first);
+        let due = due.min(now);
+        Turn::Run(Work {
+            trigger: if trigger.event().is_some() { trigger } else { Trigger::of(Event::Time) },
+            waited: Times {
+                gathering: due.saturating_duration_since(first),
+                queued: now - due,
+                ..Times::default()
+            },
+            retries,
+            is_removal,
+        })
+    }
+
+    fn grant_permits(&mut self) {
+        while let Some(key) = self.limiter.grant() {
+            if let Some(entry) = self.entries.get_mut(&key) {
+                entry.phase = Phase::Granted;
+            }
+            self.wakeups.push(key);
+        }
+    }
+
+    /// A reconcile succeeded, and wants another one after `again`.
+    pub(super) fn succeeded(&mut self, key: &Key, again: Option<Duration>, now: Instant) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.backoff.reset();
+            entry.retry_at = again.map(|again| now + again);
+        }
+    }
+
+    /// A reconcile failed, or was postponed if there is no error. Returns the backoff. The retry keeps its priority.
+    pub(super) fn failed(
+        &mut self,
+        key: &Key,
+        work: Work,
+        error: Option<&RequestError>,
+        now: Instant,
+    ) -> Duration {
+        let entry = self.entries.entry(key.clone()).or_default();
+        let backoff = match error {
+            Some(error) => entry.backoff.after(error),
+            None => entry.backoff.after_at_most(&RequestError::Unknown(String::new()), LONGEST_POSTPONEMENT),
+        };
+        entry.retry_at = Some(now + backoff);
+        entry.retries = work.retries.saturating_add(1);
+        entry.is_removal |= work.is_removal;
+        entry.awaits_server =
+            matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
+        entry.trigger.again(work.trigger);
+        backoff
+    }
+
+    /// Returns the permit of a key. The result is the time until the key is due again, or `None` if it is forgotten.
+    pub(super) fn finish(&mut self, key: &Key, now: Instant) -> Option<Duration> {
+        self.limiter.release(key);
+        self.grant_permits();
+        let mut entry = self.entries.remove(key)?;
+        let due = self.due(key, &entry)?;
+        entry.phase = Phase::Scheduled;
+        self.entries.insert(key.clone(), entry);
+        Some(due.saturating_duration_since(now))
+    }
+
+    /// Ends the backoffs that began because the API server was unreachable or rejected the credentials.
+    pub(super) fn server_returned(&mut self, now: Instant) {
+        for (key, entry) in &mut self.entries {
+            if std::mem::take(&mut entry.awaits_server) && entry.phase == Phase::Scheduled {
+                entry.retry_at = Some(now);
+                self.wakeups.push(key.clone());
+            }
+        }
+    }
+
+    /// The number of keys that are due and not running.
+    pub(super) fn depth(&self, now: Instant) -> usize {
+        self.entries
+            .iter()
+            .filter(|(key, entry)| {
+                entry.phase != Phase::Running && self.due(key, entry).is_some_and(|due| due <= now)
+            })
+            .count()
+    }
+}
