@@ -1,6 +1,9 @@
 //! The kernel's nftables, in the network namespace of the thread that opens the connection.
 
-use std::{collections::HashMap, io};
+use std::{
+    collections::{HashMap, HashSet},
+    io,
+};
 
 use netlink_bindings::nftables::{PushSetelemListAttrs, PushTableAttrs};
 use service_api::address::Family;
@@ -10,6 +13,7 @@ use super::{
     model::Op,
     monitor::Monitor,
     run::{Interference, Kernel, RunError, Transaction},
+    shared::SharedSet,
     step::Step,
     wire::{
         Kind, OwnNames, Snapshot, Socket, SocketError, encode, family_number, generation_of, is_our_table,
@@ -36,6 +40,9 @@ pub struct Netlink {
     /// Names for the anonymous sets of each family's table.
     names: HashMap<Family, OwnNames>,
     route_localnet: Switch,
+    /// The families in which an element could not be added. Only a dump is sure to find the one that is in its way.
+    conflicted: HashSet<Family>,
+    dumped_bytes: usize,
 }
 
 fn request_error(error: SocketError) -> RunError {
@@ -56,6 +63,8 @@ impl Netlink {
             monitor,
             names: HashMap::new(),
             route_localnet: Switch::route_localnet(),
+            conflicted: HashSet::new(),
+            dumped_bytes: 0,
         })
     }
 
@@ -70,6 +79,11 @@ impl Netlink {
     pub fn with_buffer_size(self, bytes: usize) -> Self {
         self.socket.resize(bytes, bytes);
         self
+    }
+
+    /// The size of the set elements that were read by dumps, whose cost is quadratic in the size of a set.
+    pub const fn dumped_bytes(&self) -> usize {
+        self.dumped_bytes
     }
 
     /// A handle that wakes a task when any nftables table changes. Must be called inside a Tokio runtime.
@@ -127,7 +141,13 @@ impl Netlink {
         set: &str,
         snapshot: &mut Snapshot,
     ) -> Result<(), RunError> {
-        self.get(Kind::GetElement, family, Some(set), |body| snapshot.on_elements(body, family))
+        let mut bytes = 0;
+        self.get(Kind::GetElement, family, Some(set), |body| {
+            bytes += body.len();
+            snapshot.on_elements(body, family);
+        })?;
+        self.dumped_bytes += bytes;
+        Ok(())
     }
 }
 
@@ -147,7 +167,11 @@ impl Kernel for Netlink {
                 SocketError::Refused { sequence, .. } => step_of_message.get(*sequence as usize),
                 _ => None,
             };
-            RunError::from_step(error, index.and_then(|index| steps.get(*index as usize)))
+            let step = index.and_then(|index| steps.get(*index as usize));
+            if matches!(step, Some(Step::AddEntry(..))) {
+                self.conflicted.insert(family);
+            }
+            RunError::from_step(error, step)
         })
     }
 
@@ -160,8 +184,17 @@ impl Kernel for Netlink {
         self.get(Kind::GetChain, family, None, |body| snapshot.on_chain(body))?;
         self.get(Kind::GetSet, family, None, |body| snapshot.on_set(body))?;
         self.get(Kind::GetRule, family, None, |body| snapshot.on_rule(body))?;
+        let conflicted = self.conflicted.remove(&family);
         for set in snapshot.to_read() {
-            self.read_set(family, &set, &mut snapshot)?;
+            let looked_up = match SharedSet::by_name(&set) {
+                Some(SharedSet::Endpoints(list)) if !conflicted => snapshot
+                    .look_up_endpoints(&mut self.socket, &self.table, family, list)
+                    .map_err(request_error)?,
+                _ => false,
+            };
+            if !looked_up {
+                self.read_set(family, &set, &mut snapshot)?;
+            }
         }
         snapshot.finish();
         self.names.insert(family, OwnNames::beside(&snapshot.sets.keys().map(|name| &**name)));

@@ -44,6 +44,8 @@ impl Step {
 
     /// The steps from one sorted list of a frontend's entries to another.
     pub(crate) fn entries(frontend: Key, old: &[Entry], new: &[Entry]) -> impl Iterator<Item = Self> {
+        // A full sync finds most frontends unchanged.
+        let (old, new) = if old == new { Default::default() } else { (old, new) };
         let removed = old.iter().filter(move |entry| new.binary_search(entry).is_err());
         let added = new.iter().filter(move |entry| old.binary_search(entry).is_err());
         (removed.map(move |entry| Self::DeleteEntry(frontend, entry.clone())))

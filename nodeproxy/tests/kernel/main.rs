@@ -7,6 +7,7 @@
 mod hand_back;
 mod iptables;
 mod kube_proxy;
+mod large_maps;
 mod layouts;
 mod namespace;
 mod network;

@@ -184,6 +184,9 @@ impl SharedPart {
 
 /// Reorders distinct `endpoints` so that as many as possible keep their index in `previous`.
 fn keep_slots(endpoints: &mut Vec<Place>, previous: &[Place]) {
+    if endpoints == previous {
+        return;
+    }
     let mut unplaced: BTreeSet<Place> = endpoints.iter().copied().collect();
     let kept: Vec<_> = (0..endpoints.len()).map(|slot| unplaced.take(previous.get(slot)?)).collect();
     endpoints.clear();

@@ -27,6 +27,7 @@ use crate::{
 /// The flag of a table whose chains are not attached to their hooks.
 const DORMANT: u32 = 1;
 const NLM_HEADER: usize = 4;
+const NFTA_SET_COUNT: u16 = 20;
 
 type Decoded<T> = Result<T, ErrorContext>;
 
@@ -115,6 +116,8 @@ impl Snapshot {
                 key_type: datatype::canonical(attrs.get_key_type().unwrap_or(0)),
                 data_type: attrs.get_data_type().unwrap_or(0),
                 timeout: u32::try_from(milliseconds / 1000).unwrap_or(u32::MAX),
+                count: find_attr(&body[NLM_HEADER..], NFTA_SET_COUNT)
+                    .and_then(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?))),
                 elements: Vec::new(),
             };
             self.sets.insert(name(attrs.get_name().ok()?), set);
@@ -154,6 +157,8 @@ impl Snapshot {
     }
 
     /// The sets whose elements must be read: the fixed ones, and those of rules without a digest. Affinity clients are not compared.
+    ///
+    /// An endpoint map follows the sets that describe it.
     pub(crate) fn to_read(&self) -> Vec<Name> {
         let shared = SharedSet::all().filter(|set| *set != SharedSet::Affinity).map(SharedSet::name);
         let fixed =

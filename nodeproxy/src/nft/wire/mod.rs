@@ -13,6 +13,7 @@ mod expr;
 mod fuzz;
 mod instructions;
 mod shared;
+mod slots;
 mod snapshot;
 mod socket;
 #[cfg_attr(not(target_os = "linux"), path = "system_unsupported.rs")]

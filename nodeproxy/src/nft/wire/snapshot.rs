@@ -125,6 +125,8 @@ pub(crate) struct KernelSet {
     pub data_type: u32,
     /// How many seconds it remembers.
     pub timeout: u32,
+    /// How many elements it has. Older kernels do not report this.
+    pub count: Option<u32>,
     /// Its elements, if it belongs to a rule.
     pub elements: Vec<Raw>,
 }

@@ -110,6 +110,25 @@ impl Socket {
         }
     }
 
+    /// Sends requests for single objects, and passes each object to `each` in order, or `None` if it does not exist.
+    ///
+    /// `each` is not called for a request that failed otherwise, or whose reply did not fit into the receive buffer.
+    pub(crate) fn look_up(
+        &mut self,
+        buffer: &[u8],
+        mut each: impl FnMut(Option<&[u8]>),
+    ) -> Result<(), SocketError> {
+        self.send(buffer)?;
+        self.drain(|head, body| {
+            if head.r#type != NLMSG_ERROR {
+                each(Some(body));
+            } else if error_of(body).is_some_and(|error| error.kind() == io::ErrorKind::NotFound) {
+                each(None);
+            }
+        })
+        .map(drop)
+    }
+
     /// Passes every queued message to `each` without blocking. Returns false if the receive buffer overflowed.
     pub(crate) fn drain(&mut self, mut each: impl FnMut(&Nlmsghdr, &[u8])) -> Result<bool, SocketError> {
         let mut complete = true;

@@ -1,0 +1,193 @@
+//! Reads a large endpoint map of the shared layout by key.
+//!
+//! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes tell
+//! which keys a rule can draw, and looking those up is linear.
+
+use netlink_bindings::{
+    nftables::{Nfgenmsg, PushSetelemListAttrs},
+    utils::find_attr,
+};
+use service_api::address::Family;
+
+use super::{
+    batch::{Kind, message, of_family},
+    elements::{place_of, raw_key},
+    expr::family_number,
+    snapshot::Snapshot,
+    socket::{Socket, SocketError},
+};
+use crate::{
+    endpoint::Place,
+    nft::{
+        model::Key,
+        shared::{Entry, FrontendKind, List, SharedSet},
+    },
+};
+
+/// A dump of a map with fewer slots than this is cheaper than the lookups.
+const LARGE_MAP: usize = 1 << 15;
+/// A larger size class was not written by the proxy.
+const LARGEST_CLASS: u32 = 1 << 20;
+/// Each reply takes a buffer of its own. So many fit into the smallest usual receive buffer.
+const LOOKUPS_PER_CALL: usize = 64;
+/// The path to an element's value: `NFTA_SET_ELEM_LIST_ELEMENTS`, `NFTA_LIST_ELEM`, `NFTA_SET_ELEM_DATA`, `NFTA_DATA_VALUE`.
+const VALUE: [u16; 4] = [3, 1, 2, 1];
+
+/// A frontend, its size class, and the slots that were found filled, in order.
+#[derive(Debug)]
+struct Slots {
+    frontend: Key,
+    class: u32,
+    filled: Vec<(u32, Place)>,
+}
+
+impl Slots {
+    /// Whether the proxy could have written them: without gaps, and in the smallest class that holds them.
+    fn is_regular(&self) -> bool {
+        self.filled.last().is_some_and(|(last, _)| {
+            *last as usize + 1 == self.filled.len() && (last + 1).next_power_of_two() == self.class
+        })
+    }
+}
+
+impl Snapshot {
+    /// Adds the elements of a list's map, given that all other sets have been read.
+    ///
+    /// Returns false, and adds nothing, if the map must be dumped: it is small, or it may hold elements that no size class covers.
+    pub(crate) fn look_up_endpoints(
+        &mut self,
+        socket: &mut Socket,
+        table: &str,
+        family: Family,
+        list: List,
+    ) -> Result<bool, SocketError> {
+        let (Some(mut all), map) = (self.size_classes(list), SharedSet::Endpoints(list).name()) else {
+            return Ok(false);
+        };
+        if all.iter().map(|slots| slots.class as usize).sum::<usize>() < LARGE_MAP
+            || !fill(&mut all, socket, table, map, family)?
+        {
+            return Ok(false);
+        }
+        let found: usize = all.iter().map(|slots| slots.filled.len()).sum();
+        let counted = self.sets.get(map).and_then(|set| set.count);
+        if !all.iter().all(Slots::is_regular) || counted.is_some_and(|count| count as usize != found) {
+            return Ok(false);
+        }
+        for Slots { frontend, filled, .. } in all {
+            let slots =
+                filled.into_iter().map(|(slot, endpoint)| Entry::Slot { local: list.local, slot, endpoint });
+            self.entries.entry(frontend).or_default().splice(..0, slots);
+        }
+        Ok(true)
+    }
+
+    /// The frontends that use a list. `None` if another process has changed their size classes.
+    fn size_classes(&self, list: List) -> Option<Vec<Slots>> {
+        let mut all = Vec::new();
+        for (&frontend, entries) in
+            self.entries.iter().filter(|(key, _)| FrontendKind::of(**key) == list.kind)
+        {
+            let mut classes = entries.iter().filter_map(|entry| match *entry {
+                Entry::Size { local, slots } if local == list.local => Some(slots),
+                _ => None,
+            });
+            match (classes.next(), classes.next()) {
+                (Some(class), None) if class <= LARGEST_CLASS => {
+                    all.push(Slots { frontend, class, filled: Vec::new() });
+                }
+                (None, _) if list.local => {}
+                _ => return None,
+            }
+        }
+        Some(all)
+    }
+}
+
+/// Looks up every slot, each in a message of its own, because the kernel ends a request at the first missing key.
+///
+/// Returns false if a reply was lost.
+fn fill(
+    all: &mut [Slots],
+    socket: &mut Socket,
+    table: &str,
+    map: &str,
+    family: Family,
+) -> Result<bool, SocketError> {
+    let (mut buffer, mut asked, mut replies) = (Vec::new(), 0, Vec::new());
+    let mut send = |buffer: &mut Vec<u8>| {
+        let sent = socket.look_up(buffer, |reply| replies.push(reply.and_then(endpoint_in)));
+        buffer.clear();
+        sent
+    };
+    for slots in &*all {
+        let start = request_start(table, map, family, slots.frontend);
+        for slot in 0..slots.class {
+            if asked > 0 && asked % LOOKUPS_PER_CALL == 0 {
+                send(&mut buffer)?;
+            }
+            buffer.extend_from_slice(&start);
+            buffer.extend_from_slice(&slot.to_ne_bytes());
+            asked += 1;
+        }
+    }
+    send(&mut buffer)?;
+    if replies.len() != asked {
+        return Ok(false);
+    }
+    let mut replies = replies.into_iter();
+    for slots in all {
+        slots.filled =
+            (0..slots.class).zip(&mut replies).filter_map(|(slot, reply)| Some((slot, reply?))).collect();
+    }
+    Ok(true)
+}
+
+/// The request for a slot of `frontend`, without the slot's number, which ends it.
+fn request_start(table: &str, map: &str, family: Family, frontend: Key) -> Vec<u8> {
+    let (mut request, slot) = (Vec::new(), 0_u32.to_ne_bytes());
+    let key = [&raw_key(frontend), &slot[..]].concat();
+    message(&mut request, Kind::GetElement.number(), 0, 0, &of_family(family_number(family)), |buffer| {
+        let attrs = PushSetelemListAttrs::new(buffer).push_table_bytes(table.as_bytes());
+        attrs.push_set_bytes(map.as_bytes()).nested_elements().nested_elem().nested_key().push_value(&key);
+    });
+    request.truncate(request.len() - slot.len());
+    request
+}
+
+fn endpoint_in(reply: &[u8]) -> Option<Place> {
+    place_of(VALUE.into_iter().try_fold(reply.get(Nfgenmsg::len()..)?, find_attr)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+
+    use super::*;
+    use crate::endpoint::Protocol;
+
+    const FRONTEND: Key = Key::Port(Protocol::Tcp, 30_000);
+
+    #[rstest]
+    #[case(1, &[0], true)]
+    #[case(4, &[0, 1, 2], true)]
+    #[case::flushed(4, &[], false)]
+    #[case::gap(4, &[0, 1, 3], false)]
+    #[case::half_empty(4, &[0, 1], false)]
+    fn irregular_slots_are_recognised(#[case] class: u32, #[case] slots: &[u32], #[case] regular: bool) {
+        let filled = slots.iter().map(|slot| (*slot, Place { ip: [10, 0, 0, 1].into(), port: 80 })).collect();
+        assert_eq!(Slots { frontend: FRONTEND, class, filled }.is_regular(), regular);
+    }
+
+    #[rstest]
+    #[case(&[4], true)]
+    #[case::missing(&[], false)]
+    #[case::two(&[4, 8], false)]
+    #[case::absurd(&[u32::MAX], false)]
+    fn lookups_need_one_size_class_for_each_frontend(#[case] classes: &[u32], #[case] usable: bool) {
+        let entries = classes.iter().map(|&slots| Entry::Size { local: false, slots }).collect();
+        let snapshot = Snapshot { entries: [(FRONTEND, entries)].into(), ..Snapshot::default() };
+        let list = List { kind: FrontendKind::NodePort, local: false };
+        assert_eq!(snapshot.size_classes(list).is_some(), usable);
+    }
+}
