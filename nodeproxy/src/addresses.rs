@@ -1,30 +1,33 @@
-//! The addresses of this machine's interfaces, over netlink.
+//! The addresses of this machine, over netlink.
 
 use std::net::IpAddr;
 
-use netlink_bindings::rt_addr::{Ifaddrmsg, OpGetaddrDump, Request};
-use netlink_bindings::traits::NetlinkRequest as _;
+use ipnet::IpNet;
+use netlink_bindings::{
+    builtin::Nlmsghdr,
+    rt_addr::{Ifaddrmsg, OpGetaddrDump, Request},
+    traits::NetlinkRequest as _,
+    utils::push_header,
+};
+use service_api::address::Family;
 
-use crate::nft::wire::{Socket, SocketError};
+use crate::nft::wire::{Socket, SocketError, address_bytes, family_number};
 
+// From `linux/netlink.h` and `linux/rtnetlink.h`.
 const GET_ADDRESS: u16 = 22;
+const GET_ROUTE: u16 = 26;
 const DUMP: u16 = 0x301;
+const ACKNOWLEDGED: u16 = 5;
+const RTMSG_LENGTH: usize = 12;
+const RTMSG_TYPE: usize = 7;
+const RTA_DST: u16 = 1;
+const RTN_LOCAL: u8 = 2;
 
 /// All addresses of the network namespace of the calling thread.
 pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
     let request = Request::new().op_getaddr_dump(&Ifaddrmsg::new());
-    let mut buffer = netlink_bindings::builtin::Nlmsghdr::new().as_slice().to_vec();
-    buffer.extend_from_slice(request.payload());
-    let length = u32::try_from(buffer.len()).unwrap_or(0);
-    let head = netlink_bindings::builtin::Nlmsghdr {
-        len: length,
-        r#type: GET_ADDRESS,
-        flags: DUMP,
-        ..netlink_bindings::builtin::Nlmsghdr::new()
-    };
-    buffer[..netlink_bindings::builtin::Nlmsghdr::len()].copy_from_slice(head.as_slice());
     let mut found = Vec::new();
-    Socket::route()?.ask(&buffer, |_, body| {
+    Socket::route()?.ask(&message(GET_ADDRESS, DUMP, request.payload()), |_, body| {
         let (_, attrs) = OpGetaddrDump::decode_request(body);
         // Of a point-to-point link the address is the peer's and the local one ours.
         found.extend(attrs.get_local().or_else(|_| attrs.get_address()).ok());
@@ -32,4 +35,24 @@ pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
     found.sort_unstable();
     found.dedup();
     Ok(found)
+}
+
+/// Whether the kernel routes packets for `ip` to this machine. `routes` is a [`Socket::route`].
+pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
+    let address = address_bytes(ip);
+    let mut request = vec![0; RTMSG_LENGTH];
+    request[..2].copy_from_slice(&[family_number(Family::of(ip)), IpNet::from(ip).prefix_len()]);
+    push_header(&mut request, RTA_DST, if ip.is_ipv4() { 4 } else { 16 });
+    request.extend_from_slice(&address);
+    let mut local = false;
+    // The request fails for an address without a route.
+    let _ = routes.ask(&message(GET_ROUTE, ACKNOWLEDGED, &request), |_, route| {
+        local = route.get(RTMSG_TYPE) == Some(&RTN_LOCAL);
+    });
+    local
+}
+
+fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+    let len = u32::try_from(Nlmsghdr::len() + body.len()).unwrap_or(0);
+    [Nlmsghdr { len, r#type: kind, flags, ..Nlmsghdr::new() }.as_slice(), body].concat()
 }

@@ -10,6 +10,7 @@ use service_api::address::Family;
 use super::{Options, Settings};
 use crate::{
     config::Backend,
+    conntrack::Front,
     endpoint::ServiceKey,
     iptables::IptablesSyncer,
     nft::{
@@ -78,6 +79,14 @@ impl Dataplane {
         match self {
             Self::Nftables { syncer, .. } => syncer.refused().cloned().collect(),
             Self::Iptables(syncer) => syncer.rejected().clone(),
+        }
+    }
+
+    /// The UDP frontends of rules that an earlier process, or another program, had left in the kernel.
+    pub(super) fn take_removed_fronts(&mut self) -> Vec<Front> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.take_removed_fronts(),
+            Self::Iptables(syncer) => syncer.take_removed_fronts(),
         }
     }
 

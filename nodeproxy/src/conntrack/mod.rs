@@ -4,20 +4,24 @@
 //! Owns which entries are stale (pure), and a thread that finds and removes them off the sync path. It touches nothing but UDP
 //! entries whose destination is a Service's.
 
+mod compat;
 mod netlink;
+mod services;
 mod worker;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
 use service_api::address::Family;
 
+pub use services::UdpServices;
 pub use worker::Cleaner;
 
 use crate::{
-    endpoint::{Place, Protocol, ServiceKey},
+    endpoint::{Place, Protocol},
+    nft::model::Key,
     plan::of_port,
     track::{ServiceInfo, Slices},
 };
@@ -38,6 +42,22 @@ pub enum Front {
     Address(IpAddr, u16),
     /// A port of the node's addresses, in a family.
     NodePort(Family, u16),
+}
+
+impl Front {
+    /// The front of a UDP frontend in a family's table.
+    pub(crate) const fn of(key: Key, family: Family) -> Option<Self> {
+        match key {
+            Key::AddressAndPort(ip, Protocol::Udp, port) => Some(Self::Address(ip, port)),
+            Key::Port(Protocol::Udp, port) => Some(Self::NodePort(family, port)),
+            _ => None,
+        }
+    }
+
+    const fn port(self) -> u16 {
+        let (Self::Address(_, port) | Self::NodePort(_, port)) = self;
+        port
+    }
 }
 
 /// For each front of a Service the endpoints that serve.
@@ -75,41 +95,17 @@ pub fn fronts(service: &ServiceInfo, slices: Option<&Slices>) -> Fronts {
     fronts
 }
 
-/// What is known of all UDP Services.
-#[derive(Debug, Default)]
-pub struct UdpServices(HashMap<ServiceKey, Fronts>);
-
-impl UdpServices {
-    /// Takes in a Service as it is now. The fronts that may have stale entries: those that lost an endpoint or are no front any more.
-    /// A front with its first endpoints counts too: what was sent there before was led nowhere.
-    pub fn set(&mut self, key: &ServiceKey, now: Fronts) -> Fronts {
-        let before =
-            if now.is_empty() { self.0.remove(key) } else { self.0.insert(key.clone(), now.clone()) };
-        let before = before.unwrap_or_default();
-        let mut stale = Fronts::new();
-        for (front, places) in &before {
-            match now.get(front) {
-                None => drop(stale.insert(*front, BTreeSet::new())),
-                Some(left) if !places.is_subset(left) => drop(stale.insert(*front, left.clone())),
-                Some(_) => {}
-            }
-        }
-        for (front, places) in now {
-            if !places.is_empty() && before.get(&front).is_none_or(BTreeSet::is_empty) {
-                stale.insert(front, places);
-            }
-        }
-        stale
-    }
-}
-
 /// Whether an entry leads from a front to something that does not serve it. `local` are the node's addresses.
 pub fn is_stale(flow: &Flow, fronts: &Fronts, local: &BTreeSet<IpAddr>) -> bool {
+    is_stale_if(flow, fronts, |ip| local.contains(&ip))
+}
+
+/// [`is_stale`], which calls `is_local` only for flows that are stale if their destination is the node.
+fn is_stale_if(flow: &Flow, fronts: &Fronts, is_local: impl FnOnce(IpAddr) -> bool) -> bool {
     let to = flow.destination;
-    let by_address = fronts.get(&Front::Address(to.ip, to.port));
-    let by_port =
-        || local.contains(&to.ip).then(|| fronts.get(&Front::NodePort(to.family(), to.port))).flatten();
-    by_address.or_else(by_port).is_some_and(|serving| !serving.contains(&flow.answers))
+    let gone = |front| fronts.get(&front).map(|serving| !serving.contains(&flow.answers));
+    gone(Front::Address(to.ip, to.port))
+        .unwrap_or_else(|| gone(Front::NodePort(to.family(), to.port)) == Some(true) && is_local(to.ip))
 }
 
 #[cfg(test)]
@@ -143,19 +139,5 @@ mod tests {
         let flow = Flow { destination: place(to), answers: place(answers) };
         let local = ["192.0.2.1".parse().unwrap()].into();
         assert_eq!(is_stale(&flow, &dns(&["10.1.0.1:53"]), &local), stale);
-    }
-
-    #[test]
-    fn only_what_may_have_stale_entries_is_looked_for() {
-        let (mut services, key) = (UdpServices::default(), ServiceKey::new("kube-system", "dns"));
-        assert_eq!(services.set(&key, dns(&[])).len(), 0);
-        assert_eq!(
-            services.set(&key, dns(&["10.1.0.1:53"])).len(),
-            2,
-            "what was sent before was led nowhere"
-        );
-        assert_eq!(services.set(&key, dns(&["10.1.0.1:53", "10.1.0.2:53"])).len(), 0);
-        assert_eq!(services.set(&key, dns(&["10.1.0.2:53"])), dns(&["10.1.0.2:53"]));
-        assert_eq!(services.set(&key, Fronts::new()), dns(&[]));
     }
 }

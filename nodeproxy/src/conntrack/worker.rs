@@ -1,7 +1,7 @@
 //! The thread that removes stale entries: what comes while it works waits together and is one more round.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     io,
     net::IpAddr,
     sync::{
@@ -15,8 +15,11 @@ use std::{
 
 use service_api::address::Family;
 
-use super::{Fronts, is_stale, netlink::Conntrack};
-use crate::nft::wire::SocketError;
+use super::{Fronts, is_stale_if, netlink::Conntrack};
+use crate::{
+    addresses::has_local_route,
+    nft::wire::{Socket, SocketError},
+};
 
 /// What to look for.
 #[derive(Debug, Default)]
@@ -52,7 +55,7 @@ impl Cleaner {
         Ok(Self { jobs, deleted })
     }
 
-    /// Looks for stale entries of these fronts. `local` are the node's addresses.
+    /// Looks for stale entries of these fronts. `local` are addresses of the node in addition to those with a local route.
     pub fn clean(&self, fronts: Fronts, local: BTreeSet<IpAddr>) {
         if !fronts.is_empty() && self.jobs.send(Job { fronts, local }).is_err() {
             tracing::warn!("the conntrack cleaner has stopped; stale UDP entries will remain");
@@ -96,7 +99,14 @@ fn work(
 
 fn clean(family: Family, job: &Job) -> Result<u64, SocketError> {
     let mut conntrack = Conntrack::open()?;
-    let entries = conntrack.udp(family, |flow| is_stale(flow, &job.fronts, &job.local))?;
+    let mut entries = conntrack.udp(family, |flow| is_stale_if(flow, &job.fronts, |_| true))?;
+    // The rules serve node ports on every address that has a local route, which need not be an interface's.
+    let (mut routes, mut local) = (Socket::route()?, HashMap::new());
+    entries.retain(|entry| {
+        is_stale_if(&entry.flow, &job.fronts, |ip| {
+            job.local.contains(&ip) || *local.entry(ip).or_insert_with(|| has_local_route(&mut routes, ip))
+        })
+    });
     conntrack.delete(family, &entries)?;
     Ok(u64::try_from(entries.len()).unwrap_or(u64::MAX))
 }

@@ -3,10 +3,25 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use service_api::address::Family;
+
+use crate::conntrack::Front;
 
 /// Whether two rules match the same packets and do the same to them, as far as the options that the proxy writes can tell.
 pub(super) fn same_effect(a: &str, b: &str) -> bool {
     a == b || effect(a) == effect(b)
+}
+
+/// The UDP address and port, or node port, that a rule matches.
+pub(super) fn udp_front(rule: &str, family: Family) -> Option<Front> {
+    let options = effect(rule);
+    let value = |wanted| options.iter().find(|(_, name, _)| *name == wanted).map(|(.., value)| value);
+    let port =
+        value("--dport").filter(|_| value("-p").is_some_and(|protocol| protocol == "udp"))?.parse().ok()?;
+    Some(match value("-d") {
+        Some(net) => Front::Address(net.parse::<IpNet>().ok()?.addr(), port),
+        None => Front::NodePort(family, port),
+    })
 }
 
 /// The options that affect packets, sorted, as whether they are negated, their name and their value.

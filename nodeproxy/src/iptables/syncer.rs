@@ -10,11 +10,13 @@ use service_api::address::Family;
 
 use super::{
     diff,
+    effect::udp_front,
     render::{Variant, render},
     ruleset::{Ruleset, is_built_in, parse},
     tool::Tool,
 };
 use crate::{
+    conntrack::Front,
     endpoint::ServiceKey,
     nft::run::RunError,
     sync::{Known, Report},
@@ -31,6 +33,8 @@ struct Tables {
     written: Ruleset,
     /// The tables that the last read could not list, each with the cause and the remedy.
     unreadable: BTreeMap<&'static str, String>,
+    /// UDP frontends in chains that this process did not write.
+    found_fronts: BTreeSet<Front>,
 }
 
 impl Tables {
@@ -60,6 +64,11 @@ impl Tables {
             }
         }
         let damaged = diff::recognize(&mut saved, &self.written);
+        for chain in ["KUBE-SERVICES", "KUBE-NODEPORTS"] {
+            let [found, written] = [&saved, &self.written].map(|rules| rules.get("nat")?.get(chain));
+            let rules = found.filter(|_| found != written).into_iter().flatten();
+            self.found_fronts.extend(rules.filter_map(|rule| udp_front(rule, self.family)));
+        }
         (saved, damaged)
     }
 
@@ -94,7 +103,12 @@ impl IptablesSyncer {
         for &family in families {
             match Tool::system(family).check().await {
                 Ok(()) => {
-                    usable.push(Tables { family, written: Ruleset::new(), unreadable: BTreeMap::new() });
+                    usable.push(Tables {
+                        family,
+                        written: Ruleset::new(),
+                        unreadable: BTreeMap::new(),
+                        found_fronts: BTreeSet::new(),
+                    });
                 }
                 Err(error) => unusable.push((family, error)),
             }
@@ -148,6 +162,11 @@ impl IptablesSyncer {
 
     pub(crate) const fn rejected(&self) -> &BTreeSet<ServiceKey> {
         &self.rejected
+    }
+
+    /// Returns and resets the UDP frontends of the chains that were replaced. No watch event may name their Services.
+    pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
+        self.families.iter_mut().flat_map(|tables| std::mem::take(&mut tables.found_fronts)).collect()
     }
 
     /// Writes the chains that changed. A Service whose rule iptables rejects is left out and reported.

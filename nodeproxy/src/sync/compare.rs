@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use service_api::address::Family;
 
 use crate::{
+    conntrack::Front,
     endpoint::ServiceKey,
     names::{self, Name, TABLE_COMMENT},
     nft::{
@@ -208,6 +209,19 @@ impl Comparison<'_> {
                 phases.contents.push(Op::AddElement(element.clone()).into());
             }
         }
+    }
+
+    /// The UDP frontends that the kernel translates and the plan does not.
+    pub(super) fn removed_fronts(self) -> Vec<Front> {
+        let served = [Container::ServiceIps, Container::ServiceNodePorts];
+        let elements = self.actual.elements.keys().filter(|(container, _)| served.contains(container));
+        let planned = |key| {
+            self.planned.route(key).is_some()
+                || served.iter().any(|of| self.planned.element((*of, key)).is_some())
+        };
+        (elements.map(|(_, key)| key).chain(self.actual.entries.keys()))
+            .filter_map(|&key| Front::of(key, self.family).filter(|_| !planned(key)))
+            .collect()
     }
 
     pub(super) fn leftovers(self) -> Leftovers {

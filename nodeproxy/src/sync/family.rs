@@ -13,6 +13,7 @@ use super::{
     writer::{STEPS, Writer},
 };
 use crate::{
+    conntrack::Front,
     endpoint::ServiceKey,
     names::{self, Name},
     nft::{
@@ -58,6 +59,8 @@ pub(super) struct FamilySync {
     pub refused: BTreeMap<ServiceKey, Retry>,
     /// Empty chains to delete, and since when they have been unused.
     pub stale: HashMap<Name, Instant>,
+    /// UDP frontends that a full sync found in the kernel and removed.
+    pub removed_fronts: BTreeSet<Front>,
     /// The kernel's table must be read before anything else is written.
     pub needs_full_sync: bool,
     /// When the last successful full sync began.
@@ -79,6 +82,7 @@ impl FamilySync {
             waiting: BTreeSet::new(),
             refused: BTreeMap::new(),
             stale: HashMap::new(),
+            removed_fronts: BTreeSet::new(),
             needs_full_sync: true,
             last_full_sync: None,
             repair_at: None,

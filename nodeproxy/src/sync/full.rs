@@ -20,6 +20,7 @@ impl FamilySync {
         let actual = self.read(writer)?;
         self.table.routes_loopback = writer.kernel.routes_loopback();
         self.plan_all(known, &actual);
+        self.removed_fronts.extend(self.compare(&actual).removed_fronts());
         writer.commit_or_split(&self.compare(&actual).base())?;
         self.write_services(writer, &actual)?;
         if writer.report.refused.len() > refused {

@@ -17,6 +17,7 @@ pub use known::Known;
 pub use writer::Report;
 
 use crate::{
+    conntrack::Front,
     endpoint::ServiceKey,
     nft::{
         diff::Table,
@@ -98,6 +99,11 @@ impl<K: Kernel> Syncer<K> {
     /// The Services that the kernel rejects.
     pub fn refused(&self) -> impl Iterator<Item = &ServiceKey> {
         self.families.iter().flat_map(|sync| sync.refused.keys())
+    }
+
+    /// Returns and resets the UDP frontends that full syncs removed. No watch event may name their Services.
+    pub(crate) fn take_removed_fronts(&mut self) -> Vec<Front> {
+        self.families.iter_mut().flat_map(|sync| std::mem::take(&mut sync.removed_fronts)).collect()
     }
 
     /// When to call [`Self::overdue`] next.

@@ -76,7 +76,7 @@ fn has_marker(network: &Network, family: &str) -> bool {
 }
 
 /// Serves the objects in the node's namespace, for as long as the tests run; the port.
-fn serve(network: &Network, scene: &Scene) -> u16 {
+pub(crate) fn serve(network: &Network, scene: &Scene) -> u16 {
     let listener = network.node.enter(|| TcpListener::bind("127.0.0.1:0").unwrap());
     let port = listener.local_addr().unwrap().port();
     let objects = scene.objects.clone();

@@ -18,3 +18,4 @@ mod round_trip;
 mod rules;
 mod scene;
 mod takeover;
+mod udp;

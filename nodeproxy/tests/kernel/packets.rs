@@ -7,7 +7,7 @@ use serde_json::json;
 use service_api::address::Family;
 use service_nodeproxy::{
     config::NodePortAddresses,
-    conntrack::{Cleaner, UdpServices, fronts},
+    conntrack::{Cleaner, UdpServices},
     endpoint::ServiceKey,
     nft::inspect,
     plan::RuleLayout,
@@ -259,8 +259,8 @@ fn a_udp_client_moves_to_the_new_endpoint(
     let mut syncer = start(&network.node, layout, &scene);
     let (key, mut udp) = (ServiceKey::new("demo", "dns"), UdpServices::default());
     let mut changed = |scene: &Scene| {
-        let service = scene.cluster.service(&key).unwrap();
-        udp.set(&key, fronts(service, scene.cluster.slices(&key)))
+        udp.update(&key, scene.cluster.service(&key), scene.cluster.slices(&key));
+        udp.take_stale()
     };
     changed(&scene);
     let socket = network.client.enter(|| UdpSocket::bind("10.7.0.9:0").unwrap());

@@ -31,7 +31,7 @@ use super::{
 use crate::{
     addresses,
     config::{NodePortAddresses, NodeView, RuleSettings},
-    conntrack::{Cleaner, Front, Fronts, UdpServices, fronts},
+    conntrack::{Cleaner, Front, UdpServices},
     endpoint::ServiceKey,
     handover::{Handover, Role, Search},
     health::{Health, HealthPorts, Wanted},
@@ -79,8 +79,6 @@ pub(super) struct Agent {
     started: Option<Timestamp>,
     /// The families that the last sync left out of date.
     lagging: Vec<Family>,
-    /// Their stale UDP flows, which are deleted when they catch up.
-    postponed: Fronts,
     /// The families in which rules of a previous proxy may be left.
     unmigrated: Vec<Family>,
     sysctls_applied: bool,
@@ -125,7 +123,6 @@ impl Agent {
             last_sync: None,
             started: None,
             lagging: Vec::new(),
-            postponed: Fronts::new(),
             unmigrated: settings.families.clone(),
             sysctls_applied: false,
             client,
@@ -403,15 +400,9 @@ impl Agent {
         if full {
             self.changed.extend(self.cluster.services().map(|(key, _)| key.clone()));
         }
-        let mut stale = if full { std::mem::take(&mut self.postponed) } else { Fronts::new() };
         for key in std::mem::take(&mut self.changed) {
             let (service, slices) = (self.cluster.service(&key), self.cluster.slices(&key));
-            let current = service.map(|service| fronts(service, slices)).unwrap_or_default();
-            if full {
-                // Flows that began while their rule was missing are tracked untranslated.
-                stale.extend(current.clone());
-            }
-            stale.extend(self.udp.set(&key, current));
+            self.udp.update(&key, service, slices);
             let unserved =
                 service.map(|service| local::unserved(service, slices, &self.node.info)).unwrap_or_default();
             self.series.unserved(&self.unserved.remove(&key).unwrap_or_default(), -1);
@@ -429,12 +420,20 @@ impl Agent {
             self.reporter.pod_ranges(known, &key, &self.settings.families);
             self.set_health_port(&key, wanted).await;
         }
-        self.postponed.extend(stale.extract_if(.., |front, _| {
+        self.udp.suspect(self.dataplane.take_removed_fronts());
+        if full {
+            // Flows that began while their rule was missing are tracked untranslated.
+            self.udp.suspect_all();
+        }
+        let mut stale = self.udp.take_stale();
+        // A flow that is deleted before its rule changes returns to the old endpoint.
+        let postponed = stale.extract_if(.., |front, _| {
             self.lagging.contains(&match front {
                 Front::Address(ip, _) => Family::of(*ip),
                 Front::NodePort(family, _) => *family,
             })
-        }));
+        });
+        self.udp.suspect(postponed.map(|(front, _)| front));
         if !stale.is_empty() {
             let interfaces = addresses::of_interfaces().unwrap_or_default();
             self.cleaner.clean(stale, interfaces.iter().chain(&self.node.info.addresses).copied().collect());

@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::{
     agent::{AgentError, backend::Dataplane, stand_in::StandIn},
-    conntrack::{Fronts, UdpServices},
+    conntrack::UdpServices,
     handover::Role,
     sync::Known,
 };
@@ -44,7 +44,7 @@ impl Agent {
     async fn forget_rules(&mut self) -> Result<(), AgentError> {
         self.dataplane = Dataplane::open(&self.settings, &self.options).await?;
         (self.started, self.last_sync, self.sysctls_applied) = (None, None, false);
-        (self.udp, self.postponed) = (UdpServices::default(), Fronts::new());
+        self.udp = UdpServices::default();
         self.lagging.clear();
         self.triggers.clear();
         // This closes the ports of Services that are deleted before the next sync.

@@ -1,0 +1,13 @@
+//! Released items that the proxy no longer uses.
+
+use super::{Fronts, UdpServices};
+use crate::endpoint::ServiceKey;
+
+impl UdpServices {
+    /// Records the fronts of a Service whose age is unknown, and returns those that may have stale entries.
+    #[deprecated(since = "0.2.0", note = "use `update` and `take_stale`, which know who owns a front")]
+    pub fn set(&mut self, key: &ServiceKey, now: Fronts) -> Fronts {
+        self.claim(key, now, |_| (true, 0));
+        self.take_stale()
+    }
+}

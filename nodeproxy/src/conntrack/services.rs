@@ -1,0 +1,165 @@
+//! Which Service owns each UDP front, and which fronts may have stale entries after a change. Pure.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{Front, Fronts, fronts};
+use crate::{
+    endpoint::{Place, ServiceKey},
+    track::{ServiceInfo, Slices},
+};
+
+/// The serving endpoints of the Services that claim a front. As in the rules, the first one owns it: the Service whose cluster IP it
+/// is, or else the oldest.
+type Claims = BTreeMap<((bool, i64), ServiceKey), BTreeSet<Place>>;
+
+/// What is known of all UDP Services.
+#[derive(Debug, Default)]
+pub struct UdpServices {
+    by_service: HashMap<ServiceKey, Vec<Front>>,
+    by_port: HashMap<u16, BTreeMap<Front, Claims>>,
+    suspects: BTreeSet<Front>,
+}
+
+impl UdpServices {
+    /// Records the current state of a Service.
+    ///
+    /// A front becomes suspect if it loses an endpoint or disappears, and also when it gets its first endpoints, because earlier flows
+    /// are tracked untranslated.
+    pub fn update(&mut self, key: &ServiceKey, service: Option<&ServiceInfo>, slices: Option<&Slices>) {
+        let now = service.map(|service| fronts(service, slices)).unwrap_or_default();
+        self.claim(key, now, |front| {
+            let cluster_ips = service.map_or(&[][..], |service| &service.cluster_ips);
+            let external = !matches!(front, Front::Address(ip, _) if cluster_ips.contains(&ip));
+            (external, service.map_or(0, |service| service.created))
+        });
+    }
+
+    pub(super) fn claim(&mut self, key: &ServiceKey, now: Fronts, rank: impl Fn(Front) -> (bool, i64)) {
+        let old = self.by_service.remove(key).unwrap_or_default();
+        let before: BTreeMap<_, _> =
+            old.iter().chain(now.keys()).map(|front| (*front, self.serving(*front).cloned())).collect();
+        for front in old {
+            self.release(key, front);
+        }
+        for (front, places) in now {
+            self.by_service.entry(key.clone()).or_default().push(front);
+            let claims = self.by_port.entry(front.port()).or_default().entry(front).or_default();
+            claims.insert((rank(front), key.clone()), places);
+        }
+        for (front, before) in before {
+            let before = before.unwrap_or_default();
+            let is_suspect = self.serving(front).is_none_or(|after| {
+                if before.is_empty() { !after.is_empty() } else { !before.is_subset(after) }
+            });
+            self.suspects.extend(is_suspect.then_some(front));
+        }
+    }
+
+    fn release(&mut self, key: &ServiceKey, front: Front) {
+        let Some(of_port) = self.by_port.get_mut(&front.port()) else { return };
+        let claims = of_port.entry(front).or_default();
+        claims.retain(|(_, claimant), _| claimant != key);
+        if claims.is_empty() {
+            of_port.remove(&front);
+        }
+        if of_port.is_empty() {
+            self.by_port.remove(&front.port());
+        }
+    }
+
+    fn serving(&self, front: Front) -> Option<&BTreeSet<Place>> {
+        self.by_port.get(&front.port())?.get(&front)?.values().next()
+    }
+
+    /// Makes fronts suspect, whether or not a Service has them.
+    pub(crate) fn suspect(&mut self, fronts: impl IntoIterator<Item = Front>) {
+        self.suspects.extend(fronts);
+    }
+
+    pub(crate) fn suspect_all(&mut self) {
+        self.suspects.extend(self.by_port.values().flat_map(BTreeMap::keys));
+    }
+
+    /// Returns and resets the suspect fronts, each with the serving endpoints of its owner.
+    pub fn take_stale(&mut self) -> Fronts {
+        let mut stale = Fronts::new();
+        for front in std::mem::take(&mut self.suspects) {
+            stale.insert(front, self.serving(front).cloned().unwrap_or_default());
+            // An external IP can be the node's address. Its flows must not be taken for those of the node port.
+            if let Front::NodePort(_, port) = front {
+                let others = self.by_port.get(&port).into_iter().flat_map(BTreeMap::keys);
+                for &other in others.filter(|other| matches!(other, Front::Address(..))) {
+                    let served = self.serving(other).filter(|places| !places.is_empty());
+                    stale.extend(served.map(|places| (other, places.clone())));
+                }
+            }
+        }
+        stale
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::track::{Cluster, Seen};
+
+    /// Records the Service `name`, which was created in the year 2000 + `n` and has the endpoints 10.1.0.x:53.
+    fn put(udp: &mut UdpServices, name: &str, n: u8, port: &Value, endpoints: &[u8]) {
+        let metadata = json!({"namespace": "demo", "name": name, "creationTimestamp": format!("20{n:02}-01-01T00:00:00Z"),
+            "labels": {"kubernetes.io/service-name": name}});
+        let service = json!({"metadata": metadata,
+            "spec": {"clusterIPs": [format!("10.96.0.{n}")], "externalIPs": ["10.96.0.9"], "ports": [port]}});
+        let endpoints: Vec<_> =
+            endpoints.iter().map(|x| json!({"addresses": [format!("10.1.0.{x}")]})).collect();
+        let slice = json!({"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints,
+            "ports": [{"port": 53, "protocol": "UDP"}]});
+        let (mut cluster, key) = (Cluster::new("one"), ServiceKey::new("demo", name));
+        cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()));
+        cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        udp.update(&key, cluster.service(&key), cluster.slices(&key));
+    }
+
+    /// The number of endpoints that may answer at the contested address, if it is suspect.
+    fn contested(udp: &mut UdpServices, port: u16) -> Option<usize> {
+        udp.take_stale().get(&Front::Address([10, 96, 0, 9].into(), port)).map(BTreeSet::len)
+    }
+
+    #[test]
+    fn only_losses_and_first_endpoints_are_suspect() {
+        let (mut udp, port) = (UdpServices::default(), json!({"port": 53, "protocol": "UDP"}));
+        for (endpoints, suspect) in [(&[][..], None), (&[1], Some(1)), (&[1, 2, 3], None), (&[2, 3], Some(2))]
+        {
+            put(&mut udp, "dns", 1, &port, endpoints);
+            assert_eq!(contested(&mut udp, 53), suspect, "{endpoints:?}");
+        }
+        udp.update(&ServiceKey::new("demo", "dns"), None, None);
+        assert_eq!(contested(&mut udp, 53), Some(0));
+        assert!(udp.by_port.is_empty() && udp.by_service.is_empty());
+    }
+
+    #[test]
+    fn only_the_owners_endpoints_count() {
+        let (mut udp, port) = (UdpServices::default(), json!({"port": 53, "protocol": "UDP"}));
+        put(&mut udp, "a-young", 2, &port, &[1]);
+        put(&mut udp, "old", 1, &port, &[1, 2]);
+        assert_eq!(contested(&mut udp, 53), Some(2));
+        udp.update(&ServiceKey::new("demo", "a-young"), None, None);
+        put(&mut udp, "b-young", 3, &port, &[7]);
+        assert_eq!(contested(&mut udp, 53), None);
+        udp.update(&ServiceKey::new("demo", "old"), None, None);
+        assert_eq!(contested(&mut udp, 53), Some(1));
+        put(&mut udp, "cluster-ip", 9, &port, &[1, 2, 3]);
+        assert_eq!(contested(&mut udp, 53), Some(3));
+    }
+
+    #[test]
+    fn an_address_shields_its_flows_from_a_node_port() {
+        let mut udp = UdpServices::default();
+        put(&mut udp, "address", 1, &json!({"port": 30053, "protocol": "UDP"}), &[1, 2]);
+        udp.take_stale();
+        put(&mut udp, "node-port", 2, &json!({"port": 53, "nodePort": 30053, "protocol": "UDP"}), &[7]);
+        assert_eq!(contested(&mut udp, 30053), Some(2));
+    }
+}

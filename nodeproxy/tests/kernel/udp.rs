@@ -1,0 +1,140 @@
+//! Which UDP flows the whole proxy moves, and which it leaves, when it starts.
+
+use std::{net::UdpSocket, thread::JoinHandle, time::Duration};
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_nodeproxy::{
+    agent::{self, Options, Settings},
+    config::{Backend, NodePortAddresses},
+    plan::RuleLayout,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    iptables::Iptables,
+    kube_proxy::serve,
+    namespace::Namespace,
+    network::{Network, udp_answers},
+    proxy::{BOTH, start},
+    scene::{Scene, ready},
+};
+
+/// The proxy on a thread in the node's namespace. Dropping it stops it.
+struct Agent(CancellationToken, Option<JoinHandle<()>>);
+
+impl Agent {
+    fn start(network: &Network, scene: &Scene, backend: Backend, layout: RuleLayout) -> Self {
+        let server = format!("http://127.0.0.1:{}", serve(network, scene));
+        let settings = Settings {
+            node_name: "one".to_owned(),
+            proxy_name: None,
+            families: BOTH.to_vec(),
+            rules: scene.settings.clone(),
+            health: None,
+            metrics: None,
+            bind_hard_fail: false,
+            sync_period: Duration::from_secs(30),
+            min_sync_period: Duration::ZERO,
+        };
+        let mut options = Options::default();
+        (options.backend, options.layout) = (backend, layout);
+        let shutdown = CancellationToken::new();
+        let token = shutdown.clone();
+        let run = async move {
+            let client = kube::Config::new(server.parse().unwrap()).try_into().unwrap();
+            let registry = prometheus_client::registry::Registry::default();
+            agent::run_with(client, settings, options, registry, token).await.unwrap();
+        };
+        Self(shutdown, Some(network.node.enter(|| std::thread::spawn(|| crate::iptables::block_on(run)))))
+    }
+}
+
+impl Drop for Agent {
+    fn drop(&mut self) {
+        self.0.cancel();
+        let _ = self.1.take().map(JoinHandle::join);
+    }
+}
+
+/// A UDP Service on port 53 of 10.96.0.`n` and fd00:96::`n`, and on node port 30000 + `n`.
+fn dns(scene: &mut Scene, n: u16, external_ips: &[&str], endpoints: &Value) {
+    let name = format!("dns-{n}");
+    scene.service(
+        &name,
+        &json!({"type": "NodePort", "clusterIPs": [format!("10.96.0.{n}"), format!("fd00:96::{n}")], "externalIPs": external_ips,
+        "ports": [{"name": "http", "port": 53, "protocol": "UDP", "nodePort": 30_000 + n}]}),
+    );
+    scene.slice(&name, "UDP", endpoints);
+}
+
+/// A new flow that has been answered by `pod`.
+fn flow(from: &Namespace, to: &str, pod: &str) -> UdpSocket {
+    let socket = from.enter(|| UdpSocket::bind(if to.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" }));
+    let socket = socket.unwrap();
+    udp_answers(&socket, to, pod).unwrap();
+    socket
+}
+
+#[rstest]
+#[case("203.0.113.50", "203.0.113.50:30001", ["10.7.0.2", "10.7.1.2"])]
+#[case("198.51.100.0/24", "198.51.100.7:30001", ["10.7.0.2", "10.7.1.2"])]
+#[case("2001:db8:5::/64", "[2001:db8:5::7]:30001", ["fd00:70::2", "fd00:70::1:2"])]
+#[ignore = "needs root, ip and nft"]
+fn a_flow_to_a_node_port_on_a_local_route_moves(
+    #[case] route: &str,
+    #[case] to: &str,
+    #[case] pods: [&str; 2],
+) {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    scene.settings.node_port_addresses = NodePortAddresses::All;
+    network.node.ip(&["route", "add", "local", route, "dev", "lo"]);
+    dns(&mut scene, 1, &[], &json!([ready(pods[0], "one")]));
+    start(&network.node, RuleLayout::KubeProxy, &scene);
+    let socket = flow(&network.outside, to, "pod");
+    dns(&mut scene, 1, &[], &json!([ready(pods[1], "two")]));
+    let _agent = Agent::start(&network, &scene, Backend::Nftables, RuleLayout::KubeProxy);
+    udp_answers(&socket, to, "remote").unwrap();
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn the_flows_of_an_address_that_two_services_claim_stay() {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let (pod, remote) = (ready("10.7.0.2", "one"), ready("10.7.1.2", "two"));
+    dns(&mut scene, 1, &["192.0.2.9"], &json!([pod]));
+    dns(&mut scene, 3, &[], &json!([pod]));
+    start(&network.node, RuleLayout::KubeProxy, &scene);
+    let owned: Vec<_> = (0..20).map(|_| flow(&network.outside, "192.0.2.9:53", "pod")).collect();
+    let stale = flow(&network.outside, "10.96.0.3:53", "pod");
+    dns(&mut scene, 1, &["192.0.2.9"], &json!([pod, remote]));
+    dns(&mut scene, 2, &["192.0.2.9"], &json!([ready("10.7.0.9", "one")]));
+    dns(&mut scene, 3, &[], &json!([remote]));
+    let _agent = Agent::start(&network, &scene, Backend::Nftables, RuleLayout::KubeProxy);
+    // One pass deletes all flows that it finds stale.
+    udp_answers(&stale, "10.96.0.3:53", "remote").unwrap();
+    for socket in owned {
+        udp_answers(&socket, "192.0.2.9:53", "pod").unwrap();
+    }
+}
+
+#[rstest]
+#[case(Backend::Nftables, RuleLayout::KubeProxy)]
+#[case(Backend::Nftables, RuleLayout::Shared)]
+#[case(Backend::Iptables, RuleLayout::KubeProxy)]
+#[ignore = "needs root, ip, nft and iptables"]
+fn the_flows_of_a_service_deleted_during_a_restart_end(#[case] backend: Backend, #[case] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    dns(&mut scene, 1, &[], &json!([ready("10.7.0.2", "one")]));
+    match backend {
+        Backend::Iptables => drop(Iptables::start(&network.node, &scene)),
+        _ => drop(start(&network.node, layout, &scene)),
+    }
+    let flows = ["10.96.0.1:53", "192.168.7.1:30001"].map(|to| (flow(&network.client, to, "pod"), to));
+    scene.gone("dns-1");
+    let _agent = Agent::start(&network, &scene, backend, layout);
+    for (socket, to) in flows {
+        // A timeout is an error of the operating system.
+        udp_answers(&socket, to, "os error").unwrap();
+    }
+}
