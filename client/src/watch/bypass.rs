@@ -20,7 +20,7 @@ use serde::{
 };
 use serde_json::json;
 
-use super::guard::body::Line;
+use super::line::Line;
 use crate::{
     objects::messages::Identified,
     protobuf::{DecodeError, Envelope, Event, List},

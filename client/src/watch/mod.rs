@@ -12,6 +12,7 @@ mod backoffs;
 mod bypass;
 pub mod guard;
 pub mod health;
+mod line;
 pub mod object;
 pub mod outage;
 #[cfg(test)]

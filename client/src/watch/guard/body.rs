@@ -9,36 +9,23 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http::Response;
 use http_body::Frame;
-use http_body_util::{BodyExt as _, StreamBody};
+use http_body_util::{BodyExt as _, StreamBody, combinators::UnsyncBoxBody};
 use kube::client::Body;
 use tokio::time::{Instant, sleep_until};
 use tower::BoxError;
 
 use super::json::{self, Lines};
-use super::layer::WatcherBody;
 use super::state::{HEALTHY_AFTER, Phase};
 use super::{Guard, WATCH};
 use crate::error::with_causes;
 use crate::protobuf::{DecodeError, pop_frame};
-use crate::watch::{bypass, request::is_protobuf};
+use crate::watch::{bypass, line::Line, request::is_protobuf};
 
 /// How long a watch may outlive its timeout before the server counts as gone.
 const OVERDUE: Duration = Duration::from_secs(15);
 
-/// An event for the watcher.
-pub(crate) struct Line {
-    /// Ends with a newline.
-    pub(crate) json: String,
-    /// The version, if the event is a bookmark. The watcher does not yield those.
-    pub(crate) bookmark: Option<String>,
-}
-
-impl Line {
-    /// Both arguments are JSON. The watcher needs the type first.
-    pub(crate) fn new(event_type: &str, object: &str, bookmark: Option<String>) -> Self {
-        Self { json: format!("{{\"type\":{event_type},\"object\":{object}}}\n"), bookmark }
-    }
-}
+/// The body of a response to the watcher.
+pub(crate) type WatcherBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// Translates the response to a watch request.
 pub(super) fn events(response: Response<Body>, guard: Arc<Guard>) -> WatcherBody {

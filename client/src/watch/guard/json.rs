@@ -9,9 +9,8 @@ use bytes::{Bytes, BytesMut};
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
-use super::body::Line;
 use crate::protobuf::{DecodeError, LONGEST_EVENT};
-use crate::watch::request::list_version;
+use crate::watch::{line::Line, request::list_version};
 
 /// Splits a watch into lines.
 #[derive(Debug, Default)]

@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use http::{Request, Response, header};
-use http_body_util::{BodyExt as _, Full, combinators::UnsyncBoxBody};
+use http_body_util::{BodyExt as _, Full};
 use kube::client::Body;
 use tokio::time::sleep;
 use tower::{BoxError, service_fn};
 
+use super::body::{self, WatcherBody};
 use super::state::Phase;
-use super::{Guard, body, json};
+use super::{Guard, json};
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::protobuf::{ContentType, accept_both};
@@ -20,9 +21,6 @@ use crate::watch::{bypass, request};
 
 /// client-go's page size. It replaces the smaller ones that bound the memory of JSON pages.
 const PROTOBUF_PAGE_SIZE: u32 = 500;
-
-/// The body of a response to the watcher.
-pub(crate) type WatcherBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// A request of the watcher.
 struct Get<'a> {

@@ -3,7 +3,7 @@
 //! A [`Guard`] holds the state of one watch. `layer` handles the watcher's requests, `body` translates the events of a
 //! watch, and `state` has the transitions. None of them decodes an object.
 
-pub(super) mod body;
+mod body;
 mod json;
 mod layer;
 pub(crate) mod state;

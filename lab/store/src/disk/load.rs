@@ -11,7 +11,7 @@ use fjall::{Database, Keyspace};
 
 use super::{
     head::{self, Head, Phase},
-    opening,
+    opening::{self, corrupted, panic_text},
     record::{self, Summary},
 };
 use crate::{backend::Loaded, error::StoreError, types::ResourceId};
@@ -143,14 +143,4 @@ fn check_head(path: &Path, head: Head, summary: Summary) -> Result<(), StoreErro
         "unsynced writes were lost in a system crash or power failure"
     );
     Ok(())
-}
-
-pub(super) fn corrupted(path: &Path, what: String) -> StoreError {
-    StoreError::Corrupted { path: path.to_owned(), what }
-}
-
-pub(super) fn panic_text(cause: &(dyn std::any::Any + Send)) -> String {
-    let text = cause.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    let text = text.or_else(|| cause.downcast_ref::<String>().cloned());
-    format!("the database panicked: {}", text.unwrap_or_default())
 }

@@ -5,10 +5,7 @@ use std::{ffi::OsStr, fs, io, panic, path::Path, sync::mpsc::channel, thread, ti
 use fjall::{Database, Keyspace};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{
-    load::{corrupted, panic_text},
-    open_database,
-};
+use super::open_database;
 use crate::error::StoreError;
 
 /// How long the database may take to end its threads.
@@ -88,4 +85,14 @@ pub(super) fn let_go(database: (Database, Keyspace)) {
     if dropping.is_ok() && end.recv_timeout(LETTING_GO).is_err() {
         tracing::warn!("timed out closing the failed database; its files remain open");
     }
+}
+
+pub(super) fn corrupted(path: &Path, what: String) -> StoreError {
+    StoreError::Corrupted { path: path.to_owned(), what }
+}
+
+pub(super) fn panic_text(cause: &(dyn std::any::Any + Send)) -> String {
+    let text = cause.downcast_ref::<&str>().map(|text| (*text).to_owned());
+    let text = text.or_else(|| cause.downcast_ref::<String>().cloned());
+    format!("the database panicked: {}", text.unwrap_or_default())
 }
