@@ -25,6 +25,7 @@ pub mod names;
 pub mod nft;
 pub mod objects;
 pub mod plan;
+mod switch;
 pub mod sync;
 pub mod sysctl;
 pub mod track;

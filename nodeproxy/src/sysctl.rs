@@ -3,7 +3,7 @@
 //! Only `/proc/sys` is written. There the machine-wide conntrack limits are read-only outside the host's network namespace,
 //! so a proxy on a nested node cannot change them.
 
-use std::{fs, io, os::unix::fs::FileExt as _, path::Path, time::Duration};
+use std::{fs, io, path::Path, time::Duration};
 
 /// The most conntrack entries that the number of CPUs can yield. Only `conntrack_min` can exceed it.
 const SCALED_CONNTRACK_LIMIT: u64 = 1 << 20;
@@ -96,26 +96,6 @@ impl Sysctls {
             }
         }
         failed.map_or(Ok(()), Err)
-    }
-}
-
-/// A boolean sysctl that the rules depend on, in the network namespace of the thread that opened it.
-#[derive(Debug)]
-pub(crate) struct Switch(Option<fs::File>);
-
-impl Switch {
-    pub(crate) fn route_localnet() -> Self {
-        Self(fs::File::open("/proc/sys/net/ipv4/conf/all/route_localnet").ok())
-    }
-
-    pub(crate) fn tcp_be_liberal() -> Self {
-        Self(fs::File::open("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").ok())
-    }
-
-    /// Reads the current value. A sysctl that the kernel lacks is off.
-    pub(crate) fn is_on(&self) -> bool {
-        let mut digit = [0];
-        self.0.as_ref().is_some_and(|file| file.read_exact_at(&mut digit, 0).is_ok()) && digit != *b"0"
     }
 }
 

@@ -80,7 +80,7 @@ impl Server {
 
     /// Lists a kind and watches it. Also returns its first object.
     fn follow(&self, kind: ObjectKind, accept: &str) -> Outcome<(Connection, serde_json::Value)> {
-        skip(&mut self.get(kind, "resourceVersion=0", PROTOBUF)?, u64::MAX)?;
+        skip(&mut self.get(kind, "limit=0", PROTOBUF)?, u64::MAX)?;
         let mut list: serde_json::Value =
             serde_json::from_reader(self.get(kind, "limit=1", "application/json")?)?;
         let version = list["metadata"]["resourceVersion"].as_str().unwrap_or_default();

@@ -19,8 +19,8 @@ use crate::{
     conntrack::Front,
     endpoint::ServiceKey,
     nft::run::RunError,
+    switch::Switch,
     sync::{Known, Report},
-    sysctl::Switch,
 };
 
 const RETRY: Duration = Duration::from_secs(2);

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     names::{self, Name},
-    sysctl::Switch,
+    switch::Switch,
 };
 
 /// `NLM_F_DUMP`.

@@ -1,0 +1,23 @@
+//! Reads the boolean sysctls that change which rules a node needs.
+
+use std::{fs, os::unix::fs::FileExt as _};
+
+/// A boolean sysctl that the rules depend on, in the network namespace of the thread that opened it.
+#[derive(Debug)]
+pub(crate) struct Switch(Option<fs::File>);
+
+impl Switch {
+    pub(crate) fn route_localnet() -> Self {
+        Self(fs::File::open("/proc/sys/net/ipv4/conf/all/route_localnet").ok())
+    }
+
+    pub(crate) fn tcp_be_liberal() -> Self {
+        Self(fs::File::open("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal").ok())
+    }
+
+    /// Reads the current value. A sysctl that the kernel lacks is off.
+    pub(crate) fn is_on(&self) -> bool {
+        let mut digit = [0];
+        self.0.as_ref().is_some_and(|file| file.read_exact_at(&mut digit, 0).is_ok()) && digit != *b"0"
+    }
+}
