@@ -21,7 +21,6 @@ const RESOURCES: &[(&str, &str, &str)] = &[
     ("apps", "v1", "controllerrevisions"),
     ("autoscaling", "v1", "horizontalpodautoscalers"),
     ("certificates.k8s.io", "v1", "certificatesigningrequests"),
-    ("flowcontrol.apiserver.k8s.io", "v1", "flowschemas prioritylevelconfigurations"),
     ("resource.k8s.io", "v1", "deviceclasses resourceclaims resourceclaimtemplates resourceslices"),
     ("storage.k8s.io", "v1", "csinodes csistoragecapacities volumeattachments volumeattributesclasses"),
 ];

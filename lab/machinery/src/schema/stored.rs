@@ -2,8 +2,8 @@
 
 use k8s_openapi::Resource;
 use k8s_openapi::api::{
-    admissionregistration, apps, autoscaling, batch, core, networking, node, policy, rbac, scheduling,
-    storage,
+    admissionregistration, apps, autoscaling, batch, core, flowcontrol, networking, node, policy, rbac,
+    scheduling, storage,
 };
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
@@ -61,6 +61,8 @@ pub fn stored_kinds() -> Vec<StoredKind> {
         of::<core::v1::PersistentVolumeClaim>(&["pvc"]),
         of::<core::v1::ReplicationController>(&["rc"]),
         of::<core::v1::ResourceQuota>(&["quota"]),
+        of::<flowcontrol::v1::FlowSchema>(&[]),
+        of::<flowcontrol::v1::PriorityLevelConfiguration>(&[]),
         of::<networking::v1::Ingress>(&["ing"]),
         of::<networking::v1::IngressClass>(&[]),
         of::<networking::v1::NetworkPolicy>(&["netpol"]),
