@@ -23,6 +23,8 @@ ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
+# Types that are re-exported under their released names, which signatures no longer use.
+RENAMED = {"Allocations": "Ledger", "AllocationTracker": "LiveLedger"}
 
 
 def document(tree: Path) -> dict[str, Json]:
@@ -44,7 +46,8 @@ def shape(value: Any) -> Any:
         return value
     kept = {key: shape(member) for key, member in value.items() if key not in ("id", "const", "is_const", "expr")}
     if "path" in kept:
-        kept["path"] = kept["path"].split("::")[-1]
+        name = kept["path"].split("::")[-1]
+        kept["path"] = RENAMED.get(name, name)
     if "is_c_variadic" in kept:
         kept["inputs"] = [type_ for _, type_ in kept["inputs"]]
     return kept

@@ -9,12 +9,12 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 use service_allocators::{
-    ClusterFamilies, Family, Ledger, NodePortRange, PlanOptions, PortLedger, PortSharing, RangeState,
+    Allocations, ClusterFamilies, Family, NodePortRange, PlanOptions, PortLedger, PortSharing, RangeState,
 };
 
-fn filled(permille: u64, rng: &mut SmallRng) -> Ledger {
+fn filled(permille: u64, rng: &mut SmallRng) -> Allocations {
     let ports = PortLedger::new(NodePortRange::default(), PortSharing::WithinService);
-    let mut ledger = Ledger::new(ClusterFamilies::dual(Family::V4), ports);
+    let mut ledger = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
     let cidrs = ["10.96.0.0/16".parse().unwrap(), "fd00:10:96::/64".parse().unwrap()];
     ledger.addresses.set_range("kubernetes", &cidrs, RangeState::Ready).unwrap();
     for _ in 0..65_534 * permille / 1000 {

@@ -1,12 +1,12 @@
 //! Allocation of cluster IPs and node ports for Kubernetes Services.
 //!
-//! Plan a Service against a [`Ledger`], store it, then commit the plan:
+//! Plan a Service against the cluster's [`Allocations`], store it, then commit the plan:
 //!
 //! ```
-//! use service_allocators::{ClusterFamilies, Family, Ledger, PlanOptions, PortLedger, PortSharing, RangeState};
+//! use service_allocators::{ClusterFamilies, Family, Allocations, PlanOptions, PortLedger, PortSharing, RangeState};
 //!
 //! let ports = PortLedger::new("30000-32767".parse()?, PortSharing::WithinService);
-//! let mut ledger = Ledger::new(ClusterFamilies::single(Family::V4), ports);
+//! let mut ledger = Allocations::new(ClusterFamilies::single(Family::V4), ports);
 //! ledger.addresses.set_range("kubernetes", &["10.96.0.0/24".parse()?], RangeState::Ready)?;
 //!
 //! let mut service = serde_json::from_value(serde_json::json!({
@@ -25,13 +25,13 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! To apply ServicePools, pass a [`pools::Chooser`] to [`Ledger::plan_create_from`]. [`pools::Policy`] checks stored Services.
+//! To apply ServicePools, pass a [`pools::Chooser`] to [`Allocations::plan_create_from`]. [`pools::Policy`] checks stored Services.
 //!
 //! ```text
 //!   Service (defaulted)                      ServiceCIDRs, IPAddresses, stored Services
 //!        |                                        |
 //!        v                                        v
-//!   plan::Ledger::plan_*  --- reads --->  plan::Ledger { addresses, ports }
+//!   Allocations::plan_*  ---- reads ---->  Allocations { addresses, ports }
 //!        |  families   ipFamilies, ipFamilyPolicy        |          |
 //!        |  pools      ServicePools: whose part           |          |
 //!        |                                               v          v
@@ -65,8 +65,8 @@ pub use audit::{Claim, Finding, Holding, Limits, audit};
 pub use error::{AddressError, PlanError};
 pub use families::ClusterFamilies;
 pub use ip::{AddressLedger, RangeState, RangeUsage};
-pub use live::LiveLedger;
-pub use plan::{Ledger, Plan, PlanOptions, PortClaim};
+pub use live::{AllocationTracker, LiveLedger};
+pub use plan::{Allocations, Ledger, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
 pub use service_key::ServiceKey;

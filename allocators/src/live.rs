@@ -14,18 +14,21 @@ use service_api::crds;
 use service_api::crds::nodeport::port_of;
 
 use crate::families::ClusterFamilies;
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::pools::{Freed, PoolFault, Pools, Seconds, Value};
 use crate::port::PortLedger;
 use crate::port::holds::PortHolds;
 use crate::prefix::PrefixError;
 use crate::service_key::ServiceKey;
 
-/// See the module.
+/// The released name of [`AllocationTracker`].
+pub use self::AllocationTracker as LiveLedger;
+
+/// Keeps [`Allocations`] and [`Pools`] in step with a cluster's objects.
 #[derive(Debug, Clone)]
-pub struct LiveLedger {
-    /// What is taken.
-    pub ledger: Ledger,
+pub struct AllocationTracker {
+    /// The ranges and the allocated values.
+    pub ledger: Allocations,
     /// What the ServicePools keep back.
     pub pools: Pools,
     objects: BTreeMap<String, crds::ServicePool>,
@@ -44,11 +47,11 @@ struct Hold {
     service: Option<ServiceKey>,
 }
 
-impl LiveLedger {
+impl AllocationTracker {
     /// Nothing is taken, and there are no pools; `ports` says which node ports there are and who may share one.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self {
-            ledger: Ledger::new(families, ports),
+            ledger: Allocations::new(families, ports),
             pools: Pools::default(),
             objects: BTreeMap::new(),
             holds: PortHolds::default(),
@@ -150,7 +153,7 @@ impl LiveLedger {
     /// its addresses.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>, now: Seconds) {
         let Some(service) = new.or(old) else { return };
-        let plan = Ledger::port_changes(service, old, new);
+        let plan = Allocations::port_changes(service, old, new);
         for port in &plan.release_ports {
             self.holds.set_service(&mut self.ledger.ports, *port, &plan.service, None);
             if self.ledger.ports.holders(*port).iter().all(|holder| holder.owner == plan.service) {
@@ -263,9 +266,9 @@ mod tests {
     use crate::pools::Kind;
     use crate::{Family, PortSharing};
 
-    fn live() -> LiveLedger {
+    fn live() -> AllocationTracker {
         let ports = PortLedger::without_ranges(PortSharing::WithinService);
-        let mut live = LiveLedger::new(ClusterFamilies::single(Family::V4), ports);
+        let mut live = AllocationTracker::new(ClusterFamilies::single(Family::V4), ports);
         let cidr = json!({"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/24"]}});
         live.set_cidr(&serde_json::from_value(cidr).unwrap()).unwrap();
         let range = json!({"metadata": {"name": "a"}, "spec": {"firstPort": 30000, "lastPort": 30009}});
@@ -287,8 +290,9 @@ mod tests {
         }))
         .unwrap();
         live.set_service(None, Some(&service), 0);
-        let used =
-            |live: &LiveLedger, kind| live.pools.usage(&live.ledger).next().unwrap().total(kind).unwrap().0;
+        let used = |live: &AllocationTracker, kind| {
+            live.pools.usage(&live.ledger).next().unwrap().total(kind).unwrap().0
+        };
         assert_eq!((used(&live, Kind::V4), used(&live, Kind::Port)), (2, 1));
         live.set_service(Some(&service), None, 0);
         live.remove_address("10.96.0.20", || None, 0);
@@ -334,7 +338,7 @@ mod tests {
         let mut after = live();
         after.set_address("10.96.0.21", 0);
         after.set_pool(&pool);
-        let kept = |live: &LiveLedger, value: Value, key: &ServiceKey, now| {
+        let kept = |live: &AllocationTracker, value: Value, key: &ServiceKey, now| {
             let mut rng = rand::rng();
             let id = live.pools.names().next().map(|(id, _)| id);
             let (share, service) = (crate::pools::Share::WHOLE, key.clone());

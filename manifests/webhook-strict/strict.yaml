@@ -9,6 +9,14 @@
       expression: >-
         request.namespace != 'kube-system' &&
         !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
-    # Labels and finalizers can always be changed, so deletions do not hang.
-    - name: spec-changes
-      expression: oldObject == null || object.spec != oldObject.spec
+    # Requests that allocate nothing succeed while the webhook is down: headless and ExternalName Services, and changes of
+    # metadata or a selector. The status condition marks a request in which the webhook may have values to withdraw.
+    - name: may-allocate
+      expression: >-
+        (has(object.status.conditions) && object.status.conditions.exists(c, c.type == 'service-control-plane.io/Chosen')) ||
+        (object.spec.type != 'ExternalName' &&
+        !(object.spec.type == 'ClusterIP' && has(object.spec.clusterIP) && object.spec.clusterIP == 'None') &&
+        (oldObject == null ||
+        ['type', 'clusterIP', 'clusterIPs', 'ipFamilies', 'ipFamilyPolicy', 'ports', 'externalTrafficPolicy',
+        'healthCheckNodePort', 'allocateLoadBalancerNodePorts'].exists(field,
+        field in object.spec && !(field in oldObject.spec && object.spec[field] == oldObject.spec[field]))))

@@ -16,6 +16,14 @@ webhooks:
     timeoutSeconds: 8
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
+    # System Services and changes of metadata never wait for an unreachable webhook.
+    matchConditions:
+      - name: not-a-system-service
+        expression: >-
+          request.namespace != 'kube-system' &&
+          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
+      - name: spec-changes
+        expression: oldObject == null || object.spec != oldObject.spec
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
@@ -32,3 +40,30 @@ webhooks:
     timeoutSeconds: 2
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
+    matchConditions:
+      - name: not-a-system-service
+        expression: >-
+          request.namespace != 'kube-system' &&
+          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
+      - name: spec-changes
+        expression: oldObject == null || object.spec != oldObject.spec
+  # Warns when new labels move a Service out of its pool. It fails open in the strict installation too.
+  - name: labels.service-control-plane.io
+    admissionReviewVersions: [v1]
+    clientConfig:
+      service: {namespace: kube-system, name: service-webhook, path: /validate}
+    failurePolicy: Ignore
+    matchPolicy: Equivalent
+    sideEffects: None
+    timeoutSeconds: 1
+    rules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}
+    matchConditions:
+      - name: not-a-system-service
+        expression: >-
+          request.namespace != 'kube-system' &&
+          !(request.namespace == 'default' && has(request.name) && request.name == 'kubernetes')
+      - name: labels-change
+        expression: >-
+          (has(object.metadata.labels) ? object.metadata.labels : {}) !=
+          (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})

@@ -5,8 +5,11 @@ kind: Kustomization
 resources:
   - rbac.yaml
   - rbac-crds.yaml
+  - flow-control.yaml
   - statefulset.yaml
   - configuration.yaml
+configurations:
+  - kustomize-config.yaml
 images:
   - name: service-controller-manager
     newName: service-controller-manager

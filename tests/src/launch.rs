@@ -180,7 +180,8 @@ pub(crate) async fn announced(process: &mut Process, words: &[&str]) -> Result<u
 
 /// Starts controllers by a command, with their log in a file, and waits until they are ready.
 pub async fn start_controllers(mut command: Command, log: &Path) -> Result<Process, LaunchError> {
-    command.arg("--secure-port=0");
+    // A webhook would keep serving after SIGTERM.
+    command.arg("--secure-port=0").env("SCM_SHUTDOWN_DELAY_DURATION", "0s");
     let mut process = Process::start(command, log)?;
     announced(&mut process, &SHOWS).await?;
     let shown = secure_port(&process)?;

@@ -166,8 +166,8 @@ impl fmt::Display for Finding {
             ),
             Self::PortOutOfRange { port, ranges, .. } => write!(
                 f,
-                "Port {port} is not within the port range; please recreate service, or create a NodePortRange that contains it (valid \
-                 ports: {ranges})"
+                "Port {port} is not within the port range (valid ports: {ranges}); if the API server's --service-node-port-range \
+                 contains it, pass the same flag to the ledger and the webhook; otherwise please recreate service"
             ),
         }
     }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use service_api::service::{cluster_ips, spec_of};
 
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::port::{PortRanges, PortSharing, Protocols};
 use crate::prefix::ServicePrefix;
 use crate::service_key::ServiceKey;
@@ -82,7 +82,7 @@ pub struct Limits {
 
 impl Limits {
     /// Those of a ledger.
-    pub fn of(ledger: &Ledger) -> Self {
+    pub fn of(ledger: &Allocations) -> Self {
         Self {
             ranges: ledger.addresses.usage().map(|range| range.prefix).collect(),
             node_ports: ledger.ports.ranges(),

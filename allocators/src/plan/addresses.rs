@@ -7,7 +7,7 @@ use service_api::address::parse_lenient;
 use service_api::errors::invalid;
 use service_api::service::{cluster_ips, families, is_headless, needs_cluster_ip};
 
-use super::{Ledger, PlanOptions, Source};
+use super::{Allocations, PlanOptions, Source};
 use crate::error::{AddressError, PlanError};
 use crate::families::is_unchanged_preference;
 use crate::prefix::Family;
@@ -15,7 +15,7 @@ use crate::spec;
 
 type Moved = (Vec<IpAddr>, Vec<IpAddr>);
 
-impl Ledger {
+impl Allocations {
     /// An address for each family of a Service that has none yet. Returns those to take.
     pub(super) fn assign_addresses(
         &self,

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use service_api::service::{cluster_ips, families, needs_health_check, needs_node_port};
 
-use super::{Ledger, Source};
+use super::{Allocations, Source};
 use crate::error::PlanError;
 use crate::families;
 use crate::prefix::Family;
@@ -26,7 +26,7 @@ pub struct TakenBefore {
     pub health_checks: Vec<u16>,
 }
 
-impl Ledger {
+impl Allocations {
     /// Fills in the families of a Service as its API server would, and nothing that is taken. `old` is what it replaces.
     ///
     /// # Errors
@@ -140,7 +140,7 @@ fn named(spec: &ServiceSpec) -> Vec<u16> {
 }
 
 struct Choice<'a, S> {
-    ledger: &'a Ledger,
+    ledger: &'a Allocations,
     named: Vec<u16>,
     source: &'a mut S,
 }

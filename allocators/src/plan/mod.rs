@@ -2,7 +2,7 @@
 //!
 //! Owns the ledger of everything that is taken, and the decision what a Service gets and gives
 //! back on create, update and delete - all or nothing. Planning changes the Service that is
-//! planned and nothing else; only [`Ledger::commit`] changes the ledger. It never writes an object.
+//! planned and nothing else; only [`Allocations::commit`] changes the ledger. It never writes an object.
 
 mod addresses;
 mod missing;
@@ -22,7 +22,10 @@ use crate::ip::AddressLedger;
 use crate::port::{PortLedger, Protocols};
 use crate::service_key::ServiceKey;
 use crate::spec;
+use crate::value::Value;
 
+/// The released name of [`Allocations`].
+pub use self::Allocations as Ledger;
 pub use missing::TakenBefore;
 pub use source::{Source, WholeRanges};
 
@@ -86,9 +89,9 @@ impl Plan {
     }
 }
 
-/// Everything that is taken in the cluster.
+/// The cluster's ranges, and the cluster IPs and node ports that are allocated in them.
 #[derive(Debug, Clone)]
-pub struct Ledger {
+pub struct Allocations {
     /// Cluster IPs.
     pub addresses: AddressLedger,
     /// Node ports.
@@ -97,10 +100,18 @@ pub struct Ledger {
     pub families: ClusterFamilies,
 }
 
-impl Ledger {
+impl Allocations {
     /// A ledger without address ranges, in which nothing is taken.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { addresses: AddressLedger::new(), ports, families }
+    }
+
+    /// Whether the value is allocated.
+    pub fn contains(&self, value: Value) -> bool {
+        match value {
+            Value::Address(address) => self.addresses.contains(address),
+            Value::Port(port) => self.ports.contains(port),
+        }
     }
 
     /// Plans a Service that is about to be created, and fills in `clusterIP`, `clusterIPs`,

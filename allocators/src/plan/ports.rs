@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 use service_api::errors::{duplicate, invalid};
 use service_api::service::{needs_health_check, needs_node_port, protocol};
 
-use super::{Ledger, PlanOptions, Source};
+use super::{Allocations, PlanOptions, Source};
 use crate::error::PlanError;
 use crate::port::{PortError, PortLedger, PortSharing, Protocols};
 use crate::service_key::ServiceKey;
@@ -140,7 +140,7 @@ impl<'a, S: Source> Draft<'a, S> {
     }
 }
 
-impl Ledger {
+impl Allocations {
     /// Ports for a Service that has none yet.
     pub(super) fn assign_ports(
         &self,

@@ -29,7 +29,26 @@ pub struct Shortage {
     pub message: String,
     /// Whether values are held for requests in flight, and so may become free shortly.
     pub pending: bool,
+    /// The names of the pools that had no value to give.
+    pub pools: Vec<String>,
 }
+
+/// What an admission webhook knows about a request and about other requests in flight.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Hints {
+    /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held.
+    pub preferred: Vec<Value>,
+    /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
+    pub avoided: Vec<Value>,
+    /// Allocated values whose Service is not stored. They are freed if its request fails.
+    pub unconfirmed: Vec<Value>,
+    /// The Service will not be stored, and the API server may leak its values. They come from outside all pools if possible.
+    pub disposable: bool,
+}
+
+static NO_HINTS: Hints =
+    Hints { preferred: Vec::new(), avoided: Vec::new(), unconfirmed: Vec::new(), disposable: false };
 
 /// A [`Source`] that applies ServicePools.
 #[derive(Debug)]
@@ -41,6 +60,7 @@ pub struct Chooser<'a, R> {
     /// The values of the Service before an update.
     current: Vec<Value>,
     share: Share,
+    hints: &'a Hints,
     checks_requests: bool,
     now: Seconds,
     rng: &'a mut R,
@@ -148,6 +168,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
             port_names: Vec::new(),
             current: Vec::new(),
             share: Share::WHOLE,
+            hints: &NO_HINTS,
             checks_requests: true,
             now,
             rng,
@@ -168,6 +189,12 @@ impl<'a, R: Rng> Chooser<'a, R> {
         Self { share, ..self }
     }
 
+    /// Takes requests in flight into account.
+    #[must_use]
+    pub fn with_hints(self, hints: &'a Hints) -> Self {
+        Self { hints, ..self }
+    }
+
     /// Leaves the checking of requested values to the caller; see [`Source::checks_requests`].
     #[must_use]
     pub fn trusting_requests(self) -> Self {
@@ -186,14 +213,25 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
         let (pools, pool) = (self.pools, self.membership.pool(wanted.kind()));
+        // The values to skip: first with the avoided ones, then without.
+        let skipped = [skipped(wanted, &self.hints.avoided), skipped(wanted, &[])];
+        if self.hints.disposable {
+            let mut attempts = [false, true].into_iter();
+            return Ok(attempts.find_map(|in_pools| self.shared(wanted, &skipped[0], |_| in_pools)));
+        }
         if let Some(value) = self.reserved(wanted)? {
             return Ok(Some(value));
         }
         if let Some(id) = pool {
             let chosen = self
                 .previous(wanted, id, Fit::Position)
-                .or_else(|| self.unused(wanted, id))
-                .or_else(|| self.expired(wanted, id))
+                .or_else(|| self.preferred(wanted, |of| of == Some(id)))
+                .or_else(|| {
+                    let mut attempts = skipped.iter();
+                    attempts.find_map(|skip| {
+                        self.unused(wanted, id, skip).or_else(|| self.expired(wanted, id, skip))
+                    })
+                })
                 .or_else(|| self.previous(wanted, id, Fit::Unrelated));
             if chosen.is_some() {
                 return Ok(chosen);
@@ -208,9 +246,14 @@ impl<'a, R: Rng> Chooser<'a, R> {
             }
             self.note(shortage);
         }
-        let mut open =
-            pools.names().map(|(id, _)| id).filter(|id| Some(*id) != pool && !pools.all[id.0].exclusive);
-        let chosen = self.shared(wanted).or_else(|| open.find_map(|id| self.expired(wanted, id)));
+        let is_open = |id: PoolId| Some(id) != pool && !pools.all[id.0].exclusive;
+        let chosen = self.preferred(wanted, |of| of.is_none_or(is_open)).or_else(|| {
+            skipped.iter().find_map(|skip| {
+                let mut open = pools.names().map(|(id, _)| id).filter(|id| is_open(*id));
+                self.shared(wanted, skip, is_open)
+                    .or_else(|| open.find_map(|id| self.expired(wanted, id, skip)))
+            })
+        });
         if chosen.is_none() {
             self.ranges_exhausted(wanted);
         }
@@ -218,7 +261,11 @@ impl<'a, R: Rng> Chooser<'a, R> {
     }
 
     fn note(&mut self, mut shortage: Shortage) {
-        shortage.pending |= self.shortage.as_ref().is_some_and(|earlier| earlier.pending);
+        if let Some(earlier) = self.shortage.take() {
+            shortage.pending |= earlier.pending;
+            shortage.pools.extend(earlier.pools);
+            shortage.pools.dedup();
+        }
         self.shortage = Some(shortage);
     }
 
@@ -261,7 +308,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 let message = format!(
                     "{refusal}, but is still allocated; release it (see `kubectl get {resource} {value}`) or remove the reservation"
                 );
-                self.fail(Shortage { message, pending: false });
+                self.fail(Shortage { message, pending: false, pools: vec![refusal.pool().to_owned()] });
                 Err(refusal)
             }
             _ => Ok(None),
@@ -298,21 +345,29 @@ impl<'a, R: Rng> Chooser<'a, R> {
         candidates.min().filter(|(fit, ..)| *fit <= worst).map(|(.., value)| value)
     }
 
-    fn unused(&mut self, wanted: Wanted<'_>, id: PoolId) -> Option<Value> {
+    /// A preferred value that the Service may still have, if its pool is `in_scope`.
+    fn preferred(&self, wanted: Wanted<'_>, in_scope: impl Fn(Option<PoolId>) -> bool) -> Option<Value> {
+        self.hints.preferred.iter().copied().find(|value| {
+            let (kind, key) = value.locate();
+            kind == wanted.kind()
+                && in_scope(self.pools.part_of(kind, key))
+                && wanted.is_free(*value)
+                && self.permits(*value)
+        })
+    }
+
+    fn unused(&mut self, wanted: Wanted<'_>, id: PoolId, skip: &[Key]) -> Option<Value> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;
         let mut open = wanted.ranges().open(kind, true);
         open.extend(wanted.ranges().open(kind, false));
         [true, false].into_iter().find_map(|upper| {
-            Value::at(
-                kind,
-                pick::uniform(&parts.own(id, &open, upper, self.share), wanted.except(), self.rng)?,
-            )
+            Value::at(kind, pick::uniform(&parts.own(id, &open, upper, self.share), skip, self.rng)?)
         })
     }
 
     /// The value whose cool-down ended first, or else one whose reservation has expired.
-    fn expired(&self, wanted: Wanted<'_>, id: PoolId) -> Option<Value> {
+    fn expired(&self, wanted: Wanted<'_>, id: PoolId, skip: &[Key]) -> Option<Value> {
         let kind = wanted.kind();
         let parts = self.pools.parts.get(&kind)?;
         let cooled = self.pools.cooling[id.0].cooled(kind, self.now).map(|(_, key)| key);
@@ -321,17 +376,21 @@ impl<'a, R: Rng> Chooser<'a, R> {
         cooled
             .chain(ended.map(|(.., key)| *key))
             .filter(|key| parts.is_in_share(*key, self.share) && !self.pools.held.contains_key(&(kind, *key)))
+            .filter(|key| skip.binary_search(key).is_err())
             .filter_map(|key| Value::at(kind, key))
             .find(|value| wanted.is_free(*value) && self.permits(*value))
     }
 
-    /// A value outside the Service's own pool and outside exclusive pools.
-    fn shared(&mut self, wanted: Wanted<'_>) -> Option<Value> {
+    /// A value that is in no pool, or in an open one.
+    fn shared(
+        &mut self,
+        wanted: Wanted<'_>,
+        skip: &[Key],
+        is_open: impl Fn(PoolId) -> bool + Copy,
+    ) -> Option<Value> {
         let (kind, none) = (wanted.kind(), super::Parts::default());
         let parts = self.pools.parts.get(&kind).unwrap_or(&none);
-        let is_open = |id: PoolId| !self.pools.all[id.0].exclusive && Some(id) != self.membership.pool(kind);
-        let mut except: Vec<Key> =
-            wanted.except().iter().map(|port| Key::from(*port)).chain(keys(&self.pools.held, kind)).collect();
+        let mut except: Vec<Key> = skip.iter().copied().chain(keys(&self.pools.held, kind)).collect();
         except.sort_unstable();
         [true, false].into_iter().find_map(|upper| {
             let open = wanted.ranges().open(kind, upper);
@@ -350,6 +409,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
             return Shortage {
                 message: format!("ServicePool {name} has no usable {noun} (see its Ready condition)"),
                 pending: false,
+                pools: Vec::new(),
             };
         }
         let mut counted = std::collections::BTreeSet::new();
@@ -375,12 +435,15 @@ impl<'a, R: Rng> Chooser<'a, R> {
             counts.extend((count > 0).then(|| format!("{count} {what}")));
         }
         let total = used.saturating_add(free);
+        let is_own =
+            |value: &Value| value.kind() == kind && pools.part_of(kind, value.locate().1) == Some(id);
         Shortage {
             message: format!(
                 "ServicePool {name} has no free {noun} ({total} in total: {})",
                 counts.join(", ")
             ),
-            pending: pending > 0,
+            pending: pending > 0 || self.hints.unconfirmed.iter().any(is_own),
+            pools: vec![name.clone()],
         }
     }
 
@@ -396,13 +459,23 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 "range is full: {used} {} are used, and {free} are reserved, cooling down, in exclusive ServicePools or being allocated",
                 kind.noun()
             );
-            self.fail(Shortage { message, pending: keys(&self.pools.held, kind).next().is_some() });
+            let pending = keys(&self.pools.held, kind).next().is_some();
+            self.fail(Shortage { message, pending, pools: Vec::new() });
         }
     }
 
     fn is_unrestricted(&self) -> bool {
-        self.pools.is_empty() && self.pools.held.is_empty()
+        let Hints { preferred, avoided, .. } = self.hints;
+        self.pools.is_empty() && self.pools.held.is_empty() && preferred.is_empty() && avoided.is_empty()
     }
+}
+
+/// The ports that the plan has already, and those of `avoided` that are of the wanted kind, in ascending order.
+fn skipped(wanted: Wanted<'_>, avoided: &[Value]) -> Vec<Key> {
+    let avoided = avoided.iter().filter(|value| value.kind() == wanted.kind()).map(|value| value.locate().1);
+    let mut keys: Vec<Key> = wanted.except().iter().map(|port| Key::from(*port)).chain(avoided).collect();
+    keys.sort_unstable();
+    keys
 }
 
 fn keys<T>(map: &BTreeMap<(Kind, Key), T>, kind: Kind) -> impl Iterator<Item = Key> {

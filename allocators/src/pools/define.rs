@@ -12,7 +12,7 @@ use service_api::labels::Selector;
 
 use super::{Key, Kind, Seconds, Value};
 use crate::bands::{address_band, port_band};
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::port::NodePortRange;
 use crate::prefix::{Family, number};
 
@@ -79,7 +79,7 @@ impl Stretch {
     }
 
     /// Whether a range of `ledger`, in whatever state, has all of it.
-    pub(super) fn is_inside(&self, ledger: &Ledger) -> bool {
+    pub(super) fn is_inside(&self, ledger: &Allocations) -> bool {
         match self.source {
             Source::Net(net) => ledger.addresses.usage().any(|range| range.prefix.net().contains(&net)),
             Source::Ports(ports) => {

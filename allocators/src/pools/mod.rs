@@ -30,7 +30,7 @@ use service_api::crds::{Fallback, ServicePool};
 use service_api::names::dns_label;
 
 use crate::ip::AddressLedger;
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::port::PortLedger;
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
@@ -42,7 +42,7 @@ use parts::Parts;
 
 pub use crate::refusal::PoolRefusal;
 pub use crate::value::{Kind, Seconds, Value};
-pub use chooser::{Chooser, Shortage};
+pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
 pub use fill::{Level, PoolUsage};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
@@ -54,14 +54,7 @@ pub use users::PoolUsers;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PoolId(usize);
 
-fn is_taken(value: Value, ledger: &Ledger) -> bool {
-    match value {
-        Value::Address(address) => ledger.addresses.contains(address),
-        Value::Port(port) => ledger.ports.contains(port),
-    }
-}
-
-fn is_usable(value: Value, ledger: &Ledger) -> bool {
+fn is_usable(value: Value, ledger: &Allocations) -> bool {
     match value {
         Value::Address(address) => ledger.addresses.is_usable(address),
         Value::Port(port) => ledger.ports.check_range(port.into()).is_ok(),
@@ -179,7 +172,7 @@ impl Pools {
 
     /// Takes up what is taken in `ledger`, and what was cooling down and in flight in `before`, the pools as they were
     /// before one of their objects changed. A value keeps its place where the pool of that name has it still.
-    pub fn adopt(&mut self, before: &Self, ledger: &Ledger) {
+    pub fn adopt(&mut self, before: &Self, ledger: &Allocations) {
         for ((kind, key), held) in &before.held {
             self.hold_key(*kind, *key, held.until);
         }
@@ -211,7 +204,7 @@ impl Pools {
     }
 
     /// A warning for each value that is reserved for the Service but cannot be allocated.
-    pub fn unusable_reservations(&self, service: &ServiceKey, ledger: &Ledger) -> Vec<String> {
+    pub fn unusable_reservations(&self, service: &ServiceKey, ledger: &Allocations) -> Vec<String> {
         let own = self
             .reserved_for
             .get(service)
@@ -222,7 +215,7 @@ impl Pools {
     }
 
     /// The parts and reservations that are outside every usable range.
-    pub fn outside(&self, ledger: &Ledger) -> Vec<PoolFault> {
+    pub fn outside(&self, ledger: &Allocations) -> Vec<PoolFault> {
         let all = self.all.iter().flat_map(|pool| pool.stretches.iter().map(move |s| (pool, s)));
         // Without any ServiceCIDR the address ranges are unknown, not empty.
         let known = |kind| kind == Kind::Port || ledger.addresses.usage().next().is_some();
@@ -279,21 +272,21 @@ impl Pools {
     }
 
     /// Copies from `ledger` whether the value is taken, without starting or ending a cool-down.
-    pub(crate) fn follow(&mut self, value: Value, ledger: &Ledger) {
+    pub(crate) fn follow(&mut self, value: Value, ledger: &Allocations) {
         if !self.is_empty() {
             let (kind, key) = value.locate();
-            self.refresh(kind, key, is_taken(value, ledger));
+            self.refresh(kind, key, ledger.contains(value));
         }
     }
 
     /// Replaces all holds (see [`Self::hold`]) with those of `values` that are not taken.
-    pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, ledger: &Ledger) {
+    pub fn set_pending(&mut self, values: impl IntoIterator<Item = Value>, ledger: &Allocations) {
         self.held_until.clear();
         for value in std::mem::take(&mut self.held).into_keys().filter_map(|(kind, key)| Value::at(kind, key))
         {
             self.follow(value, ledger);
         }
-        for value in values.into_iter().filter(|value| !is_taken(*value, ledger)) {
+        for value in values.into_iter().filter(|value| !ledger.contains(*value)) {
             self.hold(value, Seconds::MAX);
         }
     }
@@ -341,13 +334,13 @@ impl Pools {
     }
 
     /// Forgets what is over at `now`: values in flight that nobody stored, and reservations.
-    pub fn advance(&mut self, now: Seconds, ledger: &Ledger) {
+    pub fn advance(&mut self, now: Seconds, ledger: &Allocations) {
         while let Some(&(until, kind, key)) = self.held_until.first()
             && until <= now
         {
             self.held_until.pop_first();
             self.held.remove(&(kind, key));
-            let taken = Value::at(kind, key).is_some_and(|value| is_taken(value, ledger));
+            let taken = Value::at(kind, key).is_some_and(|value| ledger.contains(value));
             self.refresh(kind, key, taken);
         }
         while let Some(&(until, kind, key)) = self.reserved_until.first()
@@ -362,23 +355,23 @@ impl Pools {
                     self.reserved_for.remove(&reserved.owner);
                 }
             }
-            let taken = Value::at(kind, key).is_some_and(|value| is_taken(value, ledger));
+            let taken = Value::at(kind, key).is_some_and(|value| ledger.contains(value));
             self.refresh(kind, key, taken);
         }
     }
 
     /// How full each pool is, in the order of [`Self::names`].
-    pub fn usage<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = PoolUsage> + 'a {
+    pub fn usage<'a>(&'a self, ledger: &'a Allocations) -> impl Iterator<Item = PoolUsage> + 'a {
         self.names().map(|(id, name)| self.fill(id, name, ledger))
     }
 
     /// How full the pool of that name is.
-    pub fn usage_of(&self, name: &str, ledger: &Ledger) -> Option<PoolUsage> {
+    pub fn usage_of(&self, name: &str, ledger: &Allocations) -> Option<PoolUsage> {
         let (id, name) = self.names().find(|(_, own)| *own == name)?;
         Some(self.fill(id, name, ledger))
     }
 
-    fn fill(&self, id: PoolId, name: &str, ledger: &Ledger) -> PoolUsage {
+    fn fill(&self, id: PoolId, name: &str, ledger: &Allocations) -> PoolUsage {
         let of_kind = |kind| {
             let ranges: &dyn Open = if kind == Kind::Port { &ledger.ports } else { &ledger.addresses };
             Some((kind, self.parts.get(&kind)?.fill(id, kind, ranges)?))

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::service::spec_of;
 
 use super::{Kind, PoolId, PoolRefusal, Pools, Seconds, Value};
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
 use crate::spec;
@@ -190,7 +190,7 @@ pub struct Policy<'a> {
     /// The ServicePools.
     pub pools: &'a Pools,
     /// The ranges. Pools do not apply to an IP family that has no ServiceCIDR.
-    pub ledger: &'a Ledger,
+    pub ledger: &'a Allocations,
     /// The current time.
     pub now: Seconds,
 }

@@ -5,13 +5,13 @@ use service_api::crds::cooling::CoolingPort;
 use service_api::crds::servicepool::CoolingValue;
 
 use super::cooling::{Freed, Usage};
-use super::{Kind, PoolId, Pools, Seconds, Value, is_taken};
-use crate::plan::Ledger;
+use super::{Kind, PoolId, Pools, Seconds, Value};
+use crate::plan::Allocations;
 use crate::service_key::ServiceKey;
 
 impl Pools {
     /// Restores `status.coolingDown`, except for values that are allocated or were released again since.
-    pub fn restore(&mut self, object: &ServicePool, ledger: &Ledger) {
+    pub fn restore(&mut self, object: &ServicePool, ledger: &Allocations) {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let Some(id) = self.all.iter().position(|pool| pool.name == name) else { return };
         let saved = object.status.iter().flat_map(|status| &status.cooling_down);
@@ -21,7 +21,7 @@ impl Pools {
             let is_ours = self.part_of(kind, key) == Some(PoolId(id)) && self.all[id].cool_down > 0;
             let known = self.cooling[id].get(kind, key);
             let later = known.is_some_and(|known| known.at >= cooling.since);
-            if !is_ours || later || is_taken(value, ledger) {
+            if !is_ours || later || ledger.contains(value) {
                 continue;
             }
             let owner = cooling.service.split_once('/').map(|(ns, name)| ServiceKey::new(ns, name));

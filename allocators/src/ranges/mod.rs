@@ -18,7 +18,7 @@ use service_api::service::spec_of;
 
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
-use crate::plan::Ledger;
+use crate::plan::Allocations;
 use crate::pools::{Policy, Pools, Seconds, Violation};
 use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
@@ -88,7 +88,7 @@ struct Survey<'a> {
     ranges: Vec<(&'a str, ServicePrefix, RangeState)>,
     /// Every address that is taken, and by whom.
     holders: BTreeMap<IpAddr, Holder>,
-    ledger: Ledger,
+    ledger: Allocations,
 }
 
 /// Looks at a cluster.
@@ -126,7 +126,7 @@ impl<'a> Survey<'a> {
     fn of(objects: &'a Objects, questions: &'a Questions) -> Self {
         let ports =
             PortLedger::effective(questions.node_ports, &objects.port_ranges, PortSharing::WithinService);
-        let mut ledger = Ledger::new(ClusterFamilies::dual(Family::V4), ports);
+        let mut ledger = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
         let mut ranges = Vec::new();
         for cidr in &objects.cidrs {
             // What can not be read is shown as it stands, without counts.

@@ -113,6 +113,7 @@ pub(crate) struct AddedFlags {
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
     pub(crate) connection: super::ConnectionFlags,
+    pub(crate) webhook: super::WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
 }
 
@@ -121,7 +122,8 @@ impl AddedFlags {
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
-            "run" | "webhook" => super::ConnectionFlags::augment_args(subcommand),
+            "run" => super::ConnectionFlags::augment_args(subcommand),
+            "webhook" => super::WebhookFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
             "diff" => output::add_flag(subcommand),
             "logs" => output::add_yaml::<LinesFormat>(subcommand),
             "ranges" => output::add_yaml::<OutputFormat>(subcommand),
@@ -139,6 +141,9 @@ impl AddedFlags {
             }
             Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
             _ => {}
+        }
+        if let Some(matches) = matches.subcommand_matches("webhook") {
+            flags.webhook = super::WebhookFlags::read(matches)?;
         }
         Ok(flags)
     }

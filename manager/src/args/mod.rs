@@ -44,6 +44,7 @@ pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathErro
 pub use shell::{CompletionArgs, ManArgs};
 pub use simulate::SimulateArgs;
 pub use survey::{OutputFormat, RangesArgs};
+pub(crate) use webhook::WebhookFlags;
 pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
 
 use clap::{Parser, Subcommand};

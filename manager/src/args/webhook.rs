@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches as _};
 use service_allocators::NodePortRange;
 use service_allocators::pools::{Share, ShareError};
+use service_controllers::webhook::server::SHUTDOWN_DELAY;
 
-use super::{LoggingArgs, ServingArgs};
+use super::{GoDuration, LoggingArgs, ServingArgs};
 
 /// Flags of `webhook`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -31,7 +33,8 @@ pub struct WebhookArgs {
         default_value = "30000-32767"
     )]
     pub service_node_port_range: NodePortRange,
-    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas claim values.
+    /// The webhook's Service. Also names the generated certificate and the Lease in which replicas claim values. In a pod,
+    /// the default namespace is the pod's own.
     #[arg(
         long,
         env = "SCM_WEBHOOK_SERVICE",
@@ -60,6 +63,31 @@ impl WebhookArgs {
     /// The part of the free values that this replica chooses from.
     pub fn share(&self) -> Result<Share, ShareError> {
         Share::new(self.replica_index, self.replicas)
+    }
+}
+
+// The flags that the binary adds to `webhook`. A doc comment would replace the command's description.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = None::<&str>)]
+pub(crate) struct WebhookFlags {
+    /// How long to keep serving after SIGTERM, while the pod's endpoint is removed. A second signal ends the wait.
+    #[arg(long, env = "SCM_SHUTDOWN_DELAY_DURATION", value_name = "DURATION", default_value_t = GoDuration(SHUTDOWN_DELAY))]
+    pub(crate) shutdown_delay_duration: GoDuration,
+    /// Whether `--webhook-service` was left at its default.
+    #[arg(skip)]
+    pub(crate) default_service: bool,
+}
+
+impl Default for WebhookFlags {
+    fn default() -> Self {
+        Self { shutdown_delay_duration: GoDuration(SHUTDOWN_DELAY), default_service: false }
+    }
+}
+
+impl WebhookFlags {
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let default_service = matches.value_source("webhook_service") == Some(ValueSource::DefaultValue);
+        Ok(Self { default_service, ..Self::from_arg_matches(matches)? })
     }
 }
 

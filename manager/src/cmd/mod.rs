@@ -156,7 +156,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
         }
         Command::Webhook(args) => {
             let verbosity = trace::start(&args.logging, false, None)?;
-            webhook::run(args, flags.connection, verbosity).await
+            webhook::run(args, flags.webhook, flags.connection, verbosity).await
         }
         Command::Diff(args) => {
             trace::start(&args.logging, true, None)?;

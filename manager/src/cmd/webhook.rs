@@ -1,6 +1,4 @@
-//! `webhook`: the admission webhook, its port, its certificate and what it knows.
-//!
-//! Owns start and end. What is answered is `service_controllers::webhook`'s.
+//! `webhook`: starts and stops the admission webhook, with its port, certificate and caches.
 
 use std::sync::Arc;
 
@@ -15,7 +13,7 @@ use service_controllers::webhook::{Replica, Settings, Webhook, WebhookMetrics, s
 use super::CommandError;
 use crate::{
     admin::{self, Access, Shown},
-    args::{ServingArgs, WebhookArgs},
+    args::{ServingArgs, WebhookArgs, WebhookFlags},
     cluster::{self, Watched},
     process_metrics::ProcessMetrics,
     shutdown,
@@ -37,15 +35,29 @@ fn certificate_source(args: &WebhookArgs) -> Source {
     }
 }
 
-/// Serves until a signal comes.
+/// The pod's namespace, if the webhook connects as the pod's service account. A kubeconfig may lead to another cluster.
+fn pod_namespace(args: &WebhookArgs, context: Option<&str>) -> Option<String> {
+    let has_kubeconfig = args.kubeconfig.is_some()
+        || context.is_some()
+        || std::env::var_os("KUBECONFIG").is_some_and(|files| !files.is_empty());
+    kube::Config::incluster().ok().filter(|_| !has_kubeconfig).map(|config| config.default_namespace)
+}
+
+/// Serves until the shutdown delay after a signal is over.
 pub(super) async fn run(
-    args: WebhookArgs,
+    mut args: WebhookArgs,
+    flags: WebhookFlags,
     connection: crate::args::ConnectionFlags,
     verbosity: Verbosity,
 ) -> Result<(), CommandError> {
     let share = args.share()?;
+    if flags.default_service
+        && let Some(namespace) = pod_namespace(&args, connection.context.as_deref())
+    {
+        args.webhook_service.namespace = namespace;
+    }
     let signal = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let shutdown = server::after_drain(signal.clone());
+    let shutdown = server::after_delay(signal.clone(), flags.shutdown_delay_duration.0);
     let shown_there = super::run::certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
     let admin = admin::bind(bind_address, secure_port, shown_there.server_config()?).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use service_tests::{
     cluster::Lab,
+    eventually::eventually,
     http::{Client, Target},
     launch::{kubeconfig_text, start_controllers},
     process::Process,
@@ -23,14 +24,15 @@ struct Webhook {
 }
 
 /// A webhook that watches the lab and is ready.
-async fn webhook(lab: &Lab) -> Webhook {
+async fn webhook(lab: &Lab, more: &[&str]) -> Webhook {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
     let mut command = Command::new(BINARY);
     command
         .args(["webhook", "--webhook-port=0", "--bind-address=127.0.0.1", "--kubeconfig"])
-        .arg(&kubeconfig);
+        .arg(&kubeconfig)
+        .args(more);
     let process = start_controllers(command, &dir.path().join("log")).await.unwrap_or_else(|e| panic!("{e}"));
     let output = process.output();
     let port = output.split_once("the webhook listens address=127.0.0.1:").unwrap().1;
@@ -55,7 +57,7 @@ async fn ask(webhook: &Webhook, uid: &str) -> Value {
 #[tokio::test]
 async fn it_steers_by_the_pools_that_there_are_at_the_moment() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
-    let webhook = webhook(&lab).await;
+    let webhook = webhook(&lab, &[]).await;
     assert_eq!(ask(&webhook, "before").await, json!({"uid": "before", "allowed": true}));
     let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool",
         "metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.128/28"]}});
@@ -76,7 +78,7 @@ async fn it_steers_by_the_pools_that_there_are_at_the_moment() {
 #[tokio::test]
 async fn a_client_that_does_not_trust_its_certificate_is_told_of() {
     let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
-    let webhook = webhook(&lab).await;
+    let webhook = webhook(&lab, &[]).await;
     let target = Target::new(&webhook.url, tls::trusting(b"").unwrap(), None).unwrap();
     for _ in 0..2 {
         let review = json!({"kind": "AdmissionReview"});
@@ -92,5 +94,17 @@ async fn a_client_that_does_not_trust_its_certificate_is_told_of() {
     assert_eq!(told(), 1, "{output}");
     assert!(output.contains("alert=UnknownCA") && output.contains("see caBundle"), "{output}");
     webhook.process.terminate().await.unwrap();
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn it_serves_new_connections_during_the_shutdown_delay() {
+    let lab = Lab::start(BINARY, &["10.96.0.0/24"], "30000-30009").await.unwrap();
+    let webhook = webhook(&lab, &["--shutdown-delay-duration=1h"]).await;
+    webhook.process.signal("TERM").await.unwrap();
+    eventually("the signal", async || webhook.process.output().contains("stopping").then_some(())).await;
+    assert_eq!(ask(&webhook, "late").await["allowed"], true);
+    // A second signal ends the delay.
+    assert_eq!(webhook.process.terminate().await.unwrap().code(), Some(130));
     lab.stop().await.unwrap();
 }

@@ -69,8 +69,9 @@ impl Webhook {
 async fn configure(server: &ApiServer, webhook: &Webhook) {
     let mut paths = Vec::new();
     for mut object in account::documents(CONFIGURATION).unwrap() {
-        let asked = &mut object["webhooks"][0];
-        asked["clientConfig"]["service"]["port"] = json!(webhook.port);
+        for asked in object["webhooks"].as_array_mut().unwrap() {
+            asked["clientConfig"]["service"]["port"] = json!(webhook.port);
+        }
         paths.push(server.apply(&object).await.unwrap());
     }
     for path in paths {
@@ -161,10 +162,13 @@ async fn what_it_chooses_is_recorded_and_what_pools_forbid_is_refused() {
     assert!(refused.is_empty(), "the role does not allow {refused:#?}");
     let used: BTreeSet<String> = asked.iter().map(|a| written(a.verb, &a.group, &a.resource)).collect();
     let unused: Vec<String> = rules.all().into_iter().filter(|rule| !used.contains(rule)).collect();
-    // The Lease is created by a patch, and namespaces are read only for a namespaceSelector.
+    // The Lease is created by a patch, namespaces are read only for a namespaceSelector, and IPAddresses only without a Service.
     let expected = ["tokenreviews", "subjectaccessreviews", "leases", "namespaces"];
     assert!(
-        unused.iter().all(|rule| expected.iter().any(|resource| rule.ends_with(resource))),
+        unused.iter().all(|rule| {
+            expected.iter().any(|resource| rule.ends_with(resource))
+                || *rule == written("get", "networking.k8s.io", "ipaddresses")
+        }),
         "unused: {unused:?}"
     );
     webhook.process.terminate().await.unwrap();

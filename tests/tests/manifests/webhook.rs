@@ -49,10 +49,11 @@ fn the_configurations_lead_to_the_webhook() {
     assert_eq!(mutating.metadata.name.as_ref(), Some(&args.webhook_configuration));
     assert_eq!(validating.metadata.name.as_ref(), Some(&args.webhook_configuration));
     let [mutate] = &mutating.webhooks.unwrap()[..] else { panic!() };
-    let [validate] = &validating.webhooks.unwrap()[..] else { panic!() };
+    let [validate, labels] = &validating.webhooks.unwrap()[..] else { panic!() };
     for (client, failure, effects, path) in [
         (&mutate.client_config, &mutate.failure_policy, &mutate.side_effects, "/mutate"),
         (&validate.client_config, &validate.failure_policy, &validate.side_effects, "/validate"),
+        (&labels.client_config, &labels.failure_policy, &labels.side_effects, "/validate"),
     ] {
         let service = client.service.as_ref().unwrap();
         assert_eq!(
@@ -69,6 +70,15 @@ fn the_configurations_lead_to_the_webhook() {
     let target =
         container.ports.as_ref().unwrap().iter().find(|p| p.name.as_deref() == Some("webhook")).unwrap();
     assert_eq!((port.port, target.container_port), (443, i32::from(args.webhook_port)));
+}
+
+#[test]
+fn a_terminating_pod_outlasts_a_slow_proxy_and_completes_its_requests() {
+    let grace = stateful_set().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
+    let mutating: MutatingWebhookConfiguration = object(CONFIGURATION, "MutatingWebhookConfiguration");
+    let request = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
+    let delay = i64::try_from(service_controllers::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
+    assert!((15..=grace - request).contains(&delay));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::prefix::{Family, ServicePrefix};
 
 /// A ledger and its Services, driven as a server would.
 struct Cluster {
-    ledger: Ledger,
+    ledger: Allocations,
     services: BTreeMap<String, Service>,
     rng: StdRng,
 }
@@ -35,7 +35,7 @@ impl Cluster {
         let primary = Family::of(nets[0].addr());
         let families =
             if nets.len() == 2 { ClusterFamilies::dual(primary) } else { ClusterFamilies::single(primary) };
-        let mut ledger = Ledger::new(families, ports);
+        let mut ledger = Allocations::new(families, ports);
         ledger.addresses.set_range("kubernetes", &nets, RangeState::Ready).unwrap();
         Self { ledger, services: BTreeMap::new(), rng: StdRng::seed_from_u64(11) }
     }

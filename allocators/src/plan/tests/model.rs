@@ -135,7 +135,7 @@ fn agrees(cluster: &Cluster) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-fn usage(ledger: &Ledger) -> Vec<crate::RangeUsage> {
+fn usage(ledger: &Allocations) -> Vec<crate::RangeUsage> {
     ledger.addresses.usage().collect()
 }
 

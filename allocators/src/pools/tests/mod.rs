@@ -17,9 +17,9 @@ use crate::port::{NodePortRange, PortSharing};
 use crate::{PlanError, prefix::Family};
 
 /// A cluster of two ranges: 10.96.0.0/24 and 64 node ports from 30000 on.
-fn ledger() -> Ledger {
+fn ledger() -> Allocations {
     let ports = PortLedger::new(NodePortRange::new(30000, 30063).unwrap(), PortSharing::WithinService);
-    let mut ledger = Ledger::new(ClusterFamilies::single(Family::V4), ports);
+    let mut ledger = Allocations::new(ClusterFamilies::single(Family::V4), ports);
     let range = ["10.96.0.0/24".parse().unwrap()];
     ledger.addresses.set_range("kubernetes", &range, RangeState::Ready).unwrap();
     ledger
@@ -43,7 +43,7 @@ fn service(name: &str, spec: serde_json::Value) -> Service {
 
 /// A small cluster: what is taken, and pools that follow it.
 struct Cluster {
-    ledger: Ledger,
+    ledger: Allocations,
     pools: Pools,
     now: Seconds,
     share: Share,

@@ -4,10 +4,10 @@ use rstest::rstest;
 use serde_json::Value as Json;
 
 use super::*;
-use crate::{Claim, LiveLedger};
+use crate::{AllocationTracker, Claim};
 
-fn live(pools: &[ServicePool]) -> LiveLedger {
-    let mut live = LiveLedger::new(ledger().families, ledger().ports);
+fn live(pools: &[ServicePool]) -> AllocationTracker {
+    let mut live = AllocationTracker::new(ledger().families, ledger().ports);
     live.ledger = ledger();
     for pool in pools {
         live.set_pool(pool);
@@ -15,7 +15,7 @@ fn live(pools: &[ServicePool]) -> LiveLedger {
     live
 }
 
-fn create(live: &mut LiveLedger, mut service: Service) -> Result<Service, String> {
+fn create(live: &mut AllocationTracker, mut service: Service) -> Result<Service, String> {
     let mut rng = StdRng::seed_from_u64(3);
     let mut chooser = Chooser::new(&live.pools, &service, &BTreeMap::new(), 0, &mut rng);
     let plan = live
@@ -27,7 +27,7 @@ fn create(live: &mut LiveLedger, mut service: Service) -> Result<Service, String
     Ok(service)
 }
 
-fn delete(live: &mut LiveLedger, service: &Service) {
+fn delete(live: &mut AllocationTracker, service: &Service) {
     let claim = Claim::of(service);
     live.move_addresses(&claim.service, &claim.addresses, &[], 0);
     live.set_service(Some(service), None, 0);

@@ -1,7 +1,7 @@
 //! What is known of all Services' addresses and node ports, for whoever decides on them.
 //!
 //! ```text
-//!   watches --> feed --> Known: live ledger, entries by parent, Services, ranges, pools
+//!   watches --> feed --> Known: allocations, entries by parent, Services, ranges, pools
 //!                          |
 //!                          +--> what changed, told to the listener
 //! ```
@@ -25,14 +25,14 @@ use service_allocators::{NodePortRange, PortSharing};
 pub use entry::{Entry, EntryKind, IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, SERVICE_UID};
 pub use feed::{Fed, Wanted, feed};
 pub use known::{Changes, Happened, Known, Mark};
-pub(crate) use known::{Cursor, Mode, Releases};
+pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, Releases};
 pub use lean::Lean;
 pub use services::Facts;
 
 /// What is told of changes.
 type Listener = Box<dyn Fn(Changes) + Send + Sync>;
 
-/// What is known, shared by those who ask and those who tell.
+/// A shared handle to the cache, [`Known`], that notifies a listener of changes.
 #[derive(Clone)]
 pub struct Ledger(Arc<Shared>);
 

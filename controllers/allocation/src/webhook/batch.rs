@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
-use service_allocators::pools::{Seconds, Share, values_of};
+use service_allocators::pools::{Hints, Seconds, Share, Value, values_of};
 use service_client::error::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -22,7 +22,7 @@ use super::decide::{Decision, Doubt, Input};
 use super::metrics::{Stage, WebhookMetrics};
 use super::review::Change;
 use crate::client::request_error_of;
-use crate::ledger::{Known, Ledger};
+use crate::ledger::{Known, LONGEST_REQUEST, Ledger};
 
 /// The most new requests in a batch.
 pub(super) const BATCH: usize = 64;
@@ -39,18 +39,29 @@ const MANAGER: &str = "service-webhook";
 type Labels = BTreeMap<String, String>;
 
 /// A request that awaits its decision.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Job {
-    pub(super) stage: Stage,
-    pub(super) change: Arc<Change>,
+    stage: Stage,
+    change: Arc<Change>,
     pub(super) arrived: Instant,
-    pub(super) deadline: Instant,
+    deadline: Instant,
     /// The labels of the namespace, once they have been read from the API server.
-    pub(super) namespace: Option<Labels>,
-    pub(super) reply: oneshot::Sender<Decision>,
+    namespace: Option<Labels>,
+    /// Whether a pool that is full in the cache counts as full. Otherwise such a decision is provisional and claims nothing.
+    pub(super) confirmed: bool,
+    /// Whether it creates a Service that exists.
+    pub(super) duplicate: bool,
 }
 
+/// A job and where its decision goes.
+pub(super) type Queued = (Job, oneshot::Sender<Decision>);
+
 impl Job {
+    pub(super) fn new(stage: Stage, change: Arc<Change>, deadline: Instant) -> Self {
+        let arrived = Instant::now();
+        Self { stage, change, arrived, deadline, namespace: None, confirmed: false, duplicate: false }
+    }
+
     fn waits_for(&self, doubt: Doubt) -> bool {
         let until = match doubt {
             Doubt::Cache => self.arrived + WATCH_LAG,
@@ -61,13 +72,79 @@ impl Job {
     }
 }
 
+/// The deadline for a call to the API server on behalf of a request with this deadline.
+pub(super) fn call_deadline(request: Instant) -> Instant {
+    let now = Instant::now();
+    request.clamp(now + LAST_CALL, now + API_WAIT)
+}
+
 /// A decision that holds if the labels were current and no other replica was first.
-struct Attempt {
-    job: Job,
+pub(super) struct Attempt {
     namespace: Labels,
-    decision: Decision,
+    pub(super) decision: Decision,
     claim: Option<Claim>,
+    /// The overdue values that were known at the time.
+    overdue: Vec<Value>,
     waits: bool,
+}
+
+/// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
+pub(super) fn attempt<'a>(
+    known: &mut Known,
+    claims: &mut Claims,
+    share: Share,
+    jobs: impl IntoIterator<Item = &'a Job>,
+) -> Vec<Attempt> {
+    let time = Timestamp::now();
+    let (now, at) = (time.as_second(), time.as_millisecond());
+    known.live.pools.advance(now, &known.live.ledger);
+    known.releases.mark_used(claims.values());
+    claims.expire(&known.releases, at, |value| known.live.ledger.contains(*value));
+    known.live.pools.set_pending(claims.pending(&known.releases, at), &known.live.ledger);
+    let mut hints = Hints::default();
+    hints.avoided = claims.overdue(&known.releases, at);
+    let unconfirmed = known.unbound.iter().filter(|(_, since)| since.elapsed() < LONGEST_REQUEST);
+    hints.unconfirmed = unconfirmed.map(|(address, _)| Value::Address(*address)).collect();
+
+    let attempt = |job: &Job| {
+        let change = &*job.change;
+        hints.preferred.clone_from(&change.withdrawn.values);
+        hints.disposable = job.duplicate;
+        let namespace =
+            job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
+        let input = Input { known, change, namespace: &namespace, hints: &hints, now };
+        let mut decision = input.decide(job.stage, share, &mut rand::rng());
+        // Two creates of one Service are entitled to the same reserved or previous values. The second waits for the first.
+        let is_claimed = |value| claims.count(value, &change.key, &known.releases, at) > 0;
+        if change.old.is_none() && newly_chosen(change, &decision.claim).any(is_claimed) {
+            decision.doubt = Some(Doubt::Claims);
+        }
+        let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
+        let is_final = !waits && (job.confirmed || decision.exhausted.is_empty());
+        let claim = (is_final && !decision.claim.is_empty()).then(|| Claim {
+            at,
+            cursor: known.releases.cursor,
+            service: change.key.clone(),
+            values: decision.claim.clone(),
+        });
+        if let Some(claim) = &claim {
+            for value in &claim.values {
+                known.live.pools.hold(*value, Seconds::MAX);
+            }
+            claims.add(claim.clone());
+        }
+        Attempt { namespace, decision, claim, overdue: hints.avoided.clone(), waits }
+    };
+    jobs.into_iter().map(attempt).collect()
+}
+
+/// The values that neither the user nor an earlier invocation chose.
+fn newly_chosen(change: &Change, values: &[Value]) -> impl Iterator<Item = Value> {
+    let requested = values_of(&change.new);
+    values
+        .iter()
+        .copied()
+        .filter(move |value| !requested.contains(value) && !change.withdrawn.values.contains(value))
 }
 
 pub(super) struct Batcher {
@@ -85,7 +162,7 @@ pub(super) struct Batcher {
 
 impl Batcher {
     /// Runs until all senders are dropped.
-    pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
+    pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
         let (mut jobs, mut pause) = (Vec::new(), RETRY);
         loop {
             if jobs.is_empty() {
@@ -95,20 +172,21 @@ impl Batcher {
             } else if timeout(pause, queue.recv_many(&mut jobs, BATCH)).await == Ok(0) {
                 return;
             }
-            jobs.retain(|job| !job.reply.is_closed());
+            jobs.retain(|(_, reply)| !reply.is_closed());
             (jobs, pause) = self.round(jobs).await;
         }
     }
 
     /// Returns the jobs that have to be decided again, and how soon.
-    async fn round(&mut self, jobs: Vec<Job>) -> (Vec<Job>, Duration) {
-        let now = Instant::now();
-        let deadline =
-            jobs.iter().map(|job| job.deadline).min().unwrap_or(now).clamp(now + LAST_CALL, now + API_WAIT);
-        let (attempts, by_namespace) =
-            self.ledger.with(|known| (self.attempt(known, jobs), known.live.pools.selects_namespaces()));
-        let unread =
-            attempts.iter().map(|attempt| &attempt.job).filter(|job| by_namespace && job.namespace.is_none());
+    async fn round(&mut self, queued: Vec<Queued>) -> (Vec<Queued>, Duration) {
+        let jobs: Vec<&Job> = queued.iter().map(|(job, _)| job).collect();
+        let deadline = call_deadline(jobs.iter().map(|job| job.deadline).min().unwrap_or_else(Instant::now));
+        let share = if self.isolated { self.share } else { Share::WHOLE };
+        let (attempts, by_namespace) = self.ledger.with(|known| {
+            let attempts = attempt(known, &mut self.claims.lock(), share, jobs.iter().copied());
+            (attempts, known.live.pools.selects_namespaces())
+        });
+        let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
         let exchanges = attempts
             .iter()
@@ -121,78 +199,51 @@ impl Batcher {
         });
 
         let (mut again, mut pause) = (Vec::new(), RETRY);
-        for Attempt { mut job, namespace, decision, claim, waits } in attempts {
+        for ((mut job, reply), attempt) in queued.into_iter().zip(attempts) {
+            let Change { key, withdrawn, .. } = &*job.change;
             let current = job
                 .namespace
-                .get_or_insert_with(|| labels.get(job.change.key.namespace()).unwrap_or(&namespace).clone());
-            if *current != namespace || self.is_contested(&job.change, claim.as_ref()) {
-                if let Some(claim) = &claim {
+                .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
+            if *current != attempt.namespace || self.is_contested(&job, &attempt) {
+                if let Some(claim) = &attempt.claim {
                     self.claims.lock().withdraw(claim);
                 }
                 pause = Duration::ZERO;
-                again.push(job);
-            } else if waits {
-                again.push(job);
+                again.push((job, reply));
+            } else if attempt.waits {
+                again.push((job, reply));
             } else {
+                let kept = &attempt.decision.claim;
+                self.claims
+                    .lock()
+                    .release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));
                 // The API server may have given up.
-                let _ = job.reply.send(decision);
+                let _ = reply.send(attempt.decision);
             }
         }
         (again, pause)
     }
 
-    fn attempt(&self, known: &mut Known, jobs: Vec<Job>) -> Vec<Attempt> {
-        let (time, mut claims) = (Timestamp::now(), self.claims.lock());
-        let (now, at) = (time.as_second(), time.as_millisecond());
-        known.live.pools.advance(now, &known.live.ledger);
-        known.releases.mark_used(claims.values());
-        known.live.pools.set_pending(claims.pending(&known.releases, at), &known.live.ledger);
-        let share = if self.isolated { self.share } else { Share::WHOLE };
-        let attempt = |job: Job| {
-            let change = &*job.change;
-            let namespace =
-                job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
-            let decision = Input { known, change, namespace: &namespace, now }.decide(
-                job.stage,
-                share,
-                &mut rand::rng(),
-            );
-            let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
-            let claim = (!waits && !decision.claim.is_empty()).then(|| Claim {
-                at,
-                cursor: known.releases.cursor,
-                service: change.key.clone(),
-                values: decision.claim.clone(),
-            });
-            if let Some(claim) = &claim {
-                for value in &claim.values {
-                    known.live.pools.hold(*value, Seconds::MAX);
-                }
-                claims.add(claim.clone());
-            }
-            Attempt { job, namespace, decision, claim, waits }
-        };
-        jobs.into_iter().map(attempt).collect()
-    }
-
     /// Whether another replica was first to claim a value for which there may be an alternative.
-    fn is_contested(&self, change: &Change, claim: Option<&Claim>) -> bool {
-        let Some(claim) = claim else { return false };
-        let requested = values_of(&change.new);
+    fn is_contested(&self, job: &Job, attempt: &Attempt) -> bool {
+        let (Some(claim), change) = (&attempt.claim, &*job.change) else { return false };
         self.ledger.with(|known| {
-            let (claims, pools, own) = (self.claims.lock(), &known.live.pools, Some(&change.key));
-            let mut chosen = claim.values.iter().copied().filter(|value| !requested.contains(value));
-            chosen.any(|value| {
-                pools.reserved_for(value) != own
-                    && pools.last_owner(value) != own
-                    && claims.is_contested(value, &change.key, &known.releases)
+            let (claims, pools, key) = (self.claims.lock(), &known.live.pools, &change.key);
+            let overdue = claims.overdue(&known.releases, claim.at);
+            newly_chosen(change, &claim.values).any(|value| {
+                if pools.reserved_for(value) == Some(key) || pools.last_owner(value) == Some(key) {
+                    let is_second = claims.count(value, key, &known.releases, claim.at) > 1;
+                    return is_second && change.old.is_none() && job.waits_for(Doubt::Claims);
+                }
+                claims.is_contested(value, key, &known.releases, claim.at)
+                    || (overdue.contains(&value) && !attempt.overdue.contains(&value))
             })
         })
     }
 
     /// Publishes this replica's claims and reads the others'.
     async fn exchange(&mut self, deadline: Instant) {
-        let error = match timeout_at(deadline, self.patch()).await {
+        let (error, forbidden) = match timeout_at(deadline, self.patch()).await {
             Ok(Ok(lease)) => {
                 self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
                 if std::mem::take(&mut self.isolated) {
@@ -200,15 +251,23 @@ impl Batcher {
                 }
                 return;
             }
-            Ok(Err(error)) => with_causes(&request_error_of(&error)),
-            Err(_) => "timed out".to_owned(),
+            Ok(Err(error)) => (
+                with_causes(&request_error_of(&error)),
+                matches!(error, kube::Error::Api(status) if status.code == 403),
+            ),
+            Err(_) => ("timed out".to_owned(), false),
         };
         self.metrics.claim_failed();
         if !std::mem::replace(&mut self.isolated, true) {
+            let advice = if forbidden {
+                "the webhook needs create and patch on it"
+            } else {
+                "check that the API server is healthy and that the FlowSchema service-webhook exists"
+            };
             tracing::warn!(
                 lease = self.lease,
                 error,
-                "failed to write claims to the Lease, so replicas may choose the same value; the webhook needs create and patch on it"
+                "failed to write claims to the Lease, so replicas may choose the same value; {advice}"
             );
         }
     }

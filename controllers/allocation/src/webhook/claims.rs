@@ -10,12 +10,12 @@ use std::time::Duration;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use crate::ledger::{Cursor, Releases};
+use crate::ledger::{Cursor, LONGEST_REQUEST, Releases};
 
 /// Milliseconds since 1970.
 pub(super) type Millis = i64;
 
-/// How long a claim lasts if nothing is seen of its request.
+/// How long a claim keeps its values from other requests if nothing is seen of its own. After that it is overdue.
 const LIFETIME: Millis = 5000;
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
@@ -64,6 +64,12 @@ impl Claim {
         (now - LIFETIME..now + EPOCH).contains(&self.at)
     }
 
+    /// `None` if its request must have ended.
+    fn age(&self, now: Millis) -> Option<Duration> {
+        let age = Duration::from_millis(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0));
+        (age < LONGEST_REQUEST && self.at < now + EPOCH).then_some(age)
+    }
+
     /// How long ago the request was rolled back or its Service deleted, if that has been seen.
     fn ended(&self, releases: &Releases) -> Option<Duration> {
         let mut released = self.values.iter().filter_map(|value| releases.recent.get(value));
@@ -103,15 +109,44 @@ impl Claims {
         self.own.retain(|own| own != claim);
     }
 
+    /// Gives up values that a reinvocation no longer chose.
+    pub(super) fn release(&mut self, service: &ServiceKey, is_unused: impl Fn(&Value) -> bool) {
+        for claim in self.own.iter_mut().filter(|claim| claim.service == *service) {
+            claim.values.retain(|value| !is_unused(value));
+        }
+    }
+
+    /// Forgets this replica's expired claims, except those of requests that may still be in flight.
+    pub(super) fn expire(&mut self, releases: &Releases, now: Millis, is_stored: impl Fn(&Value) -> bool) {
+        self.own.retain(|claim| {
+            claim.is_current(now)
+                || (claim.age(now).is_some()
+                    && claim.ended(releases).is_none()
+                    && !claim.values.iter().all(&is_stored))
+        });
+        self.others.retain(|claim| claim.age(now).is_some());
+    }
+
+    /// The values of expired claims whose requests may still be in flight.
+    pub(super) fn overdue(&self, releases: &Releases, now: Millis) -> Vec<Value> {
+        // The end of a claim that is older than the last list may have been missed.
+        let watched = releases.listed.map_or(Duration::MAX, |at| at.elapsed());
+        let expired = self.own.iter().chain(&self.others).filter(|claim| !claim.is_current(now));
+        expired
+            .filter(|claim| {
+                claim.age(now).is_some_and(|age| age < watched) && claim.ended(releases).is_none()
+            })
+            .flat_map(|claim| claim.values.iter().copied())
+            .collect()
+    }
+
     /// The values of all known claims, including those that have ended.
     pub(super) fn values(&self) -> impl Iterator<Item = Value> {
         self.own.iter().chain(&self.others).flat_map(|claim| claim.values.iter().copied())
     }
 
     /// The values that automatic choice has to avoid.
-    pub(super) fn pending(&mut self, releases: &Releases, now: Millis) -> Vec<Value> {
-        self.own.retain(|claim| claim.is_current(now));
-        self.others.retain(|claim| claim.is_current(now));
+    pub(super) fn pending(&self, releases: &Releases, now: Millis) -> Vec<Value> {
         let releasing = releases
             .recent
             .iter()
@@ -119,6 +154,7 @@ impl Claims {
         self.own
             .iter()
             .chain(&self.others)
+            .filter(|claim| claim.is_current(now))
             .flat_map(|claim| claim.held(releases))
             .chain(releasing.map(|(value, _)| *value))
             .collect()
@@ -126,14 +162,35 @@ impl Claims {
 
     /// Whether a request for this Service was admitted lately, and has not been seen to end.
     pub(super) fn names(&self, service: &ServiceKey, releases: &Releases, now: Millis) -> bool {
-        self.own.iter().chain(&self.others).any(|claim| {
-            claim.service == *service && claim.is_current(now) && claim.ended(releases).is_none()
-        })
+        self.open(service, releases, now).next().is_some()
+    }
+
+    fn open(&self, service: &ServiceKey, releases: &Releases, now: Millis) -> impl Iterator<Item = &Claim> {
+        let named = self.own.iter().chain(&self.others).filter(move |claim| claim.service == *service);
+        named.filter(move |claim| claim.is_current(now) && claim.ended(releases).is_none())
+    }
+
+    /// How many requests for this Service hold the value and have not been seen to end.
+    pub(super) fn count(
+        &self,
+        value: Value,
+        service: &ServiceKey,
+        releases: &Releases,
+        now: Millis,
+    ) -> usize {
+        self.open(service, releases, now).filter(|claim| claim.values.contains(&value)).count()
     }
 
     /// Whether another replica holds the value for another Service.
-    pub(super) fn is_contested(&self, value: Value, service: &ServiceKey, releases: &Releases) -> bool {
-        let mut rivals = self.others.iter().filter(|claim| claim.values.contains(&value));
+    pub(super) fn is_contested(
+        &self,
+        value: Value,
+        service: &ServiceKey,
+        releases: &Releases,
+        now: Millis,
+    ) -> bool {
+        let mut rivals =
+            self.others.iter().filter(|claim| claim.is_current(now) && claim.values.contains(&value));
         rivals.any(|claim| {
             (claim.service != *service || service.name().is_empty())
                 && claim.held(releases).any(|held| held == value)
@@ -167,7 +224,7 @@ impl Claims {
                 self.obsolete.push(key.clone());
             } else if replica != self.replica {
                 self.others
-                    .extend(text.lines().filter_map(Claim::parse).filter(|claim| claim.is_current(now)));
+                    .extend(text.lines().filter_map(Claim::parse).filter(|claim| claim.age(now).is_some()));
             }
         }
     }
@@ -191,13 +248,24 @@ mod tests {
         let (address, port) = (Value::parse("fd00::5").unwrap(), Value::Port(30001));
         let (mut second, mut releases) = (Claims::new(2), Releases::default());
         second.decode(&published(&[address, port]), NOW);
-        assert!(second.is_contested(port, &ServiceKey::new("shop", "api"), &releases));
+        assert!(second.is_contested(port, &ServiceKey::new("shop", "api"), &releases, NOW));
         releases.record(address).addresses = 9;
         assert_eq!(second.pending(&releases, NOW), [address, port], "a late event about the previous holder");
         releases.record(address).addresses = 10;
         assert_eq!(second.pending(&releases, NOW), [port]);
         tokio::time::advance(RELEASE_DELAY).await;
         assert_eq!(second.pending(&releases, NOW), []);
+    }
+
+    #[test]
+    fn another_replica_avoids_an_expired_claim_until_its_request_must_have_ended() {
+        let (port, mut releases, late) = (Value::Port(30001), Releases::default(), NOW + LIFETIME + 1);
+        let mut second = Claims::new(2);
+        second.decode(&published(&[port]), late);
+        assert_eq!((second.pending(&releases, late), second.overdue(&releases, late)), (vec![], vec![port]));
+        assert_eq!(second.overdue(&releases, NOW + 60_000), []);
+        releases.record(port).services = 8;
+        assert_eq!(second.overdue(&releases, late), [], "its Service was stored and deleted");
     }
 
     #[test]

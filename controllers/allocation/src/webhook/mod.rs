@@ -4,6 +4,8 @@
 //!   watches --> ledger --+
 //!                        v
 //!   review --> batch --> decide (pure) --> claim in the Lease --> response
+//!                  ^      |
+//!                  +- confirm, if a pool seems full
 //! ```
 //!
 //! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids.
@@ -12,8 +14,11 @@
 mod answers;
 mod batch;
 mod claims;
+mod confirm;
 mod decide;
+mod log;
 mod metrics;
+mod patch;
 mod replica;
 mod review;
 pub mod rotation;
@@ -22,27 +27,30 @@ pub mod tls;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use service_allocators::pools::{Seconds, Share};
+use service_allocators::pools::{Hints, Seconds, Share};
 use service_allocators::{NodePortRange, PortSharing};
+use service_api::names::dns_label;
+use tokio::time::Instant;
 
 use answers::Answers;
+use batch::Job;
+use claims::Claims;
 use decide::{Decision, Input};
-use review::Change;
+use review::{Change, Verdict};
 
-use crate::ledger::{Changes, Known, Ledger, Mode};
+use crate::ledger::{Changes, Ledger, Mode};
 
 pub use metrics::{Stage, WebhookMetrics};
 pub use replica::{Replica, ReviewError};
 pub use review::Malformed;
 
-/// How long a chosen value is kept from others while the API server stores it, and an answer is remembered.
-const HELD: Seconds = 5;
+/// How long a response is remembered.
+const REMEMBERED: Seconds = 5;
 
-/// What a webhook is told at the start.
+/// The settings of a webhook.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The API server's `--service-node-port-range`.
@@ -51,10 +59,12 @@ pub struct Settings {
     pub share: Share,
 }
 
-/// The webhook: ask it as often and from as many places as you like.
+/// The webhook's state: its cache, its claims and its recent responses. Clones share it, and a [`Replica`] serves it.
 #[derive(Clone)]
 pub struct Webhook {
     ledger: Ledger,
+    /// Locked after the ledger.
+    claims: Arc<Mutex<Claims>>,
     answers: Arc<Mutex<Answers>>,
     share: Share,
     metrics: WebhookMetrics,
@@ -67,77 +77,100 @@ impl std::fmt::Debug for Webhook {
 }
 
 impl Webhook {
-    /// A webhook that knows nothing yet; [`crate::ledger::feed`] makes its ledger know a cluster.
+    /// A webhook with an empty cache, which [`crate::ledger::feed`] fills.
     pub fn new(settings: &Settings, metrics: WebhookMetrics) -> Self {
         let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).silent();
         ledger.with(|known| known.set_mode(Mode::Admit));
-        Self { ledger, answers: Arc::default(), share: settings.share, metrics }
+        let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
+        Self { ledger, claims, answers: Arc::default(), share: settings.share, metrics }
     }
 
-    /// What it knows.
+    /// Its cache.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Responds to an AdmissionReview from the cache alone. [`Replica::review`] also cooperates with other replicas.
+    /// Responds as a [`Replica`] does that has no time to wait and cannot reach the API server. Before the caches are synced,
+    /// it admits everything.
     ///
     /// # Errors
     /// When the body is not a valid AdmissionReview with a request.
     pub fn answer(&self, stage: Stage, body: &[u8]) -> Result<Vec<u8>, Malformed> {
-        let begun = Instant::now();
-        let (uid, change) = review::read(body)?;
-        let about = fingerprint(stage, body);
-        let decide = || change.map(|change| self.ledger.with(|known| self.decide(stage, &change, known)));
-        let decision = self.recall(&uid, about).or_else(decide).unwrap_or_default();
-        Ok(self.respond(stage, (uid, about), &decision, begun.elapsed()))
+        let request = Request::read(stage, body)?;
+        let decide = || {
+            let change = request.change.clone().filter(|change| !self.is_trivial(stage, change))?;
+            let mut job = Job::new(stage, change, request.arrived);
+            job.confirmed = true;
+            let attempts = self.ledger.with(|known| {
+                known
+                    .is_complete()
+                    .then(|| batch::attempt(known, &mut self.claims.lock(), self.share, [&job]))
+            });
+            Some(attempts?.pop()?.decision)
+        };
+        Ok(self.respond(&request, self.recall(&request).or_else(decide).unwrap_or_default()))
     }
 
-    fn decide(&self, stage: Stage, change: &Change, known: &mut Known) -> Decision {
-        if !known.is_complete() {
-            return Decision::default();
-        }
-        let now = Timestamp::now().as_second();
-        known.live.pools.advance(now, &known.live.ledger);
-        let input = Input { known, change, namespace: known.labels(change.key.namespace()), now };
-        let decision = input.decide(stage, self.share, &mut rand::rng());
-        for value in &decision.claim {
-            known.live.pools.hold(*value, now + HELD);
-        }
-        decision
+    /// Whether the request can be admitted without a decision. The API server rejects an invalid namespace itself.
+    fn is_trivial(&self, stage: Stage, change: &Change) -> bool {
+        let (namespace, now) = (change.key.namespace(), Timestamp::now().as_second());
+        !dns_label(namespace).is_empty()
+            || self.ledger.with(|known| {
+                Input { known, change, namespace: known.labels(namespace), hints: &Hints::default(), now }
+                    .is_trivial(stage)
+            })
     }
 
     /// The earlier decision on a repeated request, which must not claim more values.
-    fn recall(&self, uid: &str, about: u64) -> Option<Decision> {
+    fn recall(&self, request: &Request) -> Option<Decision> {
         let mut answers = self.answers.lock();
         answers.forget(Timestamp::now().as_second());
-        answers.find(uid, about).map(|verdict| Decision { verdict, ..Decision::default() })
+        answers
+            .find(&request.uid, request.fingerprint)
+            .map(|verdict| Decision { verdict, ..Decision::default() })
     }
 
-    fn respond(
-        &self,
-        stage: Stage,
-        (uid, about): (String, u64),
-        decision: &Decision,
-        took: Duration,
-    ) -> Vec<u8> {
-        let response = review::respond(&uid, &decision.verdict, &decision.warnings);
+    /// Records a decision and encodes its response.
+    fn respond(&self, request: &Request, mut decision: Decision) -> Vec<u8> {
+        let Request { stage, uid, fingerprint, change, arrived } = request;
         if !decision.claim.is_empty() {
-            self.answers.lock().remember(
-                uid,
-                about,
-                decision.verdict.clone(),
-                Timestamp::now().as_second() + HELD,
-            );
+            let until = Timestamp::now().as_second() + REMEMBERED;
+            self.answers.lock().remember(uid.clone(), *fingerprint, decision.verdict.clone(), until);
         }
-        self.metrics.count(stage, &decision.verdict, took);
-        response
+        self.metrics.count(*stage, &decision.verdict, arrived.elapsed());
+        if let Some(change) = change {
+            log::decision(*stage, change, &decision);
+            let withdrawal = &change.withdrawn.patch;
+            decision.verdict = match decision.verdict {
+                Verdict::LeaveAlone if !withdrawal.is_empty() => Verdict::Set(withdrawal.clone()),
+                Verdict::Set(patch) => Verdict::Set([withdrawal.clone(), patch].concat()),
+                verdict => verdict,
+            };
+        }
+        review::respond(uid, &decision.verdict, &decision.warnings)
     }
 }
 
-fn fingerprint(stage: Stage, body: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    (stage, body).hash(&mut hasher);
-    hasher.finish()
+/// A decoded AdmissionReview.
+struct Request {
+    stage: Stage,
+    uid: String,
+    fingerprint: u64,
+    /// `None` if it is not the create or update of a Service.
+    change: Option<Arc<Change>>,
+    arrived: Instant,
+}
+
+impl Request {
+    fn read(stage: Stage, body: &[u8]) -> Result<Self, Malformed> {
+        let (arrived, mut hasher) = (Instant::now(), DefaultHasher::new());
+        (stage, body).hash(&mut hasher);
+        let (uid, mut change) = review::read(body)?;
+        if let (Stage::Mutate, Some(change)) = (stage, &mut change) {
+            change.withdrawn = patch::withdraw(&mut change.new);
+        }
+        Ok(Self { stage, uid, fingerprint: hasher.finish(), change: change.map(Arc::new), arrived })
+    }
 }
 
 #[cfg(test)]

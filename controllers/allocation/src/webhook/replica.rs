@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::{Api, Client};
-use parking_lot::Mutex;
 use service_allocators::ServiceKey;
 use service_allocators::pools::is_system_service;
 use service_api::names::dns_label;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::batch::{BATCH, Batcher, Job, RETRY, WATCH_LAG};
-use super::claims::Claims;
-use super::decide::{Decision, Input};
-use super::review::{self, Change, Malformed, Verdict};
-use super::{Stage, Webhook, fingerprint};
-use crate::ledger::Known;
+use super::batch::{BATCH, Batcher, Job, Queued, RETRY, WATCH_LAG, call_deadline};
+use super::confirm::Confirmer;
+use super::decide::{Decision, Reason};
+use super::review::{Change, Malformed, Verdict};
+use super::{Request, Stage, Webhook};
+use crate::ledger::LONGEST_REQUEST;
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]
@@ -37,8 +37,8 @@ pub enum ReviewError {
 pub struct Replica {
     webhook: Webhook,
     client: Client,
-    claims: Arc<Mutex<Claims>>,
-    queue: mpsc::Sender<Job>,
+    confirmer: Arc<Confirmer>,
+    queue: mpsc::Sender<Queued>,
 }
 
 impl std::fmt::Debug for Replica {
@@ -57,10 +57,10 @@ impl Replica {
         lease: &str,
     ) -> (Self, impl Future<Output = ()> + use<>) {
         let (queue, jobs) = mpsc::channel(BATCH);
-        let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
+        let confirmer = Arc::new(Confirmer::new(client.clone(), webhook.ledger.clone()));
         let batcher = Batcher {
             ledger: webhook.ledger.clone(),
-            claims: Arc::clone(&claims),
+            claims: Arc::clone(&webhook.claims),
             leases: Api::namespaced(client.clone(), namespace),
             lease: lease.to_owned(),
             namespaces: Api::all(client.clone()),
@@ -68,114 +68,127 @@ impl Replica {
             share: webhook.share,
             isolated: false,
         };
-        (Self { webhook, client, claims, queue }, batcher.run(jobs))
+        (Self { webhook, client, confirmer, queue }, batcher.run(jobs))
     }
 
     /// Responds to an AdmissionReview for which the API server waits `timeout`.
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
-        let arrived = Instant::now();
-        let (uid, change) = review::read(body)?;
-        let about = fingerprint(stage, body);
-        let decision = match (self.webhook.recall(&uid, about), change) {
+        let request = Request::read(stage, body)?;
+        let decision = match (self.webhook.recall(&request), &request.change) {
             (Some(decision), _) => decision,
-            (None, Some(change)) => self.decide(stage, Arc::new(change), arrived + timeout * 7 / 10).await?,
+            (None, Some(change)) => self.decide(stage, change, request.arrived + timeout * 7 / 10).await?,
             (None, None) => Decision::default(),
         };
-        Ok(self.webhook.respond(stage, (uid, about), &decision, arrived.elapsed()))
+        Ok(self.webhook.respond(&request, decision))
     }
 
     async fn decide(
         &self,
         stage: Stage,
-        change: Arc<Change>,
+        change: &Arc<Change>,
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
         while !self.webhook.ledger.with(|known| known.is_complete()) {
             timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
         }
-        if !dns_label(change.key.namespace()).is_empty()
-            || self.webhook.ledger.with(|known| is_trivial(known, stage, &change))
-        {
+        if self.webhook.is_trivial(stage, change) {
             return Ok(Decision::default());
         }
         let creates = change.old.is_none() && dns_label(change.key.name()).is_empty();
-        if creates && stage == Stage::Mutate && self.is_duplicate(&change.key, deadline).await {
-            return Ok(duplicate(&change.key));
+        if creates
+            && stage == Stage::Mutate
+            && let Some(existing) = self.find_existing(change, deadline).await
+        {
+            return self.decide_duplicate(stage, change, &existing, deadline).await;
         }
-        let (reply, decided) = oneshot::channel();
-        let job = Job {
-            stage,
-            change: Arc::clone(&change),
-            arrived: Instant::now(),
-            deadline,
-            namespace: None,
-            reply,
-        };
-        self.queue.send(job).await.map_err(|_| ReviewError::NotReady)?;
-        let decision = decided.await.map_err(|_| ReviewError::NotReady)?;
-        let objects = decision.rejects() || stage == Stage::Validate;
-        if creates && objects && self.exists(&change.key, deadline).await == Some(true) {
-            return Ok(duplicate(&change.key));
+        let mut job = Job::new(stage, Arc::clone(change), deadline);
+        let mut decision = self.submit(job.clone()).await?;
+        if !decision.exhausted.is_empty() {
+            // After a timeout, the cache has to do.
+            let _ =
+                timeout_at(call_deadline(deadline), self.confirmer.confirm(&decision.exhausted, job.arrived))
+                    .await;
+            job.confirmed = true;
+            decision = self.submit(job).await?;
+        }
+        if creates
+            && (decision.rejects() || stage == Stage::Validate)
+            && let Some(Some(existing)) = self.read(&change.key, deadline).await
+        {
+            return self.decide_duplicate(stage, change, &existing, deadline).await;
         }
         Ok(decision)
     }
 
-    /// Whether a Service that seems to exist still does. If it does not, its values are released for its successor.
-    async fn is_duplicate(&self, key: &ServiceKey, deadline: Instant) -> bool {
-        let (ledger, now) = (&self.webhook.ledger, Timestamp::now());
+    async fn submit(&self, job: Job) -> Result<Decision, ReviewError> {
+        let (reply, decided) = oneshot::channel();
+        self.queue.send((job, reply)).await.map_err(|_| ReviewError::NotReady)?;
+        decided.await.map_err(|_| ReviewError::NotReady)
+    }
+
+    /// Decides the create of a Service that exists.
+    ///
+    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot tell those from a POST. Such
+    /// a request gets values that the pools will not miss, and the API server finds the conflict. Any other gets its 409 here:
+    /// the API server would first allocate values of its own choice, which the webhook may have given to another request.
+    async fn decide_duplicate(
+        &self,
+        stage: Stage,
+        change: &Arc<Change>,
+        existing: &Service,
+        deadline: Instant,
+    ) -> Result<Decision, ReviewError> {
+        if is_system_service(&change.key) {
+            return Ok(Decision::default());
+        }
+        if may_have_won_a_race(existing, Timestamp::now()) {
+            let mut job = Job::new(stage, Arc::clone(change), deadline);
+            job.duplicate = true;
+            let decision = if stage == Stage::Mutate { self.submit(job).await? } else { Decision::default() };
+            if !decision.rejects() {
+                return Ok(decision);
+            }
+        }
+        let reasons = vec![Reason { value: None, pool: None, rule: "AlreadyExists" }];
+        Ok(Decision {
+            verdict: Verdict::Exists(change.key.name().to_owned()),
+            reasons,
+            ..Decision::default()
+        })
+    }
+
+    /// Reads a Service that the cache or a claim names. If it is gone, its values are released for its successor.
+    async fn find_existing(&self, change: &Change, deadline: Instant) -> Option<Service> {
+        let (Webhook { ledger, claims, .. }, key, now) = (&self.webhook, &change.key, Timestamp::now());
         let (mark, claimed) = ledger.with(|known| {
-            (known.mark_of_service(key), self.claims.lock().names(key, &known.releases, now.as_millisecond()))
+            (known.mark_of_service(key), claims.lock().names(key, &known.releases, now.as_millisecond()))
         });
-        if mark.is_none() && !claimed {
-            return false;
+        // A reinvocation finds its own claim.
+        if mark.is_none() && (!claimed || !change.withdrawn.values.is_empty()) {
+            return None;
         }
-        let Some(exists) = self.exists(key, deadline).await else { return false };
-        if !exists && mark.is_some() {
+        if let Some(existing) = self.read(key, deadline).await? {
+            return Some(existing);
+        }
+        if mark.is_some() {
             ledger.with(|known| known.service_not_found(key, &mark, now.as_second()));
-        } else if !exists {
-            // It may have been created and deleted before the watch showed either.
-            sleep(WATCH_LAG).await;
+            return None;
         }
-        exists
+        // It is about to be stored, or was created and deleted before the watch showed either.
+        sleep(WATCH_LAG).await;
+        self.read(key, deadline).await?
     }
 
     /// `None` if the API server does not say.
-    async fn exists(&self, key: &ServiceKey, deadline: Instant) -> Option<bool> {
+    async fn read(&self, key: &ServiceKey, deadline: Instant) -> Option<Option<Service>> {
         let services = Api::<Service>::namespaced(self.client.clone(), key.namespace());
-        Some(timeout_at(deadline, services.get_opt(key.name())).await.ok()?.ok()?.is_some())
+        timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()
     }
 }
 
-/// Rejects the create of an existing Service. The API server would too, but only after allocating values of its own choice, and
-/// until it has released them, a request that the webhook gave one of them would fail.
-fn duplicate(key: &ServiceKey) -> Decision {
-    let verdict =
-        if is_system_service(key) { Verdict::LeaveAlone } else { Verdict::Exists(key.name().to_owned()) };
-    Decision { verdict, ..Decision::default() }
-}
-
-/// Whether the cache alone shows that the request can be admitted as it is.
-fn is_trivial(known: &Known, stage: Stage, change: &Change) -> bool {
-    if change.old.as_ref().is_some_and(|old| old.spec == change.new.spec) {
-        return true;
-    }
-    let input = Input {
-        known,
-        change,
-        namespace: known.labels(change.key.namespace()),
-        now: Timestamp::now().as_second(),
-    };
-    match stage {
-        Stage::Mutate => {
-            known.pools().is_empty()
-                && known.port_ranges().is_empty()
-                && !known.has_manual_ports()
-                && !input.has_leftover()
-                && input.out_of_range().is_none()
-        }
-        Stage::Validate => {
-            let decision = input.validate(&change.new);
-            !decision.rejects() && decision.warnings.is_empty()
-        }
-    }
+/// Whether a Service may have been created after a request that is still in flight began.
+fn may_have_won_a_race(existing: &Service, now: Timestamp) -> bool {
+    let meta = &existing.metadata;
+    let is_recent = |created: &Time| now.duration_since(created.0).unsigned_abs() < LONGEST_REQUEST;
+    meta.deletion_timestamp.is_none() && meta.creation_timestamp.as_ref().is_some_and(is_recent)
 }

@@ -1,15 +1,14 @@
-//! AdmissionReviews (`admission.k8s.io/v1`): what the API server asks, and the answer.
-//!
-//! Owns the wire form. It decides nothing.
+//! The wire format of AdmissionReviews (`admission.k8s.io/v1`).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Service;
 use kube::core::admission::{self, AdmissionRequest, AdmissionReview, META_API_VERSION_V1 as API_VERSION};
-use serde::Serialize;
 use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_allocators::pools::{self, values_of};
+
+use super::patch::{Operation, Withdrawn};
 
 /// A body that cannot be answered.
 #[derive(Debug, thiserror::Error)]
@@ -30,9 +29,11 @@ pub enum Malformed {
 pub(super) struct Change {
     /// The name is empty if it is yet to be generated.
     pub(super) key: ServiceKey,
+    /// Without the withdrawn values.
     pub(super) new: Service,
     pub(super) old: Option<Service>,
     pub(super) dry_run: bool,
+    pub(super) withdrawn: Withdrawn,
 }
 
 impl Change {
@@ -50,28 +51,13 @@ impl Change {
         let mut new = request.object?;
         let namespace = new.metadata.namespace.get_or_insert(request.namespace.unwrap_or_default()).clone();
         let key = ServiceKey::new(namespace, new.metadata.name.get_or_insert(request.name).clone());
-        Some(Self { key, new, old, dry_run: request.dry_run })
+        Some(Self { key, new, old, dry_run: request.dry_run, withdrawn: Withdrawn::default() })
     }
 
     /// The values of `service` that the Service did not have before the change.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
         let held = self.old.as_ref().map(values_of).unwrap_or_default();
         values_of(service).into_iter().filter(|value| !held.contains(value)).collect()
-    }
-}
-
-/// One operation of a JSON patch.
-#[derive(Debug, Clone, PartialEq, Serialize)]
-pub(super) struct Operation {
-    op: &'static str,
-    path: String,
-    value: Value,
-}
-
-impl Operation {
-    /// Sets a field, whether it is there or not.
-    pub(super) fn set(path: impl Into<String>, value: impl Into<Value>) -> Self {
-        Self { op: "add", path: path.into(), value: value.into() }
     }
 }
 

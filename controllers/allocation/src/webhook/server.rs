@@ -26,8 +26,9 @@ use super::{Replica, ReviewError, Stage, tls::Certificate};
 const LARGEST_BODY: usize = 8 * 1024 * 1024;
 /// An API server opens one connection for each concurrent request.
 const CONNECTIONS: usize = 1024;
-/// How long requests are still served after SIGTERM, while the pod's endpoint is being removed.
-const DRAIN: Duration = Duration::from_secs(3);
+/// How long requests are served after SIGTERM by default, while the pod's endpoint is removed from every node. It covers a
+/// kube-proxy with a `minSyncPeriod` of 10 s, and leaves requests in flight time within the default grace period of 30 s.
+pub const SHUTDOWN_DELAY: Duration = Duration::from_secs(15);
 
 /// That somebody does not trust the webhook's certificate is told again after so long.
 const REMIND: Duration = Duration::from_mins(5);
@@ -88,13 +89,18 @@ pub async fn serve(
         .await;
 }
 
-/// A token that is cancelled when the drain period after `signal` is over.
+/// [`after_delay`] with the default delay.
 pub fn after_drain(signal: CancellationToken) -> CancellationToken {
+    after_delay(signal, SHUTDOWN_DELAY)
+}
+
+/// A token that is cancelled `delay` after `signal`.
+pub fn after_delay(signal: CancellationToken, delay: Duration) -> CancellationToken {
     let shutdown = CancellationToken::new();
     let drained = shutdown.clone();
     tokio::spawn(async move {
         signal.cancelled().await;
-        sleep(DRAIN).await;
+        sleep(delay).await;
         drained.cancel();
     });
     shutdown

@@ -269,12 +269,9 @@ fn the_same_question_has_the_same_answer_and_another_has_another() {
         let ip = patched(&new, &response)["spec"]["clusterIP"].as_str().unwrap().to_owned();
         assert!(seen.insert(ip), "a value in flight was given again");
     }
-    // Once it has its values, it is asked about no more.
+    // A reinvocation changes nothing, although the pool is now full.
     let after = patched(&new, &first);
-    assert_eq!(
-        ask(&webhook, Stage::Mutate, &question("1", &after, None)),
-        json!({"uid": "1", "allowed": true})
-    );
+    assert_eq!(patched(&after, &ask(&webhook, Stage::Mutate, &question("again", &after, None))), after);
 }
 
 /// Another webhook changes the Service after this one did, and the API server asks again with what came of both.
@@ -295,6 +292,21 @@ fn what_another_webhook_adds_is_completed_and_what_was_chosen_stays() {
     both["spec"]["clusterIP"] = json!("10.96.1.1");
     both["spec"]["clusterIPs"] = json!(["10.96.1.1"]);
     assert_eq!(ask(&webhook, Stage::Validate, &question("1", &both, None))["allowed"], json!(false));
+}
+
+#[test]
+fn another_replica_withdraws_only_the_values_that_the_webhook_chose() {
+    let ports = json!([{"name": "a", "port": 80, "nodePort": 31000}, {"name": "b", "port": 81}]);
+    let new = service("shop", &json!({"type": "LoadBalancer", "ports": ports}));
+    let [first, second] = [(); 2].map(|()| webhook(Share::WHOLE, json!({})));
+    let mut object = patched(&new, &ask(&first, Stage::Mutate, &question("1", &new, None)));
+    let address = object["spec"]["clusterIP"].clone();
+    object["spec"]["allocateLoadBalancerNodePorts"] = json!(false);
+    let spec = patched(&object, &ask(&second, Stage::Mutate, &question("2", &object, None)))["spec"].take();
+    assert_eq!(
+        json!([spec["clusterIP"], spec["ports"][0]["nodePort"], spec["ports"][1]["nodePort"]]),
+        json!([address, 31000, 0])
+    );
 }
 
 #[test]
@@ -336,7 +348,7 @@ fn an_update_gets_what_it_comes_to_need() {
     let response = ask(&webhook, Stage::Mutate, &question("1", &new, Some(&old)));
     let paths: Vec<&str> =
         response["patch"].as_array().unwrap().iter().map(|o| o["path"].as_str().unwrap()).collect();
-    assert_eq!(paths, ["/spec/ports/0/nodePort"]);
+    assert_eq!(paths, ["/spec/ports/0/nodePort", "/status"]);
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! kube-apiserver with the shipped webhook configurations and roles, and webhook replicas behind a load balancer.
 
 mod differential;
+mod interop;
 mod load;
+mod other_webhooks;
 mod restore;
 mod rules;
 
@@ -29,6 +31,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const CONFIGURATION: &str = include_str!("../../../../manifests/webhook/configuration.yaml");
 const CIDRS: [&str; 2] = ["10.96.0.0/16", "fd00:96::/112"];
 const PORTS: &str = "30000-32767";
+/// The test's load balancer drops a replica immediately, so a short delay is enough.
+const WEBHOOK: [&str; 3] = ["webhook", "--webhook-port=0", "--shutdown-delay-duration=3s"];
 
 /// A size that the environment can raise for a long run.
 fn scale(variable: &str, default: usize) -> usize {
@@ -79,11 +83,13 @@ impl Cluster {
         cluster
     }
 
-    /// Applies the shipped configurations, with `fields` set in each webhook. Returns their paths.
+    /// Applies the shipped configurations, with `fields` set in the first webhook of each. Returns their paths.
     async fn configure(&self, fields: &Value) -> Vec<String> {
         let mut paths = Vec::new();
         for mut object in account::documents(CONFIGURATION).unwrap() {
-            object["webhooks"][0]["clientConfig"]["service"]["port"] = json!(self.port);
+            for webhook in object["webhooks"].as_array_mut().unwrap() {
+                webhook["clientConfig"]["service"]["port"] = json!(self.port);
+            }
             object["webhooks"][0] = with(object["webhooks"][0].take(), fields);
             paths.push(self.server.apply(&object).await.unwrap());
         }
@@ -91,9 +97,13 @@ impl Cluster {
     }
 
     async fn spawn(&self, account: Account, args: &[&str]) -> Process {
+        self.spawn_with(&self.server.kubeconfig_of(account, &self.server.target.url()).await.unwrap(), args)
+            .await
+    }
+
+    async fn spawn_with(&self, kubeconfig: &str, args: &[&str]) -> Process {
         let file = self.dir.path().join(rand::random::<u64>().to_string());
-        std::fs::write(&file, self.server.kubeconfig_of(account, &self.server.target.url()).await.unwrap())
-            .unwrap();
+        std::fs::write(&file, kubeconfig).unwrap();
         let mut command = Command::new(binary());
         command.args(args).args(["--bind-address=127.0.0.1", "--kubeconfig"]).arg(&file);
         start_controllers(command, &file.with_extension("log")).await.unwrap()
@@ -111,7 +121,11 @@ impl Cluster {
     }
 
     async fn add_replica(&self) {
-        let process = self.spawn(Account::Webhook, &["webhook", "--webhook-port=0"]).await;
+        self.balance_to(self.spawn(Account::Webhook, &WEBHOOK).await);
+    }
+
+    /// Adds a running replica to the load balancer.
+    fn balance_to(&self, process: Process) {
         let output = process.output();
         let (_, rest) = output.split_once("the webhook listens address=127.0.0.1:").unwrap();
         self.endpoints.lock().push_back(rest.split_whitespace().next().unwrap().parse().unwrap());
@@ -156,9 +170,7 @@ impl Cluster {
 
     async fn post(&self, namespace: &str, name: &str, spec: &Value) -> Answer {
         let body = service(name, &with(json!({"ports": [{"port": 80}]}), spec));
-        let mut post = request("POST", &services(namespace), body.to_string().into()).unwrap();
-        post.headers_mut().insert("content-type", "application/json".parse().unwrap());
-        self.server.client.send(post).await.unwrap()
+        send(&self.server.client, "POST", &services(namespace), &body).await
     }
 
     /// Returns the spec of the stored Service.
@@ -230,6 +242,18 @@ fn port_of(spec: &Value) -> u64 {
 
 fn address_of(spec: &Value) -> &str {
     spec["clusterIP"].as_str().unwrap()
+}
+
+/// Like [`Client::call`], with the response's headers. A PATCH with a `fieldManager` is a server-side apply.
+async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Answer {
+    let content_type = match method {
+        "PATCH" if path.contains("fieldManager") => "application/apply-patch+yaml",
+        "PATCH" => "application/merge-patch+json",
+        _ => "application/json",
+    };
+    let mut request = request(method, path, body.to_string().into()).unwrap();
+    request.headers_mut().insert("content-type", content_type.parse().unwrap());
+    client.send(request).await.unwrap()
 }
 
 async fn succeed(client: &Client, method: &str, path: &str, body: &Value) -> Value {

@@ -23,7 +23,8 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     dry_runs_pass_with_several_service_cidrs(&cluster).await;
     cluster.remove_replica().kill().await.unwrap();
     violations_are_reported(&cluster, &ledger).await;
-    strict_mode_admits_only_what_a_cold_boot_needs(&cluster).await;
+    system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
+    strict_mode_admits_only_what_allocates_nothing(&cluster).await;
 
     // Nothing holds a range once the ledger is gone.
     ledger.kill().await.unwrap();
@@ -116,7 +117,7 @@ async fn dry_runs_pass_with_several_service_cidrs(cluster: &Cluster) {
     cluster.team("more", json!({"addresses": ["10.97.0.16/28"]})).await;
     cluster.synced().await;
     eventually("the new range in a warning", async || {
-        let answer = cluster.post("kube-system", "far", &json!({"clusterIP": "192.0.2.1"})).await;
+        let answer = cluster.post("nested", "far", &json!({"clusterIP": "192.0.2.1"})).await;
         answer.warnings().concat().contains("10.97.0.0/24").then_some(())
     })
     .await;
@@ -138,15 +139,12 @@ async fn rejected_creates_use_nothing(cluster: &Cluster) {
         cluster.create("tiny", name, &json!({})).await;
         let again = cluster.post("tiny", name, &json!({})).await;
         assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
-        cluster
-            .rejects(
-                "tiny",
-                name,
-                &json!({}),
-                &format!("denied the request: services \"{name}\" already exists"),
-            )
-            .await;
     }
+    // No apply can have lost a race against a terminating Service, so the webhook returns the conflict itself.
+    let finalizer = json!({"metadata": {"finalizers": ["example.com/hold"]}});
+    succeed(&cluster.server.client, "PATCH", &format!("{}/b", services("tiny")), &finalizer).await;
+    cluster.delete("tiny", "b").await;
+    cluster.rejects("tiny", "b", &json!({}), "denied the request: services \"b\" already exists").await;
     cluster.rejects("tiny", "c", &json!({}), "(2 in total: 2 used, 0 reserved, 0 cooling down)").await;
 
     // Without an address, no watch shows that the create failed: the next request waits for the claim to expire.
@@ -242,25 +240,52 @@ async fn violations_are_reported(cluster: &Cluster, ledger: &Process) {
     cluster.condition("servicepools/tiny", "NoViolations").await;
 }
 
-async fn strict_mode_admits_only_what_a_cold_boot_needs(cluster: &Cluster) {
+/// With `Fail` and no replica, a request succeeds only if the default configuration skips the call.
+async fn system_services_and_metadata_do_not_wait_for_the_webhook(cluster: &Cluster) {
+    cluster.configure(&json!({"failurePolicy": "Fail"})).await;
+    eventually("the failure policy", async || {
+        (cluster.post("default", "anyone", &json!({})).await.code == 500).then_some(())
+    })
+    .await;
+    cluster.create("kube-system", "metrics", &json!({})).await;
+    the_api_server_service_is_admitted(cluster).await;
+    let metadata = json!({"metadata": {"labels": {"a": "b"}, "annotations": {"a": "b"}}});
+    succeed(&cluster.server.client, "PATCH", &format!("{}/anyone", services("default")), &metadata).await;
+}
+
+async fn strict_mode_admits_only_what_allocates_nothing(cluster: &Cluster) {
+    let client = &cluster.server.client;
+    let path = format!("{}/blue-green", services("default"));
+    let web = service("blue-green", &json!({"type": "NodePort", "ports": [{"port": 80}]}));
+    cluster.configure(&json!({})).await;
+    eventually("the default configuration", async || {
+        (client.call("POST", &services("default"), &web).await.unwrap().0 == 201).then_some(())
+    })
+    .await;
     let patch = account::documents(STRICT).unwrap().remove(0);
     cluster
         .configure(&json!({"failurePolicy": patch[0]["value"], "matchConditions": patch[1]["value"]}))
         .await;
     eventually("strict mode", async || {
-        (cluster.post("default", "anyone", &json!({})).await.code == 500).then_some(())
+        (cluster.post("default", "blue-green", &json!({})).await.code == 500).then_some(())
     })
     .await;
     cluster.rejects("default", "late", &json!({}), "failed calling webhook").await;
-    cluster.create("kube-system", "metrics", &json!({})).await;
+    cluster.create("kube-system", "logs", &json!({})).await;
+    cluster.create("default", "headless", &json!({"clusterIP": "None"})).await;
+    cluster.create("default", "alias", &json!({"type": "ExternalName", "externalName": "example.com"})).await;
+    let switch = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"selector": {"colour": "green"}}});
+    succeed(client, "PATCH", &path, &switch).await;
+    for (name, spec) in [
+        ("blue-green", json!({"ports": [{"port": 80, "nodePort": 32700}]})),
+        ("blue-green", json!({"ipFamilyPolicy": "RequireDualStack"})),
+        ("alias", json!({"type": "ClusterIP"})),
+    ] {
+        let path = format!("{}/{name}", services("default"));
+        let (code, status) = client.call("PATCH", &path, &json!({"spec": spec})).await.unwrap();
+        assert!(code == 500 && status.to_string().contains("failed calling webhook"), "{spec}: {status}");
+    }
     the_api_server_service_is_admitted(cluster).await;
-    succeed(
-        &cluster.server.client,
-        "PATCH",
-        "/api/v1/namespaces/default/services/anyone",
-        &json!({"metadata": {"labels": {"a": "b"}}}),
-    )
-    .await;
 }
 
 #[rstest]
@@ -306,4 +331,10 @@ async fn without_the_service_cidr_api_only_node_ports_are_managed(#[case] variab
         assert!(report.contains(expected), "{output:?}");
     }
     assert!(!report.contains("Outside every range"), "{report}");
+
+    // The CEL of older servers evaluates the match conditions too.
+    cluster.remove_replica().kill().await.unwrap();
+    cluster.create("default", "anyone", &json!({})).await;
+    system_services_and_metadata_do_not_wait_for_the_webhook(&cluster).await;
+    strict_mode_admits_only_what_allocates_nothing(&cluster).await;
 }

@@ -114,6 +114,7 @@ async fn a_range_that_goes_leaves_services_that_are_told_of() {
         message.contains("Port 31004 is not within the port range") && message.contains("30000-30019"),
         "{message}"
     );
+    assert!(message.contains("--service-node-port-range"), "{message}");
 }
 
 /// service-allocation-controller finds the same at once, and leaves it to the audit, which looks again before it tells.

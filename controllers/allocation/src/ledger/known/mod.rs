@@ -1,6 +1,6 @@
 //! The state that follows from the events of all kinds.
 //!
-//! Owns the live ledger, the entries by their parents, the Services, ranges, pools and labels of namespaces, and which of
+//! Owns the allocation tracker, the entries by their parents, the Services, ranges, pools and labels of namespaces, and which of
 //! them changed. It watches nothing and decides nothing.
 
 mod answers;
@@ -19,10 +19,11 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use service_allocators::pools::{Seconds, Value};
 use service_allocators::{
-    ClusterFamilies, Family, LiveLedger, NodePortRange, PortLedger, PortSharing, ServiceKey,
+    AllocationTracker, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing, ServiceKey,
 };
 use service_api::crds::{self, ServicePool};
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use self::entries::Entries;
 use super::entry::{Became, Entry, EntryKind, version_of};
@@ -31,7 +32,7 @@ use crate::report::trigger::Event;
 use crate::text::{Text, Uid};
 
 pub use answers::Mark;
-pub(crate) use releases::{Cursor, Releases};
+pub(crate) use releases::{Cursor, LONGEST_REQUEST, Releases};
 
 /// So many of the Services that lack a value are told when one comes free: one gets it, and some may go meanwhile.
 const WOKEN: usize = 4;
@@ -76,8 +77,8 @@ pub(crate) enum Mode {
 /// What is known of the cluster.
 #[derive(Debug)]
 pub struct Known {
-    /// What is taken, and what pools keep back.
-    pub live: LiveLedger,
+    /// The allocated values, and those that pools withhold.
+    pub live: AllocationTracker,
     /// Those of the flag.
     node_ports: NodePortRange,
     services: HashMap<ServiceKey, Box<Facts>>,
@@ -95,6 +96,8 @@ pub struct Known {
     violations: violations::Violations,
     label_keys: HashSet<std::sync::Arc<str>>,
     pub(crate) releases: Releases,
+    /// For the webhook: the addresses that an API server has allocated and that no cached Service has, and since when.
+    pub(crate) unbound: HashMap<IpAddr, Instant>,
     mode: Mode,
     /// The names of the NodePorts that users created.
     manual_ports: BTreeSet<Box<str>>,
@@ -113,7 +116,7 @@ impl Known {
     pub(super) fn new(node_ports: NodePortRange, sharing: PortSharing) -> Self {
         let ports = PortLedger::effective(node_ports, [], sharing);
         Self {
-            live: LiveLedger::new(ClusterFamilies::single(Family::V4), ports),
+            live: AllocationTracker::new(ClusterFamilies::single(Family::V4), ports),
             node_ports,
             services: HashMap::default(),
             entries: Entries::default(),
@@ -128,6 +131,7 @@ impl Known {
             violations: violations::Violations::default(),
             label_keys: HashSet::default(),
             releases: Releases::default(),
+            unbound: HashMap::default(),
             mode: Mode::Audit,
             manual_ports: BTreeSet::new(),
             namespaces: HashMap::default(),
@@ -161,6 +165,7 @@ impl Known {
 
     pub(super) fn has(&mut self, kind: &'static str) {
         self.missing.remove(kind);
+        self.releases.listed = Some(Instant::now());
         // What was in order without it need not be with it.
         self.changes.ranges |= self.absent.remove(kind);
     }
@@ -266,6 +271,7 @@ impl Known {
         let held = old.and_then(|old| old.held().cloned());
         self.live.set_service(held.as_ref(), facts.held(), now);
         self.live.move_addresses(&key, &before, facts.addresses(), now);
+        self.track_unbound(before.iter().chain(facts.addresses()).copied());
         self.follow_lack(&key, facts.lacking().is_some());
         let moved = *before != *facts.addresses() || held.is_some() || facts.held().is_some();
         self.services.insert(key.clone(), facts);
@@ -290,6 +296,7 @@ impl Known {
         self.users.follow(&self.live.pools, key, Some(&old), None);
         self.live.set_service(old.held(), None, now);
         self.live.move_addresses(key, old.addresses(), &[], now);
+        self.track_unbound(old.addresses().iter().copied());
         for value in old.values() {
             self.releases.record(value).services = old.version;
         }
@@ -308,6 +315,21 @@ impl Known {
                 .retain(|(kind, name)| *kind == EntryKind::Address || !names.iter().any(|n| **n == **name));
         }
         self.wake();
+    }
+
+    fn track_unbound(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
+        if self.mode != Mode::Admit {
+            return;
+        }
+        for address in addresses {
+            let is_allocated =
+                || self.entry(EntryKind::Address, &address.to_string()).is_some_and(|entry| entry.managed);
+            if self.live.services_with(address).is_empty() && is_allocated() {
+                self.unbound.entry(address).or_insert_with(Instant::now);
+            } else {
+                self.unbound.remove(&address);
+            }
+        }
     }
 
     fn follow_lack(&mut self, key: &ServiceKey, lacks: bool) {
@@ -439,7 +461,9 @@ impl Known {
         if !self.lost.is_empty() {
             self.lost.remove(&(entry.kind, entry.name.clone()));
         }
+        let address = entry.address();
         self.entries.insert(entry);
+        self.track_unbound(address);
     }
 
     /// Whether there was an entry of a value that a Service still has.
@@ -472,6 +496,7 @@ impl Known {
             EntryKind::Address => {
                 self.live.remove_address(name, || None, now);
                 if let Some(address) = old.address() {
+                    self.unbound.remove(&address);
                     self.releases.record(Value::Address(address)).addresses = old.version;
                     self.call_those_with(address, &happened);
                     if !self.live.services_with(address).is_empty() {

@@ -6,8 +6,8 @@ use foldhash::HashMap;
 use service_allocators::pools::Value;
 use tokio::time::Instant;
 
-/// Longer than a claim lasts.
-const KEPT: Duration = Duration::from_secs(10);
+/// kube-apiserver's default `--request-timeout`.
+pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
 /// How long kube-apiserver may hold a value with no sign in any watch. It frees a leaked node port on the third run of a repair
 /// loop that runs every three minutes.
 const UNSETTLED: Duration = Duration::from_mins(10);
@@ -25,6 +25,8 @@ pub(crate) struct Releases {
     pub(crate) cursor: Cursor,
     /// The versions of the objects that last released each value, and when that was seen.
     pub(crate) recent: HashMap<Value, (Cursor, Instant)>,
+    /// When the last list ended. Earlier releases may have been missed.
+    pub(crate) listed: Option<Instant>,
     /// When each value was last claimed or released.
     last_used: HashMap<Value, Instant>,
 }
@@ -60,7 +62,8 @@ impl Releases {
             self.mark_used([value]);
         }
         if self.recent.len() == self.recent.capacity() {
-            self.recent.retain(|_, (_, at)| at.elapsed() < KEPT);
+            self.recent.retain(|_, (_, at)| at.elapsed() < LONGEST_REQUEST);
+            self.recent.reserve(self.recent.len());
         }
         let now = Instant::now();
         let (versions, at) = self.recent.entry(value).or_insert((Cursor::default(), now));

@@ -1,0 +1,85 @@
+//! Confirms with the API server that a pool is full, before a Service is rejected or gets an immutable address outside it.
+//!
+//! It reads the holders one by one. That costs as much as the pool, not the cluster, and such reads go to etcd even when the
+//! API server's own cache lags.
+
+use std::collections::HashMap;
+
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::IPAddress;
+use kube::{Api, Client};
+use service_allocators::ServiceKey;
+use service_allocators::pools::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::ledger::{EntryKind, Ledger};
+
+/// The most objects of a kind that are read for one pool.
+const MAX_READS: usize = 256;
+const CONCURRENT_READS: usize = 8;
+
+pub(super) struct Confirmer {
+    client: Client,
+    ledger: Ledger,
+    /// When the last confirmation of each pool began. Concurrent requests share one.
+    confirmed: Mutex<HashMap<String, Instant>>,
+}
+
+impl Confirmer {
+    pub(super) fn new(client: Client, ledger: Ledger) -> Self {
+        Self { client, ledger, confirmed: Mutex::default() }
+    }
+
+    /// Removes from the cache what these pools released before `since`. Where a read fails, the cache has to do.
+    pub(super) async fn confirm(&self, pools: &[String], since: Instant) {
+        let mut confirmed = self.confirmed.lock().await;
+        for pool in pools {
+            if confirmed.get(pool).is_none_or(|at| *at <= since) {
+                let begun = Instant::now();
+                let services = stream::iter(self.services_in(pool));
+                services.for_each_concurrent(CONCURRENT_READS, |key| self.read_service(key)).await;
+                let addresses = stream::iter(self.unbound_addresses_in(pool));
+                addresses.for_each_concurrent(CONCURRENT_READS, |name| self.read_address(name)).await;
+                confirmed.insert(pool.clone(), begun);
+            }
+        }
+    }
+
+    fn services_in(&self, pool: &str) -> Vec<ServiceKey> {
+        self.ledger.with(|known| {
+            let is_in_pool = |value| known.live.pools.pool_of(value) == Some(pool);
+            let holders = known.services().filter(|(_, facts)| facts.values().any(is_in_pool));
+            holders.map(|(key, _)| key.clone()).take(MAX_READS).collect()
+        })
+    }
+
+    fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
+        self.ledger.with(|known| {
+            let unbound = known.unbound.keys().map(|address| Value::Address(*address));
+            let own = unbound.filter(|value| known.live.pools.pool_of(*value) == Some(pool));
+            own.map(|value| value.to_string()).take(MAX_READS).collect()
+        })
+    }
+
+    async fn read_service(&self, key: ServiceKey) {
+        let mark = self.ledger.with(|known| known.mark_of_service(&key));
+        let services = Api::<Service>::namespaced(self.client.clone(), key.namespace());
+        let Ok(found) = services.get_opt(key.name()).await else { return };
+        let now = Timestamp::now().as_second();
+        self.ledger.with(|known| match found {
+            Some(service) => known.answer_service(&service, now),
+            None => known.service_not_found(&key, &mark, now),
+        });
+    }
+
+    async fn read_address(&self, name: String) {
+        let mark = self.ledger.with(|known| known.mark_of_entry(EntryKind::Address, &name));
+        if let Ok(None) = Api::<IPAddress>::all(self.client.clone()).get_opt(&name).await {
+            let now = Timestamp::now().as_second();
+            self.ledger.with(|known| known.entry_not_found(EntryKind::Address, &name, &mark, now));
+        }
+    }
+}

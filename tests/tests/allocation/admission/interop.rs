@@ -1,0 +1,374 @@
+//! The webhook next to other webhooks, racing clients, API Priority and Fairness and a lagging cache. The scenarios share one
+//! server, which is slow to start.
+
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt as _;
+use futures::future::{LocalBoxFuture, join_all};
+use tokio::time::sleep;
+
+use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
+use super::*;
+
+const FLOW_CONTROL: &str = include_str!("../../../../manifests/webhook/flow-control.yaml");
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS and root"]
+async fn requests_that_kube_apiserver_would_accept_succeed() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
+    let others = OtherWebhooks::install(&cluster).await;
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 10] = [
+        ("mutating webhooks", other_mutating_webhooks_run_in_either_order(&cluster).boxed_local()),
+        ("doomed request", a_doomed_request_does_not_fill_a_pool(&cluster, &others).boxed_local()),
+        (
+            "slow requests",
+            the_lower_band_precedes_the_values_of_slow_requests(&cluster, &others).boxed_local(),
+        ),
+        ("racing creates", the_slower_of_two_upserts_becomes_an_update(&cluster, &others).boxed_local()),
+        ("relabelling", relabelling_into_another_pool_warns(&cluster).boxed_local()),
+        ("renamed port", a_renamed_port_of_a_member_keeps_its_node_port(&cluster).boxed_local()),
+        ("log", each_decision_is_logged(&cluster).boxed_local()),
+        ("flow control", callers_cannot_take_the_seats_that_the_webhook_needs(&cluster).boxed_local()),
+        ("lagging cache", a_lagging_cache_does_not_fill_a_pool(&cluster).boxed_local()),
+        ("namespace", a_pod_serves_in_its_own_namespace(&cluster).boxed_local()),
+    ];
+    let mut failed = Vec::new();
+    for (name, scenario) in scenarios {
+        failed.extend(AssertUnwindSafe(scenario).catch_unwind().await.is_err().then_some(name));
+    }
+    assert_eq!(failed, [""; 0]);
+}
+
+fn set(path: &str, value: impl Into<Value>) -> Value {
+    json!({"patch": [{"op": "add", "path": path, "value": value.into()}]})
+}
+
+fn labelled(mut service: Value, pool: &str) -> Value {
+    service["metadata"]["labels"] = json!({"pool": pool});
+    service
+}
+
+/// Defines a pool that forbids fallback, for the Services that are [`labelled`] with its name.
+async fn pool(cluster: &Cluster, name: &str, spec: Value) {
+    let base = json!({"serviceSelector": {"matchLabels": {"pool": name}}, "fallback": "Forbidden"});
+    define(&cluster.server.client, "ServicePool", name, with(base, &spec)).await;
+}
+
+async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
+    let addresses = ["10.96.50.0/24", "fd00:96::5000/120"];
+    pool(cluster, "one", json!({"addresses": addresses, "nodePorts": [span(31000, 31099)]})).await;
+    pool(cluster, "two", json!({"addresses": ["10.96.51.0/24"], "nodePorts": [span(31100, 31199)]})).await;
+    pool(cluster, "last", json!({"addresses": ["10.96.52.7/32"], "nodePorts": [span(31200, 31200)]})).await;
+    cluster.synced().await;
+    let (client, path) = (&cluster.server.client, services("default"));
+    let (plain, balancer) = (json!({"ports": [{"port": 80}]}), json!({"type": "LoadBalancer"}));
+    let no_ports = set("/spec/allocateLoadBalancerNodePorts", false);
+    let internal = [("/spec/type", "ClusterIP"), ("/spec/externalTrafficPolicy", "")];
+    let internal = json!({"patch": internal.map(|(path, value)| set(path, value)["patch"][0].take())});
+    let local = with(with(plain.clone(), &balancer), &json!({"externalTrafficPolicy": "Local"}));
+    // The request, the other webhook's change, and how the address and the node port begin.
+    let cases = [
+        (node_port(0), internal.clone(), "10.96.50.", "null"),
+        (plain.clone(), set("/spec/ipFamilies", ["IPv6"]), "fd00:96::50", "null"),
+        (plain.clone(), set("/spec/clusterIP", "None"), "None", "null"),
+        (node_port(0), set("/metadata/labels/pool", "two"), "10.96.51.", "311"),
+        (with(plain.clone(), &balancer), no_ports.clone(), "10.96.50.", "null"),
+        (plain.clone(), set("/spec/type", "NodePort"), "10.96.50.", "310"),
+        (local, set("/spec/externalTrafficPolicy", "Cluster"), "10.96.50.", "310"),
+        // Values that the user or the other webhook chose stay.
+        (with(node_port(31001), &balancer), no_ports, "10.96.50.", "31001"),
+        (plain.clone(), set("/spec/clusterIP", "10.96.50.2"), "10.96.50.2", "null"),
+    ];
+    for webhook in [EARLIER, LATER] {
+        for (index, (spec, change, address, port)) in cases.iter().enumerate() {
+            let name = format!("{webhook}-{index}");
+            let body = instructing(labelled(service(&name, spec), "one"), webhook, change);
+            for query in ["?dryRun=All", ""] {
+                let mut stored = succeed(client, "POST", &format!("{path}{query}"), &body).await;
+                let node_port = stored["spec"]["ports"][0]["nodePort"].take().to_string();
+                assert!(
+                    address_of(&stored["spec"]).starts_with(address) && node_port.starts_with(port),
+                    "{change} by {webhook}: {node_port} {stored}"
+                );
+                assert_eq!(stored["status"], json!({"loadBalancer": {}}));
+            }
+            cluster.delete("default", &name).await;
+        }
+    }
+
+    // The last value of a pool is chosen again, although the first invocation claimed it.
+    let mut body = labelled(service("", &node_port(0)), "last");
+    body["metadata"]["generateName"] = json!("last-");
+    let body = instructing(body, LATER, &set("/metadata/labels/seen", "yes"));
+    let spec = succeed(client, "POST", &path, &body).await["spec"].take();
+    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.52.7", 31200));
+
+    succeed(client, "POST", &path, &labelled(service("updated", &plain), "one")).await;
+    let update = instructing(json!({"spec": {"type": "NodePort"}}), LATER, &internal);
+    let stored = succeed(client, "PATCH", &format!("{path}/updated"), &update).await;
+    assert!(stored["spec"]["ports"][0]["nodePort"].is_null(), "{stored}");
+    assert_eq!(stored["status"], json!({"loadBalancer": {}}));
+}
+
+async fn a_doomed_request_does_not_fill_a_pool(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster.team("doomed", json!({"addresses": ["10.96.53.7/32"], "fallback": "Allowed"})).await;
+    cluster.synced().await;
+    let (client, path) = (cluster.client(), services("doomed"));
+    let bad = instructing(service("bad", &node_port(0)), VALIDATING, &json!({"hold": true, "deny": true}));
+    let good = others.release_during("bad", async { cluster.create("doomed", "good", &json!({})).await });
+    let (bad, good) = others.holding("bad", send(&client, "POST", &path, &bad), good).await;
+    assert_eq!((bad.code, address_of(&good)), (400, "10.96.53.7"));
+}
+
+/// kube-apiserver allocates between the mutating and the validating webhooks. No watch shows an address before that, or a node
+/// port before the Service is stored.
+async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster
+        .team("slow-port", json!({"nodePorts": [span(31300, 31303)], "lowerBand": {"nodePorts": 3}}))
+        .await;
+    cluster
+        .team("slow-address", json!({"addresses": ["10.96.54.0/30"], "lowerBand": {"addresses": 3}}))
+        .await;
+    cluster.synced().await;
+    let race = async |name: &str, webhook: &str| {
+        let (client, path) = (cluster.client(), services(name));
+        let slow = instructing(service(name, &node_port(0)), webhook, &json!({"hold": true}));
+        let next = async {
+            // A claim lasts five seconds.
+            sleep(Duration::from_millis(5200)).await;
+            cluster.create(name, "next", &node_port(0)).await
+        };
+        let (slow, next) = others.holding(name, send(&client, "POST", &path, &slow), next).await;
+        assert_eq!(slow.code, 201, "{}", slow.json());
+        [slow.json()["spec"].take(), next]
+    };
+    let (ports, addresses) = tokio::join!(race("slow-port", VALIDATING), race("slow-address", LATER));
+    assert!(port_of(&ports[0]) == 31303 && (31300..31303).contains(&port_of(&ports[1])), "{ports:?}");
+    assert_eq!(address_of(&addresses[0]), "10.96.54.3");
+    assert!(address_of(&addresses[1]).starts_with("10.96.54."), "{addresses:?}");
+}
+
+async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: &OtherWebhooks) {
+    let reserved = [("put", "10.96.55.1"), ("twin", "10.96.55.2")]
+        .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
+    let open = json!({"type": "NodePort", "ports": [{"port": 80}]});
+    let spec =
+        json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(31400, 31403)], "reservations": reserved});
+    cluster.team("race", spec).await;
+    cluster.synced().await;
+    for (name, method) in [("apply", "PATCH"), ("put", "PUT")] {
+        let path = |manager: &str| format!("{}/{name}?fieldManager={manager}", services("race"));
+        let (client, body) = (cluster.client(), service(name, &open));
+        let (held, paths) =
+            (instructing(body.clone(), EARLIER, &json!({"hold": true})), [path("a"), path("b")]);
+        let (slower, faster) = others
+            .holding(
+                name,
+                send(&client, method, &paths[0], &held),
+                send(&cluster.server.client, method, &paths[1], &body),
+            )
+            .await;
+        assert_eq!((faster.code, slower.code), (201, 200), "{} {}", faster.json(), slower.json());
+        assert_eq!(slower.json()["spec"], faster.json()["spec"]);
+    }
+
+    // Neither is stored when the webhook sees the second, and both are entitled to the reserved address.
+    let (client, body) = (cluster.client(), service("twin", &open));
+    let path = format!("{}/twin?fieldManager=a", services("race"));
+    let held = instructing(body.clone(), LATER, &json!({"hold": true}));
+    let second = others.release_during("twin", send(&cluster.server.client, "PATCH", &path, &body));
+    let (first, second) = others.holding("twin", send(&client, "PATCH", &path, &held), second).await;
+    assert_eq!((first.code, second.code), (201, 200), "{} {}", first.json(), second.json());
+
+    // kube-apiserver leaks what it allocated for the slower requests. None of that is the pool's.
+    cluster.create("race", "fourth", &open).await;
+    let again = cluster.post("race", "fourth", &open).await;
+    assert_eq!((again.code, &again.json()["reason"]), (409, &json!("AlreadyExists")));
+}
+
+async fn relabelling_into_another_pool_warns(cluster: &Cluster) {
+    pool(cluster, "before", json!({"addresses": ["10.96.56.7/32"]})).await;
+    pool(cluster, "after", json!({"addresses": ["10.96.56.8/32"]})).await;
+    cluster.synced().await;
+    let (client, path) = (&cluster.server.client, format!("{}/moved", services("default")));
+    succeed(client, "POST", &services("default"), &labelled(service("moved", &node_port(0)), "before")).await;
+    let moved = send(client, "PATCH", &path, &labelled(json!({}), "after")).await;
+    assert_eq!(moved.code, 200);
+    assert!(moved.warnings().concat().contains("10.96.56.7 is outside of ServicePool after"), "{moved:?}");
+    let unrelated = send(client, "PATCH", &path, &json!({"metadata": {"labels": {"a": "b"}}})).await;
+    assert_eq!((unrelated.code, unrelated.warnings()), (200, Vec::new()));
+}
+
+async fn a_renamed_port_of_a_member_keeps_its_node_port(cluster: &Cluster) {
+    cluster.team("rename", json!({"nodePorts": [span(31500, 31599)]})).await;
+    cluster.synced().await;
+    let spec = |name: &str| json!({"type": "NodePort", "ports": [{"name": name, "port": 80}]});
+    let before = cluster.create("rename", "web", &spec("http")).await;
+    let path = format!("{}/web", services("rename"));
+    let after = succeed(&cluster.server.client, "PUT", &path, &service("web", &spec("www"))).await;
+    assert_eq!(port_of(&after["spec"]), port_of(&before));
+}
+
+async fn each_decision_is_logged(cluster: &Cluster) {
+    let reserved = json!({"namespace": "logged", "name": "till", "address": "10.96.57.1"});
+    let spec = json!({"addresses": ["10.96.57.0/31"], "reservations": [reserved], "fallback": "Allowed"});
+    cluster.team("logged", spec).await;
+    cluster.synced().await;
+    cluster.create("logged", "web", &json!({})).await;
+    cluster.rejects("logged", "thief", &json!({"clusterIP": "10.96.57.1"}), "reserved").await;
+    cluster.create("logged", "till", &json!({})).await;
+    let late = cluster.create("logged", "late", &json!({})).await;
+    let log: String = cluster.replicas.lock().iter().map(Process::output).collect();
+    for (service, address, rule) in [
+        ("web", "10.96.57.0", "Pool"),
+        ("thief", "10.96.57.1", "ReservationViolated"),
+        ("till", "10.96.57.1", "Reservation"),
+        ("late", address_of(&late), "PoolFallback"),
+    ] {
+        let about = format!("namespace=\"logged\" service=\"{service}\"");
+        let lines: Vec<&str> = log.lines().filter(|line| line.contains(&about)).collect();
+        let [line] = lines[..] else { panic!("{service}: {lines:?}") };
+        let fields = ["servicepool=\"logged\"", address, &format!("rule=\"{rule}\"")];
+        assert!(fields.iter().all(|field| line.contains(field)), "{line}");
+    }
+}
+
+/// A create keeps its seat during admission, and the webhook needs seats to claim values and to read namespaces.
+async fn callers_cannot_take_the_seats_that_the_webhook_needs(cluster: &Cluster) {
+    let object = |kind: &str, spec: Value| json!({"apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": kind, "metadata": {"name": "crowded"}, "spec": spec});
+    let queuing = json!({"type": "Queue", "queuing": {"queues": 1, "handSize": 1, "queueLengthLimit": 100}});
+    let level = json!({"type": "Limited", "limited": {"nominalConcurrencyShares": 1, "borrowingLimitPercent": 0, "limitResponse": queuing}});
+    let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
+    let accounts =
+        json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": "*"}});
+    let schema = json!({"priorityLevelConfiguration": {"name": "crowded"}, "matchingPrecedence": 100,
+        "rules": [{"subjects": [accounts], "resourceRules": [all]}]});
+    let binding = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "deployer"},
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "ServiceAccount", "namespace": "kube-system", "name": "deployer"}]});
+    let crowded = [object("PriorityLevelConfiguration", level), object("FlowSchema", schema), binding];
+    let mut uids = Vec::new();
+    for object in crowded.into_iter().chain(account::documents(FLOW_CONTROL).unwrap()) {
+        let path = cluster.server.apply(&object).await.unwrap();
+        if object["kind"] == "FlowSchema" {
+            uids.push(
+                succeed(&cluster.server.client, "GET", &path, &Value::Null).await["metadata"]["uid"].take(),
+            );
+        }
+    }
+    let send_as = async |account: &str, method: &str, path: &str, body: String| {
+        let mut request = request(method, path, body.into()).unwrap();
+        let user = format!("system:serviceaccount:kube-system:{account}");
+        request.headers_mut().insert("impersonate-user", user.parse().unwrap());
+        request.headers_mut().insert("content-type", "application/json".parse().unwrap());
+        cluster.client().send(request).await.unwrap()
+    };
+    for (account, uid) in ["deployer", "service-webhook"].into_iter().zip(&uids) {
+        eventually("the FlowSchema", async || {
+            let answer = send_as(account, "GET", "/api/v1/namespaces/default", String::new()).await;
+            let schema = answer.headers["x-kubernetes-pf-flowschema-uid"].to_str().unwrap();
+            (answer.code == 200 && uid == schema).then_some(())
+        })
+        .await;
+    }
+    cluster.team("crowd", json!({"addresses": ["10.96.58.0/28"]})).await;
+    cluster.synced().await;
+    let creates = (0..16).map(async |number| {
+        let body = service(&format!("s{number}"), &json!({"ports": [{"port": 80}]}));
+        send_as("deployer", "POST", &services("crowd"), body.to_string()).await.json()
+    });
+    for stored in join_all(creates).await {
+        assert!(
+            stored["spec"]["clusterIP"].as_str().is_some_and(|ip| ip.starts_with("10.96.58.")),
+            "{stored}"
+        );
+    }
+    for replica in cluster.replicas.lock().iter() {
+        assert!(!replica.output().contains("failed to write claims"), "{}", replica.output());
+    }
+    remove(&cluster.server.client, "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/crowded").await;
+}
+
+/// Replaces all replicas with one.
+async fn switch_to(cluster: &Cluster, replica: Process) {
+    while !cluster.endpoints.lock().is_empty() {
+        cluster.remove_replica().kill().await.unwrap();
+    }
+    cluster.balance_to(replica);
+    cluster.synced().await;
+}
+
+/// The replica may list Services and IPAddresses but not watch them, so its cache stays as it was at the start.
+async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
+    cluster.team("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(31600, 31600)]})).await;
+    cluster.synced().await;
+    cluster.create("lag", "old", &node_port(0)).await;
+    let kubeconfig =
+        cluster.server.kubeconfig_of(Account::Webhook, &cluster.server.target.url()).await.unwrap();
+    let mut role = Account::Webhook.objects().unwrap().remove(1);
+    let rules = role["rules"].as_array_mut().unwrap();
+    for rule in rules.iter_mut().filter(|rule| rule["verbs"] == json!(["list", "watch"])).take(2) {
+        rule["verbs"] = json!(["list"]);
+    }
+    cluster.server.apply(&role).await.unwrap();
+    let review = json!({"spec": {"user": Account::Webhook.user().unwrap(), "resourceAttributes": {"verb": "watch", "resource": "services"}}});
+    eventually("the narrower role", async || {
+        let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+        (succeed(&cluster.server.client, "POST", path, &review).await["status"]["allowed"] == false)
+            .then_some(())
+    })
+    .await;
+    switch_to(cluster, cluster.spawn_with(&kubeconfig, &WEBHOOK).await).await;
+    cluster.rejects("lag", "early", &node_port(0), "has no free").await;
+    cluster.delete("lag", "old").await;
+    let spec = cluster.create("lag", "new", &node_port(0)).await;
+    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 31600));
+}
+
+/// The certificates that the API server presents, as PEM. The last is its CA.
+async fn server_certificates(cluster: &Cluster) -> String {
+    let target = &cluster.server.target;
+    let (tls, tcp) = (target.tls.clone().unwrap(), TcpStream::connect(&target.authority).await.unwrap());
+    let stream =
+        tokio_rustls::TlsConnector::from(tls).connect("localhost".try_into().unwrap(), tcp).await.unwrap();
+    let pem =
+        |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der));
+    stream.get_ref().1.peer_certificates().unwrap().iter().map(pem).collect()
+}
+
+/// The replica finds a service account's files where a kubelet mounts them, in a mount namespace of its own.
+async fn a_pod_serves_in_its_own_namespace(cluster: &Cluster) {
+    let (client, target) = (&cluster.server.client, &cluster.server.target);
+    cluster.team("netplane", json!({"addresses": ["10.96.60.7/32"]})).await;
+    let front = service("service-webhook", &json!({"type": "ExternalName", "externalName": "127.0.0.1"}));
+    succeed(client, "POST", &services("netplane"), &front).await;
+    let front = json!({"namespace": "netplane", "name": "service-webhook", "port": cluster.port});
+    for path in cluster.configure(&json!({})).await {
+        let mut configuration = succeed(client, "GET", &path, &Value::Null).await;
+        for webhook in configuration["webhooks"].as_array_mut().unwrap() {
+            let service = &mut webhook["clientConfig"]["service"];
+            *service = with(service.take(), &front);
+        }
+        succeed(client, "PATCH", &path, &json!({"webhooks": configuration["webhooks"]})).await;
+    }
+    let files = cluster.dir.path().join("secrets/kubernetes.io/serviceaccount");
+    std::fs::create_dir_all(&files).unwrap();
+    let (token, certificates) = (target.token.clone().unwrap(), server_certificates(cluster).await);
+    for (name, text) in [("namespace", "netplane"), ("token", &token), ("ca.crt", &certificates)] {
+        std::fs::write(files.join(name), text).unwrap();
+    }
+    let (host, port) = target.authority.split_once(':').unwrap();
+    let mut command = Command::new("unshare");
+    command
+        .args(["--mount", "sh", "-c", r#"mount --bind "$0" /var/run && exec "$@""#])
+        .arg(cluster.dir.path());
+    command.arg(binary()).args(WEBHOOK).arg("--bind-address=127.0.0.1").env_remove("KUBECONFIG");
+    command.env("KUBERNETES_SERVICE_HOST", host).env("KUBERNETES_SERVICE_PORT", port);
+    switch_to(cluster, start_controllers(command, &cluster.dir.path().join("pod.log")).await.unwrap()).await;
+    assert_eq!(address_of(&cluster.create("netplane", "web", &json!({})).await), "10.96.60.7");
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/netplane/leases/service-webhook";
+    succeed(client, "GET", lease, &Value::Null).await;
+}
