@@ -1,7 +1,7 @@
 //! The lab and kube-apiserver with the webhook apply one policy. `SCM_TEST_OPERATIONS` and `SCM_TEST_SEED` vary the run.
 //!
-//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the pool and
-//! band of each value. The lab then has to accept the very values that kube-apiserver stored, so both stay in the same state.
+//! Each request is a dry run on the lab and a real request on kube-apiserver. The verdicts must agree, and so must the cause of a
+//! rejection and the pool and band of each value. The lab then has to accept the very values that kube-apiserver stored, so both stay in the same state.
 //!
 //! A round mostly waits for claims to expire, so rounds run concurrently, each with its own names and values. The first rounds
 //! run alone: only there can a pool have no selector, and a non-member get one of its values by chance.
@@ -9,7 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use rand::rngs::StdRng;
@@ -31,6 +31,49 @@ const WIDE_CIDRS: [&str; 2] = ["10.0.0.0/8", "fd00:96::/80"];
 const FIRST_PORT: u16 = 30_096;
 /// Pauses that add up to more than the lifetime of a claim.
 const PAUSES_MS: [u64; 5] = [1100, 4000, 1000, 2000, 4000];
+/// How long the webhook prefers the lower band to the values of a request whose end it has not seen.
+const OVERDUE: Duration = Duration::from_secs(70);
+/// At most one operation in so many may fail because kube-apiserver leaked a value. A default run tolerates one.
+const OPERATIONS_PER_LEAK: usize = 2000;
+/// A phrase of each rejection that the operations can provoke. The two servers have different codes for some.
+const CAUSES: [&str; 10] = [
+    "already exists",
+    "but is still allocated",
+    "is reserved for Service",
+    "is cooling down",
+    "is exclusive to other Services",
+    "is outside of ServicePool",
+    "the pool forbids fallback",
+    "is excluded by NodePortRange",
+    "is already allocated",
+    "Unsupported value",
+];
+
+/// The origin of each value of an accepted Service, or the cause of a rejection.
+type Outcome = Result<Vec<Origin>, Cause>;
+
+#[derive(Debug, Clone, PartialEq)]
+enum Cause {
+    /// One of [`CAUSES`].
+    Known(&'static str),
+    /// Never agrees.
+    Unexpected(String),
+}
+
+impl Cause {
+    fn of(status: &Value) -> Self {
+        let message = status["message"].as_str().unwrap_or_default();
+        let known = CAUSES.into_iter().find(|phrase| message.contains(phrase));
+        known.map_or_else(|| Self::Unexpected(status.to_string()), Self::Known)
+    }
+}
+
+/// Two responses that differ.
+struct Disagreement {
+    report: String,
+    /// The value that kube-apiserver rejected as already allocated, if it did.
+    allocated: Option<pools::Value>,
+}
 
 /// Where a value came from.
 #[derive(Debug, PartialEq)]
@@ -53,6 +96,8 @@ struct Round {
     stored: BTreeSet<String>,
     /// The path of the last Service that had each value.
     owners: BTreeMap<pools::Value, String>,
+    /// When kube-apiserver last rejected a request for this slot that the webhook had admitted.
+    abandoned: Option<Instant>,
 }
 
 impl Round {
@@ -124,9 +169,8 @@ impl Round {
         }
     }
 
-    /// The origin of each value of an accepted Service; `None` for a rejection.
-    fn outcome(&self, path: &str, service: &Value) -> Option<Vec<Origin>> {
-        let team = service["metadata"]["namespace"].as_str()?;
+    fn outcome(&self, path: &str, service: &Value) -> Outcome {
+        let team = service["metadata"]["namespace"].as_str().ok_or_else(|| Cause::of(service))?;
         let pools = Pools::new(&self.pools);
         let labels: BTreeMap<String, String> =
             serde_json::from_value(service["metadata"]["labels"].clone()).unwrap();
@@ -156,7 +200,55 @@ impl Round {
                 None => Origin::Elsewhere,
             }
         };
-        Some(values(service).into_iter().map(origin).collect())
+        Ok(values(service).into_iter().map(origin).collect())
+    }
+
+    /// After an abandoned request, the webhook may use the lower band while the lab still uses the upper one.
+    fn agree(&self, real: &Outcome, lab: &Outcome) -> bool {
+        let (Ok(real), Ok(lab)) = (real, lab) else {
+            return real == lab && matches!(real, Err(Cause::Known(_)));
+        };
+        let overdue = self.abandoned.is_some_and(|at| at.elapsed() < OVERDUE);
+        real.len() == lab.len()
+            && real.iter().zip(lab).all(|pair| match pair {
+                (Origin::Pool { name, upper_band: false }, Origin::Pool { name: expected, .. })
+                    if overdue =>
+                {
+                    name == expected
+                }
+                (real, lab) => real == lab,
+            })
+    }
+
+    /// Whether a create has the fault that kube-apiserver's response names. The servers report different ones of several faults.
+    async fn has_fault(&self, path: &str, body: &Value, on_real: &Value) -> bool {
+        let Err(Cause::Known(cause)) = self.outcome(path, on_real) else { return false };
+        let requested = pools::values_of(&serde_json::from_value(body.clone()).unwrap()).pop();
+        let mut is_held = false;
+        if let Some(value) = requested
+            && let Some(owner) = self.owners.get(&value).filter(|owner| self.stored.contains(*owner))
+        {
+            is_held = values(&succeed(&self.lab, "GET", owner, &Value::Null).await).contains(&value);
+        }
+        match cause {
+            "already exists" => return self.stored.contains(path),
+            "Unsupported value" => return body["spec"]["sessionAffinity"] == "Invalid",
+            "is already allocated" => return is_held && rejected_as_allocated(on_real) == requested,
+            _ => {}
+        }
+        // Without the optional fields, the lab shows whether a pool or reservation has no value to give.
+        let mut plain = body.clone();
+        for (parent, field) in
+            [("/spec", "sessionAffinity"), ("/spec", "clusterIP"), ("/spec/ports/0", "nodePort")]
+        {
+            plain.pointer_mut(parent).unwrap().as_object_mut().unwrap().remove(field);
+        }
+        let dry_run = format!("{}?dryRun=All", path.rsplit_once('/').unwrap().0);
+        let shortage = self.outcome(path, &self.lab.call("POST", &dry_run, &plain).await.unwrap().1).err();
+        // The lab applies the rules to a requested value only if it is free and the addresses could be planned.
+        let is_about_request =
+            requested.is_some_and(|value| on_real["message"].to_string().contains(&format!(" {value} ")));
+        shortage == Some(Cause::Known(cause)) || (is_about_request && (is_held || shortage.is_some()))
     }
 
     fn random_spec(&mut self, creates: bool) -> Value {
@@ -189,7 +281,7 @@ impl Round {
     }
 
     /// Runs one random operation. Returns whether it was accepted, or the disagreement.
-    async fn step(&mut self) -> Result<bool, String> {
+    async fn step(&mut self) -> Result<bool, Disagreement> {
         let (team, name) = self.service_name();
         let path = format!("{}/{name}", services(team));
         if self.stored.contains(&path) && self.rng.random() {
@@ -210,8 +302,8 @@ impl Round {
             |origin: &Origin| matches!(origin, Origin::Pool { upper_band: true, .. } | Origin::Previous);
         if expected.iter().flatten().any(may_be_held) {
             for pause in PAUSES_MS {
-                if self.outcome(&path, &self.real.call(method, &dry_run, &body).await.unwrap().1) == expected
-                {
+                let (_, shown) = self.real.call(method, &dry_run, &body).await.unwrap();
+                if self.agree(&self.outcome(&path, &shown), &expected) {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -219,31 +311,35 @@ impl Round {
         }
         let (_, on_real) = self.real.call(method, &target, &body).await.unwrap();
         let actual = self.outcome(&path, &on_real);
-        let report = |on_lab: &Value| {
-            format!(
+        let report = |on_lab: &Value| Disagreement {
+            report: format!(
                 "{method} {path} {body}\nkube-apiserver: {actual:?} {}\nlab: {expected:?} {}",
                 brief(&on_real),
                 brief(on_lab)
-            )
+            ),
+            allocated: rejected_as_allocated(&on_real),
         };
-        self.stored.extend(actual.is_some().then(|| path.clone()));
-        if actual != expected {
+        self.stored.extend(actual.is_ok().then(|| path.clone()));
+        let is_other_fault = creates && expected.is_err() && self.has_fault(&path, &body, &on_real).await;
+        if !self.agree(&actual, &expected) && !is_other_fault {
             return Err(report(&on_lab));
         }
-        if actual.is_some() {
+        if actual.is_ok() {
             let copy = with(body.clone(), &json!({"spec": on_real["spec"]}));
             let (code, on_lab) = self.lab.call(method, &target, &copy).await.unwrap();
             if code >= 300 {
                 return Err(report(&on_lab));
             }
             self.owners.extend(values(&on_real).into_iter().map(|value| (value, path.clone())));
+        } else if on_real["code"] == 422 {
+            self.abandoned = Some(Instant::now());
         }
-        Ok(actual.is_some())
+        Ok(actual.is_ok())
     }
 
-    /// A value in a report that kube-apiserver keeps allocated although no Service has it. Until its repair loop frees the
-    /// value, the two servers are not in the same state.
-    async fn leaked(&self, report: &str) -> Option<pools::Value> {
+    /// Whether kube-apiserver keeps a value allocated although no Service has it. Until its repair loop frees the value, the two
+    /// servers are not in the same state.
+    async fn is_leaked(&self, value: pools::Value) -> bool {
         // Requests that are being rolled back do not count.
         tokio::time::sleep(Duration::from_secs(3)).await;
         let all = succeed(&self.real, "GET", "/api/v1/services", &Value::Null).await;
@@ -252,37 +348,36 @@ impl Round {
             .unwrap()
             .iter()
             .filter(|service| service["spec"]["clusterIPs"].is_array());
-        let used: BTreeSet<_> = allocated.flat_map(values).collect();
-        let words = report.split(['"', ' ', ',', '}']).map(|word| word.trim_matches(':'));
-        for value in words.filter_map(pools::Value::parse).filter(|value| !used.contains(value)) {
-            let leaked = match value {
-                pools::Value::Address(address) => {
-                    self.real.get(&format!("{IP_ADDRESSES}/{address}")).await.unwrap().0 == 200
-                }
-                pools::Value::Port(port) => {
-                    let dry_run = format!("{}?dryRun=All", services("kube-system"));
-                    let (_, status) =
-                        self.real.call("POST", &dry_run, &service("probe", &node_port(port))).await.unwrap();
-                    status.to_string().contains("provided port is already allocated")
-                }
-            };
-            if leaked {
-                return Some(value);
+        if allocated.flat_map(values).any(|used| used == value) {
+            return false;
+        }
+        match value {
+            pools::Value::Address(address) => {
+                self.real.get(&format!("{IP_ADDRESSES}/{address}")).await.unwrap().0 == 200
+            }
+            pools::Value::Port(port) => {
+                let dry_run = format!("{}?dryRun=All", services("kube-system"));
+                let (_, status) =
+                    self.real.call("POST", &dry_run, &service("probe", &node_port(port))).await.unwrap();
+                rejected_as_allocated(&status) == Some(value)
             }
         }
-        None
     }
 
     /// Runs to the end or to the first disagreement, then deletes the round's objects.
-    async fn run(mut self, tally: &RefCell<Tally>) {
+    async fn run(&mut self, tally: &RefCell<Tally>) {
         for _ in 0..ROUND {
             match self.step().await {
                 Ok(true) => tally.borrow_mut().accepted += 1,
                 Ok(false) => tally.borrow_mut().rejected += 1,
-                Err(report) => {
-                    if let Some(value) = self.leaked(&report).await {
-                        println!("kube-apiserver leaked {value}, which ends the round: {report}");
-                        tally.borrow_mut().server_leaks += 1;
+                Err(Disagreement { report, allocated }) => {
+                    if let Some(value) = allocated
+                        && self.is_leaked(value).await
+                    {
+                        println!(
+                            "a request failed because kube-apiserver leaked {value}, which ends the round: {report}"
+                        );
+                        tally.borrow_mut().failed_on_leaks += 1;
                         break;
                     }
                     println!(
@@ -309,7 +404,25 @@ struct Tally {
     accepted: usize,
     rejected: usize,
     disagreements: usize,
-    server_leaks: usize,
+    /// Requests that the lab accepts and that failed on kube-apiserver. They are not agreements.
+    failed_on_leaks: usize,
+}
+
+/// The value that kube-apiserver's allocators rejected as already allocated.
+fn rejected_as_allocated(status: &Value) -> Option<pools::Value> {
+    let (rest, _) = status["message"].as_str()?.split_once(" is already allocated")?;
+    let rest = rest.strip_suffix(": provided port").or_else(|| rest.strip_suffix(": provided IP"))?;
+    pools::Value::parse(rest.rsplit(' ').next()?)
+}
+
+#[test]
+fn only_a_rejection_as_already_allocated_names_a_leak() {
+    let value =
+        |message: &str| rejected_as_allocated(&json!({"message": message})).map(|value| value.to_string());
+    let port = "spec.ports[0].nodePort: Invalid value: 30100: provided port is already allocated";
+    let address = r#"Invalid value: ["10.96.0.1","fd00::5"]: failed to allocate IP fd00::5: provided IP is already allocated"#;
+    assert_eq!([value(port), value(address)], [Some("30100".to_owned()), Some("fd00::5".to_owned())]);
+    assert_eq!(value("30100 is reserved for Service red/a by ServicePool p"), None);
 }
 
 /// The spec of a Service, or the message of a rejection.
@@ -338,10 +451,13 @@ async fn the_lab_and_kube_apiserver_agree() {
     let (seed, rounds) =
         (scale("SCM_TEST_SEED", 1) as u64, scale("SCM_TEST_OPERATIONS", 375).div_ceil(ROUND));
     let alone = rounds.div_ceil(200);
-    let (tally, slots) = (RefCell::new(Tally::default()), RefCell::new((0..SLOTS).collect::<VecDeque<_>>()));
+    let (tally, slots) = (
+        RefCell::new(Tally::default()),
+        RefCell::new((0..SLOTS).map(|slot| (slot, None)).collect::<VecDeque<_>>()),
+    );
     let marker = tokio::sync::Mutex::new(());
     let play = async |number: usize| {
-        let slot = slots.borrow_mut().pop_front().unwrap();
+        let (slot, abandoned) = slots.borrow_mut().pop_front().unwrap();
         let mut round = Round {
             real: cluster.client(),
             lab: Client::new(lab.target().clone()),
@@ -351,13 +467,14 @@ async fn the_lab_and_kube_apiserver_agree() {
             pools: Vec::new(),
             stored: BTreeSet::new(),
             owners: BTreeMap::new(),
+            abandoned,
         };
         round.define_policy(number < alone).await;
         let turn = marker.lock().await;
         cluster.synced().await;
         drop(turn);
         round.run(&tally).await;
-        slots.borrow_mut().push_back(slot);
+        slots.borrow_mut().push_back((slot, round.abandoned));
     };
     for number in 0..alone {
         play(number).await;
@@ -370,4 +487,5 @@ async fn the_lab_and_kube_apiserver_agree() {
     futures::stream::iter(alone..rounds).map(&play).buffer_unordered(CONCURRENT).count().await;
     let tally = tally.borrow();
     assert!(tally.accepted > 0 && tally.rejected > 0 && tally.disagreements == 0, "{tally:?}");
+    assert!(tally.failed_on_leaks <= (rounds * ROUND).div_ceil(OPERATIONS_PER_LEAK), "{tally:?}");
 }
