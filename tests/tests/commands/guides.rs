@@ -97,6 +97,12 @@ fn the_lab_guide_and_the_pages_that_continue_it() {
 }
 
 #[test]
+#[ignore = "needs root, kubectl, helm and curl"]
+fn the_allocation_example() {
+    Terminal::open().follow(guide::section(&guide::page("allocation.md"), "Example"));
+}
+
+#[test]
 #[ignore = "needs root, kubectl, helm, curl, nft and conntrack"]
 fn the_network_guide() {
     Terminal::open().follow(&guide::page("network.md"));
