@@ -1,5 +1,5 @@
 //! The webhook next to other webhooks, racing clients, API Priority and Fairness and a lagging cache. The scenarios share one
-//! server, which is slow to start.
+//! server, which is slow to start. Small pools of ports are in its lower band, where it gives none to other Services by chance.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -61,7 +61,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     let addresses = ["10.96.50.0/24", "fd00:96::5000/120"];
     pool(cluster, "one", json!({"addresses": addresses, "nodePorts": [span(31000, 31099)]})).await;
     pool(cluster, "two", json!({"addresses": ["10.96.51.0/24"], "nodePorts": [span(31100, 31199)]})).await;
-    pool(cluster, "last", json!({"addresses": ["10.96.52.7/32"], "nodePorts": [span(31200, 31200)]})).await;
+    pool(cluster, "last", json!({"addresses": ["10.96.52.7/32"], "nodePorts": [span(30010, 30010)]})).await;
     cluster.synced().await;
     let (client, path) = (&cluster.server.client, services("default"));
     let (plain, balancer) = (json!({"ports": [{"port": 80}]}), json!({"type": "LoadBalancer"}));
@@ -104,7 +104,7 @@ async fn other_mutating_webhooks_run_in_either_order(cluster: &Cluster) {
     body["metadata"]["generateName"] = json!("last-");
     let body = instructing(body, LATER, &set("/metadata/labels/seen", "yes"));
     let spec = succeed(client, "POST", &path, &body).await["spec"].take();
-    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.52.7", 31200));
+    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.52.7", 30010));
 
     succeed(client, "POST", &path, &labelled(service("updated", &plain), "one")).await;
     let update = instructing(json!({"spec": {"type": "NodePort"}}), LATER, &internal);
@@ -127,7 +127,7 @@ async fn a_doomed_request_does_not_fill_a_pool(cluster: &Cluster, others: &Other
 /// port before the Service is stored.
 async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, others: &OtherWebhooks) {
     cluster
-        .team("slow-port", json!({"nodePorts": [span(31300, 31303)], "lowerBand": {"nodePorts": 3}}))
+        .team("slow-port", json!({"nodePorts": [span(30020, 30023)], "lowerBand": {"nodePorts": 3}}))
         .await;
     cluster
         .team("slow-address", json!({"addresses": ["10.96.54.0/30"], "lowerBand": {"addresses": 3}}))
@@ -146,7 +146,7 @@ async fn the_lower_band_precedes_the_values_of_slow_requests(cluster: &Cluster, 
         [slow.json()["spec"].take(), next]
     };
     let (ports, addresses) = tokio::join!(race("slow-port", VALIDATING), race("slow-address", LATER));
-    assert!(port_of(&ports[0]) == 31303 && (31300..31303).contains(&port_of(&ports[1])), "{ports:?}");
+    assert!(port_of(&ports[0]) == 30023 && (30020..30023).contains(&port_of(&ports[1])), "{ports:?}");
     assert_eq!(address_of(&addresses[0]), "10.96.54.3");
     assert!(address_of(&addresses[1]).starts_with("10.96.54."), "{addresses:?}");
 }
@@ -156,7 +156,7 @@ async fn the_slower_of_two_upserts_becomes_an_update(cluster: &Cluster, others: 
         .map(|(name, address)| json!({"namespace": "race", "name": name, "address": address}));
     let open = json!({"type": "NodePort", "ports": [{"port": 80}]});
     let spec =
-        json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(31400, 31403)], "reservations": reserved});
+        json!({"addresses": ["10.96.55.0/30"], "nodePorts": [span(30030, 30033)], "reservations": reserved});
     cluster.team("race", spec).await;
     cluster.synced().await;
     for (name, method) in [("apply", "PATCH"), ("put", "PUT")] {
@@ -303,7 +303,7 @@ async fn switch_to(cluster: &Cluster, replica: Process) {
 
 /// The replica may list Services and IPAddresses but not watch them, so its cache stays as it was at the start.
 async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
-    cluster.team("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(31600, 31600)]})).await;
+    cluster.team("lag", json!({"addresses": ["10.96.59.7/32"], "nodePorts": [span(30040, 30040)]})).await;
     cluster.synced().await;
     cluster.create("lag", "old", &node_port(0)).await;
     let kubeconfig =
@@ -325,7 +325,7 @@ async fn a_lagging_cache_does_not_fill_a_pool(cluster: &Cluster) {
     cluster.rejects("lag", "early", &node_port(0), "has no free").await;
     cluster.delete("lag", "old").await;
     let spec = cluster.create("lag", "new", &node_port(0)).await;
-    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 31600));
+    assert_eq!((address_of(&spec), port_of(&spec)), ("10.96.59.7", 30040));
 }
 
 /// The certificates that the API server presents, as PEM. The last is its CA.
