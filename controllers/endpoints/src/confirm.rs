@@ -81,7 +81,7 @@ impl Context {
         Ok(None)
     }
 
-    async fn service_is_current(&self, attempt: &Attempt) -> Answer<bool> {
+    pub(crate) async fn service_is_current(&self, attempt: &Attempt) -> Answer<bool> {
         let Key { namespace, name, .. } = attempt.key();
         let current =
             self.list::<ServiceWire>(attempt, ObjectKind::Services, Some(namespace), &named(name)).await?;

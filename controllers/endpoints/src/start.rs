@@ -100,6 +100,9 @@ impl EndpointControllers {
                     WatchEvent::Restored => context.takeover.restored(kind),
                     WatchEvent::ListEnds => {
                         state.list_ends(kind);
+                        if kind == ObjectKind::Endpoints {
+                            state.enqueue_leftover_endpoints();
+                        }
                         if std::mem::take(&mut is_restored) {
                             metrics.restored(kind);
                         }

@@ -45,6 +45,8 @@ pub(crate) struct KeyState {
     pub(crate) endpoints: Overlay<EndpointsObject>,
     /// Whether the Endpoints object has outlived its Service. Other Endpoints without a Service belong to their author.
     pub(crate) is_orphaned: bool,
+    /// Whether only a relist says so. The Service may then be missing from a cache that has yet to be relisted.
+    pub(crate) is_orphaned_unconfirmed: bool,
     /// When to merge slices.
     pub(crate) repack_at: Option<Instant>,
     pub(crate) slice_events: ServiceEvents,
@@ -77,6 +79,26 @@ impl State {
         for key in keys {
             self.of(&key).is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
+        }
+    }
+
+    /// Enqueues our own Endpoints that have no Service. A restore can bring them back, with no deletion of a Service to follow.
+    pub(crate) fn enqueue_leftover_endpoints(&mut self) {
+        if !self.running.contains(&Controller::Endpoints) {
+            return;
+        }
+        let mut keys = BTreeSet::new();
+        for (namespace, objects) in &self.index.namespaces {
+            for (name, endpoints) in &objects.endpoints {
+                if endpoints.is_made_here() && !objects.services.contains_key(name) {
+                    keys.insert(Key::new(Controller::Endpoints, namespace, name));
+                }
+            }
+        }
+        for key in keys {
+            let state = self.of(&key);
+            (state.is_orphaned, state.is_orphaned_unconfirmed) = (true, true);
+            self.enqueue(WorkItem::new(key, Urgency::Settle, Event::EndpointsChanged));
         }
     }
 

@@ -8,7 +8,7 @@ use service_client::objects::{MetaWire, ObjectKind};
 use service_controllers_runtime::cache;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler, WriteTarget};
+use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler, WriteTarget};
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::{Context, requires_read};
@@ -37,7 +37,7 @@ enum Job {
 }
 
 impl Reconciler for EndpointsController {
-    /// Also enqueues Endpoints without a Service. As upstream, only the start takes them for leftovers.
+    /// Also enqueues Endpoints without a Service. As upstream, the start takes them for leftovers.
     fn enqueue_all(&self) {
         self.0.update(|state| {
             state.start(Controller::Endpoints, |namespace| {
@@ -50,6 +50,7 @@ impl Reconciler for EndpointsController {
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
         let Self(context) = self;
         self.refresh(attempt).await?;
+        self.confirm_orphan(attempt).await?;
         let mut job = self.plan(attempt);
         if job.is_some() && context.takeover.is_unconfirmed(attempt.key()) {
             context.confirm_inputs(attempt).await?;
@@ -84,6 +85,18 @@ impl EndpointsController {
             state.end_requests(key);
         });
         found.map(drop)
+    }
+
+    /// Waits for the cache of Services if a relist of Endpoints was ahead of it.
+    async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
+        let (Self(context), key) = (self, attempt.key());
+        if context.state.lock().of(key).is_orphaned_unconfirmed {
+            if !context.service_is_current(attempt).await? {
+                return Err(Error::Postponed);
+            }
+            context.state.lock().of(key).is_orphaned_unconfirmed = false;
+        }
+        Ok(())
     }
 
     fn plan(&self, attempt: &Attempt) -> Option<Job> {
