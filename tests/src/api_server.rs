@@ -312,7 +312,8 @@ impl ApiServer {
         Ok(self.real_server()?.restore().await?)
     }
 
-    fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
+    /// The processes of a server other than the lab.
+    pub fn real_server(&mut self) -> std::io::Result<&mut RealServer> {
         match &mut self.held {
             Held::Real(server) => Ok(server),
             Held::Lab(_) => Err(std::io::Error::other("the lab has no etcd")),

@@ -120,6 +120,24 @@ impl RealServer {
         Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is out of reach"))?)
     }
 
+    /// The host and port of its etcd.
+    pub fn etcd_address(&self) -> Result<String, LaunchError> {
+        Ok(self.setup()?.etcd_url.replace("http://", ""))
+    }
+
+    /// Starts a second kube-apiserver with the same credentials, which reaches the same etcd at `etcd_url`.
+    pub async fn start_another(&self, etcd_url: String) -> Result<Self, LaunchError> {
+        let (first, dir) = (self.setup()?, tempfile::tempdir()?);
+        for name in ["tokens.csv", "ca.crt", "ca.key"] {
+            std::fs::copy(first.dir.join(name), dir.path().join(name))?;
+        }
+        let setup = Setup { dir: dir.path().to_owned(), etcd_url, port: free_port()?, ..first };
+        let mut server = setup.api_server()?;
+        let target = Target { authority: format!("127.0.0.1:{}", setup.port), ..self.target.clone() };
+        wait_ready(&mut server, &target).await?;
+        Ok(Self { target, processes: vec![server], setup: None, _dir: dir })
+    }
+
     /// Saves a snapshot of etcd for [`Self::restore`].
     pub async fn snapshot(&self) -> Result<(), LaunchError> {
         self.setup()?.etcdctl(&["snapshot", "save", "snapshot"]).await

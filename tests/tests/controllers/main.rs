@@ -4,6 +4,7 @@
 
 mod encodings;
 mod explained;
+mod faults;
 mod metrics;
 mod order;
 mod permissions;

@@ -20,7 +20,7 @@ fn named(name: &str) -> Value {
 }
 
 /// A slice from a backup: no owner, and the address of a pod that no longer exists.
-fn restored_slice(name: &str) -> Value {
+pub(crate) fn restored_slice(name: &str) -> Value {
     json!({"metadata": {"name": name, "labels": {"kubernetes.io/service-name": name,
         "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}},
         "addressType": "IPv4", "ports": [{"name": "", "port": 80}],
@@ -47,7 +47,7 @@ async fn create(cluster: &Beside, path: &str, object: &Value) {
     }
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn each(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 

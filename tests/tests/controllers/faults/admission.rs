@@ -1,0 +1,259 @@
+//! Admission that delays, rejects or changes the controllers' writes.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use axum::{Json, Router, routing::post};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use service_tests::account::Account;
+use service_tests::api_server::ApiServer;
+use service_tests::beside::{Beside, SLICES};
+use service_tests::eventually::eventually;
+use service_tls::Authority;
+use service_tls::server::{Options, serve};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{ALL_SLICES, BINARY, Events, Namespace, follow_both, server, service_of, until_both_ready};
+use crate::order::restored_slice;
+
+const FIRST: &str = "10.1.0.1";
+const SECOND: &str = "10.1.0.2";
+
+/// How the webhook responds to a create or an update of a slice or an Endpoints object.
+enum Verdict {
+    Allow,
+    Delay,
+    Deny(u16),
+    Patch(Value),
+}
+
+/// Starts a webhook, and then the controllers with two workers for slices.
+async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static) -> Beside {
+    let review = move |Json(review): Json<Value>| async move {
+        let request = &review["request"];
+        let mut response = json!({"uid": request["uid"], "allowed": true});
+        match if request["dryRun"] == true { Verdict::Deny(418) } else { decide(request) } {
+            Verdict::Allow => {}
+            Verdict::Delay => sleep(Duration::from_millis(300)).await,
+            Verdict::Deny(code) => {
+                (response["allowed"], response["status"]) =
+                    (false.into(), json!({"code": code, "message": "denied"}));
+            }
+            Verdict::Patch(patch) => {
+                (response["patchType"], response["patch"]) =
+                    ("JSONPatch".into(), STANDARD.encode(patch.to_string()).into());
+            }
+        }
+        Json(json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response}))
+    };
+    let (authority, listener) =
+        (Authority::generate().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let url = format!("https://{}/", listener.local_addr().unwrap());
+    let (tls, router) = (
+        authority.server_config(&[Ipv4Addr::LOCALHOST.into()]).unwrap(),
+        Router::new().route("/", post(review)),
+    );
+    tokio::spawn(serve(
+        listener,
+        move || Arc::clone(&tls),
+        router,
+        Options::default(),
+        CancellationToken::new(),
+    ));
+    let server = server().await;
+    register(&server, &json!({"url": url, "caBundle": STANDARD.encode(authority.pem())})).await;
+    let flags = ["--leader-elect=false", "--concurrent-service-endpoint-syncs=2"];
+    Beside::on(server, BINARY, Account::Controllers, &flags).await.unwrap()
+}
+
+async fn register(server: &ApiServer, client: &Value) {
+    let outside_default =
+        json!({"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": ["default"]});
+    let configuration = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
+        "metadata": {"name": "test"},
+        "webhooks": [{"name": "test.example.com", "clientConfig": client, "sideEffects": "None", "timeoutSeconds": 30,
+            "admissionReviewVersions": ["v1"], "namespaceSelector": {"matchExpressions": [outside_default]},
+            "rules": [{"operations": ["CREATE", "UPDATE"], "apiGroups": ["", "discovery.k8s.io"], "apiVersions": ["v1"],
+                "resources": ["endpoints", "endpointslices"]}]}]});
+    server.apply(&configuration).await.unwrap();
+    let (path, slice) = (server.at(&format!("{SLICES}?dryRun=All")), restored_slice("probe"));
+    let is_called =
+        async || (server.client.call("POST", &path, &slice).await.unwrap().0 == 418).then_some(());
+    eventually("a call of the webhook", is_called).await;
+}
+
+fn is_slice(request: &Value, operation: &str) -> bool {
+    request["resource"]["resource"] == "endpointslices" && request["operation"] == operation
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_failed_write_and_a_deleted_slice_are_repaired_under_a_backlog() {
+    let failed = Arc::new(AtomicBool::new(false));
+    let once = Arc::clone(&failed);
+    let cluster = cluster(move |request| match service_of(&request["object"]) {
+        _ if !is_slice(request, "UPDATE") => Verdict::Allow,
+        "failing" if !once.swap(true, SeqCst) => Verdict::Deny(500),
+        _ => Verdict::Delay,
+    })
+    .await;
+    let (namespace, slices) =
+        (Namespace::of(&cluster.server), Events::follow(&cluster.server, ALL_SLICES).await);
+    for app in ["busy", "failing", "deleted"] {
+        namespace.add_pod(app, app, FIRST).await;
+    }
+    let busy = (0..8).map(|number| (format!("busy-{number}"), "busy"));
+    for (name, app) in busy.chain(["failing", "deleted"].map(|app| (app.to_owned(), app))) {
+        namespace.add_service(&name, app).await;
+        slices.until_ready(&name, &[FIRST]).await;
+    }
+    let (before, mut disturbed) = (slices.writes().len(), false);
+    let deleted = slices.objects("deleted")[0]["metadata"]["name"].as_str().unwrap().to_owned();
+    let replaced = || slices.objects("deleted").iter().any(|slice| slice["metadata"]["name"] != *deleted);
+    for round in 0_usize.. {
+        namespace.set_status("busy", &format!("10.2.{}.{}", round / 250, 1 + round % 250), true).await;
+        let writes = slices.writes().len() - before;
+        if writes >= 4 && !std::mem::replace(&mut disturbed, true) {
+            namespace.set_status("failing", FIRST, false).await;
+            cluster.send("DELETE", &format!("{SLICES}/{deleted}"), &Value::Null).await.unwrap();
+        }
+        let repaired = [slices.is_ready("failing", &[]), replaced()];
+        if repaired == [true; 2] {
+            break;
+        }
+        // Ten times as many writes as there are Services.
+        assert!(
+            writes < 100 && round < 1000,
+            "repaired after {writes} writes: {repaired:?}\n{}",
+            cluster.output()
+        );
+        sleep(Duration::from_millis(200)).await;
+    }
+    assert!(failed.load(SeqCst) && slices.is_ready("deleted", &[FIRST]));
+}
+
+#[rstest::rstest]
+#[case::of_a_backup(false)]
+#[case::after_the_selector_is_removed(true)]
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector: bool) {
+    let rejections = Arc::new(AtomicUsize::new(0));
+    let left = Arc::clone(&rejections);
+    let cluster = cluster(move |request| {
+        let rejects = is_slice(request, "CREATE")
+            && left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
+        if rejects { Verdict::Deny(403) } else { Verdict::Allow }
+    })
+    .await;
+    let (namespace, both) = (Namespace::of(&cluster.server), follow_both(&cluster.server).await);
+    let slices = &both[0];
+    namespace.add_pod("web", "web", FIRST).await;
+    if removes_selector {
+        namespace.add_service("web", "web").await;
+        until_both_ready(&both, "web", &[FIRST]).await;
+    } else {
+        let mut slice = restored_slice("web");
+        slice["endpoints"][0]["addresses"][0] = FIRST.into();
+        cluster.send("POST", SLICES, &slice).await.unwrap();
+        slices.until_ready("web", &[FIRST]).await;
+    }
+    let old = slices.objects("web")[0]["metadata"]["uid"].clone();
+    rejections.store(3, SeqCst);
+    if removes_selector {
+        namespace.send("PATCH", "services/web", &json!({"spec": {"selector": null}})).await;
+    } else {
+        namespace.add_service("web", "web").await;
+    }
+    let is_replaced =
+        async || matches!(&slices.objects("web")[..], [new] if new["metadata"]["uid"] != old).then_some(());
+    eventually("the replacement", is_replaced).await;
+    assert_eq!(rejections.load(SeqCst), 0);
+    let (states, _) = slices.replay("web");
+    let mut since_ready = states.iter().skip_while(|ready| ready.is_empty());
+    assert!(since_ready.all(|ready| ready.contains(FIRST)), "{states:?}\n{}", cluster.output());
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn updates_keep_the_annotation_and_the_finalizer_that_admission_added() {
+    const KEY: &str = "example.com/admitted";
+    let denied = Arc::new(AtomicBool::new(false));
+    let denies = Arc::clone(&denied);
+    let cluster = cluster(move |request| {
+        let mut metadata = request["object"]["metadata"].clone();
+        if request["operation"] == "CREATE" {
+            (metadata["annotations"][KEY], metadata["finalizers"]) = ("true".into(), json!([KEY]));
+            return Verdict::Patch(json!([{"op": "replace", "path": "/metadata", "value": metadata}]));
+        }
+        if metadata["annotations"][KEY].is_string() {
+            return Verdict::Allow;
+        }
+        denies.store(true, SeqCst);
+        Verdict::Deny(403)
+    })
+    .await;
+    let (namespace, both) = (Namespace::of(&cluster.server), follow_both(&cluster.server).await);
+    namespace.add_pod("first", "web", FIRST).await;
+    namespace.add_pod("second", "web", SECOND).await;
+    namespace.add_service("web", "web").await;
+    until_both_ready(&both, "web", &[FIRST, SECOND]).await;
+    namespace.set_status("second", SECOND, false).await;
+    for events in &both {
+        eventually("the update", async || {
+            assert!(!denied.load(SeqCst), "an update lacked the annotation\n{}", cluster.output());
+            events.is_ready("web", &[FIRST]).then_some(())
+        })
+        .await;
+        let metadata = &events.objects("web")[0]["metadata"];
+        assert_eq!((&metadata["annotations"][KEY], &metadata["finalizers"]), (&json!("true"), &json!([KEY])));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn unready_pods_and_other_namespaces_overtake_a_backlog() {
+    const QUEUED: usize = 60;
+    let cluster =
+        cluster(|request| if is_slice(request, "UPDATE") { Verdict::Delay } else { Verdict::Allow }).await;
+    let slices = Events::follow(&cluster.server, ALL_SLICES).await;
+    cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "other"}})).await.unwrap();
+    let (busy, other) = (Namespace::of(&cluster.server), Namespace(&cluster.server, "other"));
+    let overtakers = [
+        (busy, "unready-here", false),
+        (other, "unready-elsewhere", false),
+        (other, "ready-elsewhere", true),
+    ];
+    for (namespace, name, ready) in overtakers {
+        namespace.add_pod(name, name, FIRST).await;
+        namespace.set_status(name, FIRST, !ready).await;
+        namespace.add_service(name, name).await;
+        slices.until_ready(name, if ready { &[] } else { &[FIRST] }).await;
+    }
+    busy.add_pod("first", "queued", FIRST).await;
+    for number in 0..QUEUED {
+        busy.add_service(&format!("queued-{number}"), "queued").await;
+    }
+    for number in 0..QUEUED {
+        slices.until_ready(&format!("queued-{number}"), &[FIRST]).await;
+    }
+    let before = slices.writes().len();
+    busy.add_pod("second", "queued", SECOND).await;
+    eventually("the first write of the backlog", async || (slices.writes().len() > before).then_some(()))
+        .await;
+    let changes = overtakers.map(|(namespace, name, ready)| namespace.set_status(name, FIRST, ready));
+    let changed = futures::future::join_all(changes).await;
+    for ((_, name, ready), changed) in overtakers.into_iter().zip(changed) {
+        slices.until_ready(name, if ready { &[FIRST] } else { &[] }).await;
+        let writes = slices.writes().split_off(before);
+        let position = writes.iter().position(|(service, _)| service == name).unwrap();
+        let ahead = writes[..position].iter().filter(|(_, revision)| *revision > changed).count();
+        // In the order of arrival, it would be the last.
+        assert!(ahead <= QUEUED / 3 && position < QUEUED, "{name} waited for {ahead} writes: {writes:?}");
+    }
+}

@@ -1,0 +1,151 @@
+//! Faults of a real control plane, against the `run` command with the shipped roles.
+
+mod admission;
+mod etcd;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use service_tests::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::cluster::service;
+use service_tests::eventually::eventually;
+use service_tests::http::request;
+use service_tests::require;
+
+use crate::order::each;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
+const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
+
+/// A new kube-apiserver with one Node. The tests drop it, because an orderly stop would wait for their watches.
+async fn server() -> ApiServer {
+    let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
+    server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "node"}})).await.unwrap();
+    server
+}
+
+/// The pods and Services of one namespace.
+#[derive(Clone, Copy)]
+struct Namespace<'a>(&'a ApiServer, &'a str);
+
+impl<'a> Namespace<'a> {
+    fn of(server: &'a ApiServer) -> Self {
+        Self(server, &server.namespace)
+    }
+
+    async fn send(self, method: &str, path: &str, body: &Value) -> Value {
+        self.0.send(method, &format!("/api/v1/namespaces/{}/{path}", self.1), body).await.unwrap()
+    }
+
+    async fn add_service(self, name: &str, app: &str) {
+        let spec = json!({"selector": {"app": app}, "ports": [{"port": 80}]});
+        self.send("POST", "services", &service(name, &spec)).await;
+    }
+
+    async fn add_pod(self, name: &str, app: &str, address: &str) {
+        let pod = json!({"metadata": {"name": name, "labels": {"app": app}},
+            "spec": {"nodeName": "node", "containers": [{"name": "c", "image": "x"}]}});
+        self.send("POST", "pods", &pod).await;
+        self.set_status(name, address, true).await;
+    }
+
+    /// Returns the revision of the change.
+    async fn set_status(self, pod: &str, address: &str, ready: bool) -> u64 {
+        let status = json!({"status": {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}],
+            "conditions": [{"type": "Ready", "status": if ready { "True" } else { "False" }}]}});
+        revision(&self.send("PATCH", &format!("pods/{pod}/status"), &status).await)
+    }
+}
+
+fn revision(object: &Value) -> u64 {
+    object["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap()
+}
+
+/// The name of the Service of a slice or an Endpoints object.
+fn service_of(object: &Value) -> &str {
+    let metadata = &object["metadata"];
+    metadata["labels"]["kubernetes.io/service-name"].as_str().or(metadata["name"].as_str()).unwrap()
+}
+
+/// Every watch event of slices or of Endpoints, beginning with the objects that exist.
+struct Events(Arc<Mutex<Vec<Value>>>);
+
+impl Events {
+    async fn follow(server: &ApiServer, collection: &str) -> Self {
+        // A watch without a version would wait for the watch cache, which etcd 3.4 cannot bring up to date.
+        let watch =
+            request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new()).unwrap();
+        let response = server.client.open(watch).await.unwrap();
+        assert_eq!(response.status(), 200);
+        let (mut body, events) = (response.into_body(), Arc::<Mutex<Vec<Value>>>::default());
+        let shared = Arc::clone(&events);
+        tokio::spawn(async move {
+            let mut buffer = Vec::new();
+            while let Some(Ok(frame)) = body.frame().await {
+                buffer.extend(frame.into_data().unwrap_or_default());
+                while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+                    shared.lock().push(serde_json::from_slice(buffer.drain(..=end).as_slice()).unwrap());
+                }
+            }
+        });
+        Self(events)
+    }
+
+    /// The Service and the revision of each event.
+    fn writes(&self) -> Vec<(String, u64)> {
+        let events = self.0.lock();
+        events
+            .iter()
+            .map(|event| (service_of(&event["object"]).to_owned(), revision(&event["object"])))
+            .collect()
+    }
+
+    /// The ready addresses of a Service after each of its events, and its objects after the last one.
+    fn replay(&self, service: &str) -> (Vec<BTreeSet<String>>, Vec<Value>) {
+        let (mut objects, mut states, events) = (BTreeMap::new(), Vec::new(), self.0.lock());
+        for event in events.iter().filter(|event| service_of(&event["object"]) == service) {
+            let name = event["object"]["metadata"]["name"].as_str();
+            if event["type"] == "DELETED" {
+                objects.remove(&name);
+            } else {
+                objects.insert(name, &event["object"]);
+            }
+            let ready = objects.values().flat_map(|object| {
+                let in_slice = each(&object["endpoints"]).filter(|one| one["conditions"]["ready"] == true);
+                let in_subsets = each(&object["subsets"]).flat_map(|subset| each(&subset["addresses"]));
+                in_slice.map(|one| &one["addresses"][0]).chain(in_subsets.map(|one| &one["ip"]))
+            });
+            states.push(ready.map(|address| address.as_str().unwrap().to_owned()).collect());
+        }
+        (states, objects.into_values().cloned().collect())
+    }
+
+    fn objects(&self, service: &str) -> Vec<Value> {
+        self.replay(service).1
+    }
+
+    fn is_ready(&self, service: &str, addresses: &[&str]) -> bool {
+        self.replay(service).0.last().is_some_and(|ready| ready.iter().eq(addresses))
+    }
+
+    async fn until_ready(&self, service: &str, addresses: &[&str]) {
+        let what = format!("{service} with exactly {addresses:?} ready");
+        eventually(&what, async || self.is_ready(service, addresses).then_some(())).await;
+    }
+}
+
+/// The events of slices and of Endpoints.
+async fn follow_both(server: &ApiServer) -> [Events; 2] {
+    [Events::follow(server, ALL_SLICES).await, Events::follow(server, ALL_ENDPOINTS).await]
+}
+
+async fn until_both_ready(both: &[Events; 2], service: &str, addresses: &[&str]) {
+    for events in both {
+        events.until_ready(service, addresses).await;
+    }
+}
