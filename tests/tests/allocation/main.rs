@@ -8,6 +8,7 @@ mod audits;
 mod ledger_on_any_server;
 mod order_independence;
 mod orders;
+mod simulation;
 mod stored;
 mod webhook;
 mod webhook_of_a_server;

@@ -1,32 +1,26 @@
 //! The allocation, audit, range, pool and ServiceCIDR controllers end where a fresh process would, in any order of objects.
 //! `ORDER_SEEDS` runs more orders.
 
-use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{Method, Request, Response};
-use hyper::body::Frame;
+use http::{Method, Request};
 use kube::Client;
-use kube::client::Body;
-use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use serde_json::{Value, json};
 use service_controllers::allocation::{self, Settings};
 use service_controllers::controller::Controller;
 use service_controllers::runtime;
-use service_lab_apiserver::server::Portless;
+use service_lab_apiserver::registry::Allocation;
+use service_lab_apiserver::server::LabConfig;
 use service_tests::beside::OWN;
 use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS, SERVICES, service};
 use tokio::time::sleep;
-use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
-use tower::ServiceExt as _;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::settings;
+use crate::simulation::server::{Connection, Server};
 use crate::stored::Stored;
-use crate::{client, lab, settings};
 
 /// Longer than every grace period and retry delay; the clock is paused.
 const SETTLE: Duration = Duration::from_mins(3);
@@ -34,59 +28,16 @@ const SETTLE: Duration = Duration::from_mins(3);
 /// Starts the controllers under test.
 type Spawn = fn(Client, CancellationToken);
 
-/// Running controllers and their writes, Events excepted. They stop when this is dropped.
+/// Running controllers. They stop when this is dropped.
 struct Running {
-    writes: Arc<Mutex<Vec<String>>>,
-    /// By path. Cancelling a token closes that watch, and the next one gets 410, which forces a relist.
-    watches: Arc<Mutex<BTreeMap<String, CancellationToken>>>,
+    connection: Arc<Connection>,
     _stop: DropGuard,
 }
 
-/// A response body that ends when a token is cancelled.
-struct Closable<B>(B, Pin<Box<WaitForCancellationFutureOwned>>);
-
-impl<B: hyper::body::Body<Data = Bytes> + Unpin> hyper::body::Body for Closable<B> {
-    type Data = Bytes;
-    type Error = B::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        if self.1.as_mut().poll(context).is_ready() {
-            return Poll::Ready(None);
-        }
-        Pin::new(&mut self.0).poll_frame(context)
-    }
-}
-
-fn start(lab: &Portless, spawn: Spawn) -> Running {
-    let writes = Arc::<Mutex<Vec<String>>>::default();
-    let (router, log, stop) = (lab.trusting(), Arc::clone(&writes), CancellationToken::new());
-    let watches = Arc::<Mutex<BTreeMap<String, CancellationToken>>>::default();
-    let open = Arc::clone(&watches);
-    let recording = tower::service_fn(move |request: Request<Body>| {
-        if request.method() != Method::GET && !request.uri().path().contains("/events") {
-            log.lock().push(format!("{} {}", request.method(), request.uri().path()));
-        }
-        let (router, close) = (router.clone(), CancellationToken::new());
-        let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
-        let expired = is_watch
-            && open
-                .lock()
-                .insert(request.uri().path().to_owned(), close.clone())
-                .is_some_and(|last| last.is_cancelled());
-        async move {
-            let mut response = router.oneshot(request).await.unwrap();
-            if expired {
-                let gone = json!({"kind": "Status", "status": "Failure", "reason": "Expired", "code": 410});
-                response = Response::builder().status(410).body(gone.to_string().into())?;
-            }
-            Ok::<_, http::Error>(response.map(|body| Closable(body, Box::pin(close.cancelled_owned()))))
-        }
-    });
-    spawn(Client::new(recording, "default"), stop.clone());
-    Running { writes, watches, _stop: stop.drop_guard() }
+fn start(server: &Server, spawn: Spawn) -> Running {
+    let ((client, connection), stop) = (server.connect("controllers"), CancellationToken::new());
+    spawn(client, stop.clone());
+    Running { connection, _stop: stop.drop_guard() }
 }
 
 fn spawn_ledger(client: Client, stop: CancellationToken) {
@@ -189,16 +140,20 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
     }
 }
 
-fn seeds(default: u64) -> std::ops::Range<u64> {
+pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
     0..std::env::var("ORDER_SEEDS").map_or(default, |count| count.parse().unwrap())
 }
 
 /// Delivers each object twice in a random order, with pauses, relists and restarts. A delivery deletes the object, and recreates
 /// it under a new UID with the probability `recreate`. Returns the lab once a fresh controller has had nothing to write.
-async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate: f64) -> Portless {
+async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate: f64) -> Server {
     let mut rng = StdRng::seed_from_u64(seed);
-    let lab = lab(&["10.96.0.0/24"], "30000-32767");
-    let (client, mut running) = (client(&lab), start(&lab, spawn));
+    let service_cidrs = vec!["10.96.0.0/24".parse().unwrap()];
+    let lab = Server::new(
+        LabConfig { service_cidrs, allocation: Allocation::Reconcile, ..LabConfig::local() },
+        seed,
+    );
+    let (client, mut running) = (lab.client(), start(&lab, spawn));
     let mut objects = [objects, objects].concat();
     objects.shuffle(&mut rng);
     for (path, object) in &objects {
@@ -214,7 +169,13 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
             }
             1..4 => sleep(Duration::from_secs(3)).await,
             4..8 => sleep(Duration::from_millis(10)).await,
-            8 => running.watches.lock().values().filter(|_| rng.random()).for_each(CancellationToken::cancel),
+            8 => running
+                .connection
+                .watches
+                .lock()
+                .values()
+                .filter(|_| rng.random())
+                .for_each(CancellationToken::cancel),
             _ => {}
         }
     }
@@ -222,7 +183,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
     drop(running);
     let fresh = start(&lab, spawn);
     sleep(SETTLE).await;
-    assert_eq!(*fresh.writes.lock(), [""; 0], "seed {seed}");
+    assert_eq!(*fresh.connection.writes.lock(), [""; 0], "seed {seed}");
     lab
 }
 
@@ -230,7 +191,7 @@ async fn deliver(seed: u64, spawn: Spawn, objects: &[(String, Value)], recreate:
 async fn any_order_ends_where_a_fresh_controller_would() {
     for seed in seeds(8) {
         let lab = deliver(seed, spawn_ledger, &backup(), 1.0).await;
-        assert_eq!(Stored::read(&client(&lab)).await.complaints(), [""; 0], "seed {seed}");
+        assert_eq!(Stored::read(&lab.client()).await.complaints(), [""; 0], "seed {seed}");
     }
 }
 
@@ -240,7 +201,7 @@ async fn any_order_of_service_cidrs_ends_where_a_fresh_controller_would() {
     for seed in seeds(32) {
         let lab = deliver(seed, spawn_cidrs, &cidr_backup(), 0.8).await;
         let list: Value =
-            client(&lab).request(Request::get(SERVICE_CIDRS).body(Vec::new()).unwrap()).await.unwrap();
+            lab.client().request(Request::get(SERVICE_CIDRS).body(Vec::new()).unwrap()).await.unwrap();
         for cidr in list["items"].as_array().unwrap() {
             let terminating = cidr["metadata"]["deletionTimestamp"].is_string();
             let ready = if terminating { "False" } else { "True" };

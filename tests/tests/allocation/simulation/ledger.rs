@@ -1,0 +1,298 @@
+//! The scenario and the invariants of allocation. Either the controller allocates for a server that does not, or the server
+//! allocates and two replicas of the webhook choose for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::FutureExt as _;
+use http::Method;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use rand::RngExt as _;
+use serde_json::{Value, json};
+use service_allocators::pools::Share;
+use service_controllers::controller::Controller;
+use service_controllers::leadership::Leadership;
+use service_controllers::ledger::{self, Wanted};
+use service_controllers::report::metrics::WatchMetrics;
+use service_controllers::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
+use service_controllers::{allocation, runtime};
+use service_lab_apiserver::registry::Allocation;
+use service_lab_apiserver::server::LabConfig;
+use service_tests::beside::OWN;
+use service_tests::cluster::SERVICES;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::history::{Change, Objects, each};
+use super::run::{Fault, Run, Scenario, Start};
+use super::server::{Invariants, Server};
+use crate::stored::Stored;
+
+const STEPS: usize = 20;
+const NODE_PORTS: &str = "30000-30019";
+const WEBHOOKS: [&str; 2] = ["webhook-a", "webhook-b"];
+/// The addresses and the node ports of the pool.
+const POOL_SIZE: usize = 4;
+
+/// The running replicas of the webhook, by process.
+type Replicas = Arc<Mutex<BTreeMap<&'static str, Replica>>>;
+
+pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
+    let (mut rng, mut faults) = Run::seeded(seed, faults);
+    faults.retain(|fault| !matches!(fault, Fault::Mutate | Fault::Backlog));
+    let (with_webhook, replicas) = (rng.random::<bool>(), Replicas::default());
+    let running = Arc::clone(&replicas);
+    let scenario = Scenario {
+        config: LabConfig {
+            service_cidrs: vec!["10.96.0.0/27".parse().unwrap()],
+            node_ports: NODE_PORTS.parse().unwrap(),
+            allocation: if with_webhook { Allocation::Transaction } else { Allocation::Reconcile },
+            ..LabConfig::local()
+        },
+        invariants: || Box::new(Owners),
+        program: Box::new(move |start| {
+            if WEBHOOKS.contains(&start.name) {
+                run_webhook(start, Arc::clone(&running)).boxed()
+            } else {
+                run_controllers(start, !with_webhook).boxed()
+            }
+        }),
+        others: if with_webhook { &WEBHOOKS } else { &[] },
+        watched: &["services", "services", "ipaddresses", "nodeports"],
+        created: &["ipaddresses", "nodeports"],
+    };
+    let mut run = Run::new(rng, faults, scenario);
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "gold"},
+        "spec": {"serviceSelector": {"matchLabels": {"pool": "gold"}}, "exclusive": true, "fallback": "Forbidden",
+            "addresses": ["10.96.0.20/30"], "nodePorts": [{"firstPort": 30016, "lastPort": 30019}]}});
+    assert_eq!(run.server.send(Method::POST, &format!("{OWN}/servicepools"), &pool).await.0, 201);
+    run.start_processes();
+    run.wait(Duration::from_secs(1)).await;
+    let mut requests = JoinSet::new();
+    for _ in 0..STEPS {
+        let user =
+            User { server: run.server.clone(), webhook: None, delay: run.pick(&[0, 0, 10, 1000]).unwrap() };
+        let user = User { webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(), ..user };
+        // There are no more members than the pool has values, so each of them can be served.
+        let (number, choice) = (run.rng.random_range(0..POOL_SIZE + 2), run.rng.random_range(0..4));
+        requests.spawn(user.change(number, choice));
+        run.step().await;
+    }
+    run.settle().await;
+    assert!(std::iter::from_fn(|| requests.try_join_next()).count() == STEPS, "a request hangs");
+    assert_eq!(Stored::read(&run.server.client()).await.complaints(), [""; 0], "the settled ledger is wrong");
+    if with_webhook {
+        fill_the_pool(&mut run, &replicas).await;
+    }
+    run.compare_with_a_fresh_process().await;
+}
+
+/// Like a fresh webhook, the running replicas must find exactly the values that are free.
+async fn fill_the_pool(run: &mut Run, replicas: &Replicas) {
+    let mut requests = JoinSet::new();
+    for number in 0..POOL_SIZE {
+        let old = run.server.state().objects.get("services", &format!("default/s{number}")).cloned();
+        if old.as_ref().is_none_or(|old| old["spec"]["type"] != "NodePort") {
+            let webhook = replicas.lock().get(WEBHOOKS[number % 2]).cloned();
+            let user = User { server: run.server.clone(), webhook, delay: 10 };
+            let new = with_type(old.as_deref().cloned().unwrap_or_else(|| new_service(number)), "NodePort");
+            requests.spawn(async move { user.write(old.as_deref(), new).await });
+        }
+    }
+    for outcome in requests.join_all().await {
+        assert_eq!(outcome, Ok(true), "the settled webhook differs from a fresh one");
+    }
+    run.settle().await;
+}
+
+/// Runs the controllers as the `run` command does, with one election for all.
+async fn run_controllers(start: Start, allocates: bool) {
+    let mut settings =
+        runtime::Settings { controllers: [Controller::Cidrs].into(), ..runtime::Settings::default() };
+    if start.election.is_some() {
+        settings.leadership = Leadership::follower();
+    }
+    settings.leader_election = start.election;
+    let audits = [Controller::Addresses, Controller::NodePorts, Controller::PortRanges, Controller::Pools];
+    let of_ledger = allocation::Settings {
+        controllers: audits.into_iter().chain(allocates.then_some(Controller::Allocation)).collect(),
+        node_ports: NODE_PORTS.parse().unwrap(),
+        leadership: settings.leadership.clone(),
+        metrics: settings.metrics.clone(),
+        ..crate::settings()
+    };
+    let ledger = allocation::start(start.client.clone(), of_ledger, start.shutdown.clone());
+    tokio::join!(ledger, async {
+        println!("exit: {:?}", runtime::start(start.client, settings, start.shutdown.clone()).await);
+        start.shutdown.cancel();
+    });
+}
+
+async fn run_webhook(start: Start, replicas: Replicas) {
+    let Start { name, client, shutdown, .. } = start;
+    let mut registry = Registry::default();
+    let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
+    let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
+    let (webhook, wanted) = (Webhook::new(&settings, metrics), Wanted { pools: true });
+    let (_, feeding) = ledger::feed(&client, webhook.ledger(), wanted, watches, Arc::default(), shutdown);
+    let (replica, deciding) = Replica::new(webhook, client, "default", "webhook");
+    replicas.lock().insert(name, replica);
+    tokio::join!(feeding, deciding);
+}
+
+fn new_service(number: usize) -> Value {
+    let labels = json!({"pool": if number < POOL_SIZE { "gold" } else { "none" }});
+    json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"namespace": "default", "name": format!("s{number}"), "labels": labels},
+        "spec": {"ports": [{"port": 80, "protocol": "TCP"}]}})
+}
+
+fn with_type(mut service: Value, kind: &str) -> Value {
+    service["spec"]["type"] = kind.into();
+    if kind == "ClusterIP" {
+        service["spec"]["externalTrafficPolicy"].take();
+        service["spec"]["ports"][0]["nodePort"].take();
+    }
+    service
+}
+
+/// A client, and the admission chain that its requests pass.
+struct User {
+    server: Server,
+    webhook: Option<Replica>,
+    /// Milliseconds between the webhook's choice and the write.
+    delay: u64,
+}
+
+impl User {
+    /// Creates, deletes or recreates a Service, or changes its type. Under faults, any of these may be rejected.
+    async fn change(self, number: usize, choice: u8) {
+        let old = self.server.state().objects.get("services", &format!("default/s{number}")).cloned();
+        let outcome = match old.as_deref() {
+            Some(old) if choice < 2 => {
+                let kind = if old["spec"]["type"] == "NodePort" { "ClusterIP" } else { "NodePort" };
+                self.write(Some(old), with_type(old.clone(), kind)).await
+            }
+            _ => {
+                if old.is_some() {
+                    self.server.send(Method::DELETE, &format!("{SERVICES}/s{number}"), &json!({})).await;
+                    if choice == 2 {
+                        return;
+                    }
+                }
+                let kind = if choice == 0 { "ClusterIP" } else { "NodePort" };
+                self.write(None, with_type(new_service(number), kind)).await
+            }
+        };
+        self.server.state().trace(format_args!("user's change of s{number}: {outcome:?}"));
+    }
+
+    /// Returns whether the webhook chose a value, or else the rejection.
+    async fn write(&self, old: Option<&Value>, mut new: Value) -> Result<bool, Value> {
+        let chose = self.review(Stage::Mutate, old, &mut new).await?;
+        sleep(Duration::from_millis(self.delay)).await;
+        self.review(Stage::Validate, old, &mut new).await?;
+        let (method, path) = match old {
+            Some(old) => (Method::PUT, format!("{SERVICES}/{}", old["metadata"]["name"].as_str().unwrap())),
+            None => (Method::POST, SERVICES.to_owned()),
+        };
+        let (code, body) = self.server.send(method, &path, &new).await;
+        if code < 300 { Ok(chose) } else { Err(body["message"].clone()) }
+    }
+
+    /// Applies the webhook's patch, and returns whether there was one. The `failurePolicy` is `Ignore`.
+    async fn review(&self, stage: Stage, old: Option<&Value>, new: &mut Value) -> Result<bool, Value> {
+        let Some(webhook) = &self.webhook else { return Ok(false) };
+        let review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": {
+            "uid": rand::random::<u64>().to_string(), "userInfo": {}, "dryRun": false,
+            "kind": {"group": "", "version": "v1", "kind": "Service"},
+            "resource": {"group": "", "version": "v1", "resource": "services"},
+            "namespace": "default", "name": new["metadata"]["name"],
+            "operation": if old.is_some() { "UPDATE" } else { "CREATE" }, "object": new, "oldObject": old}});
+        let Ok(body) = webhook.review(stage, review.to_string().as_bytes(), Duration::from_secs(10)).await
+        else {
+            return Ok(false);
+        };
+        let response = serde_json::from_slice::<Value>(&body).unwrap()["response"].take();
+        if response["allowed"] != true {
+            return Err(response["status"]["message"].clone());
+        }
+        let Some(patch) = response["patch"].as_str() else { return Ok(false) };
+        let patch: json_patch::Patch = serde_json::from_slice(&STANDARD.decode(patch).unwrap()).unwrap();
+        json_patch::patch(new, &patch).unwrap();
+        Ok(true)
+    }
+}
+
+/// No address or port has two owners, whether Services or ledger entries name them.
+struct Owners;
+
+/// The allocations of a Service, as the resource and name of their entries.
+fn allocations(service: &Value) -> Vec<(&'static str, String)> {
+    let addresses =
+        each(&service["spec"]["clusterIPs"]).map(|ip| ("ipaddresses", ip.as_str().unwrap().to_owned()));
+    let ports = each(&service["spec"]["ports"]).filter_map(|port| port["nodePort"].as_u64());
+    addresses.chain(ports.map(|port| ("nodeports", port.to_string()))).collect()
+}
+
+fn parent(entry: &Value) -> String {
+    format!("default/{}", entry["spec"]["parentRef"]["name"].as_str().unwrap())
+}
+
+impl Invariants for Owners {
+    fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String> {
+        let mut owners = BTreeMap::new();
+        for (key, service) in objects.all("services") {
+            for allocation in allocations(service) {
+                if let Some(other) = owners.insert(allocation.clone(), key) {
+                    return Err(format!("two owners: {other} and {key} have {}", allocation.1));
+                }
+            }
+        }
+        // The lab changes a Service and its entries in one transaction of several revisions.
+        if !change.by_product {
+            return Ok(());
+        }
+        let changed = match (change.resource, &change.new) {
+            ("services", Some(new)) => {
+                let held = change.old.as_deref().map(allocations).unwrap_or_default();
+                allocations(new).into_iter().filter(|allocation| !held.contains(allocation)).collect()
+            }
+            _ => vec![(change.resource, change.key.clone())],
+        };
+        for allocation in changed {
+            let recorded = objects.get(allocation.0, &allocation.1);
+            if let Some(owner) = owners.get(&allocation)
+                && recorded.is_none_or(|entry| parent(entry) != **owner)
+            {
+                let recorded = recorded.map(|entry| parent(entry));
+                return Err(format!(
+                    "two owners: {owner} has {}, but the ledger has {recorded:?}",
+                    allocation.1
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn pending(&self, objects: &Objects) -> BTreeSet<String> {
+        let incomplete = objects.all("services").filter(|(_, service)| {
+            allocations(service).len() < if service["spec"]["type"] == "NodePort" { 2 } else { 1 }
+        });
+        incomplete
+            .map(|(key, service)| format!("{key} ({}) lacks an allocation", service["metadata"]["uid"]))
+            .collect()
+    }
+
+    fn describe(&self, resource: &str, object: &Value) -> String {
+        match resource {
+            "services" => format!("{} {:?}", object["spec"]["type"], allocations(object)),
+            "ipaddresses" | "nodeports" => parent(object),
+            _ => String::new(),
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! A deterministic fault simulation of the controllers and the webhook, on the in-process lab under paused time.
+//!
+//! ```text
+//! scenario (churn) ------------------------+
+//!                                          v
+//! run (processes, faults) --> server --> history (the lab) --> invariants
+//! ```
+//!
+//! Each seed runs in a child process without address randomization, and with `deterministic.c` in place of the clocks and
+//! the entropy source. Nothing less gives an exact replay, because kube-runtime and tokio randomize their own order.
+
+mod endpoints;
+mod history;
+mod ledger;
+mod published;
+mod run;
+pub(crate) mod server;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use std::{env, thread};
+
+use parking_lot::Mutex;
+use service_tests::require;
+use tempfile::TempDir;
+
+use run::Fault;
+
+/// The seed of a child process.
+const CHILD: &str = "SIMULATION_CHILD";
+/// Runs one seed, and prints its trace.
+const SEED: &str = "SIMULATION_SEED";
+/// Enables exactly these faults, such as `Lag,Restart`, instead of those that the seed chooses.
+const FAULTS: &str = "SIMULATION_FAULTS";
+const TEST: &str = "simulation::no_seed_breaks_an_invariant";
+const SEEDS: u64 = 200;
+
+/// Starts child processes.
+struct Simulator(TempDir);
+
+struct Outcome {
+    trace: String,
+    failure: Option<String>,
+}
+
+impl Simulator {
+    fn build() -> Self {
+        require::programs(&["cc", "setarch", "timeout"]);
+        let dir = tempfile::tempdir().unwrap();
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/allocation/simulation/deterministic.c");
+        let mut cc = Command::new("cc");
+        let output = cc.args(["-shared", "-fPIC", source, "-o"]).arg(dir.path().join("preload.so")).output();
+        assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+        Self(dir)
+    }
+
+    fn run(&self, seed: u64) -> Outcome {
+        let mut child = Command::new("timeout");
+        // The limit ends a busy loop, in which virtual time stands still.
+        child.args(["300", "setarch", "-R", "env", &format!("{CHILD}={seed}")]);
+        child.arg(format!("LD_PRELOAD={}", self.0.path().join("preload.so").display()));
+        child.arg(env::current_exe().unwrap());
+        let output =
+            child.args([TEST, "--exact", "--ignored", "--nocapture", "--test-threads=1"]).output().unwrap();
+        let trace = String::from_utf8_lossy(&output.stdout).into_owned();
+        let passed = output.status.success() && trace.contains("1 passed");
+        let failure = || format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status);
+        Outcome { trace, failure: (!passed).then(failure) }
+    }
+}
+
+/// The child process.
+fn simulate(seed: u64) {
+    // Otherwise a task could swallow a panic, of the product or of an invariant.
+    std::panic::set_hook(Box::new(|panic| {
+        eprintln!("{} at {}", panic.payload_as_str().unwrap_or_default(), panic.location().unwrap());
+        std::process::exit(1);
+    }));
+    tracing_subscriber::fmt().with_ansi(false).without_time().with_target(false).init();
+    let faults = env::var(FAULTS).ok().map(|names| names.split_terminator(',').map(Fault::named).collect());
+    // The address of the main thread's stack depends on the environment, and seeds hash maps.
+    let simulation = thread::Builder::new().stack_size(16 << 20).spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.enable_time().start_paused(true).on_thread_unpark(advance_system_clocks);
+        runtime.build().unwrap().block_on(async {
+            if seed % 3 == 2 {
+                ledger::simulate(seed, faults).await;
+            } else {
+                endpoints::simulate(seed, faults).await;
+            }
+        });
+    });
+    simulation.unwrap().join().unwrap();
+}
+
+/// Lets the system's clocks catch up with tokio's. `deterministic.c` makes the sleep return immediately.
+fn advance_system_clocks() {
+    let behind = tokio::time::Instant::now().into_std().saturating_duration_since(std::time::Instant::now());
+    if behind > Duration::ZERO {
+        thread::sleep(behind);
+    }
+}
+
+#[test]
+#[ignore = "needs Linux, cc and setarch"]
+fn no_seed_breaks_an_invariant() {
+    if let Ok(seed) = env::var(CHILD) {
+        return simulate(seed.parse().unwrap());
+    }
+    let only = env::var(SEED).ok().map(|seed| seed.parse::<u64>().unwrap());
+    let seeds = only.map_or(crate::order_independence::seeds(SEEDS), |seed| seed..seed + 1);
+    let (simulator, next) = (Simulator::build(), AtomicU64::new(seeds.start));
+    let faults = Fault::ALL.map(|fault| format!("fault {fault:?}"));
+    let effects = ["-> 403", "-> 409", "-> 410", "-> 429", "-> 500", "-> lost"].map(str::to_owned);
+    let unseen = Mutex::new(faults.into_iter().chain(effects).collect::<BTreeSet<_>>());
+    let failures = Mutex::new(BTreeMap::new());
+    let work = || {
+        while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| seeds.contains(seed))
+        {
+            let Outcome { trace, failure } = simulator.run(seed);
+            unseen.lock().retain(|text| !trace.contains(text));
+            let mut failures = failures.lock();
+            if only.is_some() || (failure.is_some() && failures.is_empty()) {
+                println!("The trace of seed {seed}:\n{trace}");
+            }
+            failures.extend(failure.map(|failure| (seed, failure)));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().unwrap().get() {
+            scope.spawn(work);
+        }
+    });
+    let failures = failures.into_inner();
+    let switch = env::var(FAULTS).map(|faults| format!("{FAULTS}={faults} ")).unwrap_or_default();
+    for (seed, failure) in &failures {
+        println!("seed {seed}: {failure}");
+        println!(
+            "  replay: {switch}{SEED}={seed} cargo test --workspace --test allocation -- --ignored {TEST}"
+        );
+    }
+    assert!(failures.is_empty(), "{} of {} seeds failed", failures.len(), seeds.end - seeds.start);
+    if switch.is_empty() && seeds.end - seeds.start >= SEEDS {
+        assert_eq!(unseen.into_inner(), BTreeSet::new(), "no seed had these");
+    }
+}
+
+#[test]
+#[ignore = "needs Linux, cc and setarch"]
+fn a_seed_replays_exactly() {
+    let (simulator, mut traces) = (Simulator::build(), BTreeSet::new());
+    for seed in 0..9 {
+        let [first, second] = [seed; 2].map(|seed| simulator.run(seed).trace);
+        assert!(first.contains("watch=true"), "seed {seed} has no requests: {first}");
+        let difference = first.lines().zip(second.lines()).find(|(first, second)| first != second);
+        assert!(first == second, "seed {seed}: {difference:#?}");
+        assert!(traces.insert(first), "seed {seed} repeats another");
+    }
+}

@@ -1,0 +1,192 @@
+//! The invariants of EndpointSlices and Endpoints.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::history::{Change, Objects, each};
+use super::server::Invariants;
+
+/// The address of a pod that every Service selects, and that stays ready.
+pub(super) const ANCHOR: &str = "10.1.0.1";
+/// A Service that is edited, deleted and recreated. Only its eventual state is checked.
+pub(super) const SCRATCH: &str = "default/scratch";
+pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+
+/// Whether each address is ready. No two pods have the same address, except the anchors.
+type Addresses = BTreeMap<String, bool>;
+
+#[derive(Default)]
+pub(super) struct Published {
+    /// By address, every readiness that the pod has had, and `None` once it is deleted.
+    pods: BTreeMap<String, Vec<Option<bool>>>,
+    /// By resource, Service and address, the earliest of those states that explains what has been published.
+    reached: BTreeMap<(&'static str, String, String), usize>,
+    /// The resources and Services for which the anchor has been published.
+    serving: BTreeSet<(&'static str, String)>,
+}
+
+pub(super) fn is_mirrored(slice: &Value) -> bool {
+    slice["metadata"]["labels"][MANAGED_BY] == "endpointslicemirroring-controller.k8s.io"
+}
+
+fn is_terminating(object: &Value) -> bool {
+    object["metadata"]["deletionTimestamp"].is_string()
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    pod["status"]["conditions"][0]["status"] == "True" && !is_terminating(pod)
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
+
+/// The Service of a slice or an Endpoints object.
+fn service_of(object: &Value) -> String {
+    let metadata = &object["metadata"];
+    let name = metadata["labels"].get(SERVICE_NAME).unwrap_or(&metadata["name"]);
+    format!("{}/{}", text(&metadata["namespace"]), text(name))
+}
+
+/// The addresses in a slice or an Endpoints object.
+pub(super) fn listed(object: &Value) -> Addresses {
+    if is_terminating(object) {
+        return Addresses::new();
+    }
+    let endpoints = each(&object["endpoints"]);
+    let mut all: Addresses =
+        endpoints.map(|one| (text(&one["addresses"][0]), one["conditions"]["ready"] == true)).collect();
+    for subset in each(&object["subsets"]) {
+        all.extend(each(&subset["notReadyAddresses"]).map(|address| (text(&address["ip"]), false)));
+        all.extend(each(&subset["addresses"]).map(|address| (text(&address["ip"]), true)));
+    }
+    all
+}
+
+/// The addresses in all objects of a Service, sorted, with duplicates.
+fn published(objects: &Objects, resource: &str, service: &str) -> Vec<(String, bool)> {
+    let own = objects
+        .all(resource)
+        .filter(|(key, object)| key.starts_with(service) && service_of(object) == service);
+    let mut all: Vec<_> = own.flat_map(|(_, object)| listed(object)).collect();
+    all.sort();
+    all
+}
+
+/// The addresses that a Service should have; `None` if they are not the controllers' concern.
+fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
+    let Some(service) = objects.get("services", key) else { return Some(Addresses::new()) };
+    let Some(selector) = service["spec"]["selector"].as_object() else {
+        let mirrored =
+            || objects.get("endpoints", key).map(|endpoints| listed(endpoints)).unwrap_or_default();
+        return (resource == "endpointslices").then(mirrored);
+    };
+    let selected = objects.all("pods").map(|(_, pod)| pod).filter(|pod| {
+        pod["metadata"]["namespace"] == service["metadata"]["namespace"]
+            && selector.iter().all(|(label, value)| pod["metadata"]["labels"][label] == *value)
+            && (resource == "endpointslices" || !is_terminating(pod))
+    });
+    Some(selected.map(|pod| (text(&pod["status"]["podIP"]), is_ready(pod))).collect())
+}
+
+impl Published {
+    /// A Service whose pod stays ready never loses that endpoint, unless another client deletes it.
+    fn anchor_stays(&mut self, objects: &Objects, change: &Change, service: &str) -> Result<(), String> {
+        let has_anchor =
+            |object: Option<&Value>| object.is_some_and(|one| listed(one).get(ANCHOR) == Some(&true));
+        let key = (change.resource, service.to_owned());
+        match (has_anchor(change.old.as_deref()), has_anchor(change.new.as_deref())) {
+            (false, true) => drop(self.serving.insert(key)),
+            (true, false) if !change.by_product => drop(self.serving.remove(&key)),
+            (true, false) => {
+                let remains =
+                    published(objects, change.resource, service).contains(&(ANCHOR.to_owned(), true));
+                if !remains && self.serving.remove(&key) && objects.get("services", service).is_some() {
+                    return Err(format!(
+                        "a Service lost its ready endpoint: {} of {service}",
+                        change.resource
+                    ));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// What is published of a pod may be late and may skip states, but it never goes back in time.
+    fn no_pod_returns(&mut self, objects: &Objects, change: &Change, service: &str) -> Result<(), String> {
+        let [old, new] =
+            [&change.old, &change.new].map(|object| object.as_deref().map(listed).unwrap_or_default());
+        let key = |address: &String| (change.resource, service.to_owned(), address.clone());
+        for address in old.keys().filter(|address| !new.contains_key(*address)) {
+            if let Some(states) = self.pods.get(address).filter(|states| states.last() == Some(&None))
+                && published(objects, change.resource, service).iter().all(|(other, _)| other != address)
+            {
+                self.reached.insert(key(address), states.len() - 1);
+            }
+        }
+        for (address, ready) in new.iter().filter(|(address, ready)| old.get(*address) != Some(ready)) {
+            let states = self.pods.get(address).map_or(&[][..], Vec::as_slice);
+            let reached = self.reached.entry(key(address)).or_default();
+            let Some(later) = states[*reached..].iter().position(|state| *state == Some(*ready)) else {
+                let (resource, from) = (change.resource, std::mem::take(reached));
+                return Err(format!(
+                    "a removed pod returned: {resource} of {service} list {address} with ready={ready}, \
+                     after state {from} of {states:?} was published"
+                ));
+            };
+            *reached += later;
+        }
+        Ok(())
+    }
+}
+
+impl Invariants for Published {
+    fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String> {
+        let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return Ok(()) };
+        match change.resource {
+            "pods" => {
+                let states = self.pods.entry(text(&object["status"]["podIP"])).or_default();
+                states.push(change.new.as_deref().map(is_ready));
+            }
+            "endpoints" | "endpointslices" if service_of(object) != SCRATCH => {
+                let service = service_of(object);
+                self.anchor_stays(objects, change, &service)?;
+                // A mirror follows its Endpoints, which may be older than the slices that it replaces.
+                if change.by_product && !is_mirrored(object) {
+                    self.no_pod_returns(objects, change, &service)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn pending(&self, objects: &Objects) -> BTreeSet<String> {
+        let services =
+            objects.all("services").map(|(key, _)| &**key).filter(|key| *key != "default/kubernetes");
+        let mut pending = BTreeSet::new();
+        for service in services.chain([SCRATCH]) {
+            for resource in ["endpoints", "endpointslices"] {
+                let published = published(objects, resource, service);
+                if desired(objects, resource, service)
+                    .is_some_and(|desired| !desired.into_iter().eq(published.clone()))
+                {
+                    pending.insert(format!("the {resource} of {service} are out of date: {published:?}"));
+                }
+            }
+        }
+        pending
+    }
+
+    fn describe(&self, resource: &str, object: &Value) -> String {
+        let summary = match resource {
+            "pods" => format!("{} ready={}", object["status"]["podIP"], is_ready(object)),
+            "services" => object["spec"]["selector"].to_string(),
+            _ => format!("{:?}", listed(object)),
+        };
+        if is_terminating(object) { format!("{summary} terminating") } else { summary }
+    }
+}
