@@ -120,7 +120,7 @@ impl From<std::io::Error> for ServerError {
 #[derive(Debug)]
 enum Held {
     Lab(Box<Server>),
-    Real(RealServer),
+    Real(Box<RealServer>),
 }
 
 /// A server to run against.
@@ -158,15 +158,18 @@ impl ApiServer {
             Choice::Assets(dir) => (SLOTS.acquire().await.ok(), RealServer::start(dir, &ranges()).await?),
         };
         let target = real.target.clone();
-        Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(real)) }).await
+        Self::started(Self { _turn: turn, ..Self::new(choice, target, Held::Real(Box::new(real))) }).await
     }
 
     /// Starts the kube-apiserver in the directory `assets`, with these ranges.
     pub async fn real(assets: PathBuf, options: &ServerOptions) -> Result<Self, ServerError> {
         let (turn, real) = (TURN.acquire().await.ok(), RealServer::start(&assets, options).await?);
         let target = real.target.clone();
-        Self::started(Self { _turn: turn, ..Self::new(Choice::Assets(assets), target, Held::Real(real)) })
-            .await
+        Self::started(Self {
+            _turn: turn,
+            ..Self::new(Choice::Assets(assets), target, Held::Real(Box::new(real)))
+        })
+        .await
     }
 
     /// Starts a lab with these arguments, for what no other server does. The namespace is `default`.

@@ -136,15 +136,6 @@ fn entries(known: &Known, kind: EntryKind) -> HashMap<Name, u64> {
     of_kind.map(|entry| ((String::new(), entry.name.to_string()), entry.version)).collect()
 }
 
-/// Lists are consistent reads, so only a restore of etcd makes one return older objects.
-fn report_restore(kind: ObjectKind, older: usize) {
-    tracing::warn!(
-        kind = kind.resource(),
-        older,
-        "the API server lists older objects than before, so etcd was restored from a backup; the ledger now has the restored objects"
-    );
-}
-
 fn services() -> Handlers<Lean<Service>> {
     Handlers {
         cached: |known| {
@@ -255,7 +246,10 @@ impl Source {
                 *list = Some(List { before: (handlers.cached)(known), ..List::default() });
             }),
             // Resource versions start again, so those of earlier releases mean nothing.
-            WatchEvent::Restored => self.ledger.with(|known| known.releases.forget_versions()),
+            WatchEvent::Restored => {
+                self.metrics.restored(K::KIND);
+                self.ledger.with(|known| known.releases.forget_versions());
+            }
             WatchEvent::ListEnds => {
                 let (List { listed, older, .. }, version) =
                     (list.take().unwrap_or_default(), guard.resource_version());
@@ -264,8 +258,9 @@ impl Source {
                         (handlers.remove)(known, name, version);
                     }
                 });
+                // Lists are consistent reads, so only a restore of etcd makes one return older objects.
                 if older > 0 {
-                    report_restore(K::KIND, older);
+                    self.metrics.restored(K::KIND);
                 }
                 self.settle(K::KIND, Known::has);
             }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const WARNING: &str = "restored from a backup";
+const WARNING: &str = "restored to an earlier state";
 
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
