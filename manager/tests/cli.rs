@@ -48,6 +48,10 @@ fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[case(&["lab", "--nodes", "x"], "expected a non-negative integer")]
 #[case(&["run", "--secure-port", "70000"], "from 0 to 65535")]
 #[case(&["run", "--concurrent-endpoint-syncs=0"], "must be at least 1")]
+#[case(&["check", "svc/web"], "use 'explain service NAME'")]
+#[case(&["check", "--ignore", "NoPod"], "the closest is NoPods")]
+#[case(&["check", "--exclude", "[a"], "invalid range pattern")]
+#[case(&["check", "-k", "src"], "src: no kustomization found")]
 #[case(&["check", "--kubeconfig", "missing"], "kubeconfig missing: No such file")]
 fn wrong_flags_are_refused_in_one_line(#[case] arguments: &[&str], #[case] part: &str) {
     let (code, out, err) = call(arguments);

@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::error::{DumpError, Problem, without_position};
-use super::piece::{Entry, Object, Origin};
-use super::summary::Summary;
+use super::piece::{Entry, Object, Origin, with_comment};
+use super::summary::{Summary, Unread};
 use super::{limits, locate};
 
 /// These are taken to be `v1` if they lack an `apiVersion`.
@@ -71,6 +71,15 @@ fn is_misspelled(group: &str, kind: &str) -> bool {
     !group.contains('.') && (!is_name || CORE_KINDS.iter().any(resembles))
 }
 
+/// Rewords serde's error for a number or boolean in place of a string. YAML reads `1.0` as 1, and `yes` as true.
+fn needs_quotes(text: &[u8], field: &str, error: &str) -> Option<String> {
+    if !error.ends_with("`, expected a string") {
+        return None;
+    }
+    let written = locate::scalar_at(&String::from_utf8_lossy(text), field)?;
+    Some(format!("{field}: expected a string, but {written} is not one; put it in quotes: \"{written}\""))
+}
+
 fn metadata(json: &[u8]) -> Metadata {
     serde_json::from_slice::<Outline>(json).unwrap_or_default().metadata.unwrap_or_default()
 }
@@ -91,6 +100,17 @@ pub(super) struct Collector {
 
 impl Collector {
     pub(super) fn take(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
+        let is_costly = matches!(&entry, Entry::Damaged { problem, .. } if problem.is_costly());
+        match self.take_strictly(entry, sink) {
+            Err(error) if self.origin.keep_going && !is_costly => {
+                self.summary.unread.push(Unread::of_error(error)?);
+            }
+            outcome => outcome?,
+        }
+        Ok(())
+    }
+
+    fn take_strictly(&mut self, entry: Entry, sink: &mut Sink<'_>) -> Result<(), DumpError> {
         match entry {
             Entry::Start(origin) => {
                 *self = Self { origin, summary: std::mem::take(&mut self.summary), ..Self::default() }
@@ -103,6 +123,7 @@ impl Collector {
                 item.json.shrink_to_fit();
                 self.untyped_bytes += size_of::<Object>() + item.json.len();
                 if self.untyped_bytes > limits::UNTYPED_BYTES {
+                    (self.untyped, self.untyped_bytes) = (Vec::new(), 0);
                     return Err(Problem::Untyped.at(&self.origin.name, item.line));
                 }
                 self.untyped.push(Object { yaml: None, ..item });
@@ -128,6 +149,7 @@ impl Collector {
                     "missing `---` between objects; kubectl would merge them",
                 );
             }
+            Entry::Unread(unread) => self.summary.unread.push(unread),
             Entry::SkippedFile => self.summary.skipped_files += 1,
             Entry::SkippedLog => self.summary.skipped_logs += 1,
             Entry::SkippedLine => self.summary.skipped_lines += 1,
@@ -202,8 +224,12 @@ impl Collector {
     }
 
     fn syntax_error(&self, object: &Object, error: &serde_json::Error) -> DumpError {
-        Problem::Json(without_position(error))
-            .at(&self.origin.name, object.line + error.line().saturating_sub(1))
+        let (above, problem) = with_comment(
+            &object.json,
+            error.line().saturating_sub(1),
+            Problem::Json(without_position(error)),
+        );
+        problem.at(&self.origin.name, object.line + above)
     }
 
     fn deliver(&mut self, object: &Object, sink: &mut Sink<'_>) -> Result<(), DumpError> {
@@ -238,7 +264,9 @@ impl Collector {
             let (field, cause) = (locate::field_of(json, &error), without_position(&error));
             let reason = if field.is_empty() { cause } else { format!("{field}: {cause}") };
             // An error without a position may start with the path of its field.
-            let line = item.line_of(reason.split(": ").next().unwrap_or_default());
+            let field = reason.split(": ").next().unwrap_or_default();
+            let line = item.line_of(field);
+            let reason = needs_quotes(object.text(), field, &reason).unwrap_or(reason);
             let name = metadata(json).name.unwrap_or_default();
             Problem::Object { kind: head.kind.clone(), name, reason }.at(file, line)
         })

@@ -50,6 +50,8 @@ pub(super) enum Problem {
     Yaml(String),
     #[error("this looks like an unrendered template; render it first, for example with `helm template`")]
     Template,
+    #[error("found a `//` or `/*` comment, which neither JSON nor YAML allows; remove it")]
+    Comment,
     #[error("the text is not UTF-8, or UTF-16 with a byte order mark")]
     Encoding,
     #[error("the input is truncated: it ends in the middle of an object or list")]
@@ -73,6 +75,11 @@ pub(super) enum Problem {
 }
 
 impl Problem {
+    /// Whether the text took long to reject, so that reading must not continue with more of the same.
+    pub(super) const fn is_costly(&self) -> bool {
+        matches!(self, Self::Aliases | Self::TooManyNodes | Self::TreeTooLarge)
+    }
+
     pub(super) fn at(&self, file: &str, line: usize) -> DumpError {
         DumpError::Text { file: file.to_owned(), line, reason: in_a_line(&printable(&self.to_string())) }
     }

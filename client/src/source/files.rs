@@ -13,9 +13,10 @@ use walkdir::WalkDir;
 
 use super::collect::{Collector, Sink};
 use super::error::{DumpError, printable};
+use super::kustomization::{Kustomization, is_kustomization_file};
 use super::parallel::{Give, in_order};
 use super::piece::{Converter, Entry, Origin, Piece};
-use super::summary::Summary;
+use super::summary::{Summary, Unread};
 use super::{limits, stream};
 
 /// Bytes of pieces that go to a worker together.
@@ -30,21 +31,54 @@ const TAR_MAGIC_AT: usize = 257;
 const UNSUPPORTED: [(&str, &[u8]); 4] =
     [("zip", b"PK\x03\x04"), ("zstd", b"\x28\xb5\x2f\xfd"), ("xz", b"\xfd7zXZ"), ("bzip2", b"BZh9")];
 
+/// How to read paths.
+#[derive(Clone, Copy)]
+#[non_exhaustive]
+pub struct Options<'a> {
+    /// Whether to leave out a file, a directory or a member of an archive.
+    pub is_excluded: &'a (dyn Fn(&Path) -> bool + Sync),
+    /// Lists damaged files and documents in [`Summary::unread`] instead of failing, unless the input is one plain file.
+    pub keep_going: bool,
+}
+
+impl Default for Options<'_> {
+    fn default() -> Self {
+        Self { is_excluded: &|_| false, keep_going: false }
+    }
+}
+
+impl std::fmt::Debug for Options<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Options").field("keep_going", &self.keep_going).finish_non_exhaustive()
+    }
+}
+
 /// Passes every object in files, directories and archives to `sink`, in order; `-` is standard input.
 ///
 /// Fails on a damaged object, and if there are paths but they hold no Kubernetes object.
 pub fn read(paths: &[PathBuf], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
+    read_with(paths, Options::default(), sink)
+}
+
+/// Like [`read`], with options.
+pub fn read_with(paths: &[PathBuf], options: Options<'_>, sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
     if paths.is_empty() {
         return Ok(Summary::default());
     }
     let names: Vec<String> = paths.iter().map(|path| name_of(path)).collect();
-    run(names.join(", "), &|walker| paths.iter().try_for_each(|path| walker.path(path)), sink)
+    let keep_going = options.keep_going && paths.len() > 1;
+    run(
+        names.join(", "),
+        options,
+        &|walker| paths.iter().try_for_each(|path| walker.path(path, keep_going)),
+        sink,
+    )
 }
 
 /// Like [`read`], for the content of one file.
 pub fn read_bytes(name: &str, bytes: &[u8], sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
-    let origin = Arc::new(Origin { name: printable(name).into_owned(), discovered: false });
-    run(origin.name.clone(), &|walker| walker.file(&mut &*bytes, &origin), sink)
+    let origin = Arc::new(Origin { name: printable(name).into_owned(), ..Origin::default() });
+    run(origin.name.clone(), Options::default(), &|walker| walker.file(&mut &*bytes, &origin), sink)
 }
 
 /// Opens a text file, or standard input for `-`, as a stream of UTF-8. It may be gzipped or in UTF-16.
@@ -55,11 +89,17 @@ pub fn open_text(path: &Path) -> io::Result<Box<dyn Read>> {
 
 type Walk<'a> = dyn Fn(&mut Walker<'_, '_>) -> Result<(), DumpError> + Sync + 'a;
 
-fn run(files: String, walk: &Walk<'_>, sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
+fn run(
+    files: String,
+    options: Options<'_>,
+    walk: &Walk<'_>,
+    sink: &mut Sink<'_>,
+) -> Result<Summary, DumpError> {
     let (converter, mut collector) = (Converter::default(), Collector::default());
     let (walked, collected) = in_order(
         |give| {
-            let mut walker = Walker { give, batch: Vec::new(), weight: 0, templates: HashSet::new() };
+            let mut walker =
+                Walker { give, options, batch: Vec::new(), weight: 0, templates: HashSet::new() };
             let outcome = walk(&mut walker);
             (walker.give)(walker.batch);
             outcome
@@ -71,11 +111,17 @@ fn run(files: String, walk: &Walk<'_>, sink: &mut Sink<'_>) -> Result<Summary, D
     // The collector's error is the earlier one in the input.
     collected.and(walked)?;
     let summary = collector.summary;
-    if summary.is_empty() { Err(DumpError::Empty { files, notes: summary.notes() }) } else { Ok(summary) }
+    let lists_unread = options.keep_going && !summary.unread.is_empty();
+    if summary.is_empty() && !lists_unread {
+        Err(DumpError::Empty { files, notes: summary.notes() })
+    } else {
+        Ok(summary)
+    }
 }
 
 struct Walker<'a, 'b> {
     give: &'a mut Give<'b, Vec<Piece>>,
+    options: Options<'a>,
     batch: Vec<Piece>,
     weight: usize,
     /// The template directories of the Helm charts seen so far.
@@ -83,49 +129,79 @@ struct Walker<'a, 'b> {
 }
 
 impl Walker<'_, '_> {
-    fn path(&mut self, root: &Path) -> Result<(), DumpError> {
+    fn path(&mut self, root: &Path, keep_going: bool) -> Result<(), DumpError> {
+        if root != Path::new("-") && self.leaves_out(root) {
+            return Ok(());
+        }
         if root == Path::new("-") || !root.is_dir() {
-            return self.open(root, false);
+            return self.open(root, Origin { name: name_of(root), discovered: false, keep_going });
         }
         let mut entries = WalkDir::new(root).min_depth(1).follow_links(true).sort_by_file_name().into_iter();
         while let Some(entry) = entries.next() {
-            match entry {
+            let outcome = match entry {
                 Ok(entry) if entry.file_type().is_dir() => {
-                    if is_hidden(entry.path()) {
+                    if is_hidden(entry.path()) || self.leaves_out(entry.path()) {
                         entries.skip_current_dir();
-                        self.skip(root)?;
                     }
+                    if is_hidden(entry.path()) { self.skip(root) } else { Ok(()) }
                 }
+                Ok(entry) if (self.options.is_excluded)(entry.path()) => Ok(()),
                 Ok(entry)
                     if entry.file_type().is_file() && self.wants(entry.path(), &name_of(entry.path())) =>
                 {
-                    self.open(entry.path(), true)?;
+                    self.open(entry.path(), self.discovered(name_of(entry.path())))
                 }
-                Ok(_) => self.skip(root)?,
+                Ok(_) => self.skip(root),
                 Err(error) => {
                     let path = error.path().unwrap_or(root).to_owned();
                     // Link loops and dangling links to logs hide no objects.
-                    match error.into_io_error().filter(|_| path.is_dir() || has_extension(&path)) {
-                        Some(source) => return Err(DumpError::Read { file: name_of(&path), source }),
-                        None => self.skip(root)?,
+                    let matters =
+                        (path.is_dir() || has_extension(&path)) && !(self.options.is_excluded)(&path);
+                    match error.into_io_error().filter(|_| matters) {
+                        Some(source) => Err(DumpError::Read { file: name_of(&path), source }),
+                        None => self.skip(root),
                     }
                 }
+            };
+            match outcome {
+                Err(error) if self.options.keep_going && !has_stopped(&error) => {
+                    self.unread(Unread::of_error(error)?);
+                }
+                outcome => outcome?,
             }
         }
         Ok(())
+    }
+
+    /// Whether a path is excluded, or is a kustomization that changes its files.
+    fn leaves_out(&mut self, path: &Path) -> bool {
+        if (self.options.is_excluded)(path) {
+            return true;
+        }
+        let Some(own) = Kustomization::at(path).filter(|own| !path.is_dir() || !own.is_plain()) else {
+            return false;
+        };
+        self.unread(Unread::kustomization(name_of(own.file())));
+        true
     }
 
     /// Whether to read a file of a directory or archive.
     fn wants(&mut self, path: &Path, name: &str) -> bool {
         if path.ends_with("Chart.yaml") {
             self.templates.insert(path.with_file_name("templates"));
-            let origin = Arc::new(Origin { name: name.to_owned(), discovered: true });
-            let message = "skipped the templates of this chart; render them with `helm template`".to_owned();
-            self.batch.extend([Entry::Start(origin), Entry::Warning { line: 1, message }].map(Piece::Entry));
+            self.unread(Unread::chart(name.to_owned()));
         }
         has_extension(path)
             && !is_hidden(path)
             && !path.ancestors().any(|parent| self.templates.contains(parent))
+    }
+
+    fn discovered(&self, name: String) -> Origin {
+        Origin { name, discovered: true, keep_going: self.options.keep_going }
+    }
+
+    fn unread(&mut self, unread: Unread) {
+        self.batch.push(Piece::Entry(Entry::Unread(unread)));
     }
 
     fn skip(&mut self, within: &Path) -> Result<(), DumpError> {
@@ -133,9 +209,9 @@ impl Walker<'_, '_> {
             .map_err(|source| DumpError::Read { file: name_of(within), source })
     }
 
-    fn open(&mut self, path: &Path, discovered: bool) -> Result<(), DumpError> {
+    fn open(&mut self, path: &Path, origin: Origin) -> Result<(), DumpError> {
         let mut reader = open(path).map_err(|source| DumpError::Read { file: name_of(path), source })?;
-        self.file(&mut reader, &Arc::new(Origin { name: name_of(path), discovered }))
+        self.file(&mut reader, &Arc::new(origin))
     }
 
     fn file(&mut self, reader: &mut dyn Read, origin: &Arc<Origin>) -> Result<(), DumpError> {
@@ -179,8 +255,18 @@ impl Walker<'_, '_> {
             let mut member = member?;
             let (path, kind) = (member.path()?.into_owned(), member.header().entry_type());
             let name = format!("{}:{}", origin.name, name_of(&path));
-            if kind.is_file() && self.wants(&path, &name) {
-                self.unpack(&mut member, &Arc::new(Origin { name, discovered: true }), meter, layers + 1)?;
+            if path.ancestors().any(self.options.is_excluded) {
+                continue;
+            }
+            if is_kustomization_file(&path) {
+                // Its files may have been read already.
+                let message =
+                    "the files of this kustomization are read unrendered; extract it for `kubectl kustomize`";
+                self.add(Piece::Entry(Entry::Start(Arc::new(self.discovered(name)))))?;
+                self.add(Piece::Entry(Entry::Warning { line: 1, message: message.to_owned() }))?;
+            } else if kind.is_file() && self.wants(&path, &name) {
+                let origin = Arc::new(self.discovered(name));
+                self.unpack(&mut member, &origin, meter, layers + 1)?;
             } else if !kind.is_dir() {
                 self.add(Piece::Entry(Entry::SkippedFile))?;
             }
@@ -232,6 +318,11 @@ impl Read for Metered<'_> {
         }
         Ok(length)
     }
+}
+
+/// Whether the error only says that the collector takes no more pieces.
+fn has_stopped(error: &DumpError) -> bool {
+    matches!(error, DumpError::Read { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {

@@ -18,6 +18,11 @@ struct Level {
 
 /// Visits every field and element where it starts, and every collection again where it ends.
 fn walk(text: &str, visit: &mut dyn FnMut(&str, Position)) {
+    walk_values(text, visit, &mut |_, _| {});
+}
+
+/// Like [`walk`], and also visits every scalar value with its path.
+fn walk_values(text: &str, visit: &mut dyn FnMut(&str, Position), value: &mut dyn FnMut(&str, &str)) {
     let (mut path, mut open) = (String::new(), Vec::<Level>::new());
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let (line, column) = (span.start.line(), span.start.col());
@@ -41,6 +46,11 @@ fn walk(text: &str, visit: &mut dyn FnMut(&str, Position)) {
                     write!(path, "[{}]", parent.children)
                 };
                 visit(&path, (line, column));
+            }
+            if matches!(event, Event::Scalar(..))
+                && (!parent.is_mapping || !parent.children.is_multiple_of(2))
+            {
+                value(&path, key);
             }
             parent.children += 1;
         }
@@ -75,6 +85,17 @@ pub(super) fn lines_above(text: &str, field: &str) -> usize {
         }
     });
     above
+}
+
+/// The scalar at `field`, as it is written.
+pub(super) fn scalar_at(text: &str, field: &str) -> Option<String> {
+    let mut found = None;
+    walk_values(text, &mut |_, _| {}, &mut |path, scalar| {
+        if path == field {
+            found = Some(scalar.to_owned());
+        }
+    });
+    found
 }
 
 /// The number of lines above each element of the sequence at `field`.

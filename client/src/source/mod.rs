@@ -15,6 +15,7 @@ mod error;
 mod files;
 mod head;
 mod json;
+mod kustomization;
 mod library;
 mod limits;
 mod live;
@@ -29,6 +30,7 @@ mod yaml;
 
 pub use collect::{Item, Sink};
 pub use error::{DumpError, printable};
-pub use files::{open_text, read, read_bytes};
+pub use files::{Options, open_text, read, read_bytes, read_with};
+pub use kustomization::{Kustomization, kustomizations};
 pub use live::{FetchError, Fetched, Query, fetch};
-pub use summary::Summary;
+pub use summary::{Summary, Unread, UnreadCause};

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::error::{Problem, without_position};
 use super::head::Head;
+use super::summary::Unread;
 use super::{block, library, limits, locate};
 
 const REDACTED: &str = "***HIDDEN***";
@@ -19,6 +20,8 @@ pub(super) struct Origin {
     pub(super) name: String,
     /// It was found in a directory or archive, so it may have nothing to do with Kubernetes.
     pub(super) discovered: bool,
+    /// Damage is recorded in the summary, and reading continues.
+    pub(super) keep_going: bool,
 }
 
 /// What the splitters produce.
@@ -67,6 +70,7 @@ pub(super) enum Entry {
     },
     /// The next document is followed by another on this line, with no `---` between them.
     MergedAt(usize),
+    Unread(Unread),
     SkippedFile,
     SkippedLog,
     SkippedLine,
@@ -119,7 +123,8 @@ impl Converter {
                 Piece::Entry(entry) => entries.push(entry),
                 Piece::Text(role, text) => self.convert_text(role, text, &mut entries),
             }
-            if matches!(entries.last(), Some(Entry::Damaged { resembles_object: true, .. })) {
+            if matches!(entries.last(), Some(Entry::Damaged { resembles_object: true, problem, .. }) if problem.is_costly())
+            {
                 // Reading stops at this entry.
                 break;
             }
@@ -143,6 +148,7 @@ impl Converter {
                 let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
                 let resembles_object =
                     has("apiVersion") || (has("metadata") && (has("kind") || has("namespace")));
+                let (above, problem) = with_comment(&text.bytes, above, problem);
                 return entries.push(Entry::Damaged { line: line + above, problem, resembles_object });
             }
         };
@@ -164,11 +170,15 @@ impl Converter {
             Role::Item(_) => Ok(None),
             _ => match serde_json::from_slice::<IgnoredAny>(&text.bytes) {
                 Ok(_) => Ok(None),
-                // Flow-style YAML can start like JSON.
-                Err(error) => self
-                    .yaml_to_json(&text.bytes)
-                    .map(Some)
-                    .map_err(|_| (error.line().saturating_sub(1), Problem::Json(without_position(&error)))),
+                Err(error) => {
+                    let problem = Problem::Json(without_position(&error));
+                    match with_comment(&text.bytes, error.line().saturating_sub(1), problem) {
+                        // YAML would take the comment for a part of the next key.
+                        comment @ (_, Problem::Comment) => Err(comment),
+                        // Flow-style YAML can start like JSON.
+                        other => self.yaml_to_json(&text.bytes).map(Some).map_err(|_| other),
+                    }
+                }
             },
         }
     }
@@ -195,6 +205,23 @@ impl Converter {
         }
         Ok(json)
     }
+}
+
+/// Blames a syntax error on a comment at or above it, as in JSON written for editors. Lines count from 0.
+pub(super) fn with_comment(text: &[u8], line: usize, problem: Problem) -> (usize, Problem) {
+    if !matches!(problem, Problem::Json(_) | Problem::Yaml(_)) {
+        return (line, problem);
+    }
+    let text = String::from_utf8_lossy(text);
+    let is_json = text.trim_start().starts_with(['{', '[']);
+    let opens_comment = |word: &str| word.starts_with("//") || word.starts_with("/*");
+    // In YAML, only one at the margin cannot be part of a value.
+    let has_comment = |own: &str| {
+        let mut outside_strings =
+            own.split('"').step_by(2).flat_map(|part| part.split([' ', '\t', ',', '{', '[']));
+        opens_comment(own) || (is_json && outside_strings.any(opens_comment))
+    };
+    text.lines().take(line + 1).position(has_comment).map_or((line, problem), |line| (line, Problem::Comment))
 }
 
 /// Two thirds of kubectl's JSON is indentation, which every later parse would skip byte by byte on one thread.

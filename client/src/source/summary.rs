@@ -1,12 +1,69 @@
 //! What was read and what was skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use super::error::printable;
+use super::error::{DumpError, printable};
 use crate::error::in_a_line;
 
 /// Further warnings are only counted.
 const SHOWN_WARNINGS: usize = 5;
+
+/// Input that may define objects, but was not read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unread {
+    /// The file, safe to print.
+    pub file: String,
+    /// The line, from 1.
+    pub line: Option<usize>,
+    /// Why, and what to do.
+    pub message: String,
+    /// The kind of reason.
+    pub cause: UnreadCause,
+}
+
+/// Why input was not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UnreadCause {
+    /// The file or document is damaged or cannot be opened.
+    Error,
+    /// The templates of a chart must be rendered first.
+    Chart,
+    /// A kustomization must be rendered first.
+    Kustomization,
+}
+
+impl Unread {
+    pub(super) fn chart(file: String) -> Self {
+        let message = "skipped the templates of this chart; render them with `helm template`".to_owned();
+        Self { file, line: None, message, cause: UnreadCause::Chart }
+    }
+
+    pub(super) fn kustomization(file: String) -> Self {
+        let message =
+            "skipped this kustomization; use `check -k`, or render it with `kubectl kustomize`".to_owned();
+        Self { file, line: None, message, cause: UnreadCause::Kustomization }
+    }
+
+    /// Returns the error itself if it is not about one file.
+    pub(super) fn of_error(error: DumpError) -> Result<Self, DumpError> {
+        let (file, line, message) = match error {
+            DumpError::Text { file, line, reason } => (file, Some(line), reason),
+            DumpError::Read { file, source } => (file, None, in_a_line(&source.to_string())),
+            other => return Err(other),
+        };
+        Ok(Self { file, line, message, cause: UnreadCause::Error })
+    }
+}
+
+impl fmt::Display for Unread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = self.line.map(|line| format!(":{line}")).unwrap_or_default();
+        write!(f, "{}{line}: {}", self.file, self.message)
+    }
+}
 
 /// What was read and what was skipped.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,6 +78,8 @@ pub struct Summary {
     pub skipped_logs: usize,
     /// Messages of kubectl and Helm between objects.
     pub skipped_lines: usize,
+    /// Charts, kustomizations and, with [`super::Options::keep_going`], damaged input.
+    pub unread: Vec<Unread>,
     /// Kinds by API group.
     kinds: BTreeMap<String, BTreeSet<String>>,
     warnings: Vec<String>,
@@ -34,21 +93,25 @@ impl Summary {
         self.kinds.get(group).is_some_and(|kinds| kinds.contains(kind))
     }
 
-    /// Warnings and a count of everything skipped, one line each.
+    /// Signs of partial or mistaken input, one line each.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.iter().cloned().chain(counted((self.hidden_warnings, "more warning"))).collect()
+    }
+
+    /// Warnings, unread input and a count of everything skipped, one line each.
     #[must_use]
     pub fn notes(&self) -> Vec<String> {
-        let counted = |(count, noun): (usize, &str)| {
-            (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
-        };
         let skipped = [
+            (self.unread.len().saturating_sub(SHOWN_WARNINGS), "more unread path"),
             (self.skipped_files, "unrelated file"),
             (self.skipped_documents, "non-Kubernetes document"),
             (self.skipped_logs, "log section"),
             (self.skipped_lines, "message line"),
         ];
         let skipped: Vec<String> = skipped.into_iter().filter_map(counted).collect();
-        let mut notes = self.warnings.clone();
-        notes.extend(counted((self.hidden_warnings, "more warning")));
+        let mut notes = self.warnings();
+        notes.extend(self.unread.iter().take(SHOWN_WARNINGS).map(ToString::to_string));
         if !skipped.is_empty() {
             notes.push(format!("skipped {}", skipped.join(", ")));
         }
@@ -72,4 +135,8 @@ impl Summary {
             self.hidden_warnings += 1;
         }
     }
+}
+
+fn counted((count, noun): (usize, &str)) -> Option<String> {
+    (count > 0).then(|| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
 }

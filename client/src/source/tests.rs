@@ -56,6 +56,16 @@ fn archive(files: &[(&str, &str)]) -> Vec<u8> {
     builder.into_inner().unwrap()
 }
 
+fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, expand(text)).unwrap();
+    }
+    directory
+}
+
 #[rstest]
 #[case::redacted("$Ystatus:\n  podIP: ***HIDDEN***\n  peers:\n  - ***HIDDEN***:80\n", "Pod/a@1")]
 #[case::documents("%YAML 1.1\n---\n# one\n\n$Y--- # two\n\n---\nnull\n---\n$Y...\n", "Pod/a@5 Pod/a@13")]
@@ -151,6 +161,12 @@ fn every_layout_is_read_in_every_encoding(#[case] text: &str, #[case] expected: 
     "f:3: Service \"\": spec.ports[1].port: invalid type: string"
 )]
 #[case::no_break_space("apiVersion:\u{a0}v1\nkind: Pod\n", "f:1: invalid YAML: found a no-break space")]
+#[case::comment_above_json("// a Pod\n{\n\"kind\": \"Pod\"\n}", "f:1: found a `//` or `/*` comment")]
+#[case::comment_in_json("{\"a\": \"http://b\",\n\"kind\": \"Pod\", /* c */\n\"d\": 1}", "f:2: found a `//`")]
+#[case::unquoted(
+    "apiVersion: v1\nkind: Service\nspec:\n  selector: {a.b/version: 1.0}\n",
+    "f:4: Service \"\": spec.selector.a.b/version: expected a string, but 1.0 is not one; put it in quotes: \"1.0\""
+)]
 #[case::zip("PK\x03\x04", "f: zip is not supported")]
 #[case::binary("a\0b\0", "f:1: the text is not UTF-8")]
 fn errors_name_the_line_and_the_cause(#[case] text: &str, #[case] expected: &str) {
@@ -186,12 +202,7 @@ fn a_bundle_reads_the_same_as_a_directory_and_as_an_archive() {
         ("values.yaml", "kind: Deployment\n"),
         ("version.json", "{\"major\": \"1\"}"),
     ];
-    let directory = tempfile::tempdir().unwrap();
-    for (name, text) in files {
-        let path = directory.path().join(name);
-        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        std::fs::write(path, expand(text)).unwrap();
-    }
+    let directory = directory(&files);
     let expected = "Pod/a@1 skipped 2 unrelated files, 4 non-Kubernetes documents";
     assert_eq!(outcome(|sink| read(&[directory.path().to_owned()], sink)), expected);
     assert_eq!(of_bytes(archive(&files)), expected);
@@ -210,6 +221,43 @@ fn a_damaged_object_in_a_bundle_is_an_error() {
 fn the_templates_of_a_chart_are_skipped() {
     let error = of_bytes(archive(&[("c/Chart.yaml", "apiVersion: v2\n"), ("c/templates/a.yaml", "$Y")]));
     assert!(error.contains("no Kubernetes objects") && error.contains("helm template"), "{error}");
+}
+
+#[test]
+fn reading_can_continue_past_damage_and_leave_paths_out() {
+    let root = directory(&[
+        ("a.yaml", "kind: ConfigMap\nmetadata: {}\n---\n$Ya: b: c\n---\n$Y"),
+        ("b.tgz", "PK\x03\x04"),
+        ("old/c.yaml", "$Ya: b: c\n"),
+        ("z.yaml", "$Y"),
+    ]);
+    let options = Options { is_excluded: &|path| path.ends_with("old"), keep_going: true };
+    let summary = read_with(&[root.path().to_owned()], options, &mut |_| Ok(())).unwrap();
+    let lines: Vec<_> = summary.unread.iter().map(|unread| (unread.line, unread.cause)).collect();
+    assert_eq!(lines, [Some(1), Some(7), None].map(|line| (line, UnreadCause::Error)));
+    assert_eq!(summary.objects, 2);
+    assert!(read_with(&[root.path().join("a.yaml")], options, &mut |_| Ok(())).is_err());
+}
+
+#[test]
+fn only_the_files_of_a_plain_kustomization_are_read() {
+    let root = directory(&[
+        ("base/kustomization.yaml", "resources: [a.yaml]"),
+        ("base/a.yaml", "$Y"),
+        ("kustomization.yaml", "resources: []"),
+        ("part/kustomization.yaml", "kind: Component\nnamespace: a"),
+        ("prod/kustomization.yml", "resources: [../base]"),
+        ("prod/patches/a.yaml", "$Y"),
+    ]);
+    let summary = read(&[root.path().to_owned()], &mut |_| Ok(())).unwrap();
+    assert_eq!((summary.objects, summary.unread.len()), (1, 2));
+    let error = outcome(|sink| read(&[root.path().join("prod")], sink));
+    assert!(error.contains("no Kubernetes objects") && error.contains("kubectl kustomize"), "{error}");
+    let found = kustomizations(root.path(), &|_| false).unwrap();
+    assert_eq!(
+        found.iter().map(Kustomization::directory).collect::<Vec<_>>(),
+        [root.path(), &root.path().join("prod")]
+    );
 }
 
 #[test]

@@ -5,12 +5,13 @@ use std::{num::NonZeroUsize, path::PathBuf};
 use clap::{ArgMatches, Args, FromArgMatches as _, ValueEnum};
 use service_allocators::NodePortRange;
 use service_api::labels::Selector;
-use service_controllers::check::CheckReport;
+use service_controllers::check::{CheckReport, Ignore};
 use service_controllers::explain::report::Severity;
 
 use super::{ColorMode, ExplainFormat, LinesFormat, LoggingArgs, OutputFormat, PlaceArgs, output, selector};
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "flags")]
 pub(crate) struct CheckArgs {
     /// Check manifests or a dump instead of the cluster: files, directories or archives; `-` is standard input.
     #[arg(
@@ -22,6 +23,18 @@ pub(crate) struct CheckArgs {
         value_delimiter = ','
     )]
     pub(crate) filename: Vec<PathBuf>,
+    /// Render the kustomizations in and below a directory with `kubectl kustomize`, and check each one that no other builds on.
+    #[arg(short, long, env = "SCM_KUSTOMIZE", value_name = "DIR[,DIR]", value_delimiter = ',')]
+    pub(crate) kustomize: Vec<PathBuf>,
+    /// Leave out the files and directories whose path ends with this pattern, such as `tests` or `patches/*.yaml`.
+    #[arg(long, env = "SCM_EXCLUDE", value_name = "GLOB[,GLOB]", value_delimiter = ',', value_parser = pattern)]
+    pub(crate) exclude: Vec<glob::Pattern>,
+    /// Silence a finding code, everywhere or for one object. The namespace or the name may be `*`.
+    #[arg(long, env = "SCM_IGNORE", value_name = "CODE[:NAMESPACE/NAME]", value_delimiter = ',')]
+    pub(crate) ignore: Vec<Ignore>,
+    /// Exit with status 0, not 2, if there are no Services to check.
+    #[arg(long, env = "SCM_ALLOW_EMPTY")]
+    pub(crate) allow_empty: bool,
     /// Check the manifests as a change to the cluster. Nothing is written.
     #[arg(long, env = "SCM_FROM_SERVER")]
     pub(crate) from_server: bool,
@@ -51,12 +64,35 @@ pub(crate) struct CheckArgs {
     pub(crate) place: PlaceArgs,
     /// Output format.
     #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
-    pub(crate) output: ExplainFormat,
+    pub(crate) output: CheckFormat,
     /// When to use color.
     #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
     pub(crate) color: ColorMode,
     #[command(flatten)]
     pub(crate) logging: LoggingArgs,
+}
+
+impl CheckArgs {
+    pub(crate) fn has_manifests(&self) -> bool {
+        !self.filename.is_empty() || !self.kustomize.is_empty()
+    }
+}
+
+/// Shells complete a directory as `./name/`.
+fn pattern(text: &str) -> Result<glob::Pattern, glob::PatternError> {
+    glob::Pattern::new(text.trim_start_matches("./").trim_end_matches('/'))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum CheckFormat {
+    /// Human-readable text.
+    Text,
+    /// JSON.
+    Json,
+    /// YAML.
+    Yaml,
+    /// SARIF 2.1.0, for code scanning in CI.
+    Sarif,
 }
 
 /// The lowest severity that makes a command fail.

@@ -54,7 +54,7 @@ fn plain_cause(cause: &(dyn Error + 'static)) -> String {
     }
 }
 
-/// Recognises a long flag with too few dashes, a flag before its command, and a file without `-f`.
+/// Recognises a long flag with too few dashes, a flag before its command, a file without `-f`, and a Service for `check`.
 fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<String> {
     let unexpected = match error.kind() {
         ErrorKind::UnknownArgument => error.get(ContextKind::InvalidArg)?.to_string(),
@@ -69,10 +69,18 @@ fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<
     } else if word.starts_with('-') {
         let misplaced = words.iter().find_map(|word| command.find_subcommand(word))?;
         Some(format!("put flags after '{}'", misplaced.get_name()))
+    } else if command.get_name() == "check" && names_service(word) {
+        Some("for one Service, use 'explain service NAME'; to read a file, pass it with -f".to_owned())
     } else {
         let reads_files = command.get_arguments().any(|flag| flag.get_short() == Some('f'));
         reads_files.then(|| "to read a file, pass it with -f".to_owned())
     }
+}
+
+/// Whether an argument looks like `web`, `svc` or `svc/web` rather than a path.
+fn names_service(word: &str) -> bool {
+    !word.contains('.')
+        && word.split_once('/').is_none_or(|(kind, _)| matches!(kind, "svc" | "service" | "services"))
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ pub(super) const CHECK: &str = "\
 Examples:
   # Check a chart before installing it
   helm template . | service-controller-manager check -f -
+  # Check the manifests and kustomizations of a repository in CI
+  service-controller-manager check -f . -k . --exclude tests -o sarif > services.sarif
   # Check every Service of the cluster
   service-controller-manager check -A
   # Check manifests against the cluster, and fail on warnings too

@@ -20,7 +20,7 @@ mod simulate;
 mod survey;
 mod webhook;
 
-pub(crate) use check::{AddedFlags, CheckArgs, ExplainFlags, SimulateFlags};
+pub(crate) use check::{AddedFlags, CheckArgs, CheckFormat, ExplainFlags, SimulateFlags};
 pub use complaint::one_line;
 pub(crate) use complaint::usage_error;
 pub use controllers::{Controller, ControllerSelection, ControllersArg, SelectionError};

@@ -2,7 +2,7 @@
 //!
 //! Their argument types are public and exhaustive, so the binary adds these values and reads them from the matches.
 
-use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Command, ValueEnum};
 
 use super::ExplainFormat;
@@ -16,7 +16,8 @@ pub(super) fn add_flag(command: Command) -> Command {
 
 /// Also accepts `yaml`, which a field of type `T` sees as `json`.
 pub(super) fn add_yaml<T: ValueEnum + Send + Sync + 'static>(command: Command) -> Command {
-    let values = T::value_variants().iter().filter_map(T::to_possible_value).chain(["yaml".into()]);
+    let yaml = PossibleValue::new("yaml").help("The same as json, in YAML");
+    let values = T::value_variants().iter().filter_map(T::to_possible_value).chain([yaml]);
     let parser =
         PossibleValuesParser::new(values).try_map(|name| T::from_str(&name.replace("yaml", "json"), false));
     command.mut_arg(ID, |flag| flag.value_parser(parser))

@@ -63,6 +63,8 @@ pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), Com
     let page = page(&args, &bound, client.clone(), reconciles, shutdown.clone());
     bound.serve_beside(page::ROOT, page.router());
     announce(&bound, &place.file, &page);
+    // A link works once, so the demo ends with another.
+    let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
     let networked = network.map(|network| {
         network.announce();
@@ -78,11 +80,14 @@ pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), Com
     let simulating =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
     let working = tokio::spawn(work(&args, client.clone(), shutdown.clone()));
-    if args.demo {
+    if let Some(link) = demo_link {
         let access = Access { kubeconfig: &place.file, nodes: nodes(&args).count };
         let mut out = io::stdout();
         tokio::select! {
-            shown = demo::run(&api, access, &mut out) => shown?,
+            shown = demo::tour(&api, access, &mut out) => {
+                shown?;
+                demo::suggest(&mut out, access, &program(), Some(&link))?;
+            }
             () = shutdown.cancelled() => {}
         }
     }
@@ -94,6 +99,13 @@ pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), Com
     }
     api.store.close()?;
     Ok(worked?)
+}
+
+/// How to run this program from another terminal: by its name if it was found on `PATH`, and otherwise by its path.
+fn program() -> String {
+    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let path = (called.components().count() > 1).then(|| std::path::absolute(&called).ok()).flatten();
+    path.unwrap_or(called).display().to_string()
 }
 
 /// How programs of this machine reach a server that listens here.

@@ -16,6 +16,8 @@ const VIEWS = [
   { name: "service", label: "Service", make: ServiceView, of: "services" },
   { name: "reconciles", label: "Reconciles", make: ReconcilesView },
 ];
+/** The view that opens first, because it shows what is wrong. */
+const HOME = VIEWS.find((view) => view.name === "services");
 const TITLES = { servicecidrs: "ServiceCIDRs", ipaddresses: "IPAddresses", endpointslices: "EndpointSlices", services: "Services", nodes: "Nodes", nodeports: "NodePorts", nodeportranges: "NodePortRanges", servicepools: "ServicePools" };
 /** Kinds that a cluster may do without. */
 const OPTIONAL = new Set(["nodeports", "nodeportranges", "servicepools"]);
@@ -28,7 +30,7 @@ let shown = null;
 function route() {
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
   const [name, ...parts] = path.split("/").map(decodeURIComponent);
-  return { name: name || "addresses", parts, query: new URLSearchParams(query ?? "") };
+  return { name: name || HOME.name, parts, query: new URLSearchParams(query ?? "") };
 }
 
 function go(hash, quietly = false) {
@@ -43,7 +45,7 @@ function show() {
     find(parts[0], parts[1] ?? "");
     return;
   }
-  const view = VIEWS.find((one) => one.name === name) ?? VIEWS[0];
+  const view = VIEWS.find((one) => one.name === name) ?? HOME;
   const key = [view.name, ...parts].join("/");
   dismiss();
   if (shown?.key !== key) {

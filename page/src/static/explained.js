@@ -15,16 +15,16 @@ export function explanation(value, tree) {
     value.frees && h("p", null, value.frees),
     section("Findings", value.findings, finding),
     section("Pods", pods(value), podLine, value.counts && countsText(value.counts)),
-    section("Near misses", value.nearMisses, (miss) => [miss.message, ` (${miss.pods.first.join(", ")}${miss.pods.count > miss.pods.first.length ? ", …" : ""})`]),
+    section("Near misses", lacksPods(value) && value.nearMisses, (miss) => [miss.message, ` (${miss.pods.first.join(", ")}${miss.pods.count > miss.pods.first.length ? ", …" : ""})`]),
     section("Addresses", objects(value.addresses), (one) => [h("strong", { class: "mono" }, one.address), ` ${one.origin.message}`]),
     section("Ports", objects(value.ports), portLine),
     section("Slices", objects(value.slices), sliceLine),
     section("Hints", objects(value.hints), (one) => [h("strong", null, `${one.family}: `), one.message]),
     value.endpoints?.message && section("Endpoints object", [value.endpoints.message], (text) => text),
     section("Traffic policies", value.trafficPolicies, (one) => one.message),
-    section("Changes", value.changes, textOf),
-    section("Events", value.events, textOf),
-    section("Unknown", value.unknown, textOf),
+    table("Changes", value.changes, { time: "Time", object: "Object", operation: "Operation", manager: "Manager" }),
+    table("Events", value.events, { time: "Time", reason: "Reason", count: "Count", message: "Message" }),
+    section("Unknown", value.unknown, ({ kind, why, means }) => [h("strong", null, `${kind}: `), `${why}; ${means}.`]),
     Object.keys(rest).length > 0 && h("details", { open: !value.findings }, h("summary", null, "Facts"), tree(rest)),
   ].filter(Boolean);
 }
@@ -49,6 +49,19 @@ function section(title, list, line, note) {
   return h("section", { "aria-label": title }, h("h3", null, title), note && h("p", { class: "muted" }, note),
     h("ul", { class: "why-list" }, shown.map((item) => h("li", null, line(item)))),
     list.length > shown.length && h("p", { class: "muted" }, `and ${number(list.length - shown.length)} more`));
+}
+
+/** `columns` maps the members of a row to their headings. */
+function table(title, rows, columns) {
+  if (!rows || rows.length === 0) return null;
+  return h("section", { "aria-label": title }, h("h3", null, title), h("table", null,
+    h("thead", null, h("tr", null, Object.values(columns).map((label) => h("th", { scope: "col" }, label)))),
+    h("tbody", null, rows.slice(0, SHOWN).map((row) => h("tr", null, Object.keys(columns).map((name) => h("td", null, String(row[name]))))))));
+}
+
+/** The sibling components of a healthy Service are one label off by design. */
+function lacksPods({ counts }) {
+  return !counts || counts.ready < Math.max(counts.selected, 1);
 }
 
 /** A finding's code, colored by its severity. */
@@ -78,17 +91,10 @@ function portLine(port) {
   return [h("strong", { class: "mono" }, name), node, port.origin?.message ? ` ${port.origin.message}` : ""];
 }
 
-function sliceLine({ name, endpoints, ready, capacity, state, change }) {
+function sliceLine({ name, endpoints, ready, capacity, state, change, managedBy }) {
   const full = capacity ? ` of at most ${number(capacity)}` : "";
-  return [h("strong", { class: "mono" }, name), ` ${count(endpoints, "endpoint")}${full}, ${number(ready)} ready`, state && state !== "Right" ? h("span", { class: "problem" }, ` ${change ?? state}`) : ""];
-}
-
-/** A line of members that are not known more closely: its texts, one after another. */
-function textOf(item) {
-  if (typeof item !== "object" || item === null) return String(item);
-  if (typeof item.message === "string") {
-    const rest = Object.entries(item).filter(([name, value]) => name !== "message" && typeof value !== "object").map(([, value]) => value);
-    return [h("span", { class: "muted" }, `${rest.join(" ")} `), item.message];
-  }
-  return Object.values(item).filter((value) => typeof value !== "object").join(" ");
+  const note = state === "NotOurs"
+    ? h("span", { class: "muted" }, ` Custom: managed ${managedBy ? `by ${managedBy}` : "manually"}`)
+    : state && state !== "Right" && h("span", { class: "problem" }, ` ${change ?? state}`);
+  return [h("strong", { class: "mono" }, name), ` ${count(endpoints, "endpoint")}${full}, ${number(ready)} ready`, note];
 }

@@ -136,9 +136,12 @@ export class RangesView {
 
   #sum(holders) {
     const wrong = holders.filter((holder) => holder.problem).length;
-    const reading = this.store.reading ? "Loading… " : "";
-    set(this.summary, reading, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
-      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "problem")}`) : "; no problems", ".");
+    if (this.store.reading) {
+      set(this.summary, "Loading…");
+      return;
+    }
+    set(this.summary, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
+      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "allocation problem")}`) : "; no allocation problems", ".");
   }
 
   #drawCards() {

@@ -103,7 +103,8 @@ export class ServicesView {
     rows.sort((a, b) => (a.key < b.key ? -1 : 1));
     const all = this.store.rows.services.size;
     const shown = rows.length === all ? "" : `${number(rows.length)} shown of `;
-    set(this.summary, this.store.reading ? "Loading… " : "", `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
+    if (this.store.reading) set(this.summary, "Loading…");
+    else set(this.summary, `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
     this.list.show(rows);
   }
 }

@@ -12,7 +12,7 @@ use tokio::process::Command;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
-const WEB: &str = "\
+pub(super) const WEB: &str = "\
 apiVersion: v1
 kind: Service
 metadata: {name: web}
@@ -72,6 +72,20 @@ const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred
 #[case("check", ["- port: 80", "- port: 80.0"], 0, "no problems")]
 #[case("check", [TYPO[0], "selector: {matchLabels: {app: web}}"], 2, "a Service has no matchLabels")]
 #[case("check", NO_SERVICE, 2, "no Services found; add their manifests")]
+#[case("check -n shop", NO_SERVICE, 2, "no Services found; add their manifests")]
+#[case("check --allow-empty", NO_SERVICE, 0, "No Services were checked.")]
+#[case("check --allow-empty", [WEB, ""], 0, "No Services were checked.")]
+#[case("check --ignore NoPods:default/web", TYPO, 0, "1 silenced finding")]
+#[case("check", ["kind: Deployment", "kind: ControllerRevision"], 0, "Not checked: 1 selector.")]
+#[case("check", [TYPO[0], "selector: {version: 1.0}"], 2, "put it in quotes: \"1.0\"")]
+#[case("check", ["labels: {app: web}", "labels: {app: yes}"], 2, "put it in quotes: \"yes\"")]
+#[case("explain svc web", UNCHANGED, 0, "service-controller-manager probe default/web\n\n")]
+#[case(
+    "simulate --set node.node-1=drained --fail-on warning",
+    UNCHANGED,
+    1,
+    "Fix: Run replicas on at least two nodes"
+)]
 #[case("check", [WEB, ""], 2, "no Kubernetes objects")]
 #[case("check", ESCAPE, 1, "[31mred")]
 #[case("explain svc web", ESCAPE, 0, "[31mred")]
@@ -120,7 +134,18 @@ async fn a_cluster_and_changes_to_it_are_checked() {
 
     let (namespace, kubeconfig) = (&beside.server.namespace, beside.server.kubeconfig());
     let change = "check -f web.yaml --from-server";
+    let ingress = |port: u16| {
+        json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "edge"},
+            "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": port}}}}})
+    };
+    let client = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client", "namespace": "elsewhere"},
+        "spec": {"containers": [{"name": "c", "image": "i", "args": [format!("http://web.{namespace}.svc:81")]}]}});
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}});
     for (command, manifest, status, words) in [
+        (change, ingress(80), 0, "Checked 1 Service: no problems found"),
+        (change, ingress(81), 1, "Problem IngressPortMissing"),
+        (change, client, 0, "Checked 1 Service: 1 warning.\n"),
+        (change, secret, 2, "no Services found that the manifests define or affect"),
         ("check", Value::Null, 1, "Checked 2 Services: 1 problem"),
         ("check -A", Value::Null, 1, &format!("Problem NoPods: Service {namespace}/broken\n")),
         (change, service("web", "web"), 0, "Checked 1 Service: no problems"),

@@ -21,7 +21,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let lab = command("lab --demo --secure-port=0 --kubeconfig-out=kc");
     let mut lab = Process::start(lab, &dir.path().join("log")).unwrap();
     let finished = tokio::time::timeout(Duration::from_mins(2), async {
-        while !lab.output().contains("keeps serving until Ctrl-C") {
+        while lab.output().matches("Web UI: ").count() < 2 {
             lab.check_running().unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -30,6 +30,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let output = lab.output();
     let (_, last) = output.split_once("Seconds later").unwrap();
     assert!(last.contains("READY   SERVING   TERMINATING") && !last.contains("more..."), "{last}");
+    assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");
 
     let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("kc")).unwrap();
     let pods: kube::Api<k8s_openapi::api::core::v1::Pod> =
@@ -45,6 +46,8 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let pod = pods[0].metadata.name.as_deref().unwrap();
     expect(&format!("explain pod {pod}"), &format!("did you mean demo/{pod}?")).await;
     for (words, expected) in [
+        ("explain service demo/broken", "instead of app.kubernetes.io/name=helo"),
+        ("check -A", "Problem NoPods: Service demo/broken"),
         ("explain svc hello", "did you mean demo/hello?"),
         ("explain endpointslice legacy-api-1", "did you mean demo/legacy-api-1?"),
         ("explain svc absent", "check the name and the namespace"),

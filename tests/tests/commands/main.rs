@@ -10,4 +10,5 @@ mod guides;
 mod input;
 mod ranges;
 mod release;
+mod repository;
 mod simulate;

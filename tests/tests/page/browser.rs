@@ -82,6 +82,8 @@ async fn a_person_looks_at_addresses_and_ports() {
     looker.create("web", &json!({"type": "NodePort", "clusterIP": "10.96.0.77", "ports": [{"port": 80, "nodePort": 30080}]})).await;
     looker.open().await;
     assert_eq!(looker.value("location.hash").await, "", "the key does not stay in the address");
+    looker.until("document.querySelector('h1').textContent === 'Services'").await;
+    looker.go("#/addresses").await;
     looker.until("document.querySelectorAll('.cards .card').length === 2").await;
     looker.until("document.querySelector('h1').textContent === 'Addresses'").await;
     // The address is found, on the map and beside it.
@@ -318,5 +320,25 @@ async fn a_service_with_ready_pods_and_no_target_port_is_flagged_until_it_is_fix
     looker
         .until(&format!("{LIST}.includes('80 -> 80') && !document.querySelector('.services-list .tag')"))
         .await;
+    looker.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn the_first_view_shows_a_broken_service_and_explains_in_plain_terms() {
+    const DRAWER: &str = "document.querySelector('.explained')";
+    let looker = Looker::start(&[]).await;
+    looker.browser.look(1400, 900, false).await.unwrap();
+    looker.create("web", &json!({"selector": {"app": "none"}, "ports": [{"port": 80}]})).await;
+    looker.open().await;
+    looker.until("document.querySelector('main').textContent.includes('NoPods')").await;
+    looker.picture("first-light").await;
+    let why = "document.querySelector('[aria-label=\"Explain Service default/kubernetes\"]').click()";
+    looker.browser.run(why).await.unwrap();
+    looker
+        .until(&format!("{DRAWER}.textContent.includes('Custom') && !{DRAWER}.querySelector('.problem')"))
+        .await;
+    looker.until(&format!("{DRAWER}.querySelectorAll('[aria-label=Changes] th').length === 4")).await;
+    looker.picture("why-light").await;
     looker.end().await;
 }

@@ -1,12 +1,16 @@
 //! The findings for every Service of a snapshot, as one list. The rules are those of [`crate::explain`].
 
+mod ignore;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_api::labels::Selector;
 
+pub use self::ignore::{Ignore, IgnoreError};
 use crate::explain::code::{Code, is_ignored};
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Finding, Severity, Unknown};
@@ -24,8 +28,12 @@ pub struct Scope {
     pub selector: Option<Selector>,
     /// Only Services that the manifests define or affect.
     pub only_changed: bool,
+    /// The namespaces whose pods and endpoints were read, if others have only their Services in the snapshot.
+    pub namespaces_read: Option<BTreeSet<String>>,
     /// Also report best-practice notes.
     pub advice: bool,
+    /// Findings to silence, in addition to those that annotations name.
+    pub ignore: Vec<Ignore>,
 }
 
 /// The result of a check.
@@ -39,12 +47,29 @@ pub struct CheckReport {
     pub kind: &'static str,
     /// The number of Services checked.
     pub services: usize,
+    /// How many of them have a selector that the input can neither confirm nor refute.
+    pub unchecked_selectors: usize,
     /// The findings, worst first.
     pub findings: Vec<Diagnostic>,
-    /// The number of findings silenced by annotations.
+    /// The number of findings silenced by annotations and `--ignore`.
     pub silenced: usize,
     /// What could not be checked, and why.
     pub unknown: Vec<Unknown>,
+    /// The input that was not read, and so not checked.
+    pub unread: Vec<Unread>,
+}
+
+/// A file, document or directory that was not read.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Unread {
+    /// The file. For a chart or a kustomization, the one that defines it.
+    pub file: String,
+    /// The line in that file, from 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub line: Option<usize>,
+    /// Why it was not read.
+    pub message: String,
 }
 
 /// A finding and the object that it is about.
@@ -79,56 +104,68 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     let related = &snapshot.related;
     let lookup = Lookup::new(snapshot, question.now, scope.advice);
     let in_namespace = |key: &Key| scope.namespace.as_ref().is_none_or(|namespace| *namespace == key.0);
-    let mut report = CheckReport {
-        api_version: API_VERSION,
-        kind: "CheckReport",
-        services: 0,
-        findings: Vec::new(),
-        silenced: 0,
-        unknown: Vec::new(),
-    };
+    let affected = if scope.only_changed { lookup.affected() } else { foldhash::HashSet::default() };
+    let mut report = CheckReport::default();
     let (mut without_pods, mut new) = (0, 0);
     let mut knows_namespaces = true;
     let mut unseen = Unseen::default();
+    let mut checked = Vec::new();
     for (key, object) in &snapshot.services {
         let labels = || object.metadata.labels.clone().unwrap_or_default();
         let wanted = related.changed.contains(key)
             || related.findings.contains_key(&ObjectId::service(key))
-            || (!scope.only_changed && in_namespace(key));
+            || if scope.only_changed { affected.contains(key) } else { in_namespace(key) };
         if !wanted || scope.selector.as_ref().is_some_and(|selector| !selector.matches(&labels())) {
             continue;
         }
-        let Some(explanation) = diagnose(&lookup, key, question, false) else { continue };
-        let service = snapshot.index.service(&key.0, &key.1);
-        without_pods += usize::from(
-            service.is_some_and(|service| service.has_slices() && !snapshot.knows_pods_of(service)),
+        let Some(mut explanation) = diagnose(&lookup, key, question, false) else { continue };
+        let Some(service) = snapshot.index.service(&key.0, &key.1) else { continue };
+        let is_read = scope.namespaces_read.as_ref().is_none_or(|read| read.contains(&key.0));
+        if !is_read {
+            explanation.findings.retain(|found| Code::named(found.reason).is_some_and(Code::is_about_client));
+        }
+        let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
+        let lacks_pods =
+            service.has_slices() && no_pods.is_none() && !(is_read && snapshot.knows_pods_of(service));
+        without_pods += usize::from(lacks_pods);
+        report.unchecked_selectors += usize::from(
+            lacks_pods
+                || related.redefined.contains(key)
+                || no_pods.is_some_and(|found| found.severity == Severity::Note),
         );
         new += usize::from(related.created.contains(key));
         knows_namespaces &= snapshot.labels_for_pools(&key.0).is_some();
-        report.services += 1;
+        checked.push(service);
         unseen.add(snapshot, &explanation);
         if !explanation.findings.is_empty() {
-            report.add(snapshot, &ObjectId::service(key), explanation.findings);
+            report.add(snapshot, scope, &ObjectId::service(key), explanation.findings);
         }
     }
+    report.services = checked.len();
+    // With a label selector, a workload matters only if one of the chosen Services selects it.
+    let is_backend = |id: &ObjectId| {
+        related.templates.get(id).filter(|_| scope.selector.is_some()).is_none_or(|template| {
+            let local = checked.iter().filter(|service| *service.namespace == *id.key.0);
+            local.filter_map(|service| service.selector.as_ref()).any(|own| template.labels.contain_all(own))
+        })
+    };
     for (id, findings) in &related.findings {
-        if id.kind != "Service" || !snapshot.services.contains_key(&id.key) {
-            report.add(snapshot, id, findings.iter().map(|(finding, _)| finding.clone()).collect());
+        if (id.kind != "Service" || !snapshot.services.contains_key(&id.key)) && is_backend(id) {
+            report.add(snapshot, scope, id, findings.iter().map(|(finding, _)| finding.clone()).collect());
         }
     }
     for found in lookup.dangling.iter().filter(|_| scope.selector.is_none()) {
         let id = &found.object;
-        let from_file = related.sources.get(id).is_some_and(|source| !source.file.is_empty());
         let wanted = if scope.only_changed {
-            from_file
+            related.is_from_file(id)
         } else {
             in_namespace(&id.key) || found.service.is_some_and(in_namespace)
         };
         if wanted {
-            report.add(snapshot, id, vec![found.finding.clone()]);
+            report.add(snapshot, scope, id, vec![found.finding.clone()]);
         }
     }
-    report.findings.sort_by_cached_key(|finding| (finding.severity, Code::named(finding.code)));
+    report.sort();
     report.unknown = unknown(snapshot, without_pods, new == report.services);
     report.unknown.retain(|gap| gap.kind != "Namespace" || !knows_namespaces);
     if report.findings.first().is_none_or(|finding| finding.severity != Severity::Problem) {
@@ -137,14 +174,60 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     report
 }
 
+impl Default for CheckReport {
+    /// The report for no input.
+    fn default() -> Self {
+        Self {
+            api_version: API_VERSION,
+            kind: "CheckReport",
+            services: 0,
+            unchecked_selectors: 0,
+            findings: Vec::new(),
+            silenced: 0,
+            unknown: Vec::new(),
+            unread: Vec::new(),
+        }
+    }
+}
+
 impl CheckReport {
-    pub(crate) fn add(&mut self, snapshot: &Snapshot, id: &ObjectId, findings: Vec<Finding>) {
+    /// Adds the report for an input that was checked separately.
+    pub fn merge(&mut self, other: Self) {
+        self.services += other.services;
+        self.unchecked_selectors += other.unchecked_selectors;
+        self.silenced += other.silenced;
+        self.findings.extend(other.findings);
+        self.sort();
+        self.unread.extend(other.unread);
+        for gap in other.unknown {
+            if !self.unknown.iter().any(|own| *own == gap || (gap.is_next_step() && own.kind == gap.kind)) {
+                self.unknown.push(gap);
+            }
+        }
+    }
+
+    /// Records input that was not read.
+    pub fn add_unread(&mut self, file: String, line: Option<usize>, message: String) {
+        self.unread.push(Unread { file, line, message });
+    }
+
+    fn sort(&mut self) {
+        self.findings.sort_by_cached_key(|finding| (finding.severity, Code::named(finding.code)));
+    }
+
+    pub(crate) fn add(&mut self, snapshot: &Snapshot, scope: &Scope, id: &ObjectId, findings: Vec<Finding>) {
         let source = snapshot.related.sources.get(id);
         let place = source.filter(|source| !source.file.is_empty());
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
             let Some(fix) = finding.fix() else { continue };
-            if is_ignored(snapshot.ignored_by(id), finding.reason) {
+            // Every working NetworkPolicy restricts something, which helps only with one Service in view.
+            if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
+                continue;
+            }
+            if is_ignored(snapshot.ignored_by(id), finding.reason)
+                || scope.ignore.iter().any(|rule| rule.matches(finding.reason, &id.key))
+            {
                 self.silenced += 1;
                 continue;
             }
@@ -194,8 +277,8 @@ fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Ve
         return unknown;
     }
     if !snapshot.related.predicted_pods.is_empty() {
-        let why = "the manifests start new pods".to_owned();
-        unknown.push(Unknown { kind: "Readiness", why, means: "they are assumed to become ready" });
+        let why = "pods are simulated from workload templates".to_owned();
+        unknown.push(Unknown { kind: "Readiness", why, means: "they are assumed to be ready" });
     }
     // Most clusters do not have the CRDs, and most dumps have no Events: their absence is worth a line only if access was denied.
     let matters = |kind: Kind, why: &str| match kind {

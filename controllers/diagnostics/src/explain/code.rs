@@ -35,6 +35,7 @@ codes! {
     NoEndpoints: "Add spec.selector, or create an EndpointSlice whose label kubernetes.io/service-name is the Service's name.",
     ProbePortMissing: "Declare a port with that name in the container, or give the probe a port number.",
     ProbePortNotDeclared: "Use the port that the application listens on in the probe, containerPort and targetPort.",
+    WaitsForItself: "Wait only for other Services in an init container, or move the step to a Job.",
     NoReadyEndpoint: "Make the pods or backends ready. For a pod, start with `kubectl describe pod` and `kubectl logs`.",
     NamedPortMissing: "Set targetPort to the name or number of a container port with the same protocol, or name the container port.",
     EndpointPortMismatch: "Give the port the same name and protocol in the Service and in its Endpoints or EndpointSlice.",
@@ -100,7 +101,8 @@ codes! {
     LeftOut: "Inspect the pod with `kubectl describe pod`.",
     NotReady: "Inspect the pod with `kubectl describe pod`.",
     OwnerGone: "Delete the slice. The controller recreates it if it is needed.",
-    RemovedApiVersion: "Use apiVersion apps/v1, which requires spec.selector.",
+    RemovedApiVersion: "Use the current apiVersion (apps/v1, batch/v1 or networking.k8s.io/v1), and update the fields that it changed.",
+    IgnoreMisspelled: "Correct the code in the annotation, or remove it.",
     NetworkPolicyRestricts: "If a client cannot connect, check that an ingress rule allows it.",
     NetworkPolicySelectsNothing: "Correct the selector, or remove it if it is unused.",
     SourceRangesRestrict: "If a client cannot connect, add its address to loadBalancerSourceRanges.",
@@ -123,38 +125,32 @@ codes! {
     SlicesUnknown: "",
 }
 
-/// Phrases in messages whose cause has another fix than the usual one for its code.
-pub(crate) const SCALED_TO_ZERO: &str = "is scaled to 0 replicas";
-pub(crate) const CANNOT_CREATE: &str = "cannot create pods";
-pub(crate) const HAS_NO_PODS: &str = "matches it but has no pods";
-pub(crate) const OTHER_NAMESPACE: &str = "but the Service is in";
-pub(crate) const NO_ENDPOINT_PORT: &str = "neither the name nor the target of a Service port";
-
 impl Code {
-    /// The fix for a finding with this code and message.
-    pub(crate) fn fix_for(self, message: &str) -> &'static str {
-        match self {
-            Self::Rejected if message.contains("is immutable") || message.contains("may not change") => {
-                "Keep the field's current value, or delete and recreate the object to change it."
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|code| code.name() == name)
+    }
+
+    /// The code that a user typed, in any case. The error is a message with the closest code.
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
+        let distance = |code: &Self| strsim::osa_distance(&code.name().to_lowercase(), &name.to_lowercase());
+        match Self::ALL.iter().map(|code| (distance(code), *code)).min() {
+            Some((0, code)) => Ok(code),
+            Some((1..=3, code)) => {
+                Err(format!("{name:?} is not a finding code; the closest is {}", code.name()))
             }
-            Self::NoPods if message.contains(SCALED_TO_ZERO) => {
-                "Scale the workload up. The selector is correct."
-            }
-            Self::NoPods if message.contains(CANNOT_CREATE) || message.contains(HAS_NO_PODS) => {
-                "See the workload's conditions and Events in `kubectl describe`. The selector is correct."
-            }
-            Self::NoPods if message.contains(OTHER_NAMESPACE) => {
-                "Put the Service and its pods in the same namespace, or correct spec.selector."
-            }
-            Self::IngressPortMissing if message.contains(NO_ENDPOINT_PORT) => {
-                "Set the Route's spec.port.targetPort to the name of a Service port."
-            }
-            _ => self.fix(),
+            _ => Err(format!("{name:?} is not a finding code")),
         }
     }
 
-    pub(crate) fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|code| code.name() == name)
+    /// Whether the finding is about the settings of a client, and needs nothing but the Service itself.
+    pub(crate) const fn is_about_client(self) -> bool {
+        matches!(
+            self,
+            Self::ClientOutsideCluster
+                | Self::ClientHostMismatch
+                | Self::ClientPortMismatch
+                | Self::ClientWithoutClusterDNS
+        )
     }
 
     /// The field of a Service that the finding points to, if it is always the same.

@@ -1,6 +1,7 @@
 //! Evidence that the controllers do not read: workloads, Ingresses, NetworkPolicies, and where objects came from.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
@@ -9,6 +10,7 @@ use service_allocators::NodePortRange;
 use service_allocators::pools::Value;
 use service_api::labels::Selector;
 
+use super::operators::Operators;
 use super::profile::{ConfigMaps, Profile};
 use super::report::Finding;
 use crate::cache::NamedPort;
@@ -51,6 +53,7 @@ pub(crate) struct Source {
 pub(crate) struct Template {
     pub labels: Labels,
     pub selector: Option<Selector>,
+    pub ports: Vec<NamedPort>,
     pub replicas: Option<usize>,
     /// The message of a `ReplicaFailure` condition.
     pub failure: Option<String>,
@@ -141,6 +144,8 @@ pub(crate) struct Related {
     pub changed: BTreeSet<Key>,
     /// Services that exist only as manifests.
     pub created: BTreeSet<Key>,
+    /// Services with an earlier definition whose selector differs, and is not checked.
+    pub redefined: BTreeSet<Key>,
     /// The subset of `created` that the API server would reject.
     pub rejected: BTreeSet<Key>,
     /// Findings made while reading and applying manifests, with their line if it is not the object's.
@@ -150,8 +155,15 @@ pub(crate) struct Related {
     pub references: BTreeMap<ObjectId, Vec<Reference>>,
     pub policies: BTreeMap<Key, Policy>,
     pub namespace_labels: HashMap<String, BTreeMap<String, String>>,
-    /// By namespace, a custom resource from which an operator may create pods.
-    pub operated: HashMap<String, String>,
+    pub operators: Operators,
+    /// Workloads whose replicas another resource sets, such as an Argo Rollout or a KEDA ScaledObject.
+    pub scaled_by_others: HashSet<ObjectId>,
+    /// Namespaces that ask a webhook to add sidecars to their pods.
+    pub injected_namespaces: HashSet<String>,
+    /// The kind and name of a network plugin's own policy, by namespace. The empty namespace stands for all.
+    pub other_policies: HashMap<String, String>,
+    /// The namespaces and selectors of the cluster's NetworkPolicies that manifests replace.
+    pub replaced_policies: Vec<(String, Selector)>,
     /// Workload manifests that run `kubectl label`, by namespace and as `Kind name`.
     pub self_labeling: HashSet<(String, String)>,
     /// The API server's `--service-node-port-range`, if the user gave it.
@@ -161,6 +173,24 @@ pub(crate) struct Related {
 }
 
 impl Related {
+    pub(crate) fn is_from_file(&self, id: &ObjectId) -> bool {
+        self.sources.get(id).is_some_and(|source| !source.file.is_empty())
+    }
+
+    /// The directory of an object's file.
+    pub(crate) fn directory_of(&self, id: &ObjectId) -> Option<&Path> {
+        Path::new(&*self.sources.get(id)?.file).parent()
+    }
+
+    /// Whether a webhook is expected to add containers to a pod that is predicted from a manifest.
+    pub(crate) fn gets_sidecars(&self, namespace: &Text, pod: &Text) -> bool {
+        let key = (Arc::clone(namespace), Arc::clone(pod));
+        self.predicted_pods.contains_key(&key)
+            && self.profiles.get(&key).is_some_and(|profile| {
+                profile.injection.unwrap_or_else(|| self.injected_namespaces.contains(&**namespace))
+            })
+    }
+
     pub(crate) fn report(&mut self, object: ObjectId, finding: Finding) {
         self.findings.entry(object).or_default().push((finding, None));
     }

@@ -73,6 +73,11 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
         explanation.unknown = unknown(snapshot, namespace, name);
     }
     explanation.unknown.extend(lookup.gaps.iter().cloned());
+    if let Some(gap) = explanation.unknown.iter_mut().find(|gap| gap.kind == "Pod")
+        && explanation.counts.selected > 0
+    {
+        gap.means = "showing pods simulated from their workloads, which are assumed to be ready";
+    }
     let is_listed = explanation.unknown.iter().any(|unknown| unknown.kind == "Pod");
     if service.has_slices() && !snapshot.knows_pods_of(service) && !is_listed {
         let why = "the input has no pods or workload manifests for this Service".to_owned();

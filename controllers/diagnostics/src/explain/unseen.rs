@@ -91,7 +91,7 @@ impl Cause {
             Self::Network => [
                 "Network",
                 "from another pod, try the pod's IP, then the cluster IP, then the name",
-                "the first to fail points to the network plugin or a firewall, to kube-proxy, or to cluster DNS",
+                "the first to fail points to the network plugin or a firewall, to kube-proxy, or to cluster DNS; if only the Service's own pods fail, hairpin traffic is blocked",
             ],
         }
     }

@@ -11,6 +11,7 @@ use service_api::errors::aggregate;
 use service_api::service::{self, spec_of};
 
 use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 use crate::explain::related::Key;
 use crate::explain::report::Finding;
 use crate::explain::{Snapshot, claims};
@@ -23,6 +24,26 @@ const ATTEMPTS: usize = 32;
 
 pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
     Code::Rejected.problem(format!("The {kind} would be rejected: {why}"))
+}
+
+/// Why a change is rejected.
+pub(crate) struct Rejection {
+    pub why: String,
+    /// Whether it changes an immutable field.
+    pub is_immutable: bool,
+}
+
+impl From<String> for Rejection {
+    fn from(why: String) -> Self {
+        Self { why, is_immutable: false }
+    }
+}
+
+impl Rejection {
+    /// Gives the finding about this rejection the fix that suits it.
+    pub(crate) fn explain(&self, finding: Finding) -> Finding {
+        if self.is_immutable { finding.with_fix(Fix::Recreate) } else { finding }
+    }
 }
 
 /// The allocation state of a cluster while manifests are applied to it.
@@ -80,7 +101,7 @@ impl Admission {
         snapshot: &Snapshot,
         key: &Key,
         mut new: Service,
-    ) -> Result<Service, String> {
+    ) -> Result<Service, Rejection> {
         let mut old =
             snapshot.services.get(key).filter(|_| !snapshot.related.rejected.contains(key)).cloned();
         let uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
@@ -96,15 +117,22 @@ impl Admission {
             service::prepare_create(&mut new);
         }
         self.assume_ranges(&new, old.as_ref());
+        // The rules that an update adds to those of a creation are about immutable fields.
+        let rejected = |why: String, new: &Service| Rejection {
+            why,
+            is_immutable: old.as_ref().is_some_and(|old| {
+                service::validate_update(new, old).len() > service::validate_create(new).len()
+            }),
+        };
         let mut planned = self
             .allocate(snapshot, key, old.as_ref(), &new)
-            .map_err(|why| self.with_holders(why, key, &new))?;
+            .map_err(|why| rejected(self.with_holders(why, key, &new), &new))?;
         let errors = match &old {
             Some(old) => service::validate_update(&planned, old),
             None => service::validate_create(&planned),
         };
         if !errors.is_empty() {
-            return Err(aggregate(&errors));
+            return Err(rejected(aggregate(&errors), &planned));
         }
         hold(&mut self.live, old.as_ref(), &planned, self.now);
         self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));

@@ -8,7 +8,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 use service_allocators::pools;
 
-use super::admission::{ASSUMED_CIDRS, Admission, needs_ipv6, rejection};
+use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
 use super::workload::{MAX_PODS, Workload, node, place};
 use crate::cache::{Pod, label};
 use crate::explain::code::Code;
@@ -30,6 +30,8 @@ const MAX_LABELS_AND_PORTS: usize = 2_000_000;
 pub(crate) struct Manifests {
     /// In the order of the input, which decides who wins a conflict.
     pub services: Vec<(Key, Service)>,
+    /// The file, the line and the position in `services` of each Service's last definition.
+    pub places: BTreeMap<Key, (Text, usize, usize)>,
     pub workloads: BTreeMap<ObjectId, Workload>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
@@ -54,7 +56,7 @@ impl Manifests {
             return applied;
         }
         let serving: Vec<(Key, usize)> =
-            snapshot.services.keys().map(|key| (key.clone(), ready_pods(snapshot, key))).collect();
+            snapshot.services.keys().map(|key| (key.clone(), ready_pods(snapshot, key).len())).collect();
         for (kind, json) in &self.objects {
             if let Err(error) = store(snapshot, *kind, json) {
                 applied.notes.push(format!("{}: {error}", kind.name()));
@@ -65,7 +67,7 @@ impl Manifests {
         for (key, before) in serving {
             let has_selector =
                 snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.has_slices());
-            if before > 0 && ready_pods(snapshot, &key) == 0 {
+            if before > 0 && ready_pods(snapshot, &key).is_empty() {
                 let message = format!(
                     "The change removes every endpoint: the Service has {} now and would have none.",
                     counted(before, "ready pod")
@@ -126,15 +128,16 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
 }
 
 /// The ready pods that serve at least one port of a Service.
-fn ready_pods(snapshot: &Snapshot, (namespace, name): &Key) -> usize {
-    let Some(service) = snapshot.index.service(namespace, name) else { return 0 };
+pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) -> Vec<&'a Arc<Pod>> {
+    let Some(service) = snapshot.index.service(namespace, name) else { return Vec::new() };
     let has_port = |pod: &Pod| {
         service.ports.is_empty()
             || service.ports.iter().any(|port| target_ports::number(port, &pod.named_ports).is_some())
+            || snapshot.related.gets_sidecars(&service.namespace, &pod.name)
     };
     let is_ready =
         |pod: &Pod| pod.is_listed() && (service.publish_not_ready || (pod.ready && !pod.terminating));
-    snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).count()
+    snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 
 fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, applied: &mut Applied) {
@@ -145,14 +148,8 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
         applied.notes.push(format!("the cluster's ServiceCIDR is unknown; assuming {}", ASSUMED_CIDRS[0]));
     }
     let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service), now);
-    let mut seen = BTreeSet::new();
     for (key, mut manifest) in services {
         let id = ObjectId::service(&key);
-        if !seen.insert(key.clone()) {
-            let finding = Code::DuplicateService
-                .warning("The Service is defined more than once. The last definition wins.");
-            snapshot.related.report(id.clone(), finding);
-        }
         manifest.metadata.name = Some(key.1.clone());
         let before = snapshot.services.get(&key).map(claims::values);
         if before.is_none() {
@@ -168,12 +165,14 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
                 snapshot.related.rejected.remove(&key);
                 service
             }
-            Err(mut why) => {
-                if why.contains("range of valid ports") && snapshot.assumes_port_range() {
-                    why += " (assumed; set --service-node-port-range if the cluster differs)";
+            Err(mut rejected) => {
+                if is_outside_assumed_range(snapshot, &manifest) {
+                    rejected.why += " (assumed; set --service-node-port-range if the cluster differs)";
                 }
-                applied.notes.push(format!("Service {}/{} would be rejected: {why}", key.0, key.1));
-                snapshot.related.report(id, rejection("Service", &why));
+                applied
+                    .notes
+                    .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.why));
+                snapshot.related.report(id, rejected.explain(rejection("Service", &rejected.why)));
                 if before.is_some() {
                     continue;
                 }
@@ -195,14 +194,27 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
     }
 }
 
+/// Whether a Service asks for a node port outside a range that is only a guess.
+fn is_outside_assumed_range(snapshot: &Snapshot, manifest: &Service) -> bool {
+    let range = snapshot
+        .server_port_range()
+        .filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty());
+    claims::values(manifest).into_iter().any(
+        |value| matches!((value, range), (pools::Value::Port(port), Some(range)) if !range.contains(port)),
+    )
+}
+
 /// Why the API server would reject a workload's selector.
-fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<&'static str> {
+fn selector_error(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<Rejection> {
     let selector = workload.selector.as_ref()?;
     if !selects(selector, &workload.labels) {
-        return Some("spec.template.metadata.labels: `selector` does not match template `labels`");
+        return Some(
+            "spec.template.metadata.labels: `selector` does not match template `labels`".to_owned().into(),
+        );
     }
     let stored = snapshot.related.templates.get(id)?.selector.as_ref()?;
-    (stored != selector).then_some("spec.selector: field is immutable")
+    (stored != selector)
+        .then(|| Rejection { why: "spec.selector: field is immutable".to_owned(), is_immutable: true })
 }
 
 /// The pods that a workload already has: those with its labels and a name that it would generate.
@@ -237,10 +249,11 @@ fn running<'a>(
 /// The pods to delete and the number to start (`None` for one per node), unless the workload's pods stay as they are.
 fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(Vec<Text>, Option<usize>)> {
     let pods = running(snapshot, id, workload);
+    let is_delegated = workload.replicas == Some(0) && snapshot.related.scaled_by_others.contains(id);
     if pods.is_empty() {
-        return Some((Vec::new(), workload.replicas));
+        return Some((Vec::new(), if is_delegated { Some(1) } else { workload.replicas }));
     }
-    let replicas = if workload.autoscaled { Some(pods.len()) } else { workload.replicas };
+    let replicas = if workload.autoscaled || is_delegated { Some(pods.len()) } else { workload.replicas };
     let namespace = Text::from(id.key.0.as_str());
     let same_template = snapshot.related.templates.get(id).is_none_or(|old| old.labels == workload.labels);
     let is_current = |(pod, labels): &(&Arc<Pod>, &Labels)| {
@@ -262,14 +275,14 @@ fn start(
 ) {
     let mut rollouts = Vec::new();
     for (id, workload) in workloads {
-        if let Some(why) = selector_error(snapshot, id, workload) {
-            snapshot.related.report(id.clone(), rejection(&id.kind, why));
+        if let Some(rejected) = selector_error(snapshot, id, workload) {
+            snapshot.related.report(id.clone(), rejected.explain(rejection(&id.kind, &rejected.why)));
             if snapshot.related.templates.contains_key(id) {
                 continue;
             }
         }
         rollouts.extend(rollout(snapshot, id, workload).map(|rollout| (id, workload, rollout)));
-        snapshot.related.templates.insert(id.clone(), workload.template(false));
+        snapshot.related.templates.insert(id.clone(), workload.template());
         snapshot.related.has_templates = true;
     }
     if rollouts.is_empty() {

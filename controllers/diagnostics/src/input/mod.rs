@@ -6,11 +6,13 @@
 pub(crate) mod admission;
 pub(crate) mod apply;
 mod references;
+mod related;
 pub(crate) mod strict;
 mod template;
 pub(crate) mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -19,15 +21,17 @@ use serde::de::Error as _;
 use serde_json::{Error, Value};
 use service_allocators::NodePortRange;
 use service_api::errors::aggregate;
+use service_api::service::spec_of;
 
 use self::apply::Manifests;
 pub use self::workload::MAX_PODS;
 use self::workload::Workload;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
-use crate::explain::profile::Settings;
+use crate::explain::profile::{Container, Meaning};
 use crate::explain::related::{ObjectId, Source};
+use crate::explain::report::Finding;
 use crate::explain::{Kind, Snapshot, Subject};
-use crate::objects::{MetaWire, partial};
+use crate::objects::partial;
 
 /// An object in JSON, and where it was read.
 #[derive(Clone, Copy)]
@@ -76,7 +80,7 @@ pub struct Input {
     pub(crate) snapshot: Snapshot,
     pub(crate) manifests: Manifests,
     pub(crate) changes: Manifests,
-    /// Workloads of a cluster, which `simulate` starts if the input has no pods.
+    /// Workloads of a cluster, whose templates stand in for pods if the input has none.
     pub(crate) stored_workloads: BTreeMap<ObjectId, Workload>,
     pub(crate) namespace: String,
     replicas: usize,
@@ -110,11 +114,28 @@ impl Input {
         self.manifest_kinds.contains(&kind)
     }
 
-    /// The valid namespace names in the manifests added so far.
+    /// The valid namespace names in the manifests added so far, and those of the known Services that they refer to.
     #[must_use]
     pub fn namespaces(&self) -> BTreeSet<String> {
-        let names = self.snapshot.related.sources.keys().map(|id| &id.key.0);
-        names
+        let (related, services) = (&self.snapshot.related, &self.snapshot.services);
+        let workloads = self.manifests.workloads.values().chain(self.changes.workloads.values());
+        let containers =
+            workloads.flat_map(|own| own.profile.containers.iter().chain(&own.profile.init_containers));
+        let settings = containers
+            .map(Container::own_settings)
+            .chain(related.config_maps.values().flat_map(BTreeMap::values));
+        let called = settings.flat_map(|settings| &settings.found).filter_map(|setting| {
+            let Meaning::Remote { host, .. } = &setting.meaning else { return None };
+            let mut pairs = host.split('.').skip(1).zip(host.split('.'));
+            pairs.find_map(|(namespace, name)| {
+                services.get_key_value(&(namespace.to_owned(), name.to_owned()))
+            })
+        });
+        let routed =
+            related.references.values().flatten().filter_map(|to| services.get_key_value(&to.service));
+        let own = related.sources.keys().map(|id| &id.key).chain(related.config_maps.keys());
+        own.chain(called.chain(routed).map(|(key, _)| key))
+            .map(|(namespace, _)| namespace)
             .filter(|name| {
                 !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
             })
@@ -152,6 +173,16 @@ impl Input {
     #[must_use]
     pub fn finish(mut self, now: i64) -> Snapshot {
         self.snapshot.settle();
+        let subject = self.snapshot.subject();
+        if !self.snapshot.knows(Kind::Pod) && (subject.is_of_services() || *subject == Subject::All) {
+            let mut workloads = self.stored_workloads;
+            workloads.retain(|id, _| {
+                !self.manifests.workloads.contains_key(id) && !self.changes.workloads.contains_key(id)
+            });
+            Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot, now, &mut |_| {});
+            // These pods stand in for the running ones, so the status and endpoints of their Services still apply.
+            self.snapshot.related.changed.clear();
+        }
         self.manifests.apply(&mut self.snapshot, now, &mut |_| {});
         self.changes.apply(&mut self.snapshot, now, &mut |_| {});
         self.snapshot
@@ -241,18 +272,6 @@ impl Input {
         Ok(())
     }
 
-    fn read_config_map(&mut self, json: &[u8]) -> Result<(), Error> {
-        let value = strict::parse(json)?;
-        let key = self.identify("ConfigMap", &value).key;
-        let entries = value["data"].as_object().into_iter().flatten().map(|(name, text)| {
-            let mut settings = Settings::default();
-            settings.read_value(name, text.as_str().unwrap_or_default());
-            (name.clone(), settings)
-        });
-        self.snapshot.related.config_maps.insert(key, entries.collect());
-        Ok(())
-    }
-
     fn read_stored(&mut self, kind: Kind, value: &Value, change: bool) -> Result<(), Error> {
         let json = serde_json::to_vec(value)?;
         if !change {
@@ -286,6 +305,7 @@ impl Input {
                     source.fields =
                         ["spec.selector", "spec.ports"].map(|field| (field, (object.line_of)(field))).into();
                 }
+                self.duplicate(object, &id, &service, change);
                 self.batch(change).services.push((id.key, service));
                 return Ok(());
             }
@@ -310,101 +330,27 @@ impl Input {
         Ok(())
     }
 
-    fn read_related(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
-        let Object { group, kind, json, .. } = object;
-        if (group, kind) == ("", "Namespace") {
-            let metadata: MetaWire = strict::field(&strict::parse(json)?, &["metadata"])?;
-            let labels = self.snapshot.related.namespace_labels.entry(metadata.name.clone()).or_default();
-            for (key, value) in metadata.labels.0 {
-                if !object.file.is_empty() || !labels.contains_key(&key) {
-                    labels.insert(key, value);
-                }
-            }
-            labels.insert("kubernetes.io/metadata.name".to_owned(), metadata.name);
-            return Ok(());
-        }
-        if (group, kind) == ("", "ConfigMap") {
-            return self.read_config_map(json);
-        }
-        let misspelled = strict::misspelled_kind(group, kind);
-        let networking = references::is_read(group, kind);
-        if misspelled.is_none()
-            && !networking
-            && strict::is_built_in(group)
-            && !workload::KINDS.contains(&kind)
-        {
-            return Ok(());
-        }
-        let value = strict::parse(json)?;
-        let id = self.identify(kind, &value);
-        if let Some(message) = misspelled {
-            self.locate(object, &value);
-            self.snapshot.related.report(id, Code::UnknownKind.problem(message));
-        } else if networking {
-            if !self.is_overridden(object, &id) {
-                self.locate(object, &value);
-                references::read(&mut self.snapshot.related, id, &value)?;
-            }
-        } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
-            self.read_workload(object, id, &value, change)?;
-        } else if workload::may_create_pods(&value) {
-            self.snapshot.related.operated.entry(id.key.0).or_insert(format!("{kind} {}", id.key.1));
-        }
-        Ok(())
-    }
-
-    fn read_workload(
-        &mut self,
-        object: Object<'_>,
-        id: ObjectId,
-        value: &Value,
-        change: bool,
-    ) -> Result<(), Error> {
-        let Some(workload) = Workload::read(&id.kind, value, change || self.snapshot.of_server)? else {
-            if let Some(labels) = workload::hook_labels(&id.kind, value) {
-                self.snapshot
-                    .related
-                    .hooks
-                    .entry(id.key.0)
-                    .or_default()
-                    .push((format!("{} {}", id.kind, id.key.1), labels));
-            }
-            return Ok(());
+    /// Reports a Service that its batch already defines.
+    fn duplicate(&mut self, object: Object<'_>, id: &ObjectId, service: &Service, change: bool) {
+        let own_file = self.snapshot.index.shared.texts.text(object.file);
+        let batch = self.batch(change);
+        let place = (own_file, object.line, batch.services.len());
+        let Some((file, line, earlier)) = batch.places.insert(id.key.clone(), place) else { return };
+        let is_different = spec_of(&batch.services[earlier].1).selector != spec_of(service).selector;
+        let places = if file.is_empty() {
+            "more than once".to_owned()
+        } else {
+            format!("in {file}:{line} and in {}:{}", object.file, object.line)
         };
-        self.locate(object, value);
-        if let Some(service) = workload.service_name() {
-            references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
-        }
-        if !change
-            && (value["metadata"]["uid"].is_string() || value["status"]["observedGeneration"].is_number())
-        {
-            self.snapshot.related.templates.insert(id.clone(), workload.template(true));
-            self.stored_workloads.insert(id, workload);
-            return Ok(());
-        }
-        self.replicas = self.replicas.saturating_add(workload.replicas.unwrap_or(1));
-        if self.replicas > MAX_PODS {
-            return Err(Error::custom(format!(
-                "spec.replicas: the manifests exceed the limit of {MAX_PODS} simulated pods"
-            )));
-        }
-        self.unknown_fields(
-            object,
-            &id,
-            strict::unknown_port_fields(value, workload::template_path(&id.kind)),
-        );
-        for (finding, path) in template::findings(&id.kind, value) {
-            let findings = self.snapshot.related.findings.entry(id.clone()).or_default();
-            findings.push((finding, Some((object.line_of)(&path))));
-        }
-        if memchr::memmem::find(object.json, b"kubectl label").is_some() {
-            self.snapshot
-                .related
-                .self_labeling
-                .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
-        }
-        self.batch(change).workloads.insert(id, workload);
-        Ok(())
+        let message = format!("The Service is defined {places}. Only the last definition is checked.");
+        // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
+        let same_directory = Path::new(&*file).parent() == Path::new(object.file).parent();
+        let is_mistake = *file == *object.file || (same_directory && is_different);
+        self.snapshot.related.redefined.extend(is_different.then(|| id.key.clone()));
+        let code = Code::DuplicateService;
+        self.snapshot
+            .related
+            .report(id.clone(), if is_mistake { code.warning(message) } else { code.note(message) });
     }
 
     fn identify(&self, kind: &str, value: &Value) -> ObjectId {
@@ -422,8 +368,7 @@ impl Input {
 
     /// Whether the object comes from a server and a file has already replaced it.
     fn is_overridden(&self, object: Object<'_>, id: &ObjectId) -> bool {
-        object.file.is_empty()
-            && self.snapshot.related.sources.get(id).is_some_and(|source| !source.file.is_empty())
+        object.file.is_empty() && self.snapshot.related.is_from_file(id)
     }
 
     /// Records where the object was read.
@@ -445,9 +390,20 @@ impl Input {
     }
 
     fn unknown_fields(&mut self, object: Object<'_>, id: &ObjectId, paths: Vec<String>) {
-        for path in paths.into_iter().take(strict::MAX_UNKNOWN_FIELDS) {
-            let finding =
-                Code::UnknownField.problem(format!("kubectl apply would fail: unknown field \"{path}\"."));
+        let findings = paths.into_iter().take(strict::MAX_UNKNOWN_FIELDS).map(|path| {
+            (Code::UnknownField.problem(format!("kubectl apply would fail: unknown field \"{path}\".")), path)
+        });
+        self.report_at(object, id, findings);
+    }
+
+    /// Records findings, each at the line of its field.
+    fn report_at(
+        &mut self,
+        object: Object<'_>,
+        id: &ObjectId,
+        found: impl IntoIterator<Item = (Finding, String)>,
+    ) {
+        for (finding, path) in found {
             let findings = self.snapshot.related.findings.entry(id.clone()).or_default();
             findings.push((finding, Some((object.line_of)(&path))));
         }

@@ -59,6 +59,21 @@ pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Resul
     Ok(())
 }
 
+/// Remembers which pods a NetworkPolicy of the cluster selects before a manifest replaces it.
+pub(super) fn replaced_policy(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {
+    let selector = Selector::from_label_selector(&field(object, &["spec", "podSelector"])?);
+    related.replaced_policies.extend(selector.ok().map(|selector| (id.key.0, selector)));
+    Ok(())
+}
+
+/// Remembers that a network plugin's own kind of policy, such as a CiliumNetworkPolicy, is in use.
+pub(super) fn other_policy(related: &mut Related, id: ObjectId) {
+    let (namespace, name) = id.key;
+    let is_cluster_wide = ["Admin", "Cluster", "Global"].iter().any(|word| id.kind.contains(word));
+    let namespace = if is_cluster_wide { String::new() } else { namespace };
+    related.other_policies.entry(namespace).or_insert_with(|| format!("{} {name}", id.kind));
+}
+
 pub(super) fn of_stateful_set(related: &mut Related, id: ObjectId, service: &str) {
     let reference = reference(&id.key.0, service, &Value::Null);
     related.references.insert(id, vec![reference]);

@@ -1,5 +1,6 @@
 //! The mistakes in a manifest that `kubectl apply` rejects before validation: unknown kinds and unknown fields.
 
+use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Value};
 
@@ -92,6 +93,12 @@ pub(crate) fn unknown_fields(written: &Value, known: &Value) -> Vec<String> {
     let mut found = Vec::new();
     walk("", written, known, &mut found);
     found
+}
+
+/// The fields of `written` that the API type `T` does not have. There are none if it is not a `T` at all.
+pub(super) fn unknown_fields_of<T: DeserializeOwned + Serialize>(written: &Value) -> Vec<String> {
+    let known = T::deserialize(written).and_then(serde_json::to_value);
+    known.map(|known| unknown_fields(written, &known)).unwrap_or_default()
 }
 
 /// The misspelled or misplaced port and label fields of the pod template at `template`.

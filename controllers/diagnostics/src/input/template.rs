@@ -12,13 +12,7 @@ const MAX_FINDINGS: usize = 20;
 
 /// Returns each finding with the path of its field.
 pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
-    let mut found = Vec::new();
-    if let Some(version @ ("extensions/v1beta1" | "apps/v1beta1" | "apps/v1beta2")) =
-        object["apiVersion"].as_str()
-    {
-        let message = format!("Kubernetes 1.16 and later reject a {kind} with apiVersion {version}.");
-        found.push((Code::RemovedApiVersion.warning(message), "apiVersion".to_owned()));
-    }
+    let mut found = Vec::from_iter(removed_version(kind, object));
     if object["apiVersion"] == "apps/v1" {
         found.extend(
             selector_error(kind, &object["spec"]).map(|finding| (finding, "spec.selector".to_owned())),
@@ -58,6 +52,19 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
         found.truncate(MAX_FINDINGS);
     }
     found
+}
+
+/// A finding, and its field, for a beta version that clusters no longer serve.
+pub(super) fn removed_version(kind: &str, object: &Value) -> Option<(Finding, String)> {
+    let version = object["apiVersion"].as_str()?;
+    let release = match (version, kind) {
+        ("extensions/v1beta1" | "networking.k8s.io/v1beta1", "Ingress") => "1.22",
+        ("extensions/v1beta1" | "apps/v1beta1" | "apps/v1beta2", _) => "1.16",
+        ("batch/v1beta1", _) => "1.25",
+        _ => return None,
+    };
+    let message = format!("Kubernetes {release} and later reject this {kind} with apiVersion {version}.");
+    Some((Code::RemovedApiVersion.warning(message), "apiVersion".to_owned()))
 }
 
 fn selector_error(kind: &str, spec: &Value) -> Option<Finding> {

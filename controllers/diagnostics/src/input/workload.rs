@@ -10,7 +10,7 @@ use service_api::labels::Selector;
 
 use super::strict::field;
 use crate::cache::NamedPort;
-use crate::explain::profile::Profile;
+use crate::explain::profile::{Profile, injection};
 use crate::explain::related::{ObjectId, Template};
 use crate::explain::snapshot::declared_ports;
 use crate::keys;
@@ -26,6 +26,7 @@ pub(super) const KINDS: [&str; 7] =
 
 /// What Services depend on in a workload or a Pod manifest.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the object")]
 pub(crate) struct Workload {
     /// `None` for one pod on each node.
     pub replicas: Option<usize>,
@@ -37,6 +38,8 @@ pub(crate) struct Workload {
     pub rolls_out: bool,
     /// Whether the manifest leaves the number of replicas to the cluster.
     pub autoscaled: bool,
+    /// Whether it comes from a cluster.
+    pub stored: bool,
     recreates: bool,
     hostname: String,
     subdomain: String,
@@ -57,10 +60,10 @@ pub(super) fn is_custom_workload(object: &Value) -> bool {
     object["spec"]["selector"].is_object() && object["spec"]["template"]["spec"]["containers"].is_array()
 }
 
-/// Whether a custom resource looks like one that an operator creates pods from.
-pub(super) fn may_create_pods(object: &Value) -> bool {
-    let fields = ["replicas", "instances", "size", "image", "version", "template", "podTemplate", "chart"];
-    fields.iter().any(|field| object["spec"].get(field).is_some())
+/// The workload whose replicas a custom resource sets: an Argo Rollout's `workloadRef` or a KEDA `scaleTargetRef`.
+pub(super) fn scaled_by(object: &Value, namespace: &str) -> Option<ObjectId> {
+    let target = object["spec"].get("workloadRef").or(object["spec"].get("scaleTargetRef"))?;
+    Some(ObjectId::new(target["kind"].as_str().unwrap_or("Deployment"), namespace, target["name"].as_str()?))
 }
 
 fn pod_labels(kind: &str, object: &Value) -> Result<Labels, Error> {
@@ -93,13 +96,17 @@ impl Workload {
         let failure = conditions
             .find(|condition| condition["type"] == "ReplicaFailure" && condition["status"] == "True");
         let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(ToOwned::to_owned);
+        let pod_template = template.iter().fold(object, |value, name| &value[name]);
+        let mut profile = Profile::read(&pod_template["spec"]);
+        profile.injection = injection(&pod_template["metadata"]);
         Ok(Some(Self {
             replicas: (kind != "DaemonSet").then_some(replicas.unwrap_or(1)),
             labels: pod_labels(kind, object)?,
             selector: Selector::from_label_selector(&selector).ok().filter(|selector| !selector.is_empty()),
             ports: declared_ports(&pod),
             recreates: object["spec"]["strategy"]["type"] == "Recreate",
-            profile: Profile::read(&template.iter().fold(object, |value, name| &value[name])["spec"]).into(),
+            profile: profile.into(),
+            stored: false,
             rolls_out,
             autoscaled: replicas.is_none(),
             hostname: pod.hostname,
@@ -113,14 +120,15 @@ impl Workload {
         self.service_name.as_deref()
     }
 
-    pub(super) fn template(&self, stored: bool) -> Template {
+    pub(super) fn template(&self) -> Template {
         Template {
             labels: self.labels.clone(),
             selector: self.selector.clone(),
+            ports: self.ports.clone(),
             replicas: self.replicas,
             failure: self.failure.clone(),
             recreates: self.recreates,
-            stored,
+            stored: self.stored,
         }
     }
 

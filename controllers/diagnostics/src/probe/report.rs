@@ -7,10 +7,10 @@ use super::connection::{ClientKind, Connection, TargetKind};
 use super::plan::{MAX_ENDPOINTS, Plan};
 use super::results::Results;
 use super::verdict::{self, Context};
-use crate::check::CheckReport;
+use crate::check::{CheckReport, Scope};
 use crate::explain::code::Code;
 use crate::explain::related::{ObjectId, Policy, selects};
-use crate::explain::report::{API_VERSION, Finding, Unknown};
+use crate::explain::report::{Finding, Unknown};
 use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
@@ -51,14 +51,17 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
     findings.sort_by_cached_key(Finding::rank);
 
     let mut check = CheckReport {
-        api_version: API_VERSION,
         kind: "ProbeReport",
         services: 1,
-        findings: Vec::new(),
-        silenced: 0,
         unknown: plan.untested.iter().cloned().chain(gaps(plan, &results)).collect(),
+        ..CheckReport::default()
     };
-    check.add(snapshot, &ObjectId::new("Service", plan.namespace(), plan.name()), findings);
+    check.add(
+        snapshot,
+        &Scope::default(),
+        &ObjectId::new("Service", plan.namespace(), plan.name()),
+        findings,
+    );
     ProbeReport { check, connections: results.connections }
 }
 

@@ -8,6 +8,7 @@
 
 pub mod edit;
 mod lines;
+mod outages;
 pub mod report;
 mod stages;
 mod values;
@@ -23,6 +24,7 @@ use std::collections::BTreeSet;
 
 use service_api::labels::Selector;
 
+use self::outages::Serving;
 use self::report::Totals;
 use self::stages::Kept;
 use self::world::World;
@@ -152,7 +154,7 @@ impl Simulator {
         self.simulate(asked, 0, planned).0
     }
 
-    /// [`Self::run`] at time `now`, in seconds since 1970, with the findings for the final state.
+    /// [`Self::run`] at time `now`, in seconds since 1970, with the findings for the final state and the outages on the way.
     #[must_use]
     pub fn run_and_check(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, CheckReport) {
         let (simulation, world) = self.simulate(asked, now, planned);
@@ -162,7 +164,11 @@ impl Simulator {
             ..Scope::default()
         };
         let question = Question { max_endpoints_per_slice: world.max_per_slice, now };
-        (simulation, check(&world.snapshot, &scope, &question))
+        let mut report = check(&world.snapshot, &scope, &question);
+        if let Some(namespace) = &asked.namespace {
+            report.findings.retain(|finding| finding.namespace.is_empty() || finding.namespace == *namespace);
+        }
+        (simulation, report)
     }
 
     fn simulate(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, World) {
@@ -197,15 +203,20 @@ impl Simulator {
         for (number, edit) in (1..).zip(&edits) {
             match stages::stages(edit, &world, &kept) {
                 Ok(stages) => {
+                    let serving = Serving::before(&mut world.snapshot, edit);
                     steps
                         .extend(stages.into_iter().map(|(name, changes)| world.step(name, changes, planned)));
+                    serving.after(&mut world.snapshot, steps.last().map_or("", |step| &step.name));
                 }
-                Err(why) => {
+                Err(rejected) => {
                     let id = ObjectId { kind: "Edit".to_owned(), key: (String::new(), format!("{number}")) };
-                    world.snapshot.related.report(id, Code::Rejected.problem(why.as_str()));
+                    world
+                        .snapshot
+                        .related
+                        .report(id, rejected.explain(Code::Rejected.problem(rejected.why.as_str())));
                     steps.push(report::Step {
                         name: "rejected edit".to_owned(),
-                        notes: vec![why],
+                        notes: vec![rejected.why],
                         ..report::Step::default()
                     });
                 }

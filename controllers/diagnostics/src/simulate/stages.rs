@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::edit::{Edit, ServiceEdit};
 use super::world::{Change, World};
 use crate::explain::kind::Kind;
-use crate::input::admission::Admission;
+use crate::input::admission::{Admission, Rejection};
 use crate::input::strict::{drop_nulls, unknown_fields};
 use crate::input::workload::{node, place};
 use crate::keys;
@@ -27,7 +27,11 @@ pub(super) struct Kept {
 }
 
 /// The stages of an edit: what each is called, and what changes in it.
-pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(String, Vec<Change>)>, String> {
+pub(super) fn stages(
+    edit: &Edit,
+    world: &World,
+    kept: &Kept,
+) -> Result<Vec<(String, Vec<Change>)>, Rejection> {
     let one = |name: String, changes: Vec<Change>| Ok(vec![(name, changes)]);
     match edit {
         Edit::MaxEndpointsPerSlice(max) => {
@@ -39,7 +43,7 @@ pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(Str
             let made = (0..*nodes).map(|n| Change::Put(Kind::Node, node(&format!("{name}-{n}"), name, cpu)));
             one(format!("zone {name} with {}", counted(*nodes, "node")), made.collect())
         }
-        Edit::Drain(name) => drained(name, world, kept),
+        Edit::Drain(name) => Ok(drained(name, world, kept)?),
         Edit::NodeGone(name) => {
             known(name, world)?;
             let mut changes = vec![Change::NodeGone(name.clone())];
@@ -68,7 +72,10 @@ pub(super) fn stages(edit: &Edit, world: &World, kept: &Kept) -> Result<Vec<(Str
             let old = old.ok_or_else(|| format!("Service {namespace}/{name} not found"))?;
             let (said, new) = changed(old, change)?;
             let new = Admission::new(&world.snapshot, [], world.now).admit(&world.snapshot, &key, new);
-            let new = new.map_err(|why| format!("Service {namespace}/{name} would be rejected: {why}"))?;
+            let new = new.map_err(|rejected| Rejection {
+                why: format!("Service {namespace}/{name} would be rejected: {}", rejected.why),
+                ..rejected
+            })?;
             let new = serde_json::to_value(new).map_err(|error| error.to_string())?;
             one(format!("Service {namespace}/{name}: {said}"), vec![Change::Put(Kind::Service, new)])
         }

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use self::objects::{deployment, legacy_slice, services};
+use self::objects::{broken_service, deployment, legacy_slice, services};
 use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;
@@ -105,13 +105,26 @@ const SHOWN_ADDRESSES: Shown<'_> =
 /// # Errors
 /// When an object is refused (one that exists is not) or the output is closed.
 pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
+    tour(api, access, out).await?;
+    suggest(out, access, "service-controller-manager", None)
+}
+
+/// [`run`] without the closing suggestions.
+///
+/// # Errors
+/// As [`run`].
+pub async fn tour(
+    api: &Arc<Api>,
+    access: Access<'_>,
+    out: &mut (impl Write + Send),
+) -> Result<(), DemoError> {
     let demo = Demo { local: Local::new(Arc::clone(api), "lab-demo") };
     demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
     if access.nodes > 0 {
         demo.wait(NODES, None, |nodes| nodes.len() >= access.nodes).await?;
         demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment())?;
     }
-    for service in services() {
+    for service in services().into_iter().chain([broken_service()]) {
         demo.create(SERVICES, "Service", NAMESPACE, &service)?;
     }
     demo.create(SLICES, "EndpointSlice", NAMESPACE, &legacy_slice(demo.is_ipv6("legacy-api")))?;
@@ -123,25 +136,41 @@ pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Sen
         demo.show(out, &SHOWN_PODS)?;
         demo.story(out).await?;
     }
-    tell_how_to_go_on(out, access)?;
-    Ok(out.flush()?)
+    Ok(())
 }
 
-fn tell_how_to_go_on(out: &mut impl Write, access: Access<'_>) -> Result<(), DemoError> {
-    let path = access.kubeconfig.display();
-    writeln!(
-        out,
-        "\nThe lab keeps serving until Ctrl-C. In another terminal:\n\n  export KUBECONFIG={path}"
-    )?;
-    writeln!(out, "  kubectl -n {NAMESPACE} get services,endpointslices")?;
-    if access.nodes > 0 {
-        writeln!(out, "  kubectl -n {NAMESPACE} scale deployment hello --replicas=5")?;
-        writeln!(
-            out,
-            "  kubectl -n {NAMESPACE} get endpointslices -l kubernetes.io/service-name=hello --watch"
-        )?;
-    }
-    Ok(writeln!(out)?)
+/// Ends the demo with three things to try and the link to the web UI. `program` is the command that runs this binary.
+///
+/// # Errors
+/// When the output is closed.
+pub fn suggest(
+    out: &mut impl Write,
+    access: Access<'_>,
+    program: &str,
+    link: Option<&str>,
+) -> Result<(), DemoError> {
+    let (third, command) = if access.nodes > 0 {
+        ("Add pods, which become endpoints", "scale deployment hello --replicas=5")
+    } else {
+        ("List the Services and their endpoints", "get services,endpointslices")
+    };
+    let link = link.map(|link| format!("\nWeb UI: {link}\n")).unwrap_or_default();
+    let text = format!(
+        "
+The lab keeps serving until Ctrl-C. Three things to try in another terminal:
+
+  export KUBECONFIG={}
+  # 1. Find out why the Service \"broken\" has no endpoints
+  {program} explain service {NAMESPACE}/broken
+  # 2. Check every Service
+  {program} check -A
+  # 3. {third}
+  kubectl -n {NAMESPACE} {command}
+{link}",
+        access.kubeconfig.display()
+    );
+    out.write_all(text.as_bytes())?;
+    Ok(out.flush()?)
 }
 
 struct Demo {
@@ -211,6 +240,7 @@ impl Demo {
             writeln!(out, "Its externalTrafficPolicy is Local, so it has a health check node port: {port}.")?;
         }
         writeln!(out, "legacy-api has no selector: its EndpointSlice legacy-api-1 was written by hand.")?;
+        writeln!(out, "broken looks like the others, but will get no endpoints; `explain` finds the cause.")?;
         writeln!(out, "\nTheir ServiceCIDR and IPAddresses:\n")?;
         self.show(out, &SHOWN_CIDRS)?;
         writeln!(out)?;
@@ -397,6 +427,6 @@ mod tests {
             assert!(text.contains(wanted), "{wanted} is missing in:\n{text}");
         }
         let local = Local::new(api, "test");
-        assert_eq!(local.list(SERVICES, Some(NAMESPACE)).len(), 6);
+        assert_eq!(local.list(SERVICES, Some(NAMESPACE)).len(), 7);
     }
 }

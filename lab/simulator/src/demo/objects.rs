@@ -46,6 +46,13 @@ pub(super) fn services() -> [Value; 6] {
     ]
 }
 
+/// A Service with a typo in its selector, for `explain` to find.
+pub(super) fn broken_service() -> Value {
+    json!({"metadata": {"name": "broken"}, "spec": {
+        "selector": {"app.kubernetes.io/name": "helo"}, "ports": [{"name": "http", "port": 80, "targetPort": "http"}],
+    }})
+}
+
 /// The endpoints of the Service without a selector, kept by hand; of the Service's family.
 pub(super) fn legacy_slice(ipv6: bool) -> Value {
     let (family, addresses) = if ipv6 {

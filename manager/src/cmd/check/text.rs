@@ -1,37 +1,77 @@
 //! Findings as text.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use service_client::source::printable;
 use service_controllers::check::{CheckReport, Diagnostic};
-use service_controllers::explain::report::Severity;
+use service_controllers::explain::report::{Severity, Unknown};
 use service_controllers::words::counted;
 
-use crate::cmd::explain::next_steps;
 use crate::paint::{Look, Paint};
 
+/// The findings and gaps, then the summary. A run that finds nothing and reads everything has only the summary.
 pub(super) fn report(report: &CheckReport, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
+    for unread in &report.unread {
+        let _ = writeln!(out, "Not read: {}: {}", place(&unread.file, unread.line), unread.message);
+    }
+    let has_details = !out.is_empty() || report.unchecked_selectors > 0;
+    let mut summary = summary(report);
+    if has_details {
+        for gap in gaps(report) {
+            let _ = writeln!(out, "Unknown ({}): {}; {}.", gap.kind, printable(&gap.why), gap.means);
+        }
+    } else if gaps(report).next().is_some() {
+        let kinds: BTreeSet<&str> = gaps(report).map(|gap| gap.kind).collect();
+        let _ = write!(summary, " Unknown: {}.", Vec::from_iter(kinds).join(", "));
+    }
+    let _ = writeln!(out, "{}", paint.text(Look::Bold, &summary));
+    out
+}
+
+/// What this input does not cover, as opposed to what no manifest or object can show.
+pub(super) fn gaps(report: &CheckReport) -> impl Iterator<Item = &Unknown> {
+    report.unknown.iter().filter(|unknown| !unknown.is_next_step() && unknown.kind != "Cluster")
+}
+
+fn summary(report: &CheckReport) -> String {
     let count = |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
-    let is_clean = count(Severity::Problem) + count(Severity::Warning) == 0;
-    let mut totals = Vec::from_iter(is_clean.then(|| "no problems found".to_owned()));
-    let others = [
+    let counts = |all: &[(usize, &str)]| -> Vec<String> {
+        all.iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(*count, noun)).collect()
+    };
+    let mut totals = counts(&[
         (count(Severity::Problem), "problem"),
         (count(Severity::Warning), "warning"),
         (count(Severity::Note), "note"),
         (report.silenced, "silenced finding"),
-    ];
-    totals
-        .extend(others.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun)));
-    let summary = format!("Checked {}: {}.", counted(report.services, "Service"), totals.join(", "));
-    let _ = writeln!(out, "{}", paint.text(Look::Bold, &summary));
-    for unknown in report.unknown.iter().filter(|unknown| !unknown.is_next_step()) {
-        let _ = writeln!(out, "Unknown ({}): {}; {}.", unknown.kind, printable(&unknown.why), unknown.means);
+    ]);
+    let unchecked = counts(&[(report.unchecked_selectors, "selector"), (report.unread.len(), "unread path")]);
+    if count(Severity::Problem) + count(Severity::Warning) == 0 && report.services > 0 {
+        let is_complete = unchecked.is_empty();
+        totals.insert(
+            0,
+            if is_complete { "no problems found" } else { "no problems in what could be checked" }.to_owned(),
+        );
     }
-    for line in next_steps(&report.unknown) {
-        let _ = writeln!(out, "{}", printable(&line));
-    }
-    out
+    let checked = match report.services {
+        0 => "No Services were checked".to_owned(),
+        services => format!("Checked {}", counted(services, "Service")),
+    };
+    let part = |before: &str, items: &[String], after: &str| {
+        if items.is_empty() { String::new() } else { format!("{before}{}{after}", items.join(", ")) }
+    };
+    format!("{checked}{}.{}", part(": ", &totals, ""), part(" Not checked: ", &unchecked, "."))
+}
+
+/// `Service default/web`.
+pub(super) fn object(finding: &Diagnostic) -> String {
+    let slash = if finding.namespace.is_empty() { "" } else { "/" };
+    format!("{} {}{slash}{}", finding.kind, finding.namespace, finding.name)
+}
+
+fn place(file: &str, line: Option<usize>) -> String {
+    line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}"))
 }
 
 /// One paragraph for each finding.
@@ -39,10 +79,9 @@ pub(in crate::cmd) fn findings(findings: &[Diagnostic], paint: Paint) -> String 
     let mut out = String::new();
     for finding in findings {
         let label = paint.text(finding.severity.into(), &format!("{} {}", finding.severity, finding.code));
-        let slash = if finding.namespace.is_empty() { "" } else { "/" };
-        let mut object = format!("{} {}{slash}{}", finding.kind, finding.namespace, finding.name);
-        if let (Some(file), Some(line)) = (&finding.file, finding.line) {
-            let _ = write!(object, " ({file}:{line})");
+        let mut object = object(finding);
+        if let Some(file) = &finding.file {
+            let _ = write!(object, " ({})", place(file, finding.line));
         }
         let _ = writeln!(
             out,

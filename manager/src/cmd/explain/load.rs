@@ -2,6 +2,7 @@
 //!
 //! Each kind is listed once, in one namespace where that is enough. A kind that is forbidden is recorded as unknown.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use futures::future::try_join_all;
@@ -66,13 +67,16 @@ pub(in crate::cmd) fn read(
     files: &[PathBuf],
     sink: &mut dyn FnMut(Object<'_>) -> Added,
 ) -> Result<Summary, DumpError> {
-    dump::read_all(files, &mut |item| {
-        sink(
-            Object::new(item.group, item.kind, item.json)
-                .at(item.file, item.line, &|field| item.line_of(field))
-                .merged_at(item.merged_at()),
-        )
-    })
+    dump::read_all(files, &mut |item| located(item, sink))
+}
+
+/// Passes an object of a file to `sink`, with its location.
+pub(in crate::cmd) fn located(item: Item<'_>, sink: &mut dyn FnMut(Object<'_>) -> Added) -> Added {
+    sink(
+        Object::new(item.group, item.kind, item.json)
+            .at(item.file, item.line, &|field| item.line_of(field))
+            .merged_at(item.merged_at()),
+    )
 }
 
 /// Reads files that stand for a whole cluster.
@@ -88,7 +92,12 @@ pub(in crate::cmd) fn from_files(
 
 pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> Result<(), DumpError> {
     let summary = read(files, &mut |object| target.put(object))?;
-    let input = target.input();
+    cover(target.input(), &summary);
+    Ok(())
+}
+
+/// Records which kinds the files cover.
+pub(in crate::cmd) fn cover(input: &mut Input, summary: &Summary) {
     for kind in Kind::ALL {
         // An empty list says that the cluster has no such objects. A manifest says nothing about the cluster.
         if summary.has(kind.group(), kind.name()) && !input.has_manifest(kind) {
@@ -97,7 +106,6 @@ pub(in crate::cmd) fn add_files(target: &mut dyn Target, files: &[PathBuf]) -> R
             input.snapshot().miss(kind, format!("the input has no {}", kind.resource()));
         }
     }
-    Ok(())
 }
 
 /// Whether objects of a kind say anything about what is asked.
@@ -168,19 +176,23 @@ pub(in crate::cmd) async fn one_namespace(
     Ok(())
 }
 
-/// Loads the namespaces of the manifests in `input`, and all Services, whose node ports they may collide with.
-pub(in crate::cmd) async fn around_manifests(client: &Client, input: &mut Input) -> Result<(), FetchError> {
-    let namespaces = input.namespaces();
+/// Loads all Services, which the manifests in `input` may collide with or refer to, and the other objects of the
+/// namespaces that the manifests affect. Returns those namespaces.
+pub(in crate::cmd) async fn around_manifests(
+    client: &Client,
+    input: &mut Input,
+) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped()).await?;
     if let Fetched::Refused(why) = loader.fetch(&Want::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
+    let namespaces = loader.target.lock().input().namespaces();
     for namespace in &namespaces {
         loader.load(namespaced(Some(namespace))).await?;
         loader.related(Some(namespace)).await?;
     }
-    Ok(())
+    Ok(namespaces)
 }
 
 struct Loader<'a> {
@@ -295,7 +307,7 @@ fn elsewhere(snapshot: &Snapshot, namespace: &str) -> Vec<Want> {
     let space = snapshot.index.namespace(namespace).filter(|_| snapshot.knows(Kind::Pod));
     let names = space.into_iter().flat_map(|space| space.services.keys());
     let unmatched = names.filter(|name| snapshot.index.pods_of(namespace, name) == 0);
-    let selectors: std::collections::BTreeSet<String> =
+    let selectors: BTreeSet<String> =
         unmatched.filter_map(|name| snapshot.selector_of(namespace, name)).collect();
     let search =
         |selector: &String| Want::all(Kind::Pod, None).selected("labelSelector", selector).names(ELSEWHERE);

@@ -10,7 +10,6 @@ use serde::Serialize;
 use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
 
 pub(crate) use self::answer::Explains;
-pub(super) use self::text::next_steps;
 use super::CommandError;
 use crate::args::{ExplainArgs, ExplainFlags, ExplainFormat, SubjectError};
 use crate::cluster::{self, Watched};

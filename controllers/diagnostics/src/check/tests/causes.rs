@@ -74,11 +74,7 @@ fn an_address_in_a_client(#[case] value: &str, #[case] expected: &str) {
 }
 
 #[rstest]
-#[case(
-    "web",
-    "ingress: [{from: [{podSelector: {matchLabels: {app: shop}}}]}]",
-    "Note NetworkPolicyRestricts: app=shop"
-)]
+#[case("web", "ingress: [{from: [{podSelector: {matchLabels: {app: shop}}}]}]", "")]
 #[case(
     "web",
     "ingress: [{from: [{podSelector: {matchLabels: {app: x}}}]}]",

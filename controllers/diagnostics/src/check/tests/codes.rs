@@ -4,6 +4,7 @@ use rstest::rstest;
 
 use super::{
     DEPLOYMENT, ENDPOINTS, POD, SELECTOR, SERVICE, STORED, assert_first, ingress, input, other_service, ours,
+    policy,
 };
 use crate::check::{Scope, check};
 use crate::explain::code::Code;
@@ -157,6 +158,7 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Warning LoadBalancerPending", balancer("00:00"))]
 #[case("Warning LoadBalancerPending", balancer("00:55") + FAILURE)]
 #[case("Problem LoadBalancerPending", balancer("00:00") + FAILURE)]
+#[case("Note NetworkPolicyRestricts", manifests(&policy("[{from: [{podSelector: {}}]}]"), &[]))]
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]
 fn a_code_is_reported(#[case] expected: &str, #[case] objects: String) {
@@ -188,8 +190,14 @@ fn a_missing_separator_is_reported() {
 
 #[test]
 fn every_code_is_expected_by_a_test() {
-    let tests = [include_str!("mod.rs"), include_str!("causes.rs"), include_str!("codes.rs")].concat();
-    let tests = tests + include_str!("../../probe/tests.rs");
+    let tests = [
+        include_str!("mod.rs"),
+        include_str!("causes.rs"),
+        include_str!("codes.rs"),
+        include_str!("evidence.rs"),
+        include_str!("../../probe/tests.rs"),
+    ]
+    .concat();
     let labels = tests.split('"').filter_map(|text| text.split(':').next());
     let expected: Vec<_> = labels.filter_map(|label| Code::named(label.rsplit(' ').next()?)).collect();
     let untested: Vec<_> = Code::ALL.iter().filter(|code| !expected.contains(code)).collect();

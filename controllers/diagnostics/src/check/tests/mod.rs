@@ -2,6 +2,7 @@
 
 mod causes;
 mod codes;
+mod evidence;
 
 use rstest::rstest;
 use serde_json::Value;
@@ -59,7 +60,8 @@ fn input(subject: Subject, objects: &str, changes: &str) -> Input {
             let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
             let json = value.to_string();
             let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
-            if change { input.add_change(object) } else { input.add(object) }.unwrap();
+            if change { input.add_change(object.at("change.yaml", 1, &|_| 1)) } else { input.add(object) }
+                .unwrap();
         }
     }
     input
@@ -99,6 +101,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     let explained: Vec<&String> = explained
         .iter()
         .filter(|found| found.fix().is_some() && !found.message.starts_with("In "))
+        .filter(|found| found.reason != Code::NetworkPolicyRestricts.name())
         .map(|found| &found.message)
         .collect();
     assert_eq!(explained, of_web(&report));
@@ -145,7 +148,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
 #[case("80}]}}\n", "80}], clusterIP: 172.20.0.10}}\n", "")]
 #[case("80}]}}\n", "80}], type: LoadBalancer, ipFamilyPolicy: RequireDualStack}}\n", "")]
 #[case(SELECTOR, "type: ExternalName, externalName: 192.0.2.1, ", "Problem ExternalNameIsIP")]
-#[case(SELECTOR, "selector: {app: web, role: primary}, ", "Warning NoPods: run time")]
+#[case(SELECTOR, "selector: {app: web, role: primary}, ", "Note NoPods: run time")]
 #[case("name: c,", "args: [--host, 127.0.0.1],", "Warning ListensOnLoopback: --host=127.0.0.1")]
 #[case("name: c,", "args: ['--metrics-bind-address=127.0.0.1:81', --db-host=localhost],", "")]
 #[case("name: c,", "args: ['--listen=127.0.0.1:80']}, {name: proxy,", "")]
@@ -159,7 +162,7 @@ fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected
 #[case(policy("[]"), "Warning NetworkPolicyBlocks: 80/TCP")]
 #[case(policy("[{ports: [{port: 81}]}]"), "Warning NetworkPolicyBlocks")]
 #[case(policy("[{ports: [{port: 70, endPort: 90}]}]"), "")]
-#[case(policy("[{ports: [{port: http}], from: [{podSelector: {}}]}]"), "Note NetworkPolicyRestricts")]
+#[case(policy("[{ports: [{port: http}], from: [{podSelector: {}}]}]"), "")]
 #[case(policy("[{from: [{namespaceSelector: {}}]}]"), "")]
 #[case(policy("[], policyTypes: [Egress]"), "Note EgressBlocked")]
 #[case(ingress("{name: web, port: {number: 80}}"), "")]
@@ -361,7 +364,7 @@ fn a_workload_that_labels_its_own_pods_is_not_a_problem() {
     assert_first(
         &[SERVICE.replace("app: web", "app: web, id: a"), workload].join("\n"),
         "",
-        "Warning NoPods: run time",
+        "Note NoPods: run time",
     );
 }
 

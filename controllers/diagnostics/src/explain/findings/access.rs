@@ -3,8 +3,9 @@
 use foldhash::HashMap;
 
 use super::Case;
-use crate::explain::code::{Code, NO_ENDPOINT_PORT};
+use crate::explain::code::Code;
 use crate::explain::details::spelt;
+use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
 use crate::explain::report::Finding;
 use crate::objects::IntOrText;
@@ -85,16 +86,27 @@ fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             continue;
         }
         found.extend(backend_protocol(case, name, reference));
+        let have = || listed(ports().map(|port| spelt(&port.name, &port.port.to_string(), &port.protocol)));
         let wanted = match &reference.port {
-            None if from.kind == "Ingress" => "<none>".to_owned(),
+            // The Ingress and Gateway APIs require a port. Istio and Traefik can infer it.
+            None if from.kind == "Ingress"
+                || (from.kind.ends_with("Route") && from.kind != "IngressRoute") =>
+            {
+                found.push(Code::IngressPortMissing.problem(format!(
+                    "{} {name} names no port, but a reference to a Service needs one ({}).",
+                    from.kind,
+                    have()
+                )));
+                continue;
+            }
             Some(IntOrText::Int(number)) if !ports().any(|port| port.port == *number) => number.to_string(),
             Some(IntOrText::Text(name)) if !ports().any(|port| port.name == *name) => name.clone(),
             _ => continue,
         };
-        let have = listed(ports().map(|port| spelt(&port.name, &port.port.to_string(), &port.protocol)));
         let message = format!(
-            "{} {name} routes to port {wanted}, which is not a port of the Service ({have}).",
-            from.kind
+            "{} {name} routes to port {wanted}, which is not a port of the Service ({}).",
+            from.kind,
+            have()
         );
         // Some Ingress controllers also accept the target port.
         let is_target =
@@ -124,10 +136,10 @@ fn openshift_route(case: &Case<'_, '_>, route: &str, reference: &Reference) -> O
     };
     let names = ports.iter().map(|port| port.name.to_string()).filter(|name| !name.is_empty());
     let have = listed(names.chain(targets().map(|target| target.to_string())));
-    Some(
-        Code::IngressPortMissing
-            .problem(format!("Route {route} routes to port {wanted}, which is {NO_ENDPOINT_PORT} ({have}).")),
-    )
+    let message = format!(
+        "Route {route} routes to port {wanted}, which is neither the name nor the target of a Service port ({have})."
+    );
+    Some(Code::IngressPortMissing.problem(message).with_fix(Fix::RoutePort))
 }
 
 fn backend_protocol(case: &Case<'_, '_>, ingress: &str, reference: &Reference) -> Option<Finding> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::cache::{Pod, ServicePort};
 use crate::explain::profile::{Configuration, Container, Profile};
+use crate::explain::related::ObjectId;
 use crate::explain::snapshot::Snapshot;
 use crate::target_ports;
 use crate::text::{Labels, Text};
@@ -38,6 +39,13 @@ impl<'s> Application<'s> {
     /// `pod web-1`, or the manifest that the pod is predicted from.
     pub(super) fn name(&self) -> String {
         self.snapshot.describe_pod(self.namespace, self.pod)
+    }
+
+    /// The manifest that the pod is predicted from, or else the pod.
+    pub(super) fn id(&self) -> ObjectId {
+        let manifest = self.manifest().and_then(|manifest| manifest.split_once(' '));
+        let (kind, name) = manifest.unwrap_or(("Pod", &self.pod.name));
+        ObjectId::new(kind, self.namespace, name)
     }
 
     fn manifest(&self) -> Option<&'s Text> {

@@ -16,7 +16,7 @@ const REPORTED: usize = 3;
 
 /// A setting that points at a Service.
 pub(super) struct Client<'s> {
-    app: Application<'s>,
+    pub app: Application<'s>,
     setting: &'s Setting,
     host: &'s str,
     port: Option<u16>,
@@ -36,15 +36,17 @@ enum Link {
 
 pub(super) type Clients<'s> = HashMap<&'s Key, Vec<Client<'s>>>;
 
-pub(super) fn index<'s>(lookup: &Lookup<'s>) -> Clients<'s> {
-    let mut clients = Clients::default();
+/// Returns the clients of each Service, and the hosts that lead to none.
+pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'s>, &'s str)>) {
+    let (mut clients, mut unresolved) = (Clients::default(), Vec::new());
     let mut resolved = HashMap::default();
     for app in &lookup.applications {
         for container in app.profile.containers.iter().chain(&app.profile.init_containers) {
             let configuration = app.configuration(container);
             for setting in configuration.settings() {
                 let Meaning::Remote { host, implied_port } = &setting.meaning else { continue };
-                let port = configuration.port_of(setting).or(*implied_port);
+                let implied_port = implied_port.filter(|_| !configuration.is_prefix(setting));
+                let port = configuration.port_of(setting).or(implied_port);
                 let service = if is_loopback(host) {
                     instead_of_localhost(lookup, app, setting, port).map(|key| (key, Link::Localhost))
                 } else {
@@ -56,11 +58,13 @@ pub(super) fn index<'s>(lookup: &Lookup<'s>) -> Clients<'s> {
                     service.filter(|(_, link)| *link != Link::WrongName || !app.profile.custom_dns)
                 {
                     clients.entry(key).or_default().push(Client { app: *app, setting, host, port, link });
+                } else {
+                    unresolved.push((*app, host.as_str()));
                 }
             }
         }
     }
-    clients
+    (clients, unresolved)
 }
 
 /// The Service that a pod in namespace `home` reaches, or means to reach, by a host name.
@@ -77,6 +81,10 @@ fn resolve<'s>(
             .get(&value)
             .filter(|_| !lookup.snapshot.related.example_values.contains(&value))?;
         return Some((*holders.first()?, Link::ClusterIp));
+    }
+    // A multi-cluster Service may be exported by any cluster.
+    if host.ends_with(".clusterset.local") {
+        return None;
     }
     let names = lookup.names();
     let exact =
@@ -120,6 +128,7 @@ fn resolve<'s>(
         .is_some_and(|space| space.pods.get(host).is_some_and(|(pod, _)| pod.hostname.is_some()));
     if name == "kubernetes"
         || (is_pod && port.is_none())
+        || lookup.snapshot.related.operators.may_create_service(namespace, name)
         || !lookup.snapshot.has_all_services()
         || (!is_read && end.is_none() && namespace != "default")
     {
@@ -165,6 +174,22 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     });
     found.extend(distinct.map(|(_, finding)| finding).take(REPORTED));
     found.extend(peers(case, clients));
+    found.extend(deadlock(case));
+}
+
+/// An init container that waits for a Service which only its own workload serves.
+fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
+    let [app] = &case.applications[..] else { return None };
+    let full_name = format!("{}.{}.svc.cluster.local.", case.key.1, case.key.0);
+    let needs_ready_pod = case.explanation.service.headless && !case.service.publish_not_ready;
+    let wait = app.profile.waits.iter().find(|wait| {
+        full_name.starts_with(&format!("{}.", wait.host)) && (!wait.resolves_only || needs_ready_pod)
+    })?;
+    Some(Code::WaitsForItself.warning(format!(
+        "An init container of {} waits for {}, which only its own pods serve, so the first pod can never start.",
+        app.name(),
+        wait.host
+    )))
 }
 
 fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
@@ -218,8 +243,11 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
     if let Some(why) = wrong_port(case, client) {
         return Some(Code::ClientPortMismatch.warning(message(&why)));
     }
-    let (code, why) = isolation::between(case, &client.app, client.port)?;
-    Some(code.warning(message(&why)))
+    // A server tells its clients the address that it advertises, and does not connect to it.
+    if client.setting.key.contains("advertise") {
+        return None;
+    }
+    isolation::between(case, &client.app, client.port, &message)
 }
 
 fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {

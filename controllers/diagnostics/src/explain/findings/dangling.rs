@@ -1,14 +1,15 @@
 //! Findings on the objects around Services: references and selectors that lead nowhere, and failing cluster components.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::HashMap;
 use k8s_openapi::api::core::v1::Service;
 use service_api::labels::{Operator, Selector};
 use service_api::service::{ports, spec_of};
 
-use super::Lookup;
+use super::{Lookup, unknown_codes};
 use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::{Key, Monitor, ObjectId, selects};
 use crate::explain::report::Finding;
@@ -37,15 +38,18 @@ impl<'a, T: Copy> Labeled<'a, T> {
 
     /// A superset of the items that match.
     fn candidates(&self, namespace: &'a str, selector: &'a Selector) -> &[T] {
-        let required = selector.requirements.iter().filter_map(|term| match &term.operator {
-            Operator::In(values) if values.len() == 1 => Some((term.key.as_str(), values.first()?.as_str())),
-            _ => None,
-        });
-        let lists = required
+        let lists = required_labels(selector)
             .chain([("", "")])
             .map(|(key, value)| self.0.get(&(namespace, key, value)).map_or(&[][..], Vec::as_slice));
         lists.min_by_key(|list| list.len()).unwrap_or_default()
     }
+}
+
+fn required_labels(selector: &Selector) -> impl Iterator<Item = (&str, &str)> {
+    selector.requirements.iter().filter_map(|term| match &term.operator {
+        Operator::In(values) if values.len() == 1 => Some((term.key.as_str(), values.first()?.as_str())),
+        _ => None,
+    })
 }
 
 pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
@@ -54,6 +58,11 @@ pub(super) fn all<'s>(lookup: &Lookup<'s>) -> Vec<Dangling<'s>> {
         references(lookup, &mut found);
         monitors(lookup, &mut found);
         endpoints(lookup, &mut found);
+        clients(lookup, &mut found);
+    }
+    for (id, source) in lookup.snapshot.related.sources.iter().filter(|(id, _)| id.kind != "Service") {
+        let finding = unknown_codes(&source.ignored);
+        found.extend(finding.map(|finding| Dangling { object: id.clone(), finding, service: None }));
     }
     policies(lookup, &mut found);
     components(lookup, &mut found);
@@ -91,13 +100,42 @@ fn references<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                 }
             } else if snapshot.of_server {
                 Code::ServiceMissing.problem(format!("{message}.{hint}"))
+            } else if service.is_some() && !snapshot.related.operators.may_create_service(namespace, name) {
+                Code::ServiceMissing.warning(format!("{message}.{hint}"))
             } else {
-                Code::ServiceMissing
-                    .warning(format!("{message}. It may be defined outside this input.{hint}"))
+                Code::ServiceMissing.note(format!("{message}. It may be defined outside this input."))
             };
             found.push(Dangling { object: id.clone(), finding, service });
         }
     }
+}
+
+/// Addresses that can only mean a Service, in a namespace that has none like it. One client is named for each.
+fn clients<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
+    let mut missing = BTreeMap::new();
+    for (app, host) in &lookup.unresolved {
+        let Some(inside) = host.strip_suffix(".svc.cluster.local").or(host.strip_suffix(".svc")) else {
+            continue;
+        };
+        let mut labels = inside.rsplit('.');
+        let (Some(namespace), Some(name)) = (labels.next(), labels.next()) else { continue };
+        let is_read = namespace == &**app.namespace || lookup.names().has_namespace(namespace);
+        if is_read
+            && name != "kubernetes"
+            && !lookup.snapshot.related.operators.may_create_service(namespace, name)
+        {
+            // A manifest is the better example, because only manifests are reported for a change to a cluster.
+            let example = missing.entry((namespace, name)).or_insert((app, host));
+            if app.is_predicted() && !example.0.is_predicted() {
+                *example = (app, host);
+            }
+        }
+    }
+    found.extend(missing.into_iter().map(|((namespace, name), (app, host))| {
+        let message =
+            format!("Its settings use {host}, but Service {name} was not found in namespace {namespace}.");
+        Dangling { object: app.id(), finding: Code::ServiceMissing.note(message), service: None }
+    }));
 }
 
 fn monitors<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
@@ -227,14 +265,22 @@ fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
         let rules = policy.ingress.iter().chain(&policy.egress).flatten();
         let mut local =
             rules.flat_map(|rule| &rule.peers).filter(|peer| lookup.advice && peer.namespaces.is_none());
-        let message = if is_unused(&policy.selector) {
-            "spec.podSelector matches no pods, so the policy has no effect.".to_owned()
+        let code = Code::NetworkPolicySelectsNothing;
+        let finding = if is_unused(&policy.selector) {
+            let labels: Vec<_> = required_labels(&policy.selector).collect();
+            match related.operators.of_pods(namespace, &labels) {
+                Some(resource) => code
+                    .note(format!(
+                        "spec.podSelector matches no pods. An operator may create them from {resource}."
+                    ))
+                    .with_fix(Fix::CheckPolicyOnCluster),
+                None => code.note("spec.podSelector matches no pods, so the policy has no effect."),
+            }
         } else if let Some(peer) = local.find(|peer| peer.pods.as_ref().is_some_and(is_unused)) {
-            format!("A rule allows {}, but there are none.", peer.description)
+            code.note(format!("A rule allows {}, but there are none.", peer.description))
         } else {
             continue;
         };
-        let finding = Code::NetworkPolicySelectsNothing.note(message);
         found.push(Dangling {
             object: ObjectId::new("NetworkPolicy", namespace, name),
             finding,

@@ -4,11 +4,12 @@ use std::net::IpAddr;
 
 use service_allocators::pools::Value;
 
-use super::Case;
+use super::{Application, Case, selector};
 use crate::cache::{Hinting, Port, TargetPort};
 use crate::explain::code::Code;
 use crate::explain::details::spelt;
 use crate::explain::kind::Kind;
+use crate::explain::related::ObjectId;
 use crate::explain::report::{Finding, SliceState};
 use crate::keys;
 use crate::words::{counted, listed};
@@ -43,7 +44,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             "The Service has a selector, so the controller replaces the addresses in its Endpoints manifest.";
         let code = Code::EndpointsOverwritten;
         found.push(if case.pods.is_empty() { code.problem(message) } else { code.warning(message) });
-    } else if !case.pods_known && !case.is_changed() {
+    } else if !case.snapshot.knows_state_of_pods(case.service) && !case.is_changed() {
         published(case, found);
     }
     if !case.is_changed() {
@@ -108,6 +109,19 @@ fn unattached(case: &Case<'_, '_>) -> Option<String> {
     })
 }
 
+/// The workload that is named like a Service without a selector, and its labels.
+fn namesake(case: &Case<'_, '_>) -> Option<String> {
+    let (namespace, name) = case.key;
+    let app = case.lookup.workload(namespace, name);
+    let name = app.map_or(name.as_str(), Application::workload);
+    let template = ["Deployment", "StatefulSet", "DaemonSet"].into_iter().find_map(|kind| {
+        let template = case.snapshot.related.templates.get(&ObjectId::new(kind, namespace, name))?;
+        Some((format!("{kind} {name}"), &template.labels))
+    });
+    let (workload, labels) = template.or_else(|| app.map(|app| (app.name(), app.labels)))?;
+    (!labels.is_empty()).then(|| format!(" The {workload} has the pod labels {}.", selector::pairs(labels)))
+}
+
 /// Proxies translate a destination once, so one cluster IP cannot lead to another.
 fn chained(case: &Case<'_, '_>) -> Option<Finding> {
     let object = case
@@ -152,7 +166,7 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             found.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
         } else if !case.service.has_slices() && searched {
             found.push(Code::NoEndpoints.problem(format!(
-                "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}", case.key.1, unattached(case).unwrap_or_default()
+                "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}", case.key.1, unattached(case).or_else(|| namesake(case)).unwrap_or_default()
             )));
         }
         return;

@@ -43,8 +43,14 @@ impl<'a> Isolation<'a> {
         (!rules.is_empty()).then_some(Self(rules))
     }
 
-    fn names(&self) -> String {
-        listed(self.0.iter().map(|(name, _)| name))
+    /// The policies as the subject of a sentence, followed by the verb for one or for several.
+    fn subject(&self, singular: &str, plural: &str) -> String {
+        let names = listed(self.0.iter().map(|(name, _)| name));
+        match names.rsplit_once(", ") {
+            None => format!("NetworkPolicy {names} {singular}"),
+            Some((_, last)) if last.contains(' ') => format!("NetworkPolicies {names} {plural}"),
+            Some((others, last)) => format!("NetworkPolicies {others} and {last} {plural}"),
+        }
     }
 
     fn rules_for(&self, target: u16, protocol: Protocol, declared: &[NamedPort]) -> Vec<&'a Rule> {
@@ -83,9 +89,10 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
         .filter(|egress| !egress.allows_dns(app.namespace))
     {
         found.push(Code::EgressBlocked.note(format!(
-            "NetworkPolicy {} allows no DNS queries from {}, so it cannot resolve Service names.",
-            egress.names(),
-            app.name()
+            "{} no DNS queries from {}, so it cannot resolve Service names.{}",
+            egress.subject("allows", "allow"),
+            app.name(),
+            caveat(case, app).unwrap_or_default()
         )));
     }
     let Some(isolation) = Isolation::of(policies, app, |policy| policy.ingress.as_ref()) else {
@@ -113,27 +120,44 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
             admitted.extend(rules.iter().flat_map(|rule| &rule.peers).map(|peer| &peer.description));
         }
     }
-    let (names, pod) = (isolation.names(), app.name());
+    let pod = app.name();
     if !blocked.is_empty() {
-        let message =
-            format!("NetworkPolicy {names} isolates {pod}, and no rule allows {}.", listed(blocked));
-        found.push(Code::NetworkPolicyBlocks.warning(message));
+        let subject = isolation.subject("isolates", "isolate");
+        let message = format!("{subject} {pod}, and no rule allows {}.", listed(blocked));
+        found.push(blocked_at(case, app, Code::NetworkPolicyBlocks, message));
     }
     if !restricted.is_empty() {
         found.push(Code::NetworkPolicyRestricts.note(format!(
-            "NetworkPolicy {names} allows only these clients to reach {} of {pod}: {}.",
+            "{} only these clients to reach {} of {pod}: {}.",
+            isolation.subject("allows", "allow"),
             listed(restricted),
             listed(admitted)
         )));
     }
 }
 
-/// Why a client cannot reach a port of the Service, or any port if it is unknown.
+/// A sentence about the policies of a network plugin that also apply to a pod's namespace.
+fn caveat(case: &Case<'_, '_>, app: &Application<'_>) -> Option<String> {
+    let others = &case.snapshot.related.other_policies;
+    let policy = others.get(&**app.namespace).or(others.get(""))?;
+    Some(format!(" Other kinds of policy, such as {policy}, may allow it; they were not evaluated."))
+}
+
+/// A warning about the policies that isolate `app`, or a note if another kind of policy may allow the traffic.
+fn blocked_at(case: &Case<'_, '_>, app: &Application<'_>, code: Code, message: String) -> Finding {
+    match caveat(case, app) {
+        Some(caveat) => code.note(message + &caveat),
+        None => code.warning(message),
+    }
+}
+
+/// Why a client cannot reach a port of the Service, or any port if it is unknown. `message` completes the sentence.
 pub(super) fn between(
     case: &Case<'_, '_>,
     client: &Application<'_>,
     port: Option<u16>,
-) -> Option<(Code, String)> {
+    message: &dyn Fn(&str) -> String,
+) -> Option<Finding> {
     let (policies, related) = (&case.lookup.policies, &case.snapshot.related);
     let server = case.applications.first().filter(|_| !client.profile.host_network)?;
     let ports = case.service.ports.iter().zip(service_api::service::ports(case.spec()));
@@ -148,10 +172,8 @@ pub(super) fn between(
     let first = targets.first()?.0;
     if let Some(egress) = Isolation::of(policies, client, |policy| policy.egress.as_ref()) {
         let denied = |what: &str| {
-            Some((
-                Code::EgressBlocked,
-                format!("but NetworkPolicy {} allows it no egress to {what}", egress.names()),
-            ))
+            let why = format!("but {} it no egress to {what}", egress.subject("allows", "allow"));
+            Some(blocked_at(case, client, Code::EgressBlocked, message(&why)))
         };
         if !egress.allows_dns(client.namespace) {
             return denied("cluster DNS (53/UDP)");
@@ -164,10 +186,8 @@ pub(super) fn between(
     let verdicts = rules_admit(&ingress, server.namespace, client);
     // A port that no rule covers is reported once, for all clients. A pod often has its own address as a setting.
     (!verdicts.is_empty() && !verdicts.contains(&true) && !case.lookup.selects(case.key, client)).then(|| {
-        (
-            Code::NetworkPolicyBlocks,
-            format!("but NetworkPolicy {} does not admit it to port {first}", ingress.names()),
-        )
+        let why = format!("but {} not admit it to port {first}", ingress.subject("does", "do"));
+        blocked_at(case, server, Code::NetworkPolicyBlocks, message(&why))
     })
 }
 

@@ -26,10 +26,7 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
 pub(super) fn is_confirmed(app: &Application<'_>, port: u16) -> bool {
     app.profile.containers.iter().any(|container| {
         (app.is_proven_ready() && container.probes_port(port))
-            || app
-                .configuration(container)
-                .own_ports()
-                .any(|(setting, own)| own == port && setting.meaning == Meaning::Port { main: true })
+            || app.configuration(container).own_ports().any(|(_, own)| own == port)
     })
 }
 

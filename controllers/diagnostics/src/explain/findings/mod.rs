@@ -5,6 +5,7 @@
 
 mod access;
 mod advice;
+mod affected;
 mod allocation;
 mod application;
 mod clients;
@@ -25,7 +26,7 @@ use k8s_openapi::api::core::v1 as core;
 
 use self::application::Application;
 use self::dangling::Dangling;
-use super::code::{Code, is_ignored};
+use super::code::{Code, IGNORE_ANNOTATION, is_ignored};
 use super::origin::Origins;
 use super::related::{Key, ObjectId};
 use super::report::{Finding, ServiceExplanation, Severity, Unknown};
@@ -42,6 +43,8 @@ pub(crate) struct Lookup<'a> {
     policies: isolation::Policies<'a>,
     applications: Vec<Application<'a>>,
     clients: clients::Clients<'a>,
+    /// Clients with an address that leads to no Service.
+    unresolved: Vec<(Application<'a>, &'a str)>,
     /// Sorted by Service.
     pub(crate) dangling: Vec<Dangling<'a>>,
     names: OnceCell<names::Names<'a>>,
@@ -63,6 +66,7 @@ impl<'a> Lookup<'a> {
             policies: isolation::index(&snapshot.related),
             applications: Application::all(snapshot),
             clients: HashMap::default(),
+            unresolved: Vec::new(),
             dangling: Vec::new(),
             names: OnceCell::new(),
             workloads: OnceCell::new(),
@@ -72,7 +76,7 @@ impl<'a> Lookup<'a> {
             now,
             advice,
         };
-        lookup.clients = clients::index(&lookup);
+        (lookup.clients, lookup.unresolved) = clients::index(&lookup);
         lookup.dangling = dangling::all(&lookup);
         lookup
     }
@@ -210,8 +214,11 @@ pub(super) fn of_service(
 
     let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
     let mut found: Vec<Finding> = of_manifest.map(|(finding, _)| finding.clone()).collect();
-    if service.has_slices() && pods_known {
+    found.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
+    if service.has_slices() {
         found.extend(selector::check(&case));
+    }
+    if service.has_slices() && pods_known {
         pods::check(&case, &mut found);
         ports::check(&case, &mut found);
         listeners::check(&case, &mut found);
@@ -252,6 +259,13 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
         }
     }
     found
+}
+
+/// A misspelled code in an ignore annotation silences nothing.
+fn unknown_codes(annotation: &str) -> Option<Finding> {
+    let mut codes = annotation.split(',').map(str::trim).filter(|code| !code.is_empty());
+    let error = codes.find_map(|code| Code::parse(code).err())?;
+    Some(Code::IgnoreMisspelled.note(format!("The annotation {IGNORE_ANNOTATION} has an error: {error}.")))
 }
 
 fn in_object(id: &ObjectId, finding: &Finding) -> Finding {

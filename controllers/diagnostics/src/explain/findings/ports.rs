@@ -11,6 +11,10 @@ use crate::explain::report::Finding;
 use crate::target_ports;
 use crate::words::{counted, listed};
 
+/// Parts of the port names, and the port numbers, of common service meshes.
+const SIDECAR_WORDS: [&str; 5] = ["dapr", "envoy", "istio", "linkerd", "proxy"];
+const SIDECAR_PORTS: [i32; 6] = [3500, 4191, 15020, 15021, 15090, 20200];
+
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     for (port, spec) in case.service.ports.iter().zip(service_api::service::ports(case.spec())) {
         found.extend(mismatch(case, port, spec.port));
@@ -52,7 +56,15 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
     let count = |groups: &[&Backends<'_>]| groups.iter().map(|group| group.count).sum::<usize>();
     let share = format!("{} of {}", count(&lacking), counted(count(&lacking) + count(&having), "pod"));
     let other_protocol = group.ports.iter().find(|declared| is_target(port, declared));
+    let gets_sidecars = case.snapshot.related.gets_sidecars(&case.service.namespace, &group.example.name);
     Some(match (&port.target, having.is_empty(), other_protocol) {
+        (TargetPort::Name(name), true, None) if gets_sidecars => {
+            let message = format!(
+                "Port {number} targets the {protocol} port named \"{name}\", but {pod} declares {declared}. An injected sidecar may add it."
+            );
+            let code = Code::NamedPortMissing;
+            if SIDECAR_WORDS.iter().any(|word| name.contains(word)) { code.note(message) } else { code.warning(message) }
+        }
         (TargetPort::Name(name), true, Some(other)) => Code::NamedPortMissing.problem(format!(
             "Port {number} is {protocol}, but {pod} declares its target port \"{name}\" as {}.",
             describe(other)
@@ -79,6 +91,11 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
                 code.note(format!("{message} Its settings or probes do use {target}."))
             } else if group.ports.iter().any(|declared| declared.number == number) {
                 code.warning(format!("{message} port and targetPort may be swapped."))
+            } else if gets_sidecars && SIDECAR_PORTS.contains(target) {
+                code.note(format!("{message} An injected sidecar may listen there."))
+            } else if case.service.ports.iter().any(|other| group.ports.iter().any(|own| serves(other, own))) {
+                // Further ports, as for metrics, are often left undeclared.
+                code.note(message)
             } else {
                 code.warning(message)
             }
@@ -115,7 +132,8 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
             case.name_of(group.example)
         )
     };
-    if number == 443 && (reached.number == 80 || &*reached.name == "http") {
+    let is_tls_port = reached.number % 1000 == 443 || reached.number == 10250;
+    if number == 443 && (reached.number == 80 || (&*reached.name == "http" && !is_tls_port)) {
         // Load balancers that terminate TLS are configured by annotations.
         let mut annotations = case.object.metadata.annotations.iter().flatten();
         let terminated =

@@ -5,12 +5,14 @@ use std::cmp::Reverse;
 use foldhash::HashMap;
 use strsim::osa_distance;
 
-use super::Case;
-use crate::explain::code::{CANNOT_CREATE, Code, HAS_NO_PODS, OTHER_NAMESPACE, SCALED_TO_ZERO};
+use super::{Case, names};
+use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
-use crate::explain::related::Template;
+use crate::explain::related::{ObjectId, Template};
 use crate::explain::report::Finding;
 use crate::explain::snapshot::Snapshot;
+use crate::target_ports;
 use crate::text::{Labels, Text};
 use crate::words::listed;
 
@@ -24,6 +26,14 @@ struct Candidate<'a> {
     description: String,
     labels: &'a Labels,
     template: Option<&'a Template>,
+    has_service: bool,
+}
+
+impl Candidate<'_> {
+    /// Whether it keeps running, but no Service selects it.
+    fn lacks_service(&self) -> bool {
+        !self.has_service && !matches!(self.description.split(' ').next(), Some("Job" | "CronJob"))
+    }
 }
 
 /// Every distinct set of pod labels. The maps hold positions in `all`.
@@ -44,13 +54,27 @@ impl<'a> LabelIndex<'a> {
             for (labels, mut pods) in space.pods.by_labels() {
                 let Some(pod) = pods.next() else { continue };
                 let description = snapshot.describe_pod(namespace, pod);
-                index.all.push(Candidate { namespace, name: &pod.name, description, labels, template: None });
+                index.all.push(Candidate {
+                    namespace,
+                    name: &pod.name,
+                    description,
+                    labels,
+                    template: None,
+                    has_service: false,
+                });
             }
         }
         for (id, template) in &snapshot.related.templates {
             let ((namespace, name), labels) = (&id.key, &template.labels);
             let description = format!("{} {name}", id.kind);
-            index.all.push(Candidate { namespace, name, description, labels, template: Some(template) });
+            index.all.push(Candidate {
+                namespace,
+                name,
+                description,
+                labels,
+                template: Some(template),
+                has_service: false,
+            });
         }
         index
             .all
@@ -62,60 +86,98 @@ impl<'a> LabelIndex<'a> {
                 index.by_label.entry((key, value)).or_default().push(place);
             }
         }
+        for (namespace, name) in snapshot.services.keys() {
+            let selector =
+                snapshot.index.service(namespace, name).and_then(|service| service.selector.as_ref());
+            for place in selector.map(|selector| index.matching(namespace, selector)).unwrap_or_default() {
+                index.all[place].has_service = true;
+            }
+        }
         index
     }
 
     fn at(&self, places: Option<&'a Vec<usize>>) -> impl Iterator<Item = &Candidate<'a>> {
         places.into_iter().flatten().map(|place| &self.all[*place])
     }
+
+    /// The positions of the candidates that a selector matches in a namespace.
+    fn matching(&self, namespace: &'a str, selector: &'a Labels) -> Vec<usize> {
+        let lists = selector.iter().map(|(_, value)| self.by_value.get(&(namespace, &**value)));
+        let shortest = lists.min_by_key(|places| places.map_or(0, Vec::len)).flatten();
+        shortest
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(|place| self.all[*place].labels.contain_all(selector))
+            .collect()
+    }
+
+    /// A candidate that the selector matches in any namespace.
+    fn anywhere(&'a self, selector: &'a Labels) -> Option<&'a Candidate<'a>> {
+        let lists = selector.iter().map(|(key, value)| self.by_label.get(&(&**key, &**value)));
+        let shortest = lists.min_by_key(|places| places.map_or(0, Vec::len))?;
+        self.at(shortest).take(CANDIDATES).find(|other| other.labels.contain_all(selector))
+    }
+
+    /// The candidates worth comparing with a Service, the most similar first.
+    fn nearby(
+        &'a self,
+        namespace: &'a str,
+        name: &'a str,
+        selector: &'a Labels,
+    ) -> Vec<(usize, &'a Candidate<'a>)> {
+        let values = selector.iter().map(|(_, value)| &**value).chain([name]);
+        let lists = values
+            .map(|value| self.by_value.get(&(namespace, value)))
+            .chain([self.by_namespace.get(namespace)]);
+        let candidates = lists.flat_map(|places| self.at(places).take(CANDIDATES));
+        let mut scored: Vec<_> = candidates.map(|other| (similarity(selector, name, other), other)).collect();
+        scored.sort_by_key(|(score, _)| Reverse(*score));
+        scored
+    }
 }
 
 pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let selector = case.service.selector.as_ref().filter(|_| case.explanation.counts.selected == 0)?;
-    if case.snapshot.related.manual_endpoints.contains(case.key) {
+    let related = &case.snapshot.related;
+    // Without Pods, the selector can only be compared with templates, and published endpoints prove it right.
+    if related.manual_endpoints.contains(case.key)
+        || (!case.pods_known && (related.templates.is_empty() || case.snapshot.has_endpoints(case.service)))
+    {
         return None;
     }
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
-    let (namespace, name) = (&*case.service.namespace, &*case.service.name);
-    let message = |cause: &str| format!("The selector {} matches no pods. {cause}", pairs(selector.iter()));
-    let matches = |candidate: &&Candidate<'_>| candidate.labels.contain_all(selector);
+    let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
+        Some(Candidate { template: Some(template), description, .. }) => {
+            without_replicas(description, template)
+        }
+        _ => without_match(case, index, selector)?,
+    };
+    finding.message = format!("The selector {} matches no pods. {}", pairs(selector), finding.message);
+    Some(finding)
+}
 
-    let by_value = || selector.iter().map(|(_, value)| index.by_value.get(&(namespace, &**value)));
-    if let Some(workload) =
-        index.at(by_value().min_by_key(|places| places.map_or(0, Vec::len))?).find(matches)
-        && let Some(template) = workload.template
-    {
-        let workload = &workload.description;
-        let text = message(&match &template.failure {
-            _ if template.replicas == Some(0) => format!("{workload} {SCALED_TO_ZERO}."),
-            Some(failure) => format!("{workload} {CANNOT_CREATE}: {failure}"),
-            None => format!("{workload} {HAS_NO_PODS}."),
-        });
-        return Some(if template.stored { Code::NoPods.problem(text) } else { Code::NoPods.warning(text) });
-    }
+/// The selector matches a workload's template.
+fn without_replicas(workload: &str, template: &Template) -> Finding {
+    let (cause, fix) = match &template.failure {
+        _ if template.replicas == Some(0) => (format!("{workload} is scaled to 0 replicas."), Fix::ScaleUp),
+        Some(failure) => (format!("{workload} cannot create pods: {failure}"), Fix::InspectWorkload),
+        None => (format!("{workload} matches it but has no pods."), Fix::InspectWorkload),
+    };
+    Code::NoPods.problem_if(template.stored, cause).with_fix(fix)
+}
 
-    let by_label = selector.iter().map(|(key, value)| index.by_label.get(&(&**key, &**value)));
-    let elsewhere = index
-        .at(by_label.min_by_key(|places| places.map_or(0, Vec::len))?)
-        .take(CANDIDATES)
-        .find(matches)
-        .map(|other| {
-            format!(
-                "It matches {} in namespace {}, {OTHER_NAMESPACE} {namespace}.",
-                other.description, other.namespace
-            )
-        });
-    let local = index.by_namespace.get(namespace);
-    let nearby = by_value().chain([index.by_value.get(&(namespace, name)), local]);
-    let nearby = nearby.flat_map(|places| index.at(places).take(CANDIDATES));
-    let closest = nearby.map(|other| (similarity(selector, name, other), other));
-    let closest = closest.min_by_key(|(score, _)| Reverse(*score));
+/// The selector matches nothing in its namespace. `None` if the input says too little about a stored Service.
+fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
+    let (namespace, name) = case.key;
+    let nearby = index.nearby(namespace, name, selector);
     // At least as close as a selector in which every label has a typo.
-    let likely = closest.is_some_and(|(score, _)| score > NEAR * selector.iter().len());
-    let hint = match closest {
+    let typo = nearby.first().filter(|(score, _)| case.pods_known && *score > NEAR * selector.iter().len());
+    let intended =
+        typo.or_else(|| nearby.iter().find(|(score, other)| is_obvious(case, selector, *score, other)));
+    let hint = match intended.or(nearby.first()) {
         Some((0, other)) => {
-            let labels =
-                if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels.iter()) };
+            let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
             format!(
                 "No labels in the namespace are similar; for example, {} has {labels}.",
                 other.description
@@ -126,44 +188,76 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
         }
         None => format!("No pods or workloads were found in namespace {namespace}."),
     };
-    if let Some(elsewhere) = elsewhere {
-        return Some(Code::NoPods.problem(message(&if likely {
-            format!("{elsewhere} {hint}")
-        } else {
-            elsewhere
-        })));
+    if let Some(other) = index.anywhere(selector).filter(|other| case.pods_known || other.lacks_service()) {
+        let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
+        let (workload, place) = (&other.description, other.namespace);
+        let cause =
+            format!("It matches {workload} in namespace {place}, but the Service is in {namespace}.{hint}");
+        return Some(Code::NoPods.problem(cause).with_fix(Fix::SameNamespace));
     }
-    let labels_itself = |other: &Candidate<'_>| {
-        lacks_only_role(selector, other.labels)
-            || case
-                .snapshot
-                .related
-                .self_labeling
-                .contains(&(namespace.to_owned(), other.description.clone()))
-    };
-    let has_cluster = case.snapshot.knows(Kind::Pod);
-    Some(match case.snapshot.related.operated.get(namespace) {
-        Some(resource) if case.is_new() && !likely => Code::NoPods
-            .warning(message(&format!("An operator may create them, for example from {resource}. {hint}"))),
-        _ if case.is_new() && closest.is_some_and(|(_, other)| labels_itself(other)) => {
-            Code::NoPods.warning(message(&format!("{hint} The application may set that label at run time.")))
+    let unverified = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
+    if case.is_new() || !case.pods_known {
+        if intended.or(nearby.first()).is_some_and(|(_, other)| labels_itself(case, selector, other)) {
+            return unverified(format!("{hint} The application may set that label at run time."));
         }
-        _ if !has_cluster && local.is_none() => {
-            Code::NoPods.warning(message(&format!("{hint} They may be defined outside this input.")))
+        let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
+        let operator = case.snapshot.related.operators.of_pods(namespace, &labels);
+        if let (Some(resource), None) = (operator, intended) {
+            return unverified(format!("An operator may create them from {resource}."));
         }
-        _ => Code::NoPods.problem(message(&hint)),
-    })
+    }
+    if !case.pods_known && intended.is_none() {
+        None
+    } else if nearby.is_empty() && !case.snapshot.knows(Kind::Pod) {
+        unverified(format!("{hint} They may be defined outside this input."))
+    } else if intended.is_none() && is_for_other_input(case, &nearby) {
+        unverified("No workload resembles it, and its directory has none. The pods may be defined outside this input.".to_owned())
+    } else {
+        Some(Code::NoPods.problem(hint))
+    }
 }
 
-/// Whether pods lack only a label like those that replicated databases put on their own pods after an election.
-fn lacks_only_role(selector: &Labels, labels: &Labels) -> bool {
-    const ROLES: [&str; 7] = ["active", "leader", "master", "primary", "replica", "slave", "standby"];
-    let is_role = |key: &str, value: &str| {
-        ROLES.iter().any(|role| value == *role || key.to_lowercase().ends_with(role))
+/// Whether a Service manifest is an addition to something that is installed separately, such as a chart.
+fn is_for_other_input(case: &Case<'_, '_>, nearby: &[(usize, &Candidate<'_>)]) -> bool {
+    let related = &case.snapshot.related;
+    let may_fit = |other: &Candidate<'_>| {
+        other
+            .template
+            .is_some_and(|own| has_target(case, own) || (own.ports.is_empty() && other.lacks_service()))
     };
-    selector.iter().len() > 1
+    !case.snapshot.knows(Kind::Pod)
+        && nearby.iter().all(|(score, other)| *score == 0 && !may_fit(other))
+        && related.directory_of(&ObjectId::service(case.key)).is_some_and(|directory| {
+            related.templates.keys().all(|id| related.directory_of(id) != Some(directory))
+        })
+}
+
+/// Whether a template declares a target port of the Service.
+fn has_target(case: &Case<'_, '_>, template: &Template) -> bool {
+    let mut targets =
+        case.service.ports.iter().filter_map(|port| target_ports::number(port, &template.ports));
+    targets.any(|target| template.ports.iter().any(|own| own.number == target))
+}
+
+/// Whether a workload has no Service, and its labels, its name or its ports suggest this one.
+fn is_obvious(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> bool {
+    other.lacks_service()
+        && (2 * score > EXACT * selector.iter().len()
+            || names::words(other.name) == names::words(&case.key.1)
+            || (!case.pods_known && other.template.is_some_and(|own| has_target(case, own))))
+}
+
+/// Whether pods lack only labels that they may add at run time, as replicated databases do after an election.
+fn labels_itself(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
+    const ROLES: [&str; 7] = ["active", "leader", "master", "primary", "replica", "slave", "standby"];
+    let runs_kubectl =
+        case.snapshot.related.self_labeling.contains(&(case.key.0.clone(), other.description.clone()));
+    let may_be_added = |key: &str, value: &str| {
+        runs_kubectl || ROLES.iter().any(|role| value == *role || key.to_lowercase().ends_with(role))
+    };
+    (runs_kubectl || selector.iter().len() > 1)
         && selector.iter().all(|(key, wanted)| {
-            labels.get(key).map_or_else(|| is_role(key, wanted), |value| value == wanted)
+            other.labels.get(key).map_or_else(|| may_be_added(key, wanted), |value| value == wanted)
         })
 }
 
@@ -202,6 +296,6 @@ fn differences(selector: &Labels, labels: &Labels) -> String {
     }))
 }
 
-fn pairs<'a>(labels: impl Iterator<Item = &'a (Text, Text)>) -> String {
-    labels.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+pub(super) fn pairs(labels: &Labels) -> String {
+    labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
 }

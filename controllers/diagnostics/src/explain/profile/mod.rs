@@ -2,6 +2,7 @@
 
 mod defaults;
 mod settings;
+mod waits;
 
 use std::collections::BTreeMap;
 
@@ -27,6 +28,10 @@ pub(crate) struct Profile {
     /// Whether the pod has its own host aliases or search domains.
     pub custom_dns: bool,
     pub host_network: bool,
+    /// What the init containers wait for.
+    pub waits: Vec<waits::Wait>,
+    /// Whether a manifest asks for sidecars, or declines them.
+    pub injection: Option<bool>,
 }
 
 #[derive(Debug)]
@@ -78,6 +83,23 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
+fn command_line(container: &Value) -> String {
+    let words = items(&container["command"]).iter().chain(items(&container["args"]));
+    words.map(text).collect::<Vec<_>>().join(" ")
+}
+
+/// Whether the labels or annotations of a pod or namespace ask a webhook for sidecars, or decline them.
+pub(crate) fn injection(metadata: &Value) -> Option<bool> {
+    let pairs =
+        ["labels", "annotations"].into_iter().filter_map(|field| metadata[field].as_object()).flatten();
+    let switches = pairs.filter(|(key, _)| {
+        key.ends_with("inject")
+            || key.ends_with("injection")
+            || matches!(key.as_str(), "istio.io/rev" | "dapr.io/enabled")
+    });
+    switches.map(|(_, value)| !matches!(text(value), "false" | "disabled")).max()
+}
+
 impl Profile {
     pub(crate) fn read(spec: &Value) -> Self {
         let volumes = items(&spec["volumes"]).iter().map(|volume| (text(&volume["name"]), volume)).collect();
@@ -88,6 +110,8 @@ impl Profile {
         let host_network = spec["hostNetwork"] == true;
         Self {
             containers: items(&spec["containers"]).iter().chain(sidecars).map(read).collect(),
+            waits: init.iter().flat_map(|container| waits::read(&command_line(container))).collect(),
+            injection: None,
             init_containers: init.into_iter().map(read).collect(),
             node_dns: match text(&spec["dnsPolicy"]) {
                 "Default" => Some("dnsPolicy: Default"),
@@ -119,8 +143,7 @@ impl Profile {
 
 impl Container {
     fn read(container: &Value, volumes: &HashMap<&str, &Value>) -> Self {
-        let line = items(&container["command"]).iter().chain(items(&container["args"]));
-        let line = line.map(text).collect::<Vec<_>>().join(" ");
+        let line = command_line(container);
         let reference = text(&container["image"]).split('@').next().unwrap_or_default();
         let (image, tag) =
             reference.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((reference, ""));
@@ -192,6 +215,15 @@ impl Container {
         self.probes.iter().any(|probe| probe.field == field)
     }
 
+    /// Whether it reads one of these ConfigMaps.
+    pub(crate) fn reads_any(&self, namespace: &str, maps: &ConfigMaps) -> bool {
+        self.config_maps.iter().any(|(name, _)| maps.contains_key(&(namespace.to_owned(), name.clone())))
+    }
+
+    pub(crate) fn own_settings(&self) -> &Settings {
+        &self.settings
+    }
+
     pub(crate) fn probes_port(&self, port: u16) -> bool {
         self.probes.iter().any(|probe| probe.port == Some(port))
     }
@@ -256,6 +288,11 @@ impl<'a> Configuration<'a> {
             let port = ports.next()?.port;
             port.filter(|_| ports.all(|other| other.port == port))
         })
+    }
+
+    /// Whether an address is the value of a variable to which a port is appended elsewhere.
+    pub(crate) fn is_prefix(&self, address: &Setting) -> bool {
+        self.parts.iter().flat_map(|part| &part.prefixes).any(|variable| address.key.ends_with(variable))
     }
 
     /// The settings that give a port of the container itself.

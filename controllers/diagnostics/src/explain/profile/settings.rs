@@ -51,6 +51,8 @@ pub(crate) struct Settings {
     pub found: Vec<Setting>,
     /// Every number that could be a port, understood or not.
     pub numbers: BTreeSet<u16>,
+    /// The keys of variables that are used before a colon, as in `$upstream:3100` or `$(API):80`.
+    pub prefixes: BTreeSet<String>,
     /// Whether text was too long to be read.
     pub incomplete: bool,
 }
@@ -113,6 +115,13 @@ impl Settings {
         }
         let runs = text.split(|c: char| !c.is_ascii_digit()).filter(|run| run.len() > 1);
         self.numbers.extend(runs.filter_map(|run| run.parse::<u16>().ok()));
+        let variables = text.split('$').skip(1).filter_map(|rest| {
+            let rest = rest.trim_start_matches(['(', '{']);
+            let (name, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_')?);
+            let port = rest.trim_start_matches([')', '}']).strip_prefix(':')?;
+            port.starts_with(|c: char| c.is_ascii_digit() || c == '$').then(|| bare(name))
+        });
+        self.prefixes.extend(variables.filter(|name| !name.is_empty()).take(MAX_SETTINGS));
         true
     }
 

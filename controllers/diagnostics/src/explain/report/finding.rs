@@ -6,6 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 
 /// How serious a finding is. The worst sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
@@ -67,7 +68,14 @@ impl Finding {
     /// What to do about it. A note that only describes the object has no fix.
     #[must_use]
     pub fn fix(&self) -> Option<&'static str> {
-        Code::named(self.reason).map(|code| code.fix_for(&self.message)).filter(|fix| !fix.is_empty())
+        let usual = || Code::named(self.reason).map(Code::fix).filter(|fix| !fix.is_empty());
+        Fix::text_of(self.reason).or_else(usual)
+    }
+
+    /// Replaces the usual fix of the code.
+    pub(crate) fn with_fix(self, fix: Fix) -> Self {
+        debug_assert_eq!(self.reason, fix.reason());
+        Self { reason: fix.reason(), ..self }
     }
 
     /// The sort key: worst first, then causes before effects.

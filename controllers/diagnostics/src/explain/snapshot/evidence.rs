@@ -43,18 +43,33 @@ impl Snapshot {
             return self.knows(Kind::Pod) || self.related.has_templates;
         }
         // A dump may have the pods of some namespaces only.
-        let omitted = self.index.namespace(&service.namespace).is_some_and(|space| {
+        let is_omitted = || {
+            let space = self.index.namespace(&service.namespace);
+            self.has_endpoints(service) && space.is_some_and(|space| space.pods.names().next().is_none())
+        };
+        self.knows(Kind::Pod) && (self.of_server || !is_omitted())
+    }
+
+    /// Whether endpoints are published for a Service.
+    pub(crate) fn has_endpoints(&self, service: &Service) -> bool {
+        self.index.namespace(&service.namespace).is_some_and(|space| {
             let slices = space.slices_of(SliceKeeper::Slices, &service.name);
-            let has_endpoints = slices.iter().any(|slice| !slice.endpoints.is_empty())
-                || space.endpoints.get(&service.name).is_some_and(|object| object.ready > 0);
-            has_endpoints && space.pods.names().next().is_none()
-        });
-        self.knows(Kind::Pod) && (self.of_server || !omitted)
+            slices.iter().any(|slice| !slice.endpoints.is_empty())
+                || space.endpoints.get(&service.name).is_some_and(|object| object.ready > 0)
+        })
+    }
+
+    /// Whether a Service's pods are stored pods or come from manifests. The templates of stored workloads show labels
+    /// and ports, but not what should be published.
+    pub(crate) fn knows_state_of_pods(&self, service: &Service) -> bool {
+        let is_changed =
+            || self.related.changed.contains(&(service.namespace.to_string(), service.name.to_string()));
+        self.knows_pods_of(service) && (self.knows(Kind::Pod) || is_changed())
     }
 
     /// Whether the endpoints that a Service should have can be computed.
     pub(crate) fn can_plan(&self, service: &Service) -> bool {
-        self.knows_pods_of(service) && !self.selected_pods(service).any(|pod| is_redacted(pod))
+        self.knows_state_of_pods(service) && !self.selected_pods(service).any(|pod| is_redacted(pod))
     }
 
     pub(crate) fn knows_nodes(&self) -> bool {

@@ -98,7 +98,7 @@ impl Subject {
     }
 
     /// Whether Services are asked about.
-    fn is_of_services(&self) -> bool {
+    pub(crate) fn is_of_services(&self) -> bool {
         matches!(self, Self::Service { .. } | Self::Selected { kind: Kind::Service, .. })
     }
 

@@ -25,7 +25,10 @@ pub(super) fn service(found: &ServiceExplanation, paint: Paint, show: usize) -> 
     page.head(found);
     page.values(found);
     page.pods(found);
-    page.near_misses(&found.near_misses);
+    // The sibling components of a healthy Service are one label off by design.
+    if found.counts.ready < found.counts.selected.max(1) {
+        page.near_misses(&found.near_misses);
+    }
     page.slices(&found.slices);
     page.hints(&found.hints);
     page.endpoints(found.endpoints.as_ref());
@@ -130,8 +133,9 @@ impl Page {
         let (look, verdict) = verdict(found);
         self.line(look, &format!("Verdict: {verdict}"));
         self.findings(&found.findings);
-        for line in next_steps(&found.unknown) {
-            self.line(Look::Plain, &line);
+        if found.unknown.iter().any(Unknown::is_next_step) {
+            let command = format!("service-controller-manager probe {}/{}", service.namespace, service.name);
+            self.line(Look::Plain, &format!("If connections fail, test them from the cluster: {command}"));
         }
     }
 
@@ -285,18 +289,6 @@ impl Page {
             }
         }
     }
-}
-
-/// The causes that objects cannot show, as a numbered list below a heading.
-pub(in crate::cmd) fn next_steps(unknown: &[Unknown]) -> Vec<String> {
-    let steps = unknown.iter().filter(|unknown| unknown.is_next_step()).zip(1..);
-    let mut lines: Vec<String> = steps
-        .map(|(step, number)| format!("  {number}. {}: {}; {}.", step.kind, step.why, step.means))
-        .collect();
-    if !lines.is_empty() {
-        lines.insert(0, "If connections fail, check what objects cannot show:".to_owned());
-    }
-    lines
 }
 
 fn verdict(found: &ServiceExplanation) -> (Look, String) {

@@ -1,0 +1,88 @@
+//! Recognizes kustomizations, whose files are not what reaches a cluster. Rendering them is left to kubectl.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use walkdir::WalkDir;
+
+use super::{library, limits};
+
+const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+
+/// A directory with a kustomization file.
+#[derive(Debug, Clone)]
+pub struct Kustomization {
+    file: PathBuf,
+    /// Null if the file cannot be parsed.
+    content: Value,
+}
+
+pub(super) fn is_kustomization_file(path: &Path) -> bool {
+    FILE_NAMES.iter().any(|name| path.ends_with(name))
+}
+
+impl Kustomization {
+    /// The kustomization of a directory, or the one that a file defines.
+    #[must_use]
+    pub fn at(path: &Path) -> Option<Self> {
+        let mut files = FILE_NAMES.iter().map(|name| path.join(name)).chain([path.to_owned()]);
+        let file = files.find(|file| is_kustomization_file(file) && file.is_file())?;
+        let fits = file.metadata().is_ok_and(|metadata| metadata.len() <= limits::OBJECT_BYTES as u64);
+        let text = fits.then(|| std::fs::read_to_string(&file).ok()).flatten();
+        let content = text.and_then(|text| library::parse(&text).ok()).unwrap_or_default();
+        // Flux has a custom resource of this kind, which is often in a file of this name.
+        let is_flux = content["apiVersion"].as_str().is_some_and(|version| version.contains("fluxcd.io"));
+        (!is_flux).then_some(Self { file, content })
+    }
+
+    /// The kustomization file.
+    #[must_use]
+    pub fn file(&self) -> &Path {
+        &self.file
+    }
+
+    /// The directory to render.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        self.file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
+    /// Whether it only lists files and directories below it, so that reading them gives the same Services.
+    pub(super) fn is_plain(&self) -> bool {
+        let is_neutral = |field: &String| {
+            ["apiVersion", "kind", "metadata", "resources", "images"].contains(&field.as_str())
+        };
+        self.content.as_object().is_some_and(|fields| fields.keys().all(is_neutral))
+            && self.inputs().all(|input| !input.contains("..") && self.directory().join(input).exists())
+    }
+
+    fn inputs(&self) -> impl Iterator<Item = &str> {
+        let lists = ["resources", "bases", "components"]
+            .into_iter()
+            .filter_map(|field| self.content[field].as_array());
+        lists.flatten().filter_map(Value::as_str)
+    }
+}
+
+/// The kustomizations at and below `root` that no other one builds on, in name order.
+pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
+    let own = Kustomization::at(root);
+    let root = own.as_ref().map_or(root, Kustomization::directory);
+    let mut all = Vec::new();
+    let entries = WalkDir::new(root).sort_by_file_name().into_iter();
+    for entry in entries.filter_entry(|entry| entry.file_name() != ".git" && !is_excluded(entry.path())) {
+        let entry = entry?;
+        if entry.file_type().is_dir() {
+            all.extend(Kustomization::at(entry.path()));
+        }
+    }
+    let inputs = all.iter().flat_map(|own| own.inputs().map(|input| own.directory().join(input)));
+    let bases: HashSet<PathBuf> = inputs.filter_map(|path| path.canonicalize().ok()).collect();
+    all.retain(|own| {
+        own.content["kind"] != "Component"
+            && !own.directory().canonicalize().is_ok_and(|path| bases.contains(&path))
+    });
+    Ok(all)
+}

@@ -1,0 +1,53 @@
+//! The Services whose traffic manifests may change without changing the Services or their pods.
+
+use foldhash::HashSet;
+
+use super::{Application, Lookup};
+use crate::explain::related::{Key, ObjectId, selects};
+
+impl<'a> Lookup<'a> {
+    /// The Services that a manifest refers to, and those whose pods or clients it defines, configures or isolates.
+    pub(crate) fn affected(&self) -> HashSet<&'a Key> {
+        let related = &self.snapshot.related;
+        let workloads: HashSet<(&str, &str)> = related
+            .templates
+            .iter()
+            .filter(|(_, template)| !template.stored)
+            .map(|(id, _)| (id.key.0.as_str(), id.key.1.as_str()))
+            .collect();
+        let policies: Vec<_> = related
+            .policies
+            .iter()
+            .filter(|((namespace, name), _)| {
+                related.is_from_file(&ObjectId::new("NetworkPolicy", namespace, name))
+            })
+            .map(|((namespace, _), policy)| (namespace, &policy.selector))
+            .chain(related.replaced_policies.iter().map(|(namespace, selector)| (namespace, selector)))
+            .collect();
+        let is_touched = |app: &Application<'_>| {
+            let namespace: &str = app.namespace;
+            workloads.contains(&(namespace, app.workload()))
+                || policies.iter().any(|(own, selector)| *own == namespace && selects(selector, app.labels))
+                || app.profile.containers.iter().any(|own| own.reads_any(namespace, &related.config_maps))
+        };
+
+        let mut keys = HashSet::default();
+        for app in self.applications.iter().filter(|app| is_touched(app)) {
+            keys.extend(self.services_of(app));
+        }
+        let called =
+            self.clients.iter().filter(|(_, clients)| clients.iter().any(|own| is_touched(&own.app)));
+        keys.extend(called.map(|(key, _)| *key));
+        let routed =
+            self.references.iter().filter(|(_, all)| all.iter().any(|(id, _)| related.is_from_file(id)));
+        keys.extend(routed.map(|(key, _)| *key));
+        for (_, monitor) in related.monitors.iter().filter(|(id, _)| related.is_from_file(id)) {
+            let monitored = self.snapshot.services.iter().filter(|(key, service)| {
+                monitor.namespaces.contains(&key.0)
+                    && monitor.selector.matches(&service.metadata.labels.clone().unwrap_or_default())
+            });
+            keys.extend(monitored.map(|(key, _)| key));
+        }
+        keys
+    }
+}

@@ -1,0 +1,90 @@
+//! Custom resources from which an operator may create pods and Services that are not in the input.
+
+use foldhash::HashMap;
+use serde_json::Value;
+
+/// Fields of `spec` that suggest pods.
+const POD_FIELDS: [&str; 11] = [
+    "chart",
+    "chartRef",
+    "image",
+    "instances",
+    "podTemplate",
+    "replicas",
+    "size",
+    "source",
+    "sources",
+    "template",
+    "version",
+];
+/// Fields of one part of `spec` that suggest pods.
+const COMPONENT_FIELDS: [&str; 3] = ["image", "replicas", "resources"];
+/// Endings of kinds that have such fields for another purpose.
+const WITHOUT_PODS: [&str; 2] = ["Secret", "Topic"];
+
+/// By the namespace in which they take effect.
+#[derive(Debug, Default)]
+pub(crate) struct Operators(HashMap<String, Vec<Resource>>);
+
+#[derive(Debug)]
+struct Resource {
+    group: String,
+    kind: String,
+    name: String,
+    has_pods: bool,
+}
+
+impl Operators {
+    pub(crate) fn add(&mut self, group: &str, kind: &str, (namespace, name): (String, String), spec: &Value) {
+        // A cluster of several components has these fields for each.
+        let mut components = spec.as_object().into_iter().flatten().map(|(_, component)| component);
+        let has_pods = (POD_FIELDS.iter().any(|field| spec.get(field).is_some())
+            || components.any(|own| COMPONENT_FIELDS.iter().any(|field| own.get(field).is_some())))
+            && !WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
+        // Flux and Argo CD install into another namespace than their own.
+        let target = spec["targetNamespace"].as_str().or(spec["destination"]["namespace"].as_str());
+        let resource = Resource { group: group.to_owned(), kind: kind.to_owned(), name, has_pods };
+        self.0.entry(target.map_or(namespace, ToOwned::to_owned)).or_default().push(resource);
+    }
+
+    /// The kind and name of the resource that is the most likely source of pods with these labels.
+    pub(crate) fn of_pods(&self, namespace: &str, labels: &[(&str, &str)]) -> Option<String> {
+        let resources = self.0.get(namespace)?.iter().rev();
+        let related = resources.map(|resource| (resource.relations(labels), resource));
+        let (_, best) = related
+            .filter(|(relations, _)| *relations > 0)
+            .max_by_key(|(relations, resource)| (*relations, resource.has_pods))?;
+        Some(format!("{} {}", best.kind, best.name))
+    }
+
+    /// Whether a Service is named after one of the resources, as `db-rw` is after `db`.
+    pub(crate) fn may_create_service(&self, namespace: &str, name: &str) -> bool {
+        let mut resources = self.0.get(namespace).into_iter().flatten();
+        resources.any(|resource| resource.has_pods && has_words(name, &resource.name))
+    }
+}
+
+impl Resource {
+    /// How many of its name, kind and group the labels refer to.
+    fn relations(&self, labels: &[(&str, &str)]) -> usize {
+        let any = |test: &dyn Fn(&str, &str) -> bool| labels.iter().any(|(key, value)| test(key, value));
+        let is_kind = |word: &str| word.eq_ignore_ascii_case(&self.kind);
+        let by_name =
+            self.has_pods && any(&|_, value| has_words(value, &self.name) || has_words(&self.name, value));
+        let by_kind = any(&|key, value| is_kind(value) || (key != "app" && is_kind(key)));
+        let by_group = any(&|key, _| {
+            key.split_once('/').is_some_and(|(domain, _)| owner(domain).eq(owner(&self.group)))
+        });
+        usize::from(by_name) + usize::from(by_kind) + usize::from(by_group)
+    }
+}
+
+/// The last two labels of a domain, which name its owner.
+fn owner(domain: &str) -> impl Iterator<Item = &str> {
+    domain.rsplit('.').take(2)
+}
+
+/// Whether `part` is a run of whole words in the hyphenated `name`.
+fn has_words(name: &str, part: &str) -> bool {
+    format!("-{name}-").contains(&format!("-{part}-"))
+}

@@ -1,0 +1,147 @@
+//! Reads the kinds that only findings depend on: workloads, routes, policies, ConfigMaps and custom resources.
+
+use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
+use serde::de::Error as _;
+use serde_json::{Error, Value};
+
+use super::workload::{self, MAX_PODS, Workload};
+use super::{Input, Object, references, strict, template};
+use crate::explain::code::Code;
+use crate::explain::profile::{Settings, injection};
+use crate::explain::related::ObjectId;
+use crate::objects::MetaWire;
+
+impl Input {
+    pub(super) fn read_related(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+        let Object { group, kind, json, .. } = object;
+        if (group, kind) == ("", "Namespace") {
+            let value = strict::parse(json)?;
+            let metadata: MetaWire = strict::field(&value, &["metadata"])?;
+            if injection(&value["metadata"]) == Some(true) {
+                self.snapshot.related.injected_namespaces.insert(metadata.name.clone());
+            }
+            let labels = self.snapshot.related.namespace_labels.entry(metadata.name.clone()).or_default();
+            for (key, value) in metadata.labels.0 {
+                if !object.file.is_empty() || !labels.contains_key(&key) {
+                    labels.insert(key, value);
+                }
+            }
+            labels.insert("kubernetes.io/metadata.name".to_owned(), metadata.name);
+            return Ok(());
+        }
+        if (group, kind) == ("", "ConfigMap") {
+            return self.read_config_map(json);
+        }
+        let misspelled = strict::misspelled_kind(group, kind);
+        let networking = references::is_read(group, kind);
+        let is_policy = kind.ends_with("NetworkPolicy");
+        if misspelled.is_none()
+            && !networking
+            && !is_policy
+            && strict::is_built_in(group)
+            && !workload::KINDS.contains(&kind)
+        {
+            return Ok(());
+        }
+        let value = strict::parse(json)?;
+        let id = self.identify(kind, &value);
+        if let Some(message) = misspelled {
+            self.locate(object, &value);
+            self.snapshot.related.report(id, Code::UnknownKind.problem(message));
+        } else if networking {
+            self.read_networking(object, id, &value)?;
+        } else if is_policy {
+            references::other_policy(&mut self.snapshot.related, id);
+        } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
+            self.read_workload(object, id, &value, change)?;
+        } else {
+            self.snapshot.related.scaled_by_others.extend(workload::scaled_by(&value, &id.key.0));
+            self.snapshot.related.operators.add(group, kind, id.key, &value["spec"]);
+        }
+        Ok(())
+    }
+
+    fn read_networking(&mut self, object: Object<'_>, id: ObjectId, value: &Value) -> Result<(), Error> {
+        if self.is_overridden(object, &id) {
+            if object.kind == "NetworkPolicy" {
+                references::replaced_policy(&mut self.snapshot.related, id, value)?;
+            }
+            return Ok(());
+        }
+        self.locate(object, value);
+        if value["metadata"]["uid"].is_null() {
+            let unknown = match object.kind {
+                "Ingress" => strict::unknown_fields_of::<Ingress>(value),
+                "NetworkPolicy" => strict::unknown_fields_of::<NetworkPolicy>(value),
+                _ => Vec::new(),
+            };
+            self.unknown_fields(object, &id, unknown);
+            self.report_at(object, &id, template::removed_version(object.kind, value));
+        }
+        references::read(&mut self.snapshot.related, id, value)
+    }
+
+    pub(super) fn read_workload(
+        &mut self,
+        object: Object<'_>,
+        id: ObjectId,
+        value: &Value,
+        change: bool,
+    ) -> Result<(), Error> {
+        let Some(mut workload) = Workload::read(&id.kind, value, change || self.snapshot.of_server)? else {
+            if let Some(labels) = workload::hook_labels(&id.kind, value) {
+                self.snapshot
+                    .related
+                    .hooks
+                    .entry(id.key.0)
+                    .or_default()
+                    .push((format!("{} {}", id.kind, id.key.1), labels));
+            }
+            return Ok(());
+        };
+        self.locate(object, value);
+        if let Some(service) = workload.service_name() {
+            references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
+        }
+        if !change
+            && (value["metadata"]["uid"].is_string() || value["status"]["observedGeneration"].is_number())
+        {
+            workload.stored = true;
+            self.snapshot.related.templates.insert(id.clone(), workload.template());
+            self.stored_workloads.insert(id, workload);
+            return Ok(());
+        }
+        self.replicas = self.replicas.saturating_add(workload.replicas.unwrap_or(1));
+        if self.replicas > MAX_PODS {
+            return Err(Error::custom(format!(
+                "spec.replicas: the manifests exceed the limit of {MAX_PODS} simulated pods"
+            )));
+        }
+        self.unknown_fields(
+            object,
+            &id,
+            strict::unknown_port_fields(value, workload::template_path(&id.kind)),
+        );
+        self.report_at(object, &id, template::findings(&id.kind, value));
+        if memchr::memmem::find(object.json, b"kubectl label").is_some() {
+            self.snapshot
+                .related
+                .self_labeling
+                .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
+        }
+        self.batch(change).workloads.insert(id, workload);
+        Ok(())
+    }
+
+    fn read_config_map(&mut self, json: &[u8]) -> Result<(), Error> {
+        let value = strict::parse(json)?;
+        let key = self.identify("ConfigMap", &value).key;
+        let entries = value["data"].as_object().into_iter().flatten().map(|(name, text)| {
+            let mut settings = Settings::default();
+            settings.read_value(name, text.as_str().unwrap_or_default());
+            (name.clone(), settings)
+        });
+        self.snapshot.related.config_maps.insert(key, entries.collect());
+        Ok(())
+    }
+}

@@ -1,0 +1,63 @@
+//! Findings in SARIF 2.1.0, which code scanning services show next to the lines of a change.
+
+use std::collections::BTreeSet;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+use service_controllers::check::{CheckReport, Diagnostic};
+use service_controllers::explain::report::Severity;
+
+use super::text::{gaps, object};
+
+const SCHEMA: &str =
+    "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json";
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+
+/// `is_complete` is false if the command exits with status 2.
+pub(super) fn log(report: &CheckReport, is_complete: bool) -> Value {
+    let codes: BTreeSet<&str> = report.findings.iter().map(|finding| finding.code).collect();
+    let rules: Vec<Value> =
+        codes.iter().map(|code| json!({"id": code, "shortDescription": {"text": code}})).collect();
+    let unread = report.unread.iter().map(|unread| {
+        let location = json!({"physicalLocation": physical(&unread.file, unread.line)});
+        json!({"level": "warning", "message": message(&unread.message), "locations": [location]})
+    });
+    let unknown = gaps(report)
+        .map(|gap| json!({"level": "note", "message": message(&format!("{}: {}; {}", gap.kind, gap.why, gap.means))}));
+    let notifications: Vec<Value> = unread.chain(unknown).collect();
+    json!({
+        "$schema": SCHEMA,
+        "version": "2.1.0",
+        "runs": [{
+            "tool": {"driver": {"name": env!("CARGO_PKG_NAME"), "version": env!("CARGO_PKG_VERSION"), "rules": rules}},
+            "invocations": [{"executionSuccessful": is_complete, "toolExecutionNotifications": notifications}],
+            "results": report.findings.iter().map(result).collect::<Vec<_>>(),
+        }],
+    })
+}
+
+fn result(finding: &Diagnostic) -> Value {
+    let level = match finding.severity {
+        Severity::Problem => "error",
+        Severity::Warning => "warning",
+        Severity::Note => "note",
+    };
+    let object = object(finding);
+    let mut location = json!({"logicalLocations": [{"name": finding.name, "fullyQualifiedName": object, "kind": "resource"}]});
+    if let Some(file) = &finding.file {
+        location["physicalLocation"] = physical(file, finding.line);
+    }
+    let text = format!("{object}: {} Fix: {}", finding.message, finding.fix);
+    json!({"ruleId": finding.code, "level": level, "message": message(&text), "locations": [location]})
+}
+
+fn physical(file: &str, line: Option<usize>) -> Value {
+    let scheme = if file.starts_with('/') { "file://" } else { "" };
+    let uri = format!("{scheme}{}", utf8_percent_encode(file.trim_start_matches("./"), ESCAPED));
+    json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line.unwrap_or(1).max(1)}})
+}
+
+/// In SARIF, braces mark placeholders and `[text](address)` is a link.
+fn message(text: &str) -> Value {
+    json!({"text": text.replace('{', "{{").replace('}', "}}").replace("](", "] (")})
+}

@@ -1,0 +1,144 @@
+//! `check` as one CI step for a repository: damaged files, exclusions, kustomizations and SARIF.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+use service_tests::{person::has, require};
+
+use super::check::WEB;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const TEMPLATE: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: {{ name }}\n";
+const LABELS: &str = "resources: [web.yaml]\nlabels: [{pairs: {app: web}, includeSelectors: true}]";
+
+struct Repository(tempfile::TempDir);
+
+impl Repository {
+    fn with(files: &[(&str, &str)]) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        for (name, text) in files {
+            let path = root.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        Self(root)
+    }
+
+    fn command(&self, arguments: &str) -> Command {
+        let mut command = Command::new(BINARY);
+        command.arg("check").args(arguments.split(' ')).current_dir(&self.0);
+        command
+    }
+
+    /// Asserts the exit status, and returns standard output followed by standard error.
+    fn check(&self, arguments: &str, status: i32) -> String {
+        let output = self.command(arguments).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(status), "{arguments}: {text}");
+        text
+    }
+}
+
+fn typo() -> String {
+    WEB.replace("selector: {app: web}", "selector: {app: wbe}")
+}
+
+/// Manifests that work only after kustomize has added their labels.
+fn unlabeled() -> String {
+    WEB.lines().filter(|line| !line.contains("app: web")).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_damaged_file_neither_stops_the_check_nor_passes() {
+    let repository = Repository::with(&[("a/map.yaml", TEMPLATE), ("README.md", ""), ("web.yaml", WEB)]);
+    let text = repository.check("-f .", 2);
+    has(&text, &["Not read: ./a/map.yaml:4: ", "Checked 1 Service", "Not checked: 1 unread path."]);
+    assert!(!text.contains("no problems found"), "{text}");
+    for pattern in ["./a/", "map.*", "a/*.yaml"] {
+        assert_eq!(
+            repository.check(&format!("-f . --exclude {pattern}"), 0),
+            "Checked 1 Service: no problems found.\n"
+        );
+    }
+    has(
+        &Repository::with(&[("a.yaml", TEMPLATE), ("web.yaml", &typo())]).check("-f .", 1),
+        &["NoPods", "Not read"],
+    );
+}
+
+#[test]
+fn a_duplicate_names_both_files() {
+    let repository =
+        Repository::with(&[("a/0.yaml", &typo()), ("a/1.yaml", WEB), ("a/2.yaml", WEB), ("b/1.yaml", WEB)]);
+    has(&repository.check("-f a --fail-on warning", 1), &["in a/0.yaml:1 and in a/1.yaml:1"]);
+    has(&repository.check("-f a/1.yaml,a/2.yaml --fail-on warning", 0), &["Note DuplicateService"]);
+    has(&repository.check("-f a/0.yaml,b --fail-on warning", 0), &["Not checked: 1 selector."]);
+}
+
+#[test]
+fn a_service_alone_in_its_directory_fails_only_if_a_workload_could_be_meant() {
+    let (service, workload) = WEB.split_once("---").unwrap();
+    for (port, status, words) in
+        [("port: 4222", 0, "Not checked: 1 selector."), ("port: 80", 1, "Problem NoPods")]
+    {
+        let service = service.replace("web", "nats").replace("port: 80", port);
+        let repository = Repository::with(&[("nats/service.yaml", &service), ("web/app.yaml", workload)]);
+        has(&repository.check("-f .", status), &[words]);
+    }
+}
+
+#[test]
+fn a_kustomization_is_not_mistaken_for_manifests() {
+    let repository = Repository::with(&[("app/kustomization.yaml", LABELS), ("app/web.yaml", &unlabeled())]);
+    for path in [".", "app", "app/kustomization.yaml"] {
+        let text = repository.check(&format!("--allow-empty -f {path}"), 2);
+        assert!(text.contains("kubectl kustomize") && !text.contains("Problem"), "{text}");
+    }
+    let output = repository.command("-k app").env("PATH", repository.0.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    has(&String::from_utf8_lossy(&output.stderr), &["cannot run kubectl"]);
+}
+
+#[test]
+#[ignore = "needs kubectl"]
+fn each_kustomization_is_rendered_and_checked_separately() {
+    require::programs(&["kubectl"]);
+    let patch = "resources: [../base]\npatches: [{target: {kind: Service}, patch: '- {op: add, path: /spec/selector/app, value: wbe}'}]";
+    let repository = Repository::with(&[
+        ("base/kustomization.yaml", LABELS),
+        ("base/web.yaml", &unlabeled()),
+        ("-dev/kustomization.yaml", "resources: [../base]"),
+        ("prod/kustomization.yaml", patch),
+        ("unfinished/kustomization.yaml", "resources: [absent.yaml]"),
+        ("plain/web.yaml", WEB),
+    ]);
+    assert_eq!(repository.check("--kustomize=-dev", 0), "Checked 1 Service: no problems found.\n");
+    has(
+        &repository.check("-f . -k .", 1),
+        &[
+            "NoPods: Service default/web (./prod/kustomization.yaml)",
+            "Not read: ./unfinished/kustomization.yaml: kubectl kustomize failed",
+            "Checked 3 Services: 1 problem.",
+        ],
+    );
+    repository.check("-f . -k . --exclude prod", 2);
+    assert_eq!(
+        repository.check("-f . -k . --exclude prod,unfinished", 0),
+        "Checked 2 Services: no problems found.\n"
+    );
+}
+
+#[test]
+fn sarif_locates_findings_and_unread_files() {
+    let repository = Repository::with(&[("a.yaml", TEMPLATE), ("my app/web.yaml", &typo())]);
+    let log: Value = serde_json::from_str(&repository.check("-f . -o sarif", 1)).unwrap();
+    let (run, place) = (
+        &log["runs"][0],
+        |uri, line| json!({"artifactLocation": {"uri": uri}, "region": {"startLine": line}}),
+    );
+    let (result, unread) = (&run["results"][0], &run["invocations"][0]["toolExecutionNotifications"][0]);
+    assert_eq!([&log["version"], &result["ruleId"], &result["level"]], ["2.1.0", "NoPods", "error"]);
+    assert_eq!(run["tool"]["driver"]["rules"][0]["id"], "NoPods");
+    assert_eq!(result["locations"][0]["physicalLocation"], place("my%20app/web.yaml", 5));
+    assert_eq!(unread["locations"][0]["physicalLocation"], place("a.yaml", 4));
+}
