@@ -14,5 +14,3 @@ images:
   - name: service-controller-manager
     newName: service-controller-manager
     newTag: 0.2.0
-configurations:
-  - namespace-fields.yaml
