@@ -1,5 +1,9 @@
 //! What a change of one pod costs, planning only: from the decoded event to the planned write.
 #![allow(clippy::unwrap_used, missing_docs)]
+#![allow(
+    deprecated,
+    reason = "the deprecated state machine is the public way to call the planner without I/O"
+)]
 
 use std::hint::black_box;
 

@@ -60,18 +60,18 @@ impl OtherWebhooks {
     }
 
     /// Runs `meanwhile` while a webhook holds `request`, which creates the Service `name`.
-    pub(super) async fn holding<T>(
+    pub(super) fn holding<T>(
         &self,
         name: &str,
         request: impl Future<Output = Answer>,
         meanwhile: impl Future<Output = T>,
-    ) -> (Answer, T) {
-        tokio::join!(request, async {
+    ) -> impl Future<Output = (Answer, T)> {
+        Box::pin(futures::future::join(request, async move {
             eventually("the held request", async || self.held.lock().contains(name).then_some(())).await;
             let outcome = meanwhile.await;
             self.release(name);
             outcome
-        })
+        }))
     }
 
     /// Releases the Service `name` while `request` waits for its outcome, later than the webhook waits for its watches.
