@@ -1,4 +1,4 @@
-//! Compares the cached inputs of a reconcile with consistent reads, while a cache may be behind after a takeover.
+//! Compares the cached inputs of a reconcile with consistent reads, while a cache may be behind after a takeover or a relist.
 
 use std::collections::BTreeSet;
 

@@ -24,9 +24,18 @@ pub(crate) trait Server: ApiServer {
 
     /// Reads the JSON at a path.
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>>;
+
+    /// Whether this is shadow mode, in which no write is stored and so none has to wait for another.
+    fn is_shadow(&self) -> bool {
+        false
+    }
 }
 
 impl Server for KubeApi {
+    fn is_shadow(&self) -> bool {
+        self.writes_are_withheld()
+    }
+
     fn store<'a>(&'a self, encode: Encode<'a>) -> BoxFuture<'a, Answer<MetaWire>> {
         let unencodable =
             |error: serde_json::Error| RequestError::Rejected { code: 0, message: error.to_string() };

@@ -79,11 +79,17 @@ impl EndpointControllers {
         let watch = runtime.watch(kind);
         // Pods are listed last, so that they are at least as recent as the slices that were planned from them.
         let after = if kind == ObjectKind::Pods { &self.watches[..] } else { &[] };
-        let mut is_restored = false;
+        context.takeover.add_watch(watch.clone());
+        let (mut has_listed, mut is_restored) = (false, false);
         runtime.follow(watch.clone(), after, move |event: WatchEvent<Lenient<K>>| {
             context.update(|state| {
                 match event {
-                    WatchEvent::ListBegins => state.index.list_begins(kind),
+                    WatchEvent::ListBegins => {
+                        state.index.list_begins(kind);
+                        if has_listed {
+                            context.takeover.begin();
+                        }
+                    }
                     WatchEvent::Seen(object) => match object.read {
                         Read::Whole(object) => is_restored |= apply(state, *object),
                         Read::Partial(meta) => {
@@ -97,8 +103,11 @@ impl EndpointControllers {
                         }
                     },
                     WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
-                    WatchEvent::Restored => context.takeover.restored(kind),
+                    // The runtime reports it, and a list follows.
+                    WatchEvent::Restored => {}
                     WatchEvent::ListEnds => {
+                        has_listed = true;
+                        context.takeover.listed(kind);
                         state.list_ends(kind);
                         if kind == ObjectKind::Endpoints {
                             state.enqueue_leftover_endpoints();
@@ -116,7 +125,7 @@ impl EndpointControllers {
 
     /// Declares that another replica may have written since the caches were filled.
     pub fn take_over(&self) {
-        self.context.takeover.begin(&self.watches);
+        self.context.takeover.begin();
     }
 
     /// The sizes of the caches.

@@ -1,8 +1,9 @@
-//! Keeps a new leader from overwriting its predecessor's work with older data.
+//! Keeps a controller from overwriting stored objects with older data.
 //!
-//! A standby's caches are warm, but its API server may lag. Until each watch has reached the resource version that the
-//! API server had after the takeover, a reconcile that would write first compares its inputs with consistent reads. If they
-//! differ, it waits for the watch. A takeover that finds everything correct reads nothing.
+//! A standby's caches are warm, but its API server may lag. After a restore, the kinds are relisted one by one. So after a
+//! takeover or a relist, until each watch has reached the resource version that the API server had then, a reconcile that
+//! would write first compares its inputs with consistent reads. If they differ, it waits for the watch. A controller that
+//! finds everything correct reads nothing.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +14,33 @@ use service_controllers_runtime::controller::Key;
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::startup::Watch;
 
-/// Which caches may be older than what the previous leader knew.
+/// Which caches may not match the API server.
 #[derive(Debug, Default)]
 pub(crate) struct Takeover(Mutex<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Each such watch, and the resource version that it has to reach, once that has been read.
-    behind: BTreeMap<ObjectKind, (Watch, Option<u64>)>,
+    watches: Vec<Watch>,
+    behind: BTreeMap<ObjectKind, Behind>,
     /// The keys whose inputs were compared, and have had no event from such a watch since.
     confirmed: HashSet<Key>,
 }
 
+/// A watch whose cache is not trusted.
+#[derive(Debug)]
+struct Behind {
+    watch: Watch,
+    /// Its resource version at the start, unless it has listed since. One above `target` is from before a restore.
+    began_at: Option<u64>,
+    /// The API server's resource version, once that has been read.
+    target: Option<u64>,
+}
+
 impl Progress {
     fn refresh(&mut self) {
-        self.behind.retain(|_, (watch, target)| target.is_none() || watch.resource_version() < *target);
+        self.behind.retain(|_, Behind { watch, began_at, target }| {
+            target.is_none() || watch.resource_version() < *target || began_at > target
+        });
         if self.behind.is_empty() {
             self.confirmed = HashSet::default();
         }
@@ -35,8 +48,17 @@ impl Progress {
 }
 
 impl Takeover {
-    pub(crate) fn begin(&self, watches: &[Watch]) {
-        self.0.lock().behind = watches.iter().map(|watch| (watch.kind(), (watch.clone(), None))).collect();
+    pub(crate) fn add_watch(&self, watch: Watch) {
+        self.0.lock().watches.push(watch);
+    }
+
+    /// Distrusts every cache.
+    pub(crate) fn begin(&self) {
+        let progress = &mut *self.0.lock();
+        let behind =
+            |watch: &Watch| Behind { watch: watch.clone(), began_at: watch.resource_version(), target: None };
+        progress.behind = progress.watches.iter().map(|watch| (watch.kind(), behind(watch))).collect();
+        progress.confirmed.clear();
     }
 
     /// A watch event led to `work`. If the watch is behind, the event may be from the past.
@@ -50,10 +72,10 @@ impl Takeover {
         }
     }
 
-    /// The API server was restored, so its resource versions start lower.
-    pub(crate) fn restored(&self, kind: ObjectKind) {
-        if let Some((_, target)) = self.0.lock().behind.get_mut(&kind) {
-            *target = None;
+    /// A list has replaced the cache of a kind.
+    pub(crate) fn listed(&self, kind: ObjectKind) {
+        if let Some(behind) = self.0.lock().behind.get_mut(&kind) {
+            behind.began_at = None;
         }
     }
 
@@ -63,14 +85,14 @@ impl Takeover {
             .lock()
             .behind
             .iter()
-            .filter(|(_, (_, target))| target.is_none())
+            .filter(|(_, behind)| behind.target.is_none())
             .map(|(kind, _)| *kind)
             .collect()
     }
 
     pub(crate) fn set_target(&self, kind: ObjectKind, version: u64) {
-        if let Some((_, target)) = self.0.lock().behind.get_mut(&kind) {
-            target.get_or_insert(version);
+        if let Some(behind) = self.0.lock().behind.get_mut(&kind) {
+            behind.target.get_or_insert(version);
         }
     }
 

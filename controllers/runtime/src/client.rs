@@ -113,7 +113,8 @@ impl KubeApi {
     }
 
     /// Whether the process runs in shadow mode.
-    pub(crate) fn writes_are_withheld(&self) -> bool {
+    #[must_use]
+    pub fn writes_are_withheld(&self) -> bool {
         self.withheld.load(Relaxed)
     }
 

@@ -159,7 +159,7 @@ mod tests {
 
     fn line() -> Line {
         parse(
-            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" left="web-2, web-3 and 4 more" id=00c0ffee00c0ffee"#,
+            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" left="web-2 (deleted), web-3 (not ready) and 4 more" id=00c0ffee00c0ffee"#,
         )
         .unwrap()
     }

@@ -66,6 +66,7 @@ async fn a_reconcile_is_one_line_that_says_why_what_and_how_long() {
         assert_eq!(line.object(), Some(format!("{}/hello", beside.server.namespace)), "{form}");
         assert_eq!(field("controller"), "endpointslice-controller");
         assert_eq!(field("trigger"), "pod web-1 not ready");
+        assert_eq!(field("left"), "web-1 (not ready)");
         assert_eq!(field("decision"), "1 endpoint no longer ready; 1 slice updated, 1/100 full");
         assert_eq!(field("slices"), after["metadata"]["name"].as_str().unwrap());
         let version = |slice: &Value| slice["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
@@ -129,7 +130,7 @@ async fn the_log_says_why_a_pod_left() {
     let decisions: Vec<&str> = writes.iter().filter_map(|line| line.field("decision")).collect();
     assert_eq!(decisions.iter().filter(|decision| decision.contains("+1 endpoint")).count(), 1, "{log}");
     assert!(decisions.last().unwrap().starts_with("-1 endpoint"), "{log}");
-    assert_eq!(writes.last().unwrap().field("left"), Some("web-1"));
+    assert_eq!(writes.last().unwrap().field("left"), Some("web-1 (not selected)"));
     assert!(
         !log.contains("reconcile{") && !log.contains("reconciling object"),
         "a span repeats fields: {log}"

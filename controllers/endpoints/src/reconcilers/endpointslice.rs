@@ -57,8 +57,8 @@ impl Reconciler for SliceController {
             job = self.plan(attempt);
         }
         let event = match &job.lost_selector {
-            Some(service) => Some(self.require_mirror(attempt, service).await?),
-            None => None,
+            Some(service) if !context.api.is_shadow() => Some(self.require_mirror(attempt, service).await?),
+            _ => None,
         };
         context.write_slices(attempt, job.writes, &job.planned, context.max_per_slice).await?;
         if let Some(event) = event {

@@ -48,7 +48,7 @@ impl Reconciler for MirrorController {
             source = self.source(attempt).await?;
             plan = self.plan(attempt, &source);
         }
-        if matches!(source, Source::Pods) && !plan.writes.is_empty() {
+        if matches!(source, Source::Pods) && !plan.writes.is_empty() && !context.api.is_shadow() {
             self.require_slices_from_pods(attempt).await?;
         }
         let MirrorPlan { writes, skipped, invalid, added, updated, removed } = plan;

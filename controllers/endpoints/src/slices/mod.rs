@@ -94,7 +94,7 @@ impl Context {
         }
         self.update(|state| state.end_requests(key));
         if attempt.is_reported() {
-            summary::report(attempt, &stored, capacity);
+            summary::report(attempt, &self.state.lock().index, &stored, capacity);
         }
         if let Err(error @ RequestError::Rejected { .. }) = &result
             && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)

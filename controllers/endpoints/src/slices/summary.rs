@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
+use service_controllers_runtime::controller::{Controller, Key};
+use service_controllers_runtime::index::Index;
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::Attempt;
 use service_controllers_runtime::report::metrics::Planned;
@@ -26,7 +28,7 @@ enum Change {
 }
 
 /// Adds the effect of `writes` to the report of a reconcile. An endpoint that only moved between slices has not changed.
-pub(super) fn report(attempt: &Attempt, writes: &[SliceWrite], capacity: usize) {
+pub(super) fn report(attempt: &Attempt, index: &Index, writes: &[SliceWrite], capacity: usize) {
     let (old, new) = before_and_after(writes);
     let (key, mut counts, mut left) = (attempt.key(), Planned::default(), BTreeSet::new());
     for (endpoint, change) in changes(&old, &new) {
@@ -39,8 +41,10 @@ pub(super) fn report(attempt: &Attempt, writes: &[SliceWrite], capacity: usize) 
         };
         *count += 1;
         let (pod, address) = (endpoint.pod().map(|pod| &**pod), endpoint.addresses.first());
-        if matches!(change, Change::Removed | Change::NotReady) {
-            left.extend(pod.map(str::to_owned).or_else(|| address.map(Address::to_string)));
+        let has_left = matches!(change, Change::Removed | Change::NotReady);
+        let why = pod.filter(|_| has_left).and_then(|pod| why_left(index, key, pod));
+        if has_left && let Some(name) = pod.map(str::to_owned).or_else(|| address.map(Address::to_string)) {
+            left.insert(why.map_or_else(|| name.clone(), |why| format!("{name} ({why})")));
         }
         line_of!(
             key.controller,
@@ -50,12 +54,31 @@ pub(super) fn report(attempt: &Attempt, writes: &[SliceWrite], capacity: usize) 
             service = &*key.name,
             pod,
             address = address.map(Address::to_string),
+            why,
             id = %attempt.id(),
             "{message}"
         );
     }
     counts.updated += counts.readied + counts.unready;
     attempt.wrote_slices(counts, capacity, describe_ports(&old, &new), name_some(&left));
+}
+
+/// Why a pod is not a ready endpoint of a Service, according to the cache.
+fn why_left(index: &Index, key: &Key, name: &str) -> Option<&'static str> {
+    let service =
+        index.service(&key.namespace, &key.name).filter(|_| key.controller == Controller::Slices)?;
+    let pods = &index.namespace(&key.namespace)?.pods;
+    let Some((pod, _)) = pods.get(name) else { return Some("deleted") };
+    let reasons = [
+        (service.external_name, "the Service is an ExternalName"),
+        (service.selector.is_none(), "the Service has no selector"),
+        (pod.finished, "failed or succeeded"),
+        (pods.pod_of(&key.name, name).is_none(), "not selected"),
+        (pod.node.as_ref().is_some_and(|node| !index.nodes.contains_key(node)), "its Node is gone"),
+        (pod.terminating, "terminating"),
+        (!pod.ready, "not ready"),
+    ];
+    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
 }
 
 fn before_and_after<'a>(writes: &'a [SliceWrite]) -> (Endpoints<'a>, Endpoints<'a>) {

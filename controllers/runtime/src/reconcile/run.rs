@@ -148,6 +148,9 @@ impl<R: Reconciler> Context<R> {
             Err(Error::Request(error)) => {
                 attempt.report_failure(error, backoff, failures, events);
                 metrics.retried(key.controller);
+                if matches!(error, RequestError::Rejected { .. }) {
+                    metrics.rejected(key.controller);
+                }
                 SyncResult::Error
             }
             Err(Error::Postponed) => SyncResult::Stale,

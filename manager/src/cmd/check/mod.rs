@@ -162,9 +162,11 @@ impl Run<'_> {
                 CheckFormat::Text => text::report(report, Paint::of(args.color)),
                 CheckFormat::Json => printed(ExplainFormat::Json, report, String::new),
                 CheckFormat::Yaml => printed(ExplainFormat::Yaml, report, String::new),
-                CheckFormat::Sarif => {
-                    printed(ExplainFormat::Json, &sarif::log(report, outcome.is_ok()), String::new)
-                }
+                CheckFormat::Sarif => printed(
+                    ExplainFormat::Json,
+                    &sarif::log(report, outcome.is_ok() && report.unread.is_empty()),
+                    String::new,
+                ),
             })?;
         }
         outcome

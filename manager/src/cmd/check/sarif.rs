@@ -13,7 +13,7 @@ const SCHEMA: &str =
     "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json";
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 
-/// `is_complete` is false if the command exits with status 2.
+/// `is_complete` is false if the command failed, or could not read a path.
 pub(super) fn log(report: &CheckReport, is_complete: bool) -> Value {
     let codes: BTreeSet<&str> = report.findings.iter().map(|finding| finding.code).collect();
     let rules: Vec<Value> =

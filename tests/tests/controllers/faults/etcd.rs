@@ -80,6 +80,34 @@ async fn a_restore_with_a_revision_bump_replaces_the_caches(#[case] takes_over: 
     survivor.terminate().await.unwrap();
 }
 
+#[tokio::test]
+#[ignore = "needs kube-apiserver and etcdctl"]
+async fn restored_objects_are_not_overwritten_before_the_pods_are_relisted() {
+    let mut server = server().await;
+    let (url, both) = (server.target.url(), follow_both(&server).await);
+    let (leader, _dir) = ready_replica(&server, &url).await;
+    let namespace = Namespace::of(&server);
+    namespace.add_pod("old", "web", OLD).await;
+    namespace.add_service("web", "web").await;
+    until_both_ready(&both, "web", &[OLD]).await;
+    server.snapshot().await.unwrap();
+    Namespace::of(&server).set_status("old", OLD, false).await;
+    until_both_ready(&both, "web", &[]).await;
+
+    leader.signal("STOP").await.unwrap();
+    server.restore().await.unwrap();
+    let both = follow_both(&server).await;
+    until_both_ready(&both, "web", &[OLD]).await;
+    Namespace::of(&server).add_service("marker", "web").await;
+    leader.signal("CONT").await.unwrap();
+    until_both_ready(&both, "marker", &[OLD]).await;
+    for events in &both {
+        let states = [events.replay("web").0, events.replay("marker").0].concat();
+        assert!(states.iter().all(|ready| ready.iter().eq([OLD])), "{states:?}\n{}", leader.output());
+    }
+    leader.terminate().await.unwrap();
+}
+
 /// Starts a gRPC proxy for etcd, and returns its URL. While `held` is true, watches of pods deliver nothing.
 async fn lagging_etcd(etcd: String, held: watch::Receiver<bool>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -189,6 +189,11 @@ impl Metrics {
         self.0.queues.retried(controller);
     }
 
+    /// The API server rejected a request of a reconcile.
+    pub(crate) fn rejected(&self, controller: Controller) {
+        self.0.queues.rejected(controller);
+    }
+
     /// A look at a key ended.
     pub fn synced(&self, controller: Controller, result: SyncResult, seconds: f64) {
         self.of(controller).synced(result, seconds);

@@ -38,6 +38,7 @@ pub(super) struct QueueMetrics {
     waited: Family<QueueLabel, Histogram, fn() -> Histogram>,
     worked: Family<QueueLabel, Histogram, fn() -> Histogram>,
     retries: Family<QueueLabel, Counter>,
+    rejections: Family<QueueLabel, Counter>,
     under_way: [Arc<Mutex<UnderWay>>; Controller::COUNT],
 }
 
@@ -65,6 +66,7 @@ impl QueueMetrics {
             waited: Family::new_with_constructor(seconds),
             worked: Family::new_with_constructor(seconds),
             retries: Family::default(),
+            rejections: Family::default(),
             under_way: Default::default(),
         };
         registry.register(
@@ -80,14 +82,24 @@ impl QueueMetrics {
         // Every queue has the series from the start, as upstream's, so that the first retry is an increase.
         for controller in Controller::ALL {
             drop(new.retries.get_or_create(&QueueLabel::of(controller)));
+            drop(new.rejections.get_or_create(&QueueLabel::of(controller)));
         }
         registry.register("workqueue_retries", "Failed reconciles that were requeued", new.retries.clone());
+        registry.register(
+            "service_controller_rejected_reconciles",
+            "Reconciles in which the API server rejected a request",
+            new.rejections.clone(),
+        );
         registry.register_collector(Box::new(new.clone()));
         new
     }
 
     pub(super) fn retried(&self, controller: Controller) {
         self.retries.get_or_create(&QueueLabel::of(controller)).inc();
+    }
+
+    pub(super) fn rejected(&self, controller: Controller) {
+        self.rejections.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
     pub(super) fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
