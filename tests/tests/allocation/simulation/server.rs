@@ -135,10 +135,13 @@ impl Call {
         self.parameter("watch") == Some("true")
     }
 
-    /// A list of one object only asks for the current revision.
+    /// Whether it fills a cache, unlike a list of one object or a selection without pages.
     fn is_list(&self) -> bool {
-        let lists = !self.is_watch() || self.parameter("sendInitialEvents") == Some("true");
-        lists && !self.writes() && self.key.is_none() && self.parameter("limit") != Some("1")
+        let selects = self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_some();
+        let is_lookup = self.parameter("limit").map_or(selects, |limit| limit == "1");
+        let lists =
+            if self.is_watch() { self.parameter("sendInitialEvents") == Some("true") } else { !is_lookup };
+        lists && !self.writes() && self.key.is_none()
     }
 
     fn json(&self) -> Value {
