@@ -31,6 +31,7 @@ pub async fn settle(
     let started = Instant::now();
     let mut mismatches = quiet(step, proxy, started).await;
     let deadline = started + Duration::from_secs_f64(step.within.unwrap_or_default());
+    let mut has_waited = false;
     loop {
         let (bound, found) = compare(step, client, bindings.clone(), ports).await;
         if found.is_empty() || Instant::now() >= deadline {
@@ -38,7 +39,12 @@ pub async fn settle(
             mismatches.extend(found);
             break;
         }
+        has_waited = true;
         sleep(POLL).await;
+    }
+    // A list can show a write before the proxy has seen its response and counted it.
+    if has_waited {
+        mismatches.extend(quiet(step, proxy, Instant::now()).await);
     }
     if let Some(proxy) = proxy {
         mismatches.extend(too_many(step.writes.as_ref(), &proxy.take()));
