@@ -191,8 +191,8 @@ impl Index {
         }
     }
 
-    /// Enters the addresses of an object, which are wanted for mirroring. If the object came, went or was made anew
-    /// since they were asked for, nothing is entered: the watch shows that.
+    /// Stores the addresses of an object for mirroring. If the object was created, deleted or recreated
+    /// since they were requested, nothing is stored, because the watch will deliver that change.
     pub fn addresses_found(&mut self, namespace: &Text, name: &Text, mut wire: EndpointsWire) {
         let subsets = std::mem::take(&mut wire.subsets);
         let subsets: Vec<Subset> =
