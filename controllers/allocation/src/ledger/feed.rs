@@ -55,6 +55,8 @@ struct List {
     listed: HashSet<Name>,
     /// How many listed objects are older than the cached ones were.
     older: usize,
+    /// Whether it follows a restore that set resource versions back.
+    restored: bool,
 }
 
 /// What [`feed`] starts.
@@ -249,14 +251,20 @@ impl Source {
             WatchEvent::Restored => {
                 self.metrics.restored(K::KIND);
                 self.ledger.with(|known| known.releases.forget_versions());
+                list.get_or_insert_default().restored = true;
             }
             WatchEvent::ListEnds => {
-                let (List { listed, older, .. }, version) =
+                let (List { listed, older, restored, .. }, version) =
                     (list.take().unwrap_or_default(), guard.resource_version());
                 self.ledger.with(|known| {
                     for name in (handlers.cached)(known).keys().filter(|name| !listed.contains(name)) {
                         (handlers.remove)(known, name, version);
                     }
+                    // The objects that this list replaced had versions from before the restore.
+                    if restored {
+                        known.releases.forget_releases();
+                    }
+                    known.releases.cursor.advance(K::KIND, version.unwrap_or_default());
                 });
                 // Lists are consistent reads, so only a restore of etcd makes one return older objects.
                 if older > 0 {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use service_allocators::pools::Value;
+use service_client::objects::ObjectKind;
 use tokio::time::Instant;
 
 /// kube-apiserver's default `--request-timeout`.
@@ -19,9 +20,21 @@ pub(crate) struct Cursor {
     pub(crate) addresses: u64,
 }
 
+impl Cursor {
+    /// Moves to the version of a list. Its newest object may be older than an object that was deleted before it, and another
+    /// replica would take that deletion for the end of a claim that is made now.
+    pub(crate) fn advance(&mut self, kind: ObjectKind, version: u64) {
+        match kind {
+            ObjectKind::Services => self.services = self.services.max(version),
+            ObjectKind::Addresses => self.addresses = self.addresses.max(version),
+            _ => {}
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
-    /// The newest objects seen.
+    /// The newest objects or lists seen.
     pub(crate) cursor: Cursor,
     /// The versions of the objects that last released each value, and when that was seen.
     pub(crate) recent: HashMap<Value, (Cursor, Instant)>,
@@ -35,6 +48,11 @@ impl Releases {
     /// Resource versions start again from a lower one.
     pub(crate) fn forget_versions(&mut self) {
         self.cursor = Cursor::default();
+        self.forget_releases();
+    }
+
+    /// The versions of the recorded releases cannot be compared with new ones.
+    pub(crate) fn forget_releases(&mut self) {
         self.recent.clear();
     }
 
