@@ -50,6 +50,7 @@ pub mod families;
 pub mod free;
 pub mod ip;
 pub mod live;
+pub mod load_balancer;
 mod pick;
 pub mod plan;
 pub mod pools;

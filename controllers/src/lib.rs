@@ -9,10 +9,11 @@ pub mod runtime;
 pub mod shadow;
 
 pub use service_client::{api, error, keys, leadership, objects, text, watch};
-pub use service_controllers_allocation::{allocation, ledger, servicecidr, webhook};
+pub use service_controllers_allocation::{allocation, ledger, load_balancer, servicecidr, webhook};
 pub use service_controllers_diagnostics::{check, explain, input, probe, simulate, words};
 #[allow(deprecated)]
 pub use service_controllers_endpoints::{
     differences, endpoints, endpointslice, feed, mirroring, reconcile, requests,
 };
+pub use service_controllers_health as health;
 pub use service_controllers_runtime::{cache, controller, index, lease, readiness, report, verdict};

@@ -10,7 +10,8 @@ use service_controllers::controller::Controller;
 const TOLD_ELSEWHERE: &str =
     "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
 /// What is ours.
-const OURS: [&str; 7] = [
+const OURS: [&str; 8] = [
+    "service_announcer",
     "service_client",
     "service_tls",
     "service_telemetry",

@@ -21,6 +21,10 @@ pub enum Account {
     Shadow,
     /// `manifests/webhook`.
     Webhook,
+    /// `manifests/load-balancer`: the controller, not the announcer.
+    LoadBalancer,
+    /// `manifests/endpoint-health`.
+    EndpointHealth,
 }
 
 impl Account {
@@ -31,6 +35,8 @@ impl Account {
             Self::Ledger => Some(include_str!("../../manifests/ledger/rbac.yaml")),
             Self::Shadow => Some(include_str!("../../manifests/shadow/rbac.yaml")),
             Self::Webhook => Some(include_str!("../../manifests/webhook/rbac.yaml")),
+            Self::LoadBalancer => Some(include_str!("../../manifests/load-balancer/rbac.yaml")),
+            Self::EndpointHealth => Some(include_str!("../../manifests/endpoint-health/rbac.yaml")),
         }
     }
 

@@ -16,12 +16,14 @@ use syn::{
 
 const CRATES: &[&str] = &[
     "allocators",
+    "announcer",
     "api",
     "client",
     "controllers",
     "controllers/allocation",
     "controllers/diagnostics",
     "controllers/endpoints",
+    "controllers/health",
     "controllers/runtime",
     "lab/apiserver",
     "lab/machinery",

@@ -21,6 +21,7 @@ use rustls::{RootCertStore, ServerConfig, crypto::ring};
 mod private_file;
 pub mod reload;
 pub mod server;
+pub mod unverified;
 
 pub use private_file::write_private;
 

@@ -1,4 +1,4 @@
-//! TLS towards pods. Their certificates are not checked, as a kubelet and an API server do not.
+//! TLS for probes and for connections to pods. As in the kubelet, the certificate is not verified, so send no credentials.
 
 use std::{
     io,
@@ -19,15 +19,15 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 /// A connection in TLS or without.
-pub(crate) trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
 /// Takes whatever certificate there is, if its owner has its key.
 #[derive(Debug)]
-struct Whatever(Arc<CryptoProvider>);
+struct AnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Whatever {
+impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -72,17 +72,13 @@ fn config() -> Result<Arc<ClientConfig>, Error> {
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
     let config = config
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Whatever(provider)))
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
         .with_no_client_auth();
     Ok(Arc::clone(CONFIG.get_or_init(|| Arc::new(config))))
 }
 
-/// The connection to a pod's address, in TLS if that is wanted.
-pub(crate) async fn connection(
-    stream: TcpStream,
-    to: IpAddr,
-    secure: bool,
-) -> io::Result<Box<dyn Connection>> {
+/// The connection to an address, in TLS if that is wanted.
+pub async fn connection(stream: TcpStream, to: IpAddr, secure: bool) -> io::Result<Box<dyn Connection>> {
     if !secure {
         return Ok(Box::new(stream));
     }

@@ -130,6 +130,12 @@ impl Cooling {
         cooled.filter(move |(_, k, _)| *k == kind).map(|(at, _, key)| (*at, *key))
     }
 
+    /// When the next cool-down after `now` ends.
+    pub(super) fn next_end(&self, now: Seconds) -> Option<Seconds> {
+        let still_cooling = (now.saturating_sub(self.cool_down) + 1, Kind::V4, 0);
+        self.oldest.range(still_cooling..).next().map(|(at, ..)| at.saturating_add(self.cool_down))
+    }
+
     /// How long the value is kept from `owner` still, and who gave it back; `None` when it may be had.
     pub(super) fn keeps(
         &self,

@@ -4,6 +4,7 @@
 //! pool and nothing that is taken.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use service_api::crds::servicepool::Reservation;
@@ -62,6 +63,12 @@ impl Stretch {
             text: net.to_string(),
             source: Source::Net(net),
         }
+    }
+
+    /// The addresses from `first` to `last`, without a lower band.
+    pub(super) fn of_range(first: IpAddr, last: IpAddr) -> Self {
+        let text = format!("{first}-{last}");
+        Self { end: number(last), text, ..Self::of_net(first.into(), Some(0)) }
     }
 
     fn of_ports(ports: NodePortRange, band: Option<i32>) -> Self {
@@ -168,6 +175,11 @@ impl Definition {
             (definition.exclusive, definition.priority, definition.cool_down) = (false, i32::MIN, 0);
         }
         (definition, faults)
+    }
+
+    /// A pool whose members and values are decided elsewhere.
+    pub(super) fn without_members(name: String, cool_down: Seconds) -> Self {
+        Self { name, cool_down, services: None, ..Self::of(&ServicePool::default()).0 }
     }
 
     /// Whether the pool is for a Service with these labels in a namespace with those.

@@ -18,6 +18,7 @@ mod define;
 mod fill;
 mod parts;
 mod policy;
+mod ranged;
 mod share;
 mod status;
 mod steered;
@@ -26,7 +27,7 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::core::v1::Service;
-use service_api::crds::{Fallback, ServicePool};
+use service_api::crds::{Fallback, Reservation, ServicePool};
 use service_api::names::dns_label;
 
 use crate::ip::AddressLedger;
@@ -136,11 +137,11 @@ impl Pools {
         let cool_down = definition.cool_down;
         self.all.push(definition);
         self.cooling.push(Cooling::new(cool_down));
-        self.reserve(id, object);
+        self.reserve(id, &object.spec.reservations);
     }
 
-    fn reserve(&mut self, id: PoolId, object: &ServicePool) {
-        for reservation in &object.spec.reservations {
+    fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
+        for reservation in reservations {
             let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
             let name = self.all[id.0].name.clone();
             let is_service =

@@ -75,6 +75,14 @@ impl Parts {
         self.find(key).map(|i| self.0[i].pool)
     }
 
+    /// The first key, the end and the unavailable values of each part of a pool.
+    pub(super) fn of(&self, pool: PoolId) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.0
+            .iter()
+            .filter(move |part| part.pool == pool)
+            .map(|part| (part.first, part.end, &part.unavailable))
+    }
+
     /// Whether a value of a part is in the share.
     pub(super) fn is_in_share(&self, key: Key, share: Share) -> bool {
         self.find(key).is_some_and(|i| {

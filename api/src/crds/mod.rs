@@ -10,6 +10,8 @@
 //! ```
 
 pub mod cooling;
+pub mod loadbalancerpool;
+pub mod metallb;
 pub mod nodeport;
 pub mod nodeportrange;
 pub mod servicepool;
@@ -20,6 +22,7 @@ use kube_derive::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use loadbalancerpool::{LoadBalancerPool, LoadBalancerPoolSpec, LoadBalancerPoolStatus};
 pub use nodeport::{NodePort, NodePortSpec};
 pub use nodeportrange::{NodePortRange, NodePortRangeSpec, NodePortRangeStatus, Role};
 pub use servicepool::{Fallback, Reservation, ServicePool, ServicePoolSpec, ServicePoolStatus};
@@ -71,7 +74,12 @@ pub struct BandFill {
     pub upper: Fill,
 }
 
-/// The definitions of all kinds, in the order of their names.
+/// The definitions of the kinds for cluster IPs and node ports, in the order of their names.
 pub fn definitions() -> [CustomResourceDefinition; 3] {
     [NodePortRange::crd(), NodePort::crd(), ServicePool::crd()]
+}
+
+/// The definition of LoadBalancerPool, which is installed only together with its controller.
+pub fn load_balancer_definition() -> CustomResourceDefinition {
+    LoadBalancerPool::crd()
 }

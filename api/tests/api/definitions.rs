@@ -12,8 +12,11 @@ use service_api::crds::{self, NodePort, NodePortRange, ServicePool, nodeport, no
 #[test]
 fn the_committed_definitions_are_current() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../manifests/crds");
-    for definition in crds::definitions() {
-        let file = directory.join(format!("{}.yaml", definition.spec.names.plural));
+    let files =
+        crds::definitions().map(|definition| (format!("{}.yaml", definition.spec.names.plural), definition));
+    let load_balancer = ("../load-balancer/crd.yaml".to_owned(), crds::load_balancer_definition());
+    for (file, definition) in files.into_iter().chain([load_balancer]) {
+        let file = directory.join(file);
         let text = serde_saphyr::to_string(&serde_json::to_value(&definition).unwrap()).unwrap();
         if std::env::var_os("UPDATE_MANIFESTS").is_some() {
             std::fs::write(&file, &text).unwrap();

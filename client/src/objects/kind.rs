@@ -29,6 +29,20 @@ pub enum ObjectKind {
     Pools,
 }
 
+/// The names of a custom resource. [`ObjectKind`] is exhaustive and released, so newer kinds have one of these instead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CustomKind {
+    /// The API group.
+    pub group: &'static str,
+    /// The version that it is read in.
+    pub version: &'static str,
+    /// The name of the kind in objects.
+    pub kind: &'static str,
+    /// The resource, as paths, roles and metrics name it.
+    pub plural: &'static str,
+}
+
 impl ObjectKind {
     /// API group; empty for the core group.
     #[must_use]

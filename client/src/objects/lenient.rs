@@ -15,7 +15,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::kind::ObjectKind;
+use super::kind::{CustomKind, ObjectKind};
 use super::messages::{Identified, PartialObjectMetadata};
 use super::{IdentityWire, MetaWire, partial};
 use crate::protobuf::{Decoder, decode};
@@ -24,6 +24,10 @@ use crate::protobuf::{Decoder, decode};
 pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'static {
     /// Its kind.
     const KIND: ObjectKind;
+
+    /// The names of a custom resource that [`ObjectKind`] lacks. They replace those of [`KIND`](Self::KIND), which then
+    /// only says how the watch behaves.
+    const CUSTOM: Option<CustomKind> = None;
 
     /// Whether lists and watches request `PartialObjectMetadata` instead of whole objects.
     const METADATA_ONLY: bool = false;
@@ -67,8 +71,12 @@ impl IdentityWire {
 
     /// Logs that this object is skipped because it failed to decode.
     pub fn log_undecodable(&self, kind: ObjectKind, error: &str) {
+        self.log_skipped(kind.resource(), error);
+    }
+
+    pub(crate) fn log_skipped(&self, resource: &str, error: &str) {
         tracing::error!(
-            kind = kind.resource(),
+            kind = resource,
             object = self.key(),
             error,
             "skipping an object that cannot be decoded"
@@ -206,19 +214,19 @@ impl<K: Watched> kube::Resource for Lenient<K> {
     type Scope = ClusterResourceScope;
 
     fn kind((): &()) -> Cow<'_, str> {
-        K::KIND.name().into()
+        K::CUSTOM.map_or(K::KIND.name(), |custom| custom.kind).into()
     }
 
     fn group((): &()) -> Cow<'_, str> {
-        K::KIND.group().into()
+        K::CUSTOM.map_or(K::KIND.group(), |custom| custom.group).into()
     }
 
     fn version((): &()) -> Cow<'_, str> {
-        K::KIND.version().into()
+        K::CUSTOM.map_or(K::KIND.version(), |custom| custom.version).into()
     }
 
     fn plural((): &()) -> Cow<'_, str> {
-        K::KIND.resource().into()
+        K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural).into()
     }
 
     fn metadata_api() -> bool {

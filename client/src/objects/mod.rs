@@ -21,7 +21,7 @@ use serde::{Deserialize, Deserializer};
 use crate::protobuf::{Decoder, decode};
 
 pub use self::endpoint_pod::EndpointPodWire;
-pub use self::kind::ObjectKind;
+pub use self::kind::{CustomKind, ObjectKind};
 pub use self::lenient::{Lenient, Read, Watched};
 pub use self::pod::{
     AllocatableWire, ConditionWire, ContainerPortWire, ContainerWire, IpWire, NodeStatusWire, NodeWire,

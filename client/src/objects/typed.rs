@@ -1,11 +1,13 @@
 //! [`Watched`] for kinds that are decoded whole.
 
-use k8s_openapi::api::core::v1::Namespace;
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use service_api::crds::{NodePort, NodePortRange, ServicePool};
+use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
+use service_api::crds::{self, LoadBalancerPool, NodePort, NodePortRange, ServicePool};
 
-use crate::objects::{IdentityWire, ObjectKind, Watched};
+use crate::objects::{CustomKind, IdentityWire, ObjectKind, Watched};
 
 /// The version that metadata name.
 pub fn version(meta: &ObjectMeta) -> &str {
@@ -24,9 +26,10 @@ pub fn identity(meta: &ObjectMeta) -> IdentityWire {
 }
 
 macro_rules! watched {
-    ($($object:ty: $kind:ident),* $(,)?) => {
+    ($($object:ty: $kind:ident $(as $custom:expr)?),* $(,)?) => {
         $(impl Watched for $object {
             const KIND: ObjectKind = ObjectKind::$kind;
+            $(const CUSTOM: Option<CustomKind> = Some($custom);)?
 
             fn version(&self) -> &str {
                 version(&self.metadata)
@@ -45,4 +48,16 @@ watched! {
     NodePort: NodePorts,
     NodePortRange: NodePortRanges,
     ServicePool: Pools,
+    Service: Services,
+    Node: Nodes,
+    EndpointSlice: Slices,
+    LoadBalancerPool: Pools as CustomKind {
+        group: crds::GROUP, version: crds::VERSION, kind: "LoadBalancerPool", plural: "loadbalancerpools"
+    },
+    IPAddressPool: Pools as CustomKind {
+        group: metallb::GROUP, version: metallb::VERSION, kind: "IPAddressPool", plural: "ipaddresspools"
+    },
+    L2Advertisement: Pools as CustomKind {
+        group: metallb::GROUP, version: metallb::VERSION, kind: "L2Advertisement", plural: "l2advertisements"
+    },
 }

@@ -10,6 +10,7 @@
 
 mod backoffs;
 mod bypass;
+pub mod cache;
 pub mod guard;
 pub mod health;
 mod line;

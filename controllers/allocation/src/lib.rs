@@ -6,6 +6,7 @@
 pub mod allocation;
 mod compat;
 pub mod ledger;
+pub mod load_balancer;
 pub mod servicecidr;
 pub mod webhook;
 

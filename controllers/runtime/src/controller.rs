@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+pub use service_client::watch::cache::ObjectName;
+
 use crate::text::Text;
 
 /// A controller of the set.
@@ -117,6 +119,55 @@ impl Controller {
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.names().flag
+    }
+}
+
+/// Any controller. [`Controller`] is exhaustive and released, so newer controllers are listed here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ControllerId {
+    /// A controller of the first release.
+    Original(Controller),
+    /// load-balancer-controller
+    LoadBalancer,
+    /// The part of load-balancer-controller that writes the status of pools.
+    LoadBalancerPool,
+    /// endpoint-health-controller
+    EndpointHealth,
+}
+
+impl From<Controller> for ControllerId {
+    fn from(controller: Controller) -> Self {
+        Self::Original(controller)
+    }
+}
+
+impl ControllerId {
+    /// The name in the log and in the metrics of its work queue.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Original(controller) => controller.name(),
+            Self::LoadBalancer => "load-balancer-controller",
+            Self::LoadBalancerPool => "load-balancer-pool-controller",
+            Self::EndpointHealth => "endpoint-health-controller",
+        }
+    }
+
+    /// The source of its Events.
+    pub(crate) const fn component(self) -> &'static str {
+        if let Self::Original(controller) = self { controller.names().component } else { self.name() }
+    }
+
+    /// The released name, if it has one.
+    pub(crate) const fn original(self) -> Option<Controller> {
+        if let Self::Original(controller) = self { Some(controller) } else { None }
+    }
+}
+
+impl From<Key> for ObjectName {
+    fn from(Key { namespace, name, .. }: Key) -> Self {
+        Self::new(namespace, name)
     }
 }
 

@@ -11,22 +11,22 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use service_client::api::{RequestError, WatchError};
-use service_client::objects::ObjectKind;
+use service_client::objects::{Lenient, ObjectKind, Watched};
 use service_client::status::request_error_of;
 use service_client::watch::guard::{Guard, Observer};
 use service_client::watch::outage::Outage;
-use service_client::watch::stream::{Followed, WatchEvent, follow};
+use service_client::watch::stream::{Followed, Selectors, WatchEvent, follow_with};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::client::KubeApi;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerId, Key, ObjectName};
 use crate::readiness::{Pending, Readiness};
-use crate::reconcile::{self, Reconciler, Reports, WorkQueue};
+use crate::reconcile::{self, Patcher, Reconciler, Reports, WorkQueue};
 use crate::report::cause::Cause;
 use crate::report::events::Reporter;
-use crate::report::failures::Subject;
+use crate::report::failures::Origin;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::metrics::Metrics;
 use crate::report::reconcile::Told;
@@ -51,7 +51,7 @@ pub struct Runtime {
 struct Shared {
     reports: Reports,
     outage: Outage,
-    queues: Mutex<BTreeMap<Controller, Arc<WorkQueue>>>,
+    queues: Mutex<BTreeMap<ControllerId, Arc<WorkQueue>>>,
 }
 
 /// The watch of one kind.
@@ -63,6 +63,7 @@ pub struct Watch {
 
 #[derive(Debug)]
 struct WatchStatus {
+    resource: &'static str,
     shared: Arc<Shared>,
     /// Cancelled when the first list is complete, or the kind turns out not to be served.
     listed: CancellationToken,
@@ -123,37 +124,88 @@ impl Runtime {
     }
 
     /// Creates the work queue of a controller: up to `concurrency` keys run at a time, and changes of pods wait for `batch`.
-    pub fn add_queue(&mut self, controller: Controller, concurrency: usize, batch: Duration) {
-        self.shared
-            .queues
-            .lock()
-            .insert(controller, Arc::new(WorkQueue::new(controller, concurrency, batch)));
+    pub fn add_queue(
+        &mut self,
+        controller: impl Into<ControllerId>,
+        concurrency: usize,
+        batch: Duration,
+    ) -> Arc<WorkQueue> {
+        let queue = Arc::new(WorkQueue::new(controller.into(), concurrency, batch));
+        self.shared.queues.lock().insert(queue.controller, Arc::clone(&queue));
+        queue
     }
 
-    /// The work queues. A controller without one is disabled.
+    /// The work queues of the original controllers. A controller without one is disabled.
     #[must_use]
     pub fn queues(&self) -> BTreeMap<Controller, Arc<WorkQueue>> {
-        self.shared.queues.lock().clone()
+        let queues = self.shared.queues.lock();
+        queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
     }
 
-    /// Adds a controller to those that [`run`](Self::run) starts, unless it is disabled.
+    /// Adds one of the original controllers to those that [`run`](Self::run) starts, unless it is disabled.
     pub fn add_controller(&mut self, controller: Controller, reconciler: impl Reconciler) {
         if let Some(queue) = self.queues().remove(&controller) {
-            let reports = self.shared.reports.clone();
-            self.controllers.push(Box::new(|stop| reconcile::run(queue, reconciler, reports, stop).boxed()));
+            self.add(queue, move |object| Key::new(controller, &object.namespace, &object.name), reconciler);
         }
+    }
+
+    /// Adds the reconciler of a queue to those that [`run`](Self::run) starts.
+    pub fn add_reconciler(&mut self, queue: Arc<WorkQueue>, reconciler: impl Reconciler<ObjectName>) {
+        self.add(queue, ObjectName::clone, reconciler);
+    }
+
+    fn add<K: Send + Sync + 'static>(
+        &mut self,
+        queue: Arc<WorkQueue>,
+        key_of: impl Fn(&ObjectName) -> K + Send + Sync + 'static,
+        reconciler: impl Reconciler<K>,
+    ) {
+        let reports = self.shared.reports.clone();
+        self.controllers
+            .push(Box::new(|stop| reconcile::run(queue, key_of, reconciler, reports, stop).boxed()));
+    }
+
+    /// Sends patches while this replica leads.
+    #[must_use]
+    pub fn patcher(&self) -> Patcher {
+        Patcher(self.api().fenced_client())
     }
 
     /// Declares a watch. The process is not ready before its first list is complete.
     pub fn watch(&mut self, kind: ObjectKind) -> Watch {
-        let status = Arc::new(WatchStatus {
-            shared: Arc::clone(&self.shared),
-            listed: CancellationToken::new(),
-            readiness: Mutex::new(Some(self.readiness.wait_for(kind.resource()))),
-            has_objects: AtomicBool::new(false),
-        });
-        self.first_lists.push(status.listed.clone());
+        let status = self.watch_status(kind.resource());
         Watch { guard: self.metrics().watches().health().guard(kind, status.clone(), None), status }
+    }
+
+    fn watch_status(&mut self, resource: &'static str) -> Arc<WatchStatus> {
+        let listed = CancellationToken::new();
+        self.first_lists.push(listed.clone());
+        Arc::new(WatchStatus {
+            resource,
+            shared: Arc::clone(&self.shared),
+            listed,
+            readiness: Mutex::new(Some(self.readiness.wait_for(resource))),
+            has_objects: AtomicBool::new(false),
+        })
+    }
+
+    /// Declares and starts the watch of a kind, whose events `handle` applies to `state`. A custom resource that is not
+    /// installed counts as having no objects.
+    pub fn follow_kind<K: Watched, S: Send + 'static>(
+        &mut self,
+        selectors: Selectors,
+        state: &Arc<Mutex<S>>,
+        handle: fn(&mut S, WatchEvent<Lenient<K>>),
+    ) {
+        let watch = match K::CUSTOM {
+            None => self.watch(K::KIND),
+            Some(custom) => {
+                let status = self.watch_status(custom.plural);
+                Watch { guard: Guard::new(K::KIND, status.clone(), None), status }
+            }
+        };
+        let state = Arc::clone(state);
+        self.follow_selected(watch, &[], selectors, move |event| handle(&mut state.lock(), event));
     }
 
     /// Starts a watch when the first lists of `after` are complete, and passes its events to `handle`.
@@ -161,6 +213,16 @@ impl Runtime {
         &mut self,
         watch: Watch,
         after: &[Watch],
+        handle: impl FnMut(WatchEvent<O>) + Send + 'static,
+    ) {
+        self.follow_selected(watch, after, Selectors::default(), handle);
+    }
+
+    fn follow_selected<O: Followed>(
+        &mut self,
+        watch: Watch,
+        after: &[Watch],
+        selectors: Selectors,
         mut handle: impl FnMut(WatchEvent<O>) + Send + 'static,
     ) {
         let (after, shutdown) = (after.to_vec(), self.shutdown.clone());
@@ -179,7 +241,7 @@ impl Runtime {
                     handle(event);
                     status.finish_first_list();
                 }
-                WatchEvent::Restored => {
+                WatchEvent::Restored if status.resource == guard.kind().resource() => {
                     reports.metrics.watches().restored(guard.kind());
                     handle(event);
                 }
@@ -189,7 +251,7 @@ impl Runtime {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {}
-                () = follow(reports.api.client(), guard, outage, handle) => {}
+                () = follow_with(reports.api.client(), guard, outage, &selectors, handle) => {}
             }
         });
     }
@@ -286,12 +348,12 @@ impl Observer for WatchStatus {
         self.shared.server_responded();
     }
 
-    fn listed(&self, kind: ObjectKind) {
-        self.shared.reports.metrics.watches().listed(kind);
+    fn listed(&self, _: ObjectKind) {
+        self.shared.reports.metrics.watches().count_list(self.resource);
     }
 
-    fn works(&self, kind: ObjectKind) {
-        self.shared.reports.failures.works(&Subject::Watch(kind));
+    fn works(&self, _: ObjectKind) {
+        self.shared.reports.failures.record_success(&Origin::Watch(self.resource));
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
@@ -302,11 +364,11 @@ impl Observer for WatchStatus {
             return self.finish_first_list();
         }
         let Reports { metrics, failures, .. } = &self.shared.reports;
-        metrics.watches().failed(kind);
+        metrics.watches().count_error(self.resource);
         // The list that follows a restore reports it, once for all kinds.
         if !matches!(error, WatchError::Back { .. }) {
             let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-            failures.failed(&Subject::Watch(kind), &[failure], Some(again));
+            failures.record_failure(&Origin::Watch(self.resource), &[failure], Some(again));
         }
     }
 }

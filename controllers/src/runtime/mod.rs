@@ -80,6 +80,32 @@ pub async fn start(
     lead(&mut runtime, candidate, election, &shutdown).await
 }
 
+/// Runs the controllers that `add` adds until `shutdown`, next to those of [`start`] and under its election.
+///
+/// Their watches start only when this replica leads, so their first lists contain every write of the previous leader.
+///
+/// # Errors
+/// If a controller panicked.
+pub async fn start_on_leader(
+    client: kube::Client,
+    settings: Settings,
+    shutdown: CancellationToken,
+    add: impl FnOnce(&mut Runtime),
+) -> Result<(), Error> {
+    let Settings { leadership, metrics, told, failures, readiness, .. } = &settings;
+    if shutdown.run_until_cancelled(leadership.gained()).await.is_none() {
+        return Ok(());
+    }
+    let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
+    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
+    runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
+    add(&mut runtime);
+    if shutdown.run_until_cancelled(runtime.caches_filled()).await.is_some() {
+        runtime.run(&shutdown).await?;
+    }
+    Ok(())
+}
+
 /// Runs the controllers while the Lease is renewed. At `shutdown`, the Lease is released after the last write.
 async fn lead(
     runtime: &mut Runtime,

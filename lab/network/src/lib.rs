@@ -38,7 +38,6 @@ mod sight;
 mod spdy;
 #[cfg(test)]
 mod testing;
-mod tls;
 mod upload;
 pub mod wget;
 
@@ -48,3 +47,5 @@ pub use follow::{Pods, follow};
 pub use layout::NodePlace;
 pub use namespace::Namespace;
 pub use server::Ended;
+
+use service_tls::unverified as tls;

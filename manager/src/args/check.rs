@@ -149,6 +149,7 @@ pub(crate) struct AddedFlags {
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
     pub(crate) connection: super::ConnectionFlags,
+    pub(crate) optional: super::OptionalFlags,
     pub(crate) webhook: super::WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
 }
@@ -158,7 +159,8 @@ impl AddedFlags {
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
-            "run" => super::ConnectionFlags::augment_args(subcommand),
+            "run" => super::OptionalFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
+            "lab" => super::OptionalFlags::augment_args(subcommand),
             "webhook" => super::WebhookFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
             "diff" => output::add_flag(subcommand),
             "logs" => output::add_yaml::<LinesFormat>(subcommand),
@@ -177,6 +179,9 @@ impl AddedFlags {
             }
             Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
             _ => {}
+        }
+        if let Some(("run" | "lab", matches)) = matches.subcommand() {
+            flags.optional = super::OptionalFlags::from_arg_matches(matches)?;
         }
         if let Some(matches) = matches.subcommand_matches("webhook") {
             flags.webhook = super::WebhookFlags::read(matches)?;

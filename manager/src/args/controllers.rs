@@ -3,11 +3,15 @@
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use clap::Args;
+use service_controllers::controller::ControllerId;
 
 /// The flag of `lab` and `run`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ControllersArg {
-    /// Controllers to run: `*`, `name`, `-name`, or `none`. Outside the lab, `*` omits the ledger's controllers.
+    /// Controllers to run: `*`, `name`, `-name`, or `none`. `*` stands for endpointslice-controller, endpoints-controller,
+    /// endpointslice-mirroring-controller and service-cidr-controller. Outside the lab, these run only by name:
+    /// service-allocation-controller, ip-address-audit-controller, node-port-audit-controller, node-port-range-controller,
+    /// service-pool-controller, load-balancer-controller and endpoint-health-controller.
     #[arg(
         long = "controllers",
         env = "SCM_CONTROLLERS",
@@ -119,6 +123,13 @@ impl Controller {
     }
 }
 
+/// The controllers that run only by name, and that the exhaustive [`Controller`] lacks.
+const OPTIONAL: [ControllerId; 2] = [ControllerId::LoadBalancer, ControllerId::EndpointHealth];
+
+fn optional(name: &str) -> Option<ControllerId> {
+    OPTIONAL.into_iter().find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
+}
+
 /// Controllers of kube-controller-manager 1.36 that are not ours.
 const OTHERS: &[&str] = &[
     "bootstrap-signer-controller",
@@ -220,7 +231,7 @@ pub enum SelectionError {
 }
 
 fn names() -> String {
-    Controller::ALL.map(Controller::name).join(", ")
+    [&Controller::ALL.map(Controller::name)[..], &OPTIONAL.map(ControllerId::name)].concat().join(", ")
 }
 
 /// A list of names: `*` for all, `name`, `-name`, or `none` alone. An earlier entry wins over a later one.
@@ -235,6 +246,14 @@ impl ControllerSelection {
     /// Whether a controller is to run.
     pub fn enables(&self, controller: Controller) -> bool {
         self.enabled.contains(&controller)
+    }
+
+    /// Whether an optional controller is enabled or disabled by name. `None` if the list does not mention it.
+    pub(crate) fn mention(&self, controller: ControllerId) -> Option<bool> {
+        let mut entries = self.text.split(',').map(str::trim);
+        entries
+            .find(|entry| optional(entry.trim_start_matches('-')) == Some(controller))
+            .map(|entry| !entry.starts_with('-'))
     }
 
     /// The controllers that are to run.
@@ -281,6 +300,7 @@ impl FromStr for ControllerSelection {
                         selection.enabled.insert(controller);
                     }
                 }
+                _ if optional(name).is_some() => {}
                 _ if OTHERS.contains(&name) || OTHERS_BEFORE.contains(&name) => {
                     if enable {
                         selection.not_ours.push(name.to_owned());

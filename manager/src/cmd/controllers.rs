@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use kube::Client;
+use prometheus_client::registry::Registry;
 use service_allocators::{NodePortRange, PortSharing};
-use service_controllers::{allocation, controller, runtime::Settings};
+use service_controllers::controller::{self, ControllerId};
+use service_controllers::runtime::{self, Settings};
+use service_controllers::{allocation, error::Error, health, load_balancer};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::{Controller, ControllerSelection, RepairMode, SyncArgs};
+use crate::args::{Controller, ControllerSelection, OptionalFlags, RepairMode, SyncArgs};
 
 /// The settings that flags of both commands give.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
@@ -100,6 +103,62 @@ pub(super) async fn start_ledger(
 ) {
     if !settings.controllers.is_empty() {
         allocation::start(client, settings, shutdown).await;
+    }
+}
+
+/// The settings of the optional controllers that are enabled.
+#[derive(Debug)]
+pub(super) struct Optional {
+    load_balancer: Option<load_balancer::Settings>,
+    health: Option<health::Settings>,
+}
+
+impl Optional {
+    pub(super) fn new(
+        is_enabled: impl Fn(ControllerId) -> bool,
+        flags: &OptionalFlags,
+        registry: &mut Registry,
+    ) -> Self {
+        let load_balancer = is_enabled(ControllerId::LoadBalancer).then(|| {
+            let mut settings = load_balancer::Settings::default();
+            settings.class = flags.load_balancer.class();
+            settings.metallb_namespace = flags.load_balancer.metallb_namespace();
+            settings.metrics = load_balancer::LoadBalancerMetrics::register(registry);
+            settings
+        });
+        let health = is_enabled(ControllerId::EndpointHealth).then(|| {
+            let mut settings = health::Settings::default();
+            settings.cidrs = flags.health_check_cidrs();
+            if settings.cidrs.is_empty() {
+                tracing::warn!(
+                    "--health-check-cidrs is empty, so endpoint-health-controller probes no address"
+                );
+            }
+            settings.metrics = health::HealthMetrics::register(registry);
+            settings
+        });
+        Self { load_balancer, health }
+    }
+
+    /// Runs them until `shutdown`. Each has its own watches, so one that cannot start does not hold up the other.
+    pub(super) async fn run(
+        self,
+        client: Client,
+        settings: Settings,
+        shutdown: CancellationToken,
+    ) -> Result<(), Error> {
+        let load_balancer = async {
+            let Some(own) = self.load_balancer else { return Ok(()) };
+            let add = |runtime: &mut _| load_balancer::add_to(runtime, own);
+            runtime::start_on_leader(client.clone(), settings.clone(), shutdown.clone(), add).await
+        };
+        let health = async {
+            let Some(own) = self.health else { return Ok(()) };
+            let add = |runtime: &mut _| health::add_to(runtime, own);
+            runtime::start_on_leader(client.clone(), settings.clone(), shutdown.clone(), add).await
+        };
+        let result = tokio::try_join!(load_balancer, health);
+        result.map(|_| ()).inspect_err(|_| shutdown.cancel())
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
 use http::{Request, header};
 use ipnet::IpNet;
 use kube::Client;
+use prometheus_client::registry::Registry;
 use service_api::address::Family;
 use service_controllers::{controller, runtime};
 use service_lab_apiserver::{
@@ -35,7 +36,7 @@ use super::{
     private_directory::{self, PrivateDirectory},
 };
 use crate::{
-    args::{AllocationMode, Controller, LabArgs},
+    args::{AllocationMode, Controller, LabArgs, OptionalFlags},
     page, shutdown,
 };
 
@@ -45,7 +46,11 @@ const KUBECONFIG: &str = "kubeconfig";
 const DEMO_NODES: usize = 3;
 
 /// Serves until a signal comes.
-pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), CommandError> {
+pub(super) async fn run(
+    args: LabArgs,
+    optional: &OptionalFlags,
+    reconciles: Reconciles,
+) -> Result<(), CommandError> {
     let token = args.settings()?.token;
     controllers::warn_of_others(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
@@ -79,7 +84,7 @@ pub(super) async fn run(args: LabArgs, reconciles: Reconciles) -> Result<(), Com
     let serving = tokio::spawn(bound.run(shutdown.clone()));
     let simulating =
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
-    let working = tokio::spawn(work(&args, client.clone(), shutdown.clone()));
+    let working = tokio::spawn(work(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &place.file, nodes: nodes(&args).count };
         let mut out = io::stdout();
@@ -153,6 +158,7 @@ fn page(
 /// The controllers of the Service control plane, if any is to run; they end with the server.
 fn work(
     args: &LabArgs,
+    optional: &OptionalFlags,
     client: Client,
     shutdown: CancellationToken,
 ) -> impl Future<Output = Result<(), service_controllers::error::Error>> + use<> {
@@ -162,6 +168,9 @@ fn work(
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut of_ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
     of_ledger.controllers.extend(of_the_lab(args));
+    let is_enabled = |controller| args.controllers.selection.mention(controller) == Some(true);
+    let optional = controllers::Optional::new(is_enabled, optional, &mut Registry::default());
+    let optional = optional.run(client.clone(), settings.clone(), shutdown.clone());
     async move {
         let end = shutdown.clone();
         let with_ledger = async {
@@ -178,6 +187,7 @@ fn work(
         // What is under way in the ledger may be cut at any point: whoever comes next goes on from there.
         tokio::select! {
             () = with_ledger => Ok(()),
+            Err(error) = optional => Err(error),
             ended = with_index => ended,
         }
     }

@@ -146,13 +146,13 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
         Command::Lab(args) => {
             let reconciles = Reconciles::default();
             trace::start(&args.logging, args.demo, Some(&reconciles))?;
-            lab::run(args, reconciles).await
+            lab::run(args, &flags.optional, reconciles).await
         }
         Command::Proxy(args) => proxy::run(args, &flags.proxy).await,
         Command::Run(args) => {
             let reconciles = args.page.then(Reconciles::default);
             let verbosity = trace::start(&args.logging, false, reconciles.as_ref())?;
-            run::run(args, flags.connection, verbosity, reconciles).await
+            run::run(args, flags.connection, &flags.optional, verbosity, reconciles).await
         }
         Command::Webhook(args) => {
             let verbosity = trace::start(&args.logging, false, None)?;

@@ -33,6 +33,7 @@ use crate::{
 pub(super) async fn run(
     args: RunArgs,
     connection: crate::args::ConnectionFlags,
+    optional: &crate::args::OptionalFlags,
     verbosity: Verbosity,
     reconciles: Option<Reconciles>,
 ) -> Result<(), CommandError> {
@@ -54,6 +55,8 @@ pub(super) async fn run(
         settings.metrics.watches().health().expect_missing_kinds();
     }
     let gauges = Gauges::register(&mut registry);
+    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
+    let optional = controllers::Optional::new(is_named, optional, &mut registry);
     let watched =
         Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
     let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
@@ -126,8 +129,11 @@ pub(super) async fn run(
         None => client,
     };
     let ledger = tokio::spawn(controllers::start_ledger(client.clone(), of_ledger, shutdown.clone()));
+    let optional = tokio::spawn(optional.run(client.clone(), settings.clone(), shutdown.clone()));
     let stopped = runtime::start(client, settings, shutdown.clone()).await;
     shutdown.cancel();
+    let stopped =
+        stopped.and(optional.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
     if let Err(error) = ledger.await {
         std::panic::resume_unwind(error.into_panic());
     }

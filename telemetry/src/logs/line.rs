@@ -34,7 +34,7 @@ impl Line {
     pub fn object(&self) -> Option<String> {
         let namespaced = self.field("namespace").zip(self.field("service"));
         let named = namespaced.map(|(namespace, name)| format!("{namespace}/{name}"));
-        let cluster_wide = ["servicecidr", "servicepool", "nodeportrange"];
+        let cluster_wide = ["servicecidr", "servicepool", "pool", "nodeportrange"];
         named.or_else(|| cluster_wide.iter().find_map(|kind| self.field(kind)).map(ToOwned::to_owned))
     }
 }

@@ -10,7 +10,7 @@ use super::Line;
 use crate::logfmt::unquoted;
 
 /// The fields of lines for people that may stand without quotes: their values end where the next one begins.
-const FIELDS: [&str; 47] = [
+const FIELDS: [&str; 48] = [
     "address",
     "affected",
     "again",
@@ -39,6 +39,7 @@ const FIELDS: [&str; 47] = [
     "objects",
     "planning",
     "pod",
+    "pool",
     "queued",
     "reason",
     "service",

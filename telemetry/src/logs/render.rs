@@ -60,12 +60,13 @@ pub fn unreadable(bytes: &[u8], form: Form) -> Vec<u8> {
 }
 
 /// What stands in a place of its own.
-const PLACED: [&str; 18] = [
+const PLACED: [&str; 19] = [
     "controller",
     "namespace",
     "service",
     "servicecidr",
     "servicepool",
+    "pool",
     "nodeportrange",
     "decision",
     "trigger",

@@ -55,7 +55,7 @@ fn asked_of(line: &Line) -> Option<&str> {
 
 /// The names of what is in no namespace that a line is about: what is worked for, and what is written.
 fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
-    let kinds = ["servicecidr", "servicepool", "nodeportrange", "lease"];
+    let kinds = ["servicecidr", "servicepool", "pool", "nodeportrange", "lease"];
     // With their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
     let objects = line.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
     let of_kinds =

@@ -7,6 +7,7 @@
 
 pub mod events;
 mod index;
+pub(crate) mod pacing;
 pub mod pending;
 pub mod runner;
 

@@ -6,24 +6,26 @@ use parking_lot::Mutex;
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use tokio::time::Instant;
 
-use super::pacing::Pacing;
+use super::pacing::WriteHistory;
 use super::schedule::Work;
-use crate::controller::Key;
+use crate::controller::{ControllerId, Key, ObjectName};
 use crate::report::cause::Cause;
 use crate::report::events::Reporter;
-use crate::report::failures::Subject;
+use crate::report::failures::Origin;
 use crate::report::log::{About, Failure, FailureLog};
 use crate::report::look::{Look, LookId, Times, WRITES};
 use crate::report::metrics::{Metrics, Planned};
-use crate::report::note::Note;
-use crate::report::reconcile::{Decision, Reconcile, Told, Written};
+use crate::report::note::{Note, ObjectEvent};
+use crate::report::reconcile::{Decision, Report, Told, Written};
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
 /// A reconcile in progress.
 #[derive(Debug)]
-pub struct Attempt {
-    key: Key,
+pub struct Attempt<K = Key> {
+    key: K,
+    controller: ControllerId,
+    object: ObjectName,
     look: Look,
     waited: Times,
     retries: u32,
@@ -48,6 +50,7 @@ struct Record {
     /// The verb, the object and the error of each failed request.
     failed: Vec<(&'static str, String, RequestError)>,
     events: Vec<Note>,
+    object_events: Vec<ObjectEvent>,
     failure_event: Option<Note>,
     hold_back: Duration,
 }
@@ -73,24 +76,47 @@ impl Attempt {
     /// Begins a reconcile.
     #[must_use]
     pub fn new(key: Key, trigger: Trigger, metrics: &Metrics, listeners: &Told) -> Self {
+        let (controller, object) = (key.controller.into(), key.clone().into());
+        let attempt = Self::begin(key, controller, object, metrics, listeners);
+        attempt.record.lock().trigger = trigger;
+        attempt
+    }
+}
+
+impl<K> Attempt<K> {
+    pub(super) fn begin(
+        key: K,
+        controller: ControllerId,
+        object: ObjectName,
+        metrics: &Metrics,
+        listeners: &Told,
+    ) -> Self {
         Self {
             key,
+            controller,
+            object,
             look: listeners.begin(),
             waited: Times::default(),
             retries: 0,
             metrics: metrics.clone(),
             listeners: listeners.clone(),
-            record: Mutex::new(Record { trigger, ..Record::default() }),
+            record: Mutex::default(),
         }
     }
 
     pub(super) fn after(self, work: &Work) -> Self {
+        self.record.lock().trigger = work.trigger.clone();
         Self { waited: work.waited, retries: work.retries, ..self }
     }
 
     /// What is reconciled.
-    pub const fn key(&self) -> &Key {
+    pub const fn key(&self) -> &K {
         &self.key
+    }
+
+    /// The controller that reconciles it.
+    pub const fn controller(&self) -> ControllerId {
+        self.controller
     }
 
     /// The reconcile ID.
@@ -125,7 +151,7 @@ impl Attempt {
 
     /// Whether the log or a listener gets the report, so that it is worth describing decisions.
     pub fn is_reported(&self) -> bool {
-        self.listeners.is_heard(self.key.controller, self.look.id)
+        self.listeners.is_reported(self.controller, self.look.id)
     }
 
     /// Replaces the trigger in the report.
@@ -170,6 +196,11 @@ impl Attempt {
     /// Emits an Event, and logs it if it is a warning.
     pub fn emit(&self, event: Note) {
         self.record.lock().events.push(event);
+    }
+
+    /// Like [`emit`](Self::emit), for any controller and any kind of object.
+    pub fn event(&self, event: ObjectEvent) {
+        self.record.lock().object_events.push(event);
     }
 
     /// Emits an Event if this reconcile fails for a cause that has not been reported recently.
@@ -221,7 +252,9 @@ impl Attempt {
         let response = self.look.trace(WRITES + place, Box::pin(request)).await;
         match &response {
             Ok(stored) => {
-                self.metrics.wrote(self.key.controller, verb);
+                if let Some(controller) = self.controller.original() {
+                    self.metrics.wrote(controller, verb);
+                }
                 let (name, took) = (name.to_owned(), self.look.begun.elapsed().saturating_sub(sent));
                 let mut written =
                     Written { verb, resource, name, before, after: None, endpoints: None, place, sent, took };
@@ -243,13 +276,13 @@ impl Attempt {
     }
 
     /// Records the writes of this reconcile, which delay the next one.
-    pub(super) fn pace(&self, pacing: &mut Pacing, now: Instant) {
+    pub(super) fn pace(&self, pacing: &mut WriteHistory, now: Instant) {
         let record = self.record.lock();
         if let Some(planning) = record.planning {
-            pacing.wrote(&self.key, record.writes_sent, self.look.begun + planning);
+            pacing.wrote(&self.object, record.writes_sent, self.look.begun + planning);
         }
         if !record.hold_back.is_zero() {
-            pacing.rest(&self.key, record.hold_back, now);
+            pacing.rest(&self.object, record.hold_back, now);
         }
     }
 
@@ -258,17 +291,22 @@ impl Attempt {
         for event in self.take_events() {
             events.tell_of(event, Some(self.look.id));
         }
-        let record = self.record.lock();
+        let record = &mut *self.record.lock();
+        for event in record.object_events.drain(..) {
+            events.emit(self.controller, event, Some(self.look.id));
+        }
         let Some(planning) = record.planning else { return };
         let writing = self.look.begun.elapsed().saturating_sub(planning);
         let words =
             record.decisions.iter().map(|(_, words)| words.as_str()).collect::<Vec<_>>().join("; then ");
-        self.listeners.report(self.key.controller, self.look.id, record.left.as_deref(), || Reconcile {
+        self.listeners.report(&Report {
             id: self.look.id,
-            key: &self.key,
+            controller: self.controller,
+            object: &self.object,
+            left: record.left.as_deref(),
             trigger: &record.trigger,
             decision: record.summary.unwrap_or(Decision::Words(&words)),
-            written: record.written.clone(),
+            written: &record.written,
             failed: record.writes_sent - record.written.len(),
             times: Times { planning, writing, ..self.waited },
         });
@@ -291,7 +329,8 @@ impl Attempt {
             object: request.map(|(_, object, _)| object.as_str()),
         };
         let failure = Failure { about, cause: &Cause::of(error), why: error };
-        let is_new = log.failed(&Subject::Key(self.key.clone()), &[failure], Some(backoff));
+        let is_new =
+            log.record_failure(&Origin::Key(self.controller, self.object.clone()), &[failure], Some(backoff));
         if let Some(event) = record.failure_event.take().filter(|_| is_new) {
             events.send(event, Some(self.look.id));
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use foldhash::HashMap;
 use service_client::text::Text;
 
-use crate::controller::Key;
+use crate::controller::ObjectName;
 
 /// How many removals in a row may overtake another key.
 const REMOVALS_IN_A_ROW: usize = 3;
@@ -35,7 +35,7 @@ pub(super) struct Limiter {
 struct Line {
     /// The namespaces of `keys`, in the order of their turns.
     turns: VecDeque<Text>,
-    keys: HashMap<Text, BTreeMap<Ticket, Key>>,
+    keys: HashMap<Text, BTreeMap<Ticket, ObjectName>>,
 }
 
 impl Limiter {
@@ -51,7 +51,7 @@ impl Limiter {
     }
 
     /// Adds a key that waits for a permit.
-    pub(super) fn push(&mut self, key: Key, is_removal: bool) -> Ticket {
+    pub(super) fn push(&mut self, key: ObjectName, is_removal: bool) -> Ticket {
         self.last_ticket.0 += 1;
         let line = if is_removal { &mut self.removals } else { &mut self.others };
         line.push(key, self.last_ticket);
@@ -59,14 +59,14 @@ impl Limiter {
     }
 
     /// Turns a waiting key into a removal.
-    pub(super) fn promote(&mut self, key: &Key, ticket: Ticket) {
+    pub(super) fn promote(&mut self, key: &ObjectName, ticket: Ticket) {
         if let Some(key) = self.others.keys.get_mut(&key.namespace).and_then(|keys| keys.remove(&ticket)) {
             self.removals.push(key, ticket);
         }
     }
 
     /// Gives a permit to the next key, if one is free.
-    pub(super) fn grant(&mut self) -> Option<Key> {
+    pub(super) fn grant(&mut self) -> Option<ObjectName> {
         let (free, held) = (self.free, &self.held);
         if free == 0 {
             return None;
@@ -85,7 +85,7 @@ impl Limiter {
     }
 
     /// Takes back the permit of a key.
-    pub(super) fn release(&mut self, key: &Key) {
+    pub(super) fn release(&mut self, key: &ObjectName) {
         self.free += 1;
         match self.held.get_mut(&key.namespace) {
             Some(held) if *held > 1 => *held -= 1,
@@ -95,7 +95,7 @@ impl Limiter {
 }
 
 impl Line {
-    fn push(&mut self, key: Key, ticket: Ticket) {
+    fn push(&mut self, key: ObjectName, ticket: Ticket) {
         let keys = self.keys.entry(key.namespace.clone()).or_insert_with(|| {
             self.turns.push_back(key.namespace.clone());
             BTreeMap::new()
@@ -104,7 +104,7 @@ impl Line {
     }
 
     /// Removes the oldest key of the first namespace that may run, and moves that namespace to the back.
-    fn pop(&mut self, may_run: impl Fn(&Text) -> bool) -> Option<Key> {
+    fn pop(&mut self, may_run: impl Fn(&Text) -> bool) -> Option<ObjectName> {
         loop {
             let namespace = self.turns.remove(self.turns.iter().position(&may_run)?)?;
             let keys = self.keys.get_mut(&namespace)?;
@@ -125,10 +125,9 @@ impl Line {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::Controller;
 
-    fn key(name: &str) -> Key {
-        Key::new(Controller::Slices, &name[..1].into(), &name.into())
+    fn key(name: &str) -> ObjectName {
+        ObjectName::new(&name[..1], name)
     }
 
     /// Pushes keys whose first letter is their namespace. Those that end in `!` are removals.

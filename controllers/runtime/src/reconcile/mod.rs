@@ -9,6 +9,7 @@
 mod attempt;
 mod limiter;
 pub mod pacing;
+mod patch;
 mod queue;
 mod run;
 mod schedule;
@@ -16,6 +17,7 @@ mod schedule;
 mod tests;
 
 pub use attempt::{Attempt, WriteTarget};
+pub use patch::Patcher;
 pub use queue::WorkQueue;
 pub use run::{Error, Outcome, Reconciler};
 pub(crate) use run::{Reports, run};

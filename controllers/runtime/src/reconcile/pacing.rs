@@ -15,7 +15,9 @@ use std::time::Duration;
 use foldhash::HashMap;
 use tokio::time::Instant;
 
-use crate::controller::Key;
+#[allow(deprecated)]
+pub use crate::compat::pacing::Pacing;
+use crate::controller::ObjectName;
 
 /// What takes endpoints out is gathered for so long after a write.
 pub const BURST: Duration = Duration::from_millis(20);
@@ -57,16 +59,16 @@ impl Recent {
 
 /// What was written of all keys of late.
 #[derive(Debug, Default)]
-pub struct Pacing {
-    recent: HashMap<Key, Recent>,
+pub(crate) struct WriteHistory {
+    recent: HashMap<ObjectName, Recent>,
     /// The order in which they can be forgotten.
-    order: VecDeque<(Instant, Key)>,
+    order: VecDeque<(Instant, ObjectName)>,
 }
 
-impl Pacing {
+impl WriteHistory {
     /// When a key that is called for now is due.
     #[must_use]
-    pub fn due(&self, key: &Key, urgency: Urgency, now: Instant) -> Instant {
+    pub(crate) fn due(&self, key: &ObjectName, urgency: Urgency, now: Instant) -> Instant {
         let Some(recent) = self.recent.get(key) else { return now };
         let Some(last) = recent.writes[0] else { return self.rested(key, now) };
         let due = match urgency {
@@ -82,13 +84,13 @@ impl Pacing {
 
     /// A time, or when the key has rested if that is later.
     #[must_use]
-    pub fn rested(&self, key: &Key, at: Instant) -> Instant {
+    pub(crate) fn rested(&self, key: &ObjectName, at: Instant) -> Instant {
         let until = self.recent.get(key).and_then(|recent| recent.rests_until);
         until.map_or(at, |until| until.max(at))
     }
 
     /// So many writes of a key are sent.
-    pub fn wrote(&mut self, key: &Key, writes: usize, now: Instant) {
+    pub(crate) fn wrote(&mut self, key: &ObjectName, writes: usize, now: Instant) {
         self.forget(now);
         let recent = self.recent.entry(key.clone()).or_default();
         for _ in 0..writes.min(STEPS) {
@@ -99,7 +101,7 @@ impl Pacing {
     }
 
     /// A key is left alone for a while.
-    pub fn rest(&mut self, key: &Key, rest: Duration, now: Instant) {
+    pub(crate) fn rest(&mut self, key: &ObjectName, rest: Duration, now: Instant) {
         self.forget(now);
         self.recent.entry(key.clone()).or_default().rests_until = Some(now + rest);
         self.order.push_back((now + rest.max(WINDOW), key.clone()));
@@ -118,19 +120,18 @@ impl Pacing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::controller::Controller;
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
-    fn key() -> Key {
-        Key::new(Controller::Slices, &"ns".into(), &"a".into())
+    fn key() -> ObjectName {
+        ObjectName::new("ns", "a")
     }
 
     /// Writes whenever something is due; gives how often, and the longest wait.
     fn play(events: &[(u64, Urgency)]) -> (usize, Duration) {
-        let (mut pacing, begun) = (Pacing::default(), Instant::now());
+        let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         let (mut due, mut since): (Option<Instant>, Option<Instant>) = (None, None);
         let (mut writes, mut longest) = (0, Duration::ZERO);
         let end = events.last().map_or(0, |(at, _)| *at) + 2000;
@@ -175,9 +176,9 @@ mod tests {
 
     #[test]
     fn what_was_written_is_forgotten() {
-        let (mut pacing, begun) = (Pacing::default(), Instant::now());
+        let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         for n in 0..1000_u64 {
-            let key = Key { name: n.to_string().into(), ..key() };
+            let key = ObjectName::new("ns", n.to_string());
             pacing.wrote(&key, 3, begun + ms(n * 10));
         }
         assert!(pacing.recent.len() <= 101 && pacing.order.len() <= 101, "{}", pacing.recent.len());
@@ -185,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_key_rests_whatever_calls_for_it() {
-        let (mut pacing, now) = (Pacing::default(), Instant::now());
+        let (mut pacing, now) = (WriteHistory::default(), Instant::now());
         pacing.rest(&key(), ms(300), now);
         for urgency in [Urgency::Now, Urgency::Out, Urgency::In] {
             assert_eq!(pacing.due(&key(), urgency, now), now + ms(300));

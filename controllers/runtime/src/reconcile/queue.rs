@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::schedule::{Schedule, WorkItem};
-use crate::controller::{Controller, Key};
+use crate::controller::{ControllerId, ObjectName};
 
 /// A key as kube's `Controller` sees it, whatever kind it names. The `Controller` reconciles only what is in its store, so
 /// the store holds the pending keys instead of the objects. A deleted object can then still be reconciled.
@@ -20,7 +20,7 @@ pub(super) type StoredKey = PartialObjectMeta<Service>;
 /// The keys of one controller that need a reconcile. It ignores keys until the controller runs, as on a standby.
 #[derive(Debug)]
 pub struct WorkQueue {
-    pub(super) controller: Controller,
+    pub(crate) controller: ControllerId,
     state: Mutex<(Schedule, Option<Input>)>,
 }
 
@@ -33,12 +33,12 @@ struct Input {
 
 impl WorkQueue {
     /// A queue that reconciles up to `concurrency` keys at a time, and in which changes of pods wait for `batch`.
-    pub(crate) fn new(controller: Controller, concurrency: usize, batch: Duration) -> Self {
+    pub(crate) fn new(controller: ControllerId, concurrency: usize, batch: Duration) -> Self {
         Self { controller, state: Mutex::new((Schedule::new(concurrency, batch), None)) }
     }
 
     /// Requests a reconcile.
-    pub fn enqueue(&self, item: WorkItem) {
+    pub fn enqueue(&self, item: WorkItem<impl Into<ObjectName>>) {
         if self.state.lock().1.is_some() {
             self.update(|schedule, now| schedule.enqueue(item, now));
         }
@@ -77,7 +77,7 @@ impl WorkQueue {
     }
 
     /// Ends the reconcile of a key. Returns the time until it is due again.
-    pub(super) fn finish(&self, key: &Key) -> Option<Duration> {
+    pub(super) fn finish(&self, key: &ObjectName) -> Option<Duration> {
         let (schedule, input) = &mut *self.state.lock();
         let (again, input) = (schedule.finish(key, Instant::now()), input.as_mut()?);
         if again.is_none() {
@@ -88,17 +88,10 @@ impl WorkQueue {
         }
         again
     }
-
-    /// The key that kube's `Controller` woke.
-    pub(super) fn key(&self, stored: &StoredKey) -> Key {
-        let text = |text: &Option<String>| text.as_deref().unwrap_or_default().into();
-        let ObjectMeta { namespace, name, .. } = &stored.metadata;
-        Key { controller: self.controller, namespace: text(namespace), name: text(name) }
-    }
 }
 
 impl Input {
-    fn wake(&mut self, key: &Key) {
+    fn wake(&mut self, key: &ObjectName) {
         let stored = stored(key);
         let reference = ObjectRef::from_obj(&stored);
         self.store.apply_watcher_event(&Event::Apply(stored));
@@ -107,7 +100,12 @@ impl Input {
     }
 }
 
-fn stored(key: &Key) -> StoredKey {
+fn stored(key: &ObjectName) -> StoredKey {
     let (namespace, name) = (Some(key.namespace.to_string()), Some(key.name.to_string()));
     StoredKey { metadata: ObjectMeta { namespace, name, ..ObjectMeta::default() }, ..StoredKey::default() }
+}
+
+/// The key that kube's `Controller` woke.
+pub(super) fn name_of(stored: &StoredKey) -> ObjectName {
+    ObjectName::of(&stored.metadata)
 }

@@ -10,34 +10,36 @@ use service_client::api::RequestError;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt::Attempt;
-use super::queue::{StoredKey, WorkQueue};
+use super::queue::{StoredKey, WorkQueue, name_of};
 use super::schedule::{Turn, Work};
 use crate::client::KubeApi;
-use crate::controller::Key;
+use crate::controller::{Key, ObjectName};
 use crate::report::events::{REPEAT_WARNINGS, Reporter};
-use crate::report::failures::Subject;
+use crate::report::failures::Origin;
 use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Told;
 
 /// What a controller does. The runtime schedules it, limits it, retries it and reports on it.
-pub trait Reconciler: Send + Sync + 'static {
+///
+/// The key `K` is an [`ObjectName`], except in the original controllers, which share caches and so need a [`Key`].
+pub trait Reconciler<K = Key>: Send + Sync + 'static {
     /// Enqueues every key. It is called once, when this replica starts to lead.
     fn enqueue_all(&self);
 
     /// Brings the objects of one key up to date. No two reconciles of a key run at the same time.
-    fn reconcile(&self, attempt: &Attempt) -> impl Future<Output = Outcome> + Send;
+    fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send;
 
     /// Enqueues the keys with a lasting warning, so that its Event is emitted again before the API server expires it.
     fn repeat_warnings(&self) {}
 }
 
-impl<R: Reconciler> Reconciler for Arc<R> {
+impl<K, R: Reconciler<K>> Reconciler<K> for Arc<R> {
     fn enqueue_all(&self) {
         R::enqueue_all(self);
     }
 
-    fn reconcile(&self, attempt: &Attempt) -> impl Future<Output = Outcome> + Send {
+    fn reconcile(&self, attempt: &Attempt<K>) -> impl Future<Output = Outcome> + Send {
         R::reconcile(self, attempt)
     }
 
@@ -71,22 +73,24 @@ pub(crate) struct Reports {
     pub(crate) events: Reporter,
 }
 
-struct Context<R> {
+struct Context<R, K> {
+    key_of: Box<dyn Fn(&ObjectName) -> K + Send + Sync>,
     queue: Arc<WorkQueue>,
     reconciler: R,
     reports: Reports,
 }
 
 /// Runs a controller until `stop`, and then waits for the reconciles that have begun.
-pub(crate) async fn run(
+pub(crate) async fn run<K: Send + Sync + 'static>(
     queue: Arc<WorkQueue>,
-    reconciler: impl Reconciler,
+    key_of: impl Fn(&ObjectName) -> K + Send + Sync + 'static,
+    reconciler: impl Reconciler<K>,
     reports: Reports,
     stop: CancellationToken,
 ) {
     let (store, triggers) = queue.open();
     reconciler.enqueue_all();
-    let context = Arc::new(Context { queue, reconciler, reports });
+    let context = Arc::new(Context { key_of: Box::new(key_of), queue, reconciler, reports });
     let reconciles = Controller::for_stream(stream::empty(), store)
         .reconcile_on(triggers)
         .graceful_shutdown_on(stop.cancelled_owned())
@@ -105,8 +109,11 @@ pub(crate) async fn run(
 }
 
 /// Reconciles a key that kube's `Controller` woke, if it is due and gets a permit.
-async fn wake<R: Reconciler>(stored: Arc<StoredKey>, context: Arc<Context<R>>) -> Result<Action, Infallible> {
-    let key = context.queue.key(&stored);
+async fn wake<R: Reconciler<K>, K>(
+    stored: Arc<StoredKey>,
+    context: Arc<Context<R, K>>,
+) -> Result<Action, Infallible> {
+    let key = name_of(&stored);
     let again = match context.queue.update(|schedule, now| schedule.start(&key, now)) {
         Turn::Wait => None,
         Turn::Later(delay) => Some(delay),
@@ -119,11 +126,13 @@ async fn wake<R: Reconciler>(stored: Arc<StoredKey>, context: Arc<Context<R>>) -
     Ok(again.map_or_else(Action::await_change, Action::requeue))
 }
 
-impl<R: Reconciler> Context<R> {
-    async fn reconcile(&self, key: &Key, work: Work) {
+impl<R: Reconciler<K>, K> Context<R, K> {
+    async fn reconcile(&self, key: &ObjectName, work: Work) {
         let Reports { api, metrics, listeners, failures, events } = &self.reports;
-        let running = metrics.begin(key.controller, Some(work.waited.queued));
-        let attempt = Attempt::new(key.clone(), work.trigger.clone(), metrics, listeners).after(&work);
+        let controller = self.queue.controller;
+        let running = metrics.reconcile_began(controller, Some(work.waited.queued));
+        let attempt =
+            Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).after(&work);
         let outcome = self.reconciler.reconcile(&attempt).await;
         drop(running);
         attempt.report(events);
@@ -139,7 +148,7 @@ impl<R: Reconciler> Context<R> {
                 Err(Error::Postponed) => schedule.failed(key, work, None, now),
             }
         });
-        let subject = Subject::Key(key.clone());
+        let subject = Origin::Key(controller, key.clone());
         let result = match &outcome {
             // Shadow mode reports the write as a difference, and needs to see it again.
             Err(Error::Request(RequestError::Busy { .. })) if api.writes_are_withheld() => {
@@ -147,22 +156,21 @@ impl<R: Reconciler> Context<R> {
             }
             Err(Error::Request(error)) => {
                 attempt.report_failure(error, backoff, failures, events);
-                metrics.retried(key.controller);
-                if matches!(error, RequestError::Rejected { .. }) {
-                    metrics.rejected(key.controller);
-                }
+                metrics.reconcile_failed(controller, matches!(error, RequestError::Rejected { .. }));
                 SyncResult::Error
             }
             Err(Error::Postponed) => SyncResult::Stale,
             Ok(_) if attempt.a_request_succeeded() => {
-                failures.works(&subject);
+                failures.record_success(&subject);
                 SyncResult::Success
             }
             Ok(_) => {
-                failures.rests(&subject);
+                failures.record_idle(&subject);
                 SyncResult::Success
             }
         };
-        metrics.synced(key.controller, result, attempt.started().elapsed().as_secs_f64());
+        if let Some(controller) = controller.original() {
+            metrics.synced(controller, result, attempt.started().elapsed().as_secs_f64());
+        }
     }
 }

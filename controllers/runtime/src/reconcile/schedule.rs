@@ -12,8 +12,8 @@ use service_client::text::Text;
 use tokio::time::Instant;
 
 use super::limiter::{Limiter, Ticket};
-use super::pacing::{Pacing, Urgency};
-use crate::controller::Key;
+use super::pacing::{Urgency, WriteHistory};
+use crate::controller::{Key, ObjectName};
 use crate::report::look::Times;
 use crate::report::trigger::{Event, Trigger};
 
@@ -27,9 +27,9 @@ const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
 /// A request to reconcile a key.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct WorkItem {
+pub struct WorkItem<K = Key> {
     /// What to reconcile.
-    pub key: Key,
+    pub key: K,
     /// How soon.
     pub urgency: Urgency,
     /// Why, for the log.
@@ -40,10 +40,10 @@ pub struct WorkItem {
     pub detail: Option<Text>,
 }
 
-impl WorkItem {
+impl<K> WorkItem<K> {
     /// A request because of an event of the key's own object.
     #[must_use]
-    pub const fn new(key: Key, urgency: Urgency, event: Event) -> Self {
+    pub const fn new(key: K, urgency: Urgency, event: Event) -> Self {
         Self { key, urgency, event, object: None, detail: None }
     }
 
@@ -57,15 +57,15 @@ impl WorkItem {
 /// The state of all keys of one controller.
 #[derive(Debug)]
 pub(super) struct Schedule {
-    entries: HashMap<Key, Entry>,
+    entries: HashMap<ObjectName, Entry>,
     limiter: Limiter,
-    pub(super) pacing: Pacing,
+    pub(super) pacing: WriteHistory,
     /// `--…-batch-period`: how long changes of pods wait.
     batch: Duration,
     /// How often a key was enqueued.
     pub(super) added: u64,
     /// The keys that kube's `Controller` has to wake now.
-    pub(super) wakeups: Vec<Key>,
+    pub(super) wakeups: Vec<ObjectName>,
 }
 
 #[derive(Debug, Default)]
@@ -124,15 +124,16 @@ impl Schedule {
         Self {
             entries: HashMap::default(),
             limiter: Limiter::new(concurrency),
-            pacing: Pacing::default(),
+            pacing: WriteHistory::default(),
             batch,
             added: 0,
             wakeups: Vec::new(),
         }
     }
 
-    pub(super) fn enqueue(&mut self, item: WorkItem, now: Instant) {
+    pub(super) fn enqueue(&mut self, item: WorkItem<impl Into<ObjectName>>, now: Instant) {
         let WorkItem { key, urgency, event, object, detail } = item;
+        let key = key.into();
         self.added += 1;
         let entry = self.entries.entry(key.clone()).or_default();
         entry.trigger.note(event, object.as_ref());
@@ -150,7 +151,7 @@ impl Schedule {
     }
 
     /// When a key is due: for its events or for its retry, whichever is sooner.
-    fn due(&self, key: &Key, entry: &Entry) -> Option<Instant> {
+    fn due(&self, key: &ObjectName, entry: &Entry) -> Option<Instant> {
         let for_events = entry.events.map(|Events { urgency, first, last }| match urgency {
             Urgency::Settle if self.batch < DEBOUNCE => (last + DEBOUNCE).min(first + LONGEST_DEBOUNCE),
             Urgency::Out | Urgency::In | Urgency::Settle if !self.batch.is_zero() => first + self.batch,
@@ -160,7 +161,7 @@ impl Schedule {
     }
 
     /// A key was woken.
-    pub(super) fn start(&mut self, key: &Key, now: Instant) -> Turn {
+    pub(super) fn start(&mut self, key: &ObjectName, now: Instant) -> Turn {
         let Some(due) = self.entries.get(key).and_then(|entry| self.due(key, entry)) else {
             return Turn::Wait;
         };
@@ -201,7 +202,7 @@ impl Schedule {
     }
 
     /// A reconcile succeeded, and wants another one after `again`.
-    pub(super) fn succeeded(&mut self, key: &Key, again: Option<Duration>, now: Instant) {
+    pub(super) fn succeeded(&mut self, key: &ObjectName, again: Option<Duration>, now: Instant) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.backoff.reset();
             entry.retry_at = again.map(|again| now + again);
@@ -211,7 +212,7 @@ impl Schedule {
     /// A reconcile failed, or was postponed if there is no error. Returns the backoff. The retry keeps its priority.
     pub(super) fn failed(
         &mut self,
-        key: &Key,
+        key: &ObjectName,
         work: Work,
         error: Option<&RequestError>,
         now: Instant,
@@ -231,7 +232,7 @@ impl Schedule {
     }
 
     /// Returns the permit of a key. The result is the time until the key is due again, or `None` if it is forgotten.
-    pub(super) fn finish(&mut self, key: &Key, now: Instant) -> Option<Duration> {
+    pub(super) fn finish(&mut self, key: &ObjectName, now: Instant) -> Option<Duration> {
         self.limiter.release(key);
         self.grant_permits();
         let mut entry = self.entries.remove(key)?;

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::pacing::Urgency;
 use super::{Attempt, Outcome, Reconciler, Reports, WorkItem, WorkQueue, WriteTarget, run};
 use crate::client::KubeApi;
-use crate::controller::{Controller, Key};
+use crate::controller::{Controller, Key, ObjectName};
 use crate::report::events::Reporter;
 use crate::report::trigger::Event;
 
@@ -65,8 +65,9 @@ impl Running {
         let (metrics, listeners) = Default::default();
         let reports = Reports { api, metrics, listeners, failures: Arc::default(), events };
         let (queue, script) =
-            (Arc::new(WorkQueue::new(Controller::Slices, concurrency, batch)), Arc::new(script));
-        tokio::spawn(run(Arc::clone(&queue), Arc::clone(&script), reports, CancellationToken::new()));
+            (Arc::new(WorkQueue::new(Controller::Slices.into(), concurrency, batch)), Arc::new(script));
+        let key_of = |object: &ObjectName| Key::new(Controller::Slices, &object.namespace, &object.name);
+        tokio::spawn(run(Arc::clone(&queue), key_of, Arc::clone(&script), reports, CancellationToken::new()));
         sleep(ms(1)).await;
         Self { queue, script, start: Instant::now() }
     }

@@ -16,8 +16,9 @@ use super::failures::Subject;
 use super::lines::line_of;
 use super::log::{About, Failure, FailureLog};
 use super::look::LookId;
-use super::note::Note;
+use super::note::{Note, ObjectEvent};
 use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
+use crate::controller::ControllerId;
 use crate::keys;
 
 /// So many Events may wait; more are dropped and counted.
@@ -32,7 +33,7 @@ const NAME_PREFIX: usize = 230;
 /// The way to the server.
 #[derive(Clone, Debug)]
 pub struct Reporter {
-    notes: mpsc::Sender<(Note, Option<LookId>)>,
+    notes: mpsc::Sender<(ControllerId, ObjectEvent, Option<LookId>)>,
     dropped: Arc<AtomicU64>,
 }
 
@@ -40,10 +41,10 @@ impl Reporter {
     /// A reporter, and the task that sends what it is told until all reporters are gone. Transient failures are retried;
     /// `failures` logs all of them.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
-        let (notes, mut waiting) = mpsc::channel(WAITING);
+        let (notes, mut waiting) = mpsc::channel::<(ControllerId, ObjectEvent, _)>(WAITING);
         let task = async move {
-            while let Some((note, look)) = waiting.recv().await {
-                let write = event(&note, look, jiff::Timestamp::now());
+            while let Some((controller, note, look)) = waiting.recv().await {
+                let write = request(controller, &note, look, jiff::Timestamp::now());
                 deliver(&*api, &failures, &write, note.reason).await;
             }
         };
@@ -57,30 +58,41 @@ impl Reporter {
 
     /// The same, of what the look with this number led to.
     pub fn tell_of(&self, note: Note, look: Option<LookId>) {
+        self.emit(note.controller.into(), note.into(), look);
+    }
+
+    /// Sends an Event, and logs it if it is a warning.
+    pub(crate) fn emit(&self, controller: ControllerId, note: ObjectEvent, look: Option<LookId>) {
         if note.warning {
             let of = |kind: &str| (note.kind == kind).then_some(&*note.name);
             let namespace = Some(&*note.namespace).filter(|namespace| !namespace.is_empty());
             line_of!(
-                note.controller,
+                controller,
                 warn,
-                controller = note.controller.name(),
+                controller = controller.name(),
                 namespace,
                 service = of("Service").or(of("Endpoints")),
                 servicecidr = of("ServiceCIDR"),
                 nodeportrange = of("NodePortRange"),
                 servicepool = of("ServicePool"),
+                pool = of("LoadBalancerPool").or(of("IPAddressPool")),
+                slices = of("EndpointSlice"),
                 reason = note.reason,
                 id = look.map(tracing::field::display),
                 "{}",
                 note.message
             );
         }
-        self.send(note, look);
+        self.enqueue(controller, note, look);
     }
 
     /// Tells `note`, of which the log says more already; without waiting, and without a promise.
     pub fn send(&self, note: Note, look: Option<LookId>) {
-        if self.notes.try_send((note, look)).is_err() {
+        self.enqueue(note.controller.into(), note.into(), look);
+    }
+
+    fn enqueue(&self, controller: ControllerId, note: ObjectEvent, look: Option<LookId>) {
+        if self.notes.try_send((controller, note, look)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
             // The more there are, the less the next one says.
             if dropped.is_power_of_two() {
@@ -121,7 +133,16 @@ fn event_name(object: &str, now: jiff::Timestamp) -> String {
 /// The request that writes a note as an Event at a time.
 #[must_use]
 pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
-    let component = note.controller.names().component;
+    request(note.controller.into(), &note.clone().into(), look, now)
+}
+
+fn request(
+    controller: ControllerId,
+    note: &ObjectEvent,
+    look: Option<LookId>,
+    now: jiff::Timestamp,
+) -> Write {
+    let component = controller.component();
     let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
     let time = jiff::Timestamp::from_second(now.as_second()).unwrap_or(now).to_string();
     let mut involved = json!({

@@ -1,6 +1,6 @@
 //! Lines of the log that are a controller's: each has the target of that controller, so that its level can be set by itself.
 
-use crate::controller::{Controller, Key};
+use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
 /// The fields that name the object of a line, by what a controller works for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,14 +20,28 @@ pub struct Named<'a> {
 impl<'a> Named<'a> {
     /// The object of a key.
     pub fn of(key: &'a Key) -> Self {
-        let (name, none) = (Some(&*key.name), Self::default());
-        match key.controller {
-            Controller::Cidrs => Self { servicecidr: name, ..none },
-            Controller::PortRanges => Self { nodeportrange: name, ..none },
-            Controller::Pools => Self { servicepool: name, ..none },
-            _ => Self { namespace: Some(&*key.namespace), service: name, ..none },
+        Self::new(key.controller.into(), &key.namespace, &key.name)
+    }
+
+    pub(crate) fn of_object(controller: ControllerId, object: &'a ObjectName) -> Self {
+        Self::new(controller, &object.namespace, &object.name)
+    }
+
+    fn new(controller: ControllerId, namespace: &'a str, name: &'a str) -> Self {
+        let (name, none) = (Some(name), Self::default());
+        match controller {
+            ControllerId::Original(Controller::Cidrs) => Self { servicecidr: name, ..none },
+            ControllerId::Original(Controller::PortRanges) => Self { nodeportrange: name, ..none },
+            ControllerId::Original(Controller::Pools) => Self { servicepool: name, ..none },
+            ControllerId::LoadBalancerPool => none,
+            _ => Self { namespace: Some(namespace), service: name, ..none },
         }
     }
+}
+
+/// The field `pool`, which the released [`Named`] lacks.
+pub(crate) fn pool(controller: ControllerId, object: &ObjectName) -> Option<&str> {
+    (controller == ControllerId::LoadBalancerPool).then_some(&*object.name)
 }
 
 /// Writes a line about what a controller does: the controller, the level, fields, message.
@@ -63,16 +77,18 @@ macro_rules! span_of {
 macro_rules! for_target {
     ($controller:expr, $($called:ident)::+ !, ($($rest:tt)*)) => {{
         use $crate::controller::Controller as Of;
-        match $controller {
-            Of::Slices => $($called)::+!(target: Of::Slices.names().target, $($rest)*),
-            Of::Endpoints => $($called)::+!(target: Of::Endpoints.names().target, $($rest)*),
-            Of::Mirrors => $($called)::+!(target: Of::Mirrors.names().target, $($rest)*),
-            Of::Cidrs => $($called)::+!(target: Of::Cidrs.names().target, $($rest)*),
-            Of::Allocation => $($called)::+!(target: Of::Allocation.names().target, $($rest)*),
-            Of::Addresses => $($called)::+!(target: Of::Addresses.names().target, $($rest)*),
-            Of::NodePorts => $($called)::+!(target: Of::NodePorts.names().target, $($rest)*),
-            Of::PortRanges => $($called)::+!(target: Of::PortRanges.names().target, $($rest)*),
-            Of::Pools => $($called)::+!(target: Of::Pools.names().target, $($rest)*),
+        use $crate::controller::ControllerId as Id;
+        match Id::from($controller) {
+            Id::Original(Of::Slices) => $($called)::+!(target: Of::Slices.names().target, $($rest)*),
+            Id::Original(Of::Endpoints) => $($called)::+!(target: Of::Endpoints.names().target, $($rest)*),
+            Id::Original(Of::Mirrors) => $($called)::+!(target: Of::Mirrors.names().target, $($rest)*),
+            Id::Original(Of::Cidrs) => $($called)::+!(target: Of::Cidrs.names().target, $($rest)*),
+            Id::Original(Of::Allocation) => $($called)::+!(target: Of::Allocation.names().target, $($rest)*),
+            Id::Original(Of::Addresses) => $($called)::+!(target: Of::Addresses.names().target, $($rest)*),
+            Id::Original(Of::NodePorts) => $($called)::+!(target: Of::NodePorts.names().target, $($rest)*),
+            Id::Original(Of::PortRanges) => $($called)::+!(target: Of::PortRanges.names().target, $($rest)*),
+            Id::Original(Of::Pools) => $($called)::+!(target: Of::Pools.names().target, $($rest)*),
+            _ => $($called)::+!(target: "service_controllers", $($rest)*),
         }
     }};
 }

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::cause::Cause;
-use super::failures::{Failures, Over, Say, Span, Subject};
-use super::lines::{Named, line_of};
+use super::failures::{Failures, Origin, Over, Say, Span, Subject};
+use super::lines::{self, Named, line_of};
 
 /// What is said where the trouble is over because nobody needs any more what failed.
 const MOOT: &str = "the failed request is no longer needed";
@@ -53,6 +53,15 @@ impl FailureLog {
         failures: &[Failure<'_, E>],
         again: Option<Duration>,
     ) -> bool {
+        self.record_failure(&subject.into(), failures, again)
+    }
+
+    pub(crate) fn record_failure<E: Display>(
+        &self,
+        subject: &Origin,
+        failures: &[Failure<'_, E>],
+        again: Option<Duration>,
+    ) -> bool {
         let causes: Vec<Cause> = failures.iter().map(|failure| failure.cause.clone()).collect();
         let told = self.failures.lock().failed(subject, &causes, Instant::now());
         told.over.iter().for_each(end);
@@ -64,6 +73,10 @@ impl FailureLog {
 
     /// A request of a subject was carried out, and nothing is left to try again.
     pub fn works(&self, subject: &Subject) {
+        self.record_success(&subject.into());
+    }
+
+    pub(crate) fn record_success(&self, subject: &Origin) {
         let over = self.failures.lock().works(subject, Instant::now());
         over.iter().for_each(end);
     }
@@ -76,6 +89,10 @@ impl FailureLog {
 
     /// A subject has nothing more to do.
     pub fn rests(&self, subject: &Subject) {
+        self.record_idle(&subject.into());
+    }
+
+    pub(crate) fn record_idle(&self, subject: &Origin) {
         let over = self.failures.lock().rests(subject, Instant::now());
         over.iter().for_each(end);
     }
@@ -85,24 +102,23 @@ impl FailureLog {
 macro_rules! told {
     ($level:ident, $subject:expr, [$($more:tt)*], $words:expr) => {{
         let (kind, lease, key) = match $subject {
-            Some(Subject::Watch(kind) | Subject::LedgerWatch(kind)) => {
-                (Some(kind.resource()), None, None)
-            }
-            Some(Subject::Lease(name)) => (None, Some(&**name), None),
-            Some(Subject::Key(key)) => (None, None, Some(key)),
-            Some(Subject::Events) | None => (None, None, None),
+            Some(Origin::Watch(kind) | Origin::LedgerWatch(kind)) => (Some(*kind), None, None),
+            Some(Origin::Lease(name)) => (None, Some(&**name), None),
+            Some(Origin::Key(controller, object)) => (None, None, Some((*controller, object))),
+            Some(Origin::Events) | None => (None, None, None),
         };
-        let named = key.map(Named::of).unwrap_or_default();
+        let named = key.map(|(controller, object)| Named::of_object(controller, object)).unwrap_or_default();
         match key {
-            Some(key) => line_of!(
-                key.controller,
+            Some((controller, object)) => line_of!(
+                controller,
                 $level,
-                controller = key.controller.name(),
+                controller = controller.name(),
                 namespace = named.namespace,
                 service = named.service,
                 servicecidr = named.servicecidr,
                 nodeportrange = named.nodeportrange,
                 servicepool = named.servicepool,
+                pool = lines::pool(controller, object),
                 $($more)*
                 "{}",
                 $words
@@ -112,7 +128,7 @@ macro_rules! told {
     }};
 }
 
-fn line<E: Display>(subject: &Subject, failure: &Failure<'_, E>, say: Say, again: Option<Duration>) {
+fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, say: Say, again: Option<Duration>) {
     let Failure { about, cause, why } = failure;
     let again = again.map(rounded).map(tracing::field::debug);
     let span = if let Say::Lasts(span) = say { Some(span) } else { None };

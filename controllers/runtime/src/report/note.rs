@@ -43,3 +43,62 @@ impl Note {
         }
     }
 }
+
+/// An Event, without the controller that emits it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectEvent {
+    pub(crate) kind: String,
+    pub(crate) api_version: String,
+    pub(crate) namespace: Text,
+    pub(crate) name: Text,
+    pub(crate) uid: Uid,
+    pub(crate) warning: bool,
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+}
+
+impl ObjectEvent {
+    /// An Event of type `Normal`.
+    pub fn normal<K: kube::Resource<DynamicType = ()>>(
+        object: &K,
+        reason: &'static str,
+        message: String,
+    ) -> Self {
+        let (meta, text) =
+            (object.meta(), |text: &Option<String>| text.as_deref().unwrap_or_default().into());
+        Self {
+            kind: K::kind(&()).into(),
+            api_version: K::api_version(&()).into(),
+            namespace: text(&meta.namespace),
+            name: text(&meta.name),
+            uid: meta.uid.as_deref().unwrap_or_default().into(),
+            warning: false,
+            reason,
+            message,
+        }
+    }
+
+    /// An Event of type `Warning`, which is also logged.
+    pub fn warning<K: kube::Resource<DynamicType = ()>>(
+        object: &K,
+        reason: &'static str,
+        message: String,
+    ) -> Self {
+        Self { warning: true, ..Self::normal(object, reason, message) }
+    }
+}
+
+impl From<Note> for ObjectEvent {
+    fn from(Note { kind, api_version, namespace, name, uid, warning, reason, message, .. }: Note) -> Self {
+        Self {
+            kind: kind.into(),
+            api_version: api_version.into(),
+            namespace,
+            name,
+            uid,
+            warning,
+            reason,
+            message,
+        }
+    }
+}

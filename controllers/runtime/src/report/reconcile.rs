@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::lines::{Named, enabled_of, line_of};
+use super::lines::{self, Named, enabled_of, line_of};
 use super::look::{Look, LookId, LookIds, Times};
 use super::metrics::Planned;
 use super::trigger::Trigger;
 use super::words;
 pub use super::written::Written;
-use crate::controller::{Controller, Key};
+use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
 /// What was decided.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,16 @@ pub enum Decision<'a> {
     Slices(Planned, usize),
     /// An `Endpoints` object has so many addresses that are ready, and so many that are not.
     Addresses(usize, usize),
+}
+
+impl Decision<'_> {
+    fn describe(self, written: &[Written]) -> String {
+        match self {
+            Self::Words(text) => text.to_owned(),
+            Self::Slices(planned, max) => words::of_slices(&planned, written, max),
+            Self::Addresses(ready, not_ready) => words::of_addresses(written, ready, not_ready),
+        }
+    }
 }
 
 /// A reconcile that changed something, or tried to.
@@ -51,23 +61,13 @@ impl Reconcile<'_> {
     /// The decision in words, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
     #[must_use]
     pub fn decision(&self) -> String {
-        match self.decision {
-            Decision::Words(text) => text.to_owned(),
-            Decision::Slices(planned, max) => words::of_slices(&planned, &self.written, max),
-            Decision::Addresses(ready, not_ready) => words::of_addresses(&self.written, ready, not_ready),
-        }
+        self.decision.describe(&self.written)
     }
 
     /// The names of what was written, as far as they are few; with their kinds where there are several.
     #[must_use]
     pub fn objects(&self) -> String {
-        let named = |written: &Written| match self.key.controller {
-            Controller::Allocation | Controller::Addresses | Controller::NodePorts => {
-                format!("{}/{}", written.resource.plural(), written.name)
-            }
-            _ => written.name.clone(),
-        };
-        words::few(self.written.iter().map(named))
+        objects(self.key.controller.into(), &self.written)
     }
 
     /// The versions of what was written, before and after, in the same order.
@@ -75,11 +75,33 @@ impl Reconcile<'_> {
     pub fn versions(&self) -> String {
         words::few(self.written.iter().map(words::versions))
     }
+}
 
-    /// Writes the log line. `left` names the pods that left service.
-    fn line(&self, left: Option<&str>) {
-        let (controller, named) = (self.key.controller, Named::of(self.key));
-        let (objects, failed) = (self.objects(), (self.failed > 0).then_some(self.failed));
+fn objects(controller: ControllerId, written: &[Written]) -> String {
+    words::few(written.iter().map(|written| match said(controller).1 {
+        Objects::OfSeveralKinds => format!("{}/{}", written.resource.plural(), written.name),
+        _ => written.name.clone(),
+    }))
+}
+
+/// A [`Reconcile`] of any controller.
+pub(crate) struct Report<'a> {
+    pub(crate) id: LookId,
+    pub(crate) controller: ControllerId,
+    pub(crate) object: &'a ObjectName,
+    pub(crate) trigger: &'a Trigger,
+    pub(crate) decision: Decision<'a>,
+    /// The pods that left service.
+    pub(crate) left: Option<&'a str>,
+    pub(crate) written: &'a [Written],
+    pub(crate) failed: usize,
+    pub(crate) times: Times,
+}
+
+impl Report<'_> {
+    fn log(&self) {
+        let (controller, named) = (self.controller, Named::of_object(self.controller, self.object));
+        let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
         let (what, objects_are) = said(controller);
         line_of!(
@@ -91,14 +113,15 @@ impl Reconcile<'_> {
             servicecidr = named.servicecidr,
             nodeportrange = named.nodeportrange,
             servicepool = named.servicepool,
+            pool = lines::pool(controller, self.object),
             trigger = self.trigger.to_string(),
-            decision = self.decision(),
-            left,
+            decision = self.decision.describe(self.written),
+            left = self.left,
             writes = self.written.len(),
             failed,
             slices = (objects_are == Objects::Slices).then_some(&*objects),
             objects = (objects_are == Objects::OfSeveralKinds).then_some(&*objects),
-            versions = self.versions(),
+            versions = words::few(self.written.iter().map(words::versions)),
             gathering = (!gathering.is_zero()).then_some(tracing::field::debug(words::short(gathering))),
             queued = ?words::short(queued),
             planning = ?words::short(planning),
@@ -119,7 +142,13 @@ enum Objects {
 }
 
 /// What a controller writes, as its line says it.
-const fn said(controller: Controller) -> (&'static str, Objects) {
+const fn said(controller: ControllerId) -> (&'static str, Objects) {
+    let controller = match controller {
+        ControllerId::Original(controller) => controller,
+        ControllerId::LoadBalancer => return ("load balancer status", Objects::Key),
+        ControllerId::LoadBalancerPool => return ("load balancer pool", Objects::Key),
+        ControllerId::EndpointHealth => return ("endpoint health", Objects::Slices),
+    };
     match controller {
         Controller::Slices | Controller::Mirrors => ("slices", Objects::Slices),
         Controller::Endpoints => ("endpoints", Objects::Key),
@@ -165,31 +194,42 @@ impl Told {
 
     /// Whether anybody hears of what the look with this number wrote.
     pub fn is_heard(&self, controller: Controller, id: LookId) -> bool {
+        self.is_reported(controller.into(), id)
+    }
+
+    pub(crate) fn is_reported(&self, controller: ControllerId, id: LookId) -> bool {
         enabled_of!(controller, INFO) || self.listeners.iter().any(|listener| listener.wants(id))
     }
 
     /// Tells of the look with this number what it wrote, if anybody hears it; `reconcile` is made only then.
     pub fn tell<'a>(&self, controller: Controller, id: LookId, reconcile: impl FnOnce() -> Reconcile<'a>) {
-        self.report(controller, id, None, reconcile);
+        if self.is_heard(controller, id) {
+            let Reconcile { id, key, trigger, decision, written, failed, times } = reconcile();
+            let (controller, object, written) = (controller.into(), &key.clone().into(), &written);
+            self.report(&Report {
+                id,
+                controller,
+                object,
+                trigger,
+                decision,
+                left: None,
+                written,
+                failed,
+                times,
+            });
+        }
     }
 
-    /// Like [`tell`](Self::tell), with the names of the pods that left service for the log line.
-    pub(crate) fn report<'a>(
-        &self,
-        controller: Controller,
-        id: LookId,
-        left: Option<&str>,
-        reconcile: impl FnOnce() -> Reconcile<'a>,
-    ) {
-        let logged = enabled_of!(controller, INFO);
-        let heard = || self.listeners.iter().filter(|listener| listener.wants(id));
-        if !logged && heard().next().is_none() {
-            return;
+    /// Logs a reconcile and passes it to the listeners. Their released interface can name only the original controllers.
+    pub(crate) fn report(&self, report: &Report<'_>) {
+        let Report { id, controller, object, trigger, decision, written, failed, times, .. } = *report;
+        if !written.is_empty() && enabled_of!(controller, INFO) {
+            report.log();
         }
-        let reconcile = reconcile();
-        if logged && !reconcile.written.is_empty() {
-            reconcile.line(left);
+        let Some(controller) = controller.original() else { return };
+        for listener in self.listeners.iter().filter(|listener| listener.wants(id)) {
+            let (key, written) = (&Key::new(controller, &object.namespace, &object.name), written.to_vec());
+            listener.reconciled(&Reconcile { id, key, trigger, decision, written, failed, times });
         }
-        heard().for_each(|listener| listener.reconciled(&reconcile));
     }
 }

@@ -1,6 +1,7 @@
 //! What a ServicePool says of itself: pure.
 
 use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
 use service_allocators::pools::{Kind, Level, PoolUsage};
 use service_api::crds::cooling::{self, CoolingPort};
@@ -23,9 +24,9 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     let before = pool.status.clone().unwrap_or_default();
     let ready = ready(known, name, usage.as_ref());
     let users = |kind| known.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
-    let filling = filling(usage.as_ref(), level_of(&before));
+    let filling = filling(usage.as_ref(), level_in(&before.conditions));
     let generation = pool.metadata.generation;
-    let is_news = filling.level > level_of(&before);
+    let is_news = filling.level > level_in(&before.conditions);
     let event = is_news.then(|| (filling.level.reason(), told(&filling.text, &users(filling.kind))));
     let said = Said {
         kind: FILLING,
@@ -109,11 +110,18 @@ fn band_fill(usage: &PoolUsage, kind: Kind) -> Option<BandFill> {
     Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })
 }
 
-/// The level that a status says.
-fn level_of(status: &ServicePoolStatus) -> Level {
-    let said = status.conditions.iter().find(|condition| condition.type_ == FILLING);
-    let levels = [Level::Eighty, Level::Ninety, Level::Full];
-    said.and_then(|said| levels.into_iter().find(|level| level.reason() == said.reason)).unwrap_or_default()
+/// The level that the conditions of a pool record.
+pub(crate) fn level_in(conditions: &[Condition]) -> Level {
+    let filling = conditions.iter().find(|condition| condition.type_ == FILLING);
+    filling.map(|condition| level_named(&condition.reason)).unwrap_or_default()
+}
+
+/// The level with this reason.
+pub(crate) fn level_named(reason: &str) -> Level {
+    [Level::Eighty, Level::Ninety, Level::Full]
+        .into_iter()
+        .find(|level| level.reason() == reason)
+        .unwrap_or_default()
 }
 
 /// How full the fullest kind of a pool is.

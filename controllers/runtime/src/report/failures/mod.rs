@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use tokio::time::Instant;
 
 use super::cause::Cause;
-use crate::controller::Key;
+use crate::controller::{ControllerId, Key, ObjectName};
 use crate::objects::ObjectKind;
 use crate::text::Text;
 
@@ -38,6 +38,28 @@ pub enum Subject {
     Events,
 }
 
+/// A [`Subject`], extended to the controllers and kinds that the released enums lack.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Origin {
+    Watch(&'static str),
+    LedgerWatch(&'static str),
+    Lease(Text),
+    Key(ControllerId, ObjectName),
+    Events,
+}
+
+impl From<&Subject> for Origin {
+    fn from(subject: &Subject) -> Self {
+        match subject {
+            Subject::Watch(kind) => Self::Watch(kind.resource()),
+            Subject::LedgerWatch(kind) => Self::LedgerWatch(kind.resource()),
+            Subject::Lease(name) => Self::Lease(name.clone()),
+            Subject::Key(key) => Self::Key(key.controller.into(), key.clone().into()),
+            Subject::Events => Self::Events,
+        }
+    }
+}
+
 /// What to say of one failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Say {
@@ -64,7 +86,7 @@ pub struct Span {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Over {
     /// Who had it, unless others had it too.
-    pub subject: Option<Subject>,
+    pub subject: Option<Origin>,
     /// Whether what failed was carried out; otherwise nobody needs it any more.
     pub carried_out: bool,
     /// What it was.
@@ -100,7 +122,7 @@ struct Trouble {
     /// Since when nobody has it.
     rests: Option<Instant>,
     /// Who has it, and since when it is no news to them.
-    affected: HashMap<Subject, Instant>,
+    affected: HashMap<Origin, Instant>,
     most: usize,
     /// Whether somebody who had it got through.
     ends_well: bool,
@@ -136,11 +158,11 @@ impl Trouble {
     }
 
     /// A subject has it no longer; gives whether it was the last.
-    fn leaves(&mut self, subject: &Subject) -> bool {
+    fn leaves(&mut self, subject: &Origin) -> bool {
         self.affected.remove(subject).is_some() && self.affected.is_empty()
     }
 
-    fn is_news(&mut self, subject: &Subject, now: Instant) -> bool {
+    fn is_news(&mut self, subject: &Origin, now: Instant) -> bool {
         let known = self.affected.get(subject).is_some_and(|told| now.duration_since(*told) < NEWS);
         if !known {
             self.affected.insert(subject.clone(), now);
@@ -186,14 +208,16 @@ pub(crate) struct Failures {
     /// Those that are the same for all who have them.
     shared: HashMap<Cause, Trouble>,
     /// Those of one subject alone: however many have some, they are no concern of the others.
-    own: HashMap<Subject, HashMap<Cause, Trouble>>,
+    own: HashMap<Origin, HashMap<Cause, Trouble>>,
+    /// When each rejection was last logged. An admission policy rejects the writes of many Services with one message.
+    rejections: HashMap<Cause, Instant>,
     #[cfg(test)]
     looked_at: usize,
 }
 
 impl Failures {
     /// A subject has failed, for one cause or, where it sends several requests at a time, for several.
-    pub(crate) fn failed(&mut self, subject: &Subject, causes: &[Cause], now: Instant) -> FailureReport {
+    pub(crate) fn failed(&mut self, subject: &Origin, causes: &[Cause], now: Instant) -> FailureReport {
         let mut told = FailureReport::default();
         if causes.iter().any(|cause| !cause.is_silence()) {
             if causes.iter().any(Cause::is_answer) {
@@ -220,14 +244,23 @@ impl Failures {
             }
             trouble.rounds += 1;
             told.news |= trouble.is_news(subject, now);
-            told.say.push(trouble.say(cause, now));
+            let is_recent = |logged: &Instant| now.duration_since(*logged) < REMIND;
+            let is_repeat = self.rejections.get(cause).is_some_and(is_recent);
+            let say = if is_repeat { Say::Quiet } else { trouble.say(cause, now) };
+            if say != Say::Quiet && matches!(cause, Cause::Rejected(_)) {
+                if self.rejections.len() == self.rejections.capacity() {
+                    self.rejections.retain(|_, logged| is_recent(logged));
+                }
+                self.rejections.insert(cause.clone(), now);
+            }
+            told.say.push(say);
         }
         told
     }
 
     /// A request of a subject was carried out, and nothing is left to try again.
     #[must_use = "what is over has to be told"]
-    pub(crate) fn works(&mut self, subject: &Subject, now: Instant) -> Vec<Over> {
+    pub(crate) fn works(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
         self.end(Some(subject), now, |cause, trouble| {
             let had = trouble.affected.contains_key(subject);
             trouble.ends_well |= had || cause.is_silence();
@@ -246,7 +279,7 @@ impl Failures {
 
     /// A subject has nothing more to do.
     #[must_use = "what is over has to be told"]
-    pub(crate) fn rests(&mut self, subject: &Subject, now: Instant) -> Vec<Over> {
+    pub(crate) fn rests(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
         // That the server is silent stays true, whoever noticed it.
         self.end(Some(subject), now, |cause, trouble| trouble.leaves(subject) && !cause.is_silence())
     }
@@ -256,7 +289,7 @@ impl Failures {
     #[must_use = "what is over has to be told"]
     fn end(
         &mut self,
-        subject: Option<&Subject>,
+        subject: Option<&Origin>,
         now: Instant,
         mut is_over: impl FnMut(&Cause, &mut Trouble) -> bool,
     ) -> Vec<Over> {
@@ -288,6 +321,9 @@ impl Failures {
             {
                 self.own.remove(subject);
             }
+        }
+        for ended in &over {
+            self.rejections.remove(&ended.cause);
         }
         over
     }

@@ -1,11 +1,11 @@
 use super::*;
 use crate::controller::Controller;
 
-const PODS: Subject = Subject::Watch(ObjectKind::Pods);
-const NODES: Subject = Subject::Watch(ObjectKind::Nodes);
+const PODS: Origin = Origin::Watch("pods");
+const NODES: Origin = Origin::Watch("nodes");
 
-fn key(name: &str) -> Subject {
-    Subject::Key(Key { controller: Controller::Slices, namespace: "n".into(), name: name.into() })
+fn key(name: &str) -> Origin {
+    Origin::Key(Controller::Slices.into(), ObjectName::new("n", name))
 }
 
 fn denied() -> Cause {
@@ -27,18 +27,18 @@ impl Story {
         self.begun + Duration::from_secs(seconds)
     }
 
-    fn failed(&mut self, seconds: u64, subject: &Subject, cause: Cause) -> FailureReport {
+    fn failed(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> FailureReport {
         let now = self.at(seconds);
         self.failures.failed(subject, &[cause], now)
     }
 
-    fn says(&mut self, seconds: u64, subject: &Subject, cause: Cause) -> Say {
+    fn says(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> Say {
         let told = self.failed(seconds, subject, cause);
         assert_eq!(told.over, []);
         told.say[0]
     }
 
-    fn works(&mut self, seconds: u64, subject: &Subject) -> Vec<Over> {
+    fn works(&mut self, seconds: u64, subject: &Origin) -> Vec<Over> {
         let now = self.at(seconds);
         self.failures.works(subject, now)
     }
@@ -49,7 +49,7 @@ fn an_outage_is_told_once_for_all_and_its_end_with_how_long_it_was() {
     let mut story = Story::new();
     assert_eq!(story.says(0, &PODS, Cause::Unreachable), Say::Begins);
     for seconds in 1..40 {
-        for subject in [&PODS, &NODES, &Subject::Lease("lock".into()), &key("web")] {
+        for subject in [&PODS, &NODES, &Origin::Lease("lock".into()), &key("web")] {
             assert_eq!(story.says(seconds, subject, Cause::Unreachable), Say::Quiet);
         }
     }
@@ -138,7 +138,7 @@ fn another_cause_is_told_at_once_and_each_subject_has_its_own() {
     assert_eq!(story.says(0, &key("a"), rejected("port")), Say::Begins);
     assert_eq!(story.says(1, &key("a"), rejected("port")), Say::Quiet);
     assert_eq!(story.says(2, &key("a"), rejected("zone")), Say::Begins);
-    assert_eq!(story.says(3, &key("b"), rejected("zone")), Say::Begins);
+    assert_eq!(story.says(3, &key("b"), rejected("name")), Say::Begins);
     assert_eq!(story.says(4, &PODS, Cause::Expired), Say::Begins);
     assert_eq!(story.says(4, &NODES, Cause::Expired), Say::Begins);
     let over = story.works(5, &key("a"));
@@ -236,4 +236,18 @@ fn who_is_gone_is_forgotten_while_nothing_is_answered() {
     }
     assert!(story.failures.shared[&Cause::Unreachable].affected.is_empty());
     assert_eq!(story.works(100, &PODS).len(), 1, "the silence was there until now");
+}
+
+#[test]
+fn a_policy_that_rejects_many_services_is_logged_once_and_each_service_gets_an_event() {
+    let mut story = Story::new();
+    let policy = || Cause::Rejected("ValidatingAdmissionPolicy denied request".into());
+    assert_eq!(story.says(0, &key("a"), policy()), Say::Begins);
+    for name in ["b", "c"] {
+        let report = story.failed(1, &key(name), policy());
+        assert_eq!((report.say[0], report.news), (Say::Quiet, true));
+    }
+    assert_eq!(story.says(300, &key("c"), policy()), Say::Begins, "a reminder");
+    assert_eq!(story.says(301, &key("a"), policy()), Say::Quiet);
+    assert_eq!(story.works(302, &key("b")), [], "its beginning was not logged");
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
 
 use crate::cache::Hinting;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerId};
 
 /// A label value out of a fixed list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,13 +49,13 @@ pub(super) struct QueueLabel {
 
 impl QueueLabel {
     /// The name that upstream's queue of that controller has.
-    pub(super) fn of(controller: Controller) -> Self {
+    pub(super) fn of(controller: impl Into<ControllerId>) -> Self {
         Self {
-            name: Word(match controller {
-                Controller::Slices => "endpoint_slice",
-                Controller::Endpoints => "endpoint",
-                Controller::Mirrors => "endpoint_slice_mirroring",
-                Controller::Cidrs => "ipaddresses",
+            name: Word(match controller.into() {
+                ControllerId::Original(Controller::Slices) => "endpoint_slice",
+                ControllerId::Original(Controller::Endpoints) => "endpoint",
+                ControllerId::Original(Controller::Mirrors) => "endpoint_slice_mirroring",
+                ControllerId::Original(Controller::Cidrs) => "ipaddresses",
                 // Not upstream's.
                 other => other.name(),
             }),

@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 
 use crate::api::Verb;
 use crate::cache::Hinting;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerId};
 use crate::index::oddities::Oddities;
 use crate::index::sizes::Sizes;
 use crate::leadership::Leadership;
@@ -181,17 +181,24 @@ impl Metrics {
 
     /// A look at a key begins, which was due for so long, if that is known. It lasts until what this gives is dropped.
     pub fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
+        self.reconcile_began(controller.into(), waited)
+    }
+
+    pub(crate) fn reconcile_began(&self, controller: ControllerId, waited: Option<Duration>) -> Working {
         self.0.queues.begin(controller, waited)
     }
 
     /// A look at a key failed and is taken again.
     pub fn retried(&self, controller: Controller) {
-        self.0.queues.retried(controller);
+        self.0.queues.retried(controller.into());
     }
 
-    /// The API server rejected a request of a reconcile.
-    pub(crate) fn rejected(&self, controller: Controller) {
-        self.0.queues.rejected(controller);
+    /// A request of a reconcile failed, possibly because the API server rejected it.
+    pub(crate) fn reconcile_failed(&self, controller: ControllerId, is_rejected: bool) {
+        self.0.queues.retried(controller);
+        if is_rejected {
+            self.0.queues.rejected(controller);
+        }
     }
 
     /// A look at a key ended.

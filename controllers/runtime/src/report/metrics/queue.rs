@@ -16,7 +16,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 use super::labels::QueueLabel;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerId};
 
 type Floats = Gauge<f64, std::sync::atomic::AtomicU64>;
 
@@ -94,20 +94,21 @@ impl QueueMetrics {
         new
     }
 
-    pub(super) fn retried(&self, controller: Controller) {
+    pub(super) fn retried(&self, controller: ControllerId) {
         self.retries.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn rejected(&self, controller: Controller) {
+    pub(super) fn rejected(&self, controller: ControllerId) {
         self.rejections.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
-    pub(super) fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
+    pub(super) fn begin(&self, controller: ControllerId, waited: Option<Duration>) -> Working {
         let label = QueueLabel::of(controller);
         if let Some(waited) = waited {
             self.waited.get_or_create(&label).observe(waited.as_secs_f64());
         }
-        let under_way = Arc::clone(&self.under_way[controller as usize]);
+        let original = controller.original().map(|controller| &self.under_way[controller as usize]);
+        let under_way = original.cloned().unwrap_or_default();
         let number = {
             let mut all = under_way.lock();
             all.next += 1;

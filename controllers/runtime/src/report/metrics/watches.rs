@@ -81,12 +81,20 @@ impl WatchMetrics {
 
     /// A list of a kind began.
     pub fn listed(&self, kind: ObjectKind) {
-        self.lists.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        self.count_list(kind.resource());
+    }
+
+    pub(crate) fn count_list(&self, resource: &'static str) {
+        self.lists.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
     }
 
     /// A watch of a kind failed.
     pub fn failed(&self, kind: ObjectKind) {
-        self.errors.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        self.count_error(kind.resource());
+    }
+
+    pub(crate) fn count_error(&self, resource: &'static str) {
+        self.errors.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
     }
 
     /// A list showed that the API server was restored from a backup. Logs one line for all kinds.

@@ -1,0 +1,228 @@
+//! Addresses for Services of type LoadBalancer.
+//!
+//! [`LoadBalancers`] knows the pools and which Services hold which addresses, and [plans](LoadBalancers::plan) the addresses of
+//! one Service. Ranges, reservations and cool-down are kept by [`Pools`], as for ServicePools.
+//!
+//! ```
+//! use service_allocators::load_balancer::{LoadBalancers, Pool};
+//!
+//! let pool = serde_json::from_value(serde_json::json!({
+//!     "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10-192.0.2.19"]},
+//! }))?;
+//! let service = serde_json::from_value(serde_json::json!({
+//!     "metadata": {"namespace": "shop", "name": "web"}, "spec": {"type": "LoadBalancer"},
+//! }))?;
+//! let mut allocator = LoadBalancers::default();
+//! allocator.set_pools(Pool::all([&pool], [], []), Vec::new(), 0);
+//!
+//! let assignment = allocator.plan(&service, &[], &Default::default(), 0);
+//! assert_eq!(assignment.addresses[0].to_string(), "192.0.2.10");
+//! allocator.set_service(&service, &assignment.addresses, 0);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+
+mod plan;
+mod pool;
+mod range;
+mod request;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Service;
+
+pub use plan::{Assignment, Problem, Reason};
+pub use pool::{Advertisement, Labels, Pool, PoolKind};
+pub use range::AddressRange;
+pub use request::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, POOL_RECORDS, condition, ingress, is_load_balancer, is_served,
+    recorded_pools, virtual_addresses,
+};
+pub use usage::{Fault, Usage};
+
+use crate::pools::{PoolId, Pools, Seconds, Value};
+use crate::service_key::ServiceKey;
+use request::{Request, Sharing};
+
+/// Addresses that no pool may assign, because something else in the cluster uses them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Exclusion {
+    range: AddressRange,
+    reason: &'static str,
+    owner: String,
+}
+
+impl Exclusion {
+    /// An address of a node.
+    pub fn node(name: &str, address: IpAddr) -> Self {
+        Self { range: IpNet::from(address).into(), reason: "OverlapsNode", owner: format!("Node {name}") }
+    }
+
+    /// A range of cluster IPs.
+    pub fn service_cidr(name: &str, cidr: IpNet) -> Self {
+        Self { range: cidr.into(), reason: "OverlapsServiceCIDR", owner: format!("ServiceCIDR {name}") }
+    }
+}
+
+/// What a Service holds and wants.
+#[derive(Debug, Default)]
+struct Claim {
+    addresses: Vec<IpAddr>,
+    requested: Vec<IpAddr>,
+    sharing: Sharing,
+}
+
+/// Services by something that several may have in common.
+#[derive(Debug)]
+struct Index<K>(BTreeMap<K, BTreeSet<ServiceKey>>);
+
+impl<K> Default for Index<K> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord + Clone> Index<K> {
+    fn get(&self, key: &K) -> impl Iterator<Item = &ServiceKey> + use<'_, K> {
+        self.0.get(key).into_iter().flatten()
+    }
+
+    fn replace(&mut self, service: &ServiceKey, old: &[K], new: &[K]) {
+        for key in old {
+            if self.0.get_mut(key).is_some_and(|services| services.remove(service) && services.is_empty()) {
+                self.0.remove(key);
+            }
+        }
+        for key in new {
+            self.0.entry(key.clone()).or_default().insert(service.clone());
+        }
+    }
+}
+
+/// The pools, and the Services that hold their addresses.
+#[derive(Debug, Default)]
+pub struct LoadBalancers {
+    /// In order of precedence.
+    pools: Vec<(PoolId, Pool)>,
+    /// Only those that overlap a pool.
+    exclusions: Vec<Exclusion>,
+    values: Pools,
+    claims: BTreeMap<ServiceKey, Claim>,
+    holders: Index<IpAddr>,
+    requesters: Index<IpAddr>,
+    sharers: Index<String>,
+}
+
+impl LoadBalancers {
+    /// Replaces the pools, which are in the order of [`Pool::all`]. Services keep their addresses, and cool-downs continue.
+    pub fn set_pools(&mut self, pools: Vec<Pool>, mut exclusions: Vec<Exclusion>, now: Seconds) {
+        let ranges = || pools.iter().flat_map(|pool| &pool.ranges);
+        exclusions.retain(|exclusion| ranges().any(|range| range.overlaps(exclusion.range)));
+        let before = std::mem::take(&mut self.values);
+        // The exclusions form a first pool, from which nothing is ever chosen.
+        let excluded = exclusions.iter().map(|exclusion| (exclusion.range.first, exclusion.range.last));
+        self.values.add_ranges(String::new(), excluded, 0, &[]);
+        (self.pools, self.exclusions) = (Vec::new(), exclusions);
+        for mut pool in pools {
+            pool.reservations.retain(|one| one.until.as_ref().is_none_or(|until| until.0.as_second() > now));
+            let ranges = pool.ranges.iter().map(|range| (range.first, range.last));
+            let id = self.values.add_ranges(pool.to_string(), ranges, pool.cool_down, &pool.reservations);
+            let mut cooling = std::mem::take(&mut pool.saved_cooling);
+            cooling.extend(before.cooling_down(&pool.to_string(), now, usize::MAX));
+            for released in cooling {
+                let owner = released
+                    .service
+                    .split_once('/')
+                    .map(|(namespace, name)| ServiceKey::new(namespace, name));
+                if let Some(value) = Value::parse(&released.value) {
+                    self.values.give_back(value, owner.as_ref(), released.since);
+                }
+            }
+            self.pools.push((id, pool));
+        }
+        for address in self.holders.0.keys() {
+            self.values.take(Value::Address(*address));
+        }
+    }
+
+    /// Frees the addresses whose reservation has expired. Call it before planning.
+    pub fn advance(&mut self, now: Seconds) {
+        if self.values.first_expiry().is_some_and(|until| until <= now) {
+            self.set_pools(self.pools().cloned().collect(), self.exclusions.clone(), now);
+        }
+    }
+
+    /// When the next reservation or cool-down ends, so that a Service that waits may get an address.
+    pub fn next_expiry(&self, now: Seconds) -> Option<Seconds> {
+        self.values.first_expiry().into_iter().chain(self.values.next_cool_down_end(now)).min()
+    }
+
+    /// Records a Service and the addresses that it holds. Returns whether that freed an address.
+    pub fn set_service(&mut self, service: &Service, addresses: &[IpAddr], now: Seconds) -> bool {
+        let requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
+        let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
+        self.set_claim(&key_of(service), claim, now)
+    }
+
+    /// Forgets a Service. Returns whether that freed an address.
+    pub fn remove_service(&mut self, key: &ServiceKey, now: Seconds) -> bool {
+        let freed = self.set_claim(key, Claim::default(), now);
+        self.claims.remove(key);
+        freed
+    }
+
+    fn set_claim(&mut self, key: &ServiceKey, new: Claim, now: Seconds) -> bool {
+        let old = self.claims.remove(key).unwrap_or_default();
+        self.holders.replace(key, &old.addresses, &new.addresses);
+        self.requesters.replace(key, &old.requested, &new.requested);
+        self.sharers.replace(key, old.sharing.key.as_slice(), new.sharing.key.as_slice());
+        let mut freed = false;
+        for address in old.addresses.iter().filter(|address| !self.holders.0.contains_key(address)) {
+            self.values.give_back(Value::Address(*address), Some(key), now);
+            freed = true;
+        }
+        for address in &new.addresses {
+            self.values.take(Value::Address(*address));
+        }
+        self.claims.insert(key.clone(), new);
+        freed
+    }
+
+    /// The pools, in order of precedence.
+    pub fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.pools.iter().map(|(_, pool)| pool)
+    }
+
+    /// The pool that an address belongs to.
+    pub fn pool_of(&self, address: IpAddr) -> Option<&Pool> {
+        self.pools().find(|pool| pool.contains(address))
+    }
+
+    /// The addresses that a Service holds.
+    pub fn addresses(&self, key: &ServiceKey) -> &[IpAddr] {
+        self.claims.get(key).map(|claim| &claim.addresses[..]).unwrap_or_default()
+    }
+
+    /// The Services that hold an address.
+    pub fn holders(&self, address: IpAddr) -> impl Iterator<Item = &ServiceKey> {
+        self.holders.get(&address)
+    }
+
+    /// The other Services whose plan depends on this one: they hold or request one of its addresses, or have its sharing key.
+    pub fn neighbours(&self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
+        let Some(claim) = self.claims.get(key) else { return BTreeSet::new() };
+        let by_address =
+            claim.addresses.iter().flat_map(|one| self.holders.get(one).chain(self.requesters.get(one)));
+        let by_key = claim.sharing.key.iter().flat_map(|sharing_key| self.sharers.get(sharing_key));
+        by_address.chain(by_key).filter(|other| *other != key).cloned().collect()
+    }
+}
+
+fn key_of(service: &Service) -> ServiceKey {
+    let meta = &service.metadata;
+    ServiceKey::new(meta.namespace.as_deref().unwrap_or_default(), meta.name.as_deref().unwrap_or_default())
+}

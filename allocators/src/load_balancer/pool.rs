@@ -1,0 +1,243 @@
+//! One model for LoadBalancerPools and for MetalLB's IPAddressPools and L2Advertisements.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use service_api::crds::metallb::{IPAddressPool, L2Advertisement, L2AdvertisementSpec};
+use service_api::crds::servicepool::CoolingValue;
+use service_api::crds::{LoadBalancerPool, Reservation};
+use service_api::labels::Selector;
+
+use super::range::AddressRange;
+use crate::pools::Seconds;
+
+/// The labels of an object.
+pub type Labels = BTreeMap<String, String>;
+
+/// The kind of the object that defines a pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum PoolKind {
+    /// Our own kind.
+    LoadBalancerPool,
+    /// MetalLB's kind.
+    IPAddressPool,
+}
+
+/// Selectors of which one must match. `None` matches everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct AnyOf(Option<Vec<Selector>>);
+
+impl AnyOf {
+    /// An invalid selector matches nothing, and adds a fault.
+    fn new(field: &str, selectors: &[LabelSelector], faults: &mut Vec<String>) -> Self {
+        let valid = selectors.iter().filter_map(|selector| {
+            let parsed = Selector::from_label_selector(selector);
+            parsed
+                .map_err(|error| faults.push(format!("{field}: {error}; this selector matches nothing")))
+                .ok()
+        });
+        Self((!selectors.is_empty()).then(|| valid.collect()))
+    }
+
+    fn matches(&self, labels: &Labels) -> bool {
+        self.0.as_ref().is_none_or(|selectors| selectors.iter().any(|selector| selector.matches(labels)))
+    }
+
+    /// Whether an object is named or selected. Without names and selectors, every object is.
+    fn matches_or_names(&self, names: &[String], name: &str, labels: &Labels) -> bool {
+        names.iter().any(|named| named == name)
+            || ((names.is_empty() || self.0.is_some()) && self.matches(labels))
+    }
+}
+
+/// Where the addresses of a pool are announced. The default is from any node, for any Service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Advertisement {
+    nodes: AnyOf,
+    services: AnyOf,
+    preferences: Vec<(i32, Selector)>,
+    interfaces: Vec<String>,
+}
+
+impl Advertisement {
+    fn of(name: &str, spec: &L2AdvertisementSpec, faults: &mut Vec<String>) -> Self {
+        let preferences = spec.preferred_node_selectors.iter();
+        Self {
+            nodes: AnyOf::new(
+                &format!("nodeSelectors of L2Advertisement {name}"),
+                &spec.node_selectors,
+                faults,
+            ),
+            services: AnyOf::new(
+                &format!("serviceSelectors of L2Advertisement {name}"),
+                &spec.service_selectors,
+                faults,
+            ),
+            preferences: preferences
+                .filter_map(|one| Some((one.weight, Selector::from_label_selector(&one.preference).ok()?)))
+                .collect(),
+            interfaces: spec.interfaces.clone(),
+        }
+    }
+
+    /// Whether it applies to a Service with these labels.
+    pub fn selects_service(&self, labels: &Labels) -> bool {
+        self.services.matches(labels)
+    }
+
+    /// Whether a node with these labels may announce.
+    pub fn selects_node(&self, labels: &Labels) -> bool {
+        self.nodes.matches(labels)
+    }
+
+    /// How much a node is preferred. Higher values are elected first.
+    pub fn weight(&self, node: &Labels) -> i32 {
+        let matching = self.preferences.iter().filter(|(_, selector)| selector.matches(node));
+        matching.fold(0, |sum, (weight, _)| sum.saturating_add(*weight))
+    }
+
+    /// The interfaces that answer. If there are none, the announcer chooses.
+    pub fn interfaces(&self) -> &[String] {
+        &self.interfaces
+    }
+}
+
+/// A pool of either kind.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Pool {
+    /// The kind of its object.
+    pub kind: PoolKind,
+    /// The name of its object.
+    pub name: String,
+    /// Its valid entries.
+    pub ranges: Vec<AddressRange>,
+    /// They add up. Without one that selects the Service, an address is not announced.
+    pub advertisements: Vec<Advertisement>,
+    /// What is invalid in the object. The rest of it applies.
+    pub(super) faults: Vec<String>,
+    /// Among pools of one kind, the lowest rank is first.
+    rank: i64,
+    namespace_names: Vec<String>,
+    namespaces: AnyOf,
+    services: AnyOf,
+    pub(super) auto_assign: bool,
+    pub(super) avoids_subnet_edges: bool,
+    pub(super) cool_down: Seconds,
+    pub(super) reservations: Vec<Reservation>,
+    pub(super) saved_cooling: Vec<CoolingValue>,
+}
+
+impl fmt::Display for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} {}", self.kind, self.name)
+    }
+}
+
+impl Pool {
+    /// The pools of these objects, in order of precedence: LoadBalancerPools, then IPAddressPools.
+    pub fn all<'a>(
+        own: impl IntoIterator<Item = &'a LoadBalancerPool>,
+        metallb: impl IntoIterator<Item = &'a IPAddressPool>,
+        advertisements: impl IntoIterator<Item = &'a L2Advertisement>,
+    ) -> Vec<Self> {
+        let advertisements: Vec<_> = advertisements.into_iter().collect();
+        let metallb = metallb.into_iter().map(|object| Self::of_metallb(object, &advertisements));
+        let mut pools: Vec<Self> = own.into_iter().map(Self::of).chain(metallb).collect();
+        pools.sort_by(|a, b| (a.kind, a.rank, &a.name).cmp(&(b.kind, b.rank, &b.name)));
+        pools
+    }
+
+    fn of(object: &LoadBalancerPool) -> Self {
+        let (spec, mut faults) = (&object.spec, Vec::new());
+        let reservations = spec.reservations.iter().map(|reservation| Reservation {
+            address: Some(reservation.address.clone()),
+            node_port: None,
+            namespace: reservation.namespace.clone(),
+            name: reservation.name.clone(),
+            until: reservation.until.clone(),
+        });
+        Self {
+            kind: PoolKind::LoadBalancerPool,
+            name: object.metadata.name.clone().unwrap_or_default(),
+            ranges: ranges(&spec.addresses, true, &mut faults),
+            advertisements: vec![Advertisement {
+                nodes: AnyOf::new("nodeSelector", spec.node_selector.as_slice(), &mut faults),
+                interfaces: spec.interfaces.clone(),
+                ..Advertisement::default()
+            }],
+            rank: -i64::from(spec.priority),
+            namespace_names: Vec::new(),
+            namespaces: AnyOf::new("namespaceSelector", spec.namespace_selector.as_slice(), &mut faults),
+            services: AnyOf::new("serviceSelector", spec.service_selector.as_slice(), &mut faults),
+            auto_assign: spec.auto_assign != Some(false),
+            avoids_subnet_edges: false,
+            cool_down: spec.cool_down_seconds,
+            reservations: reservations.collect(),
+            saved_cooling: object
+                .status
+                .as_ref()
+                .map(|status| status.cooling_down.clone())
+                .unwrap_or_default(),
+            faults,
+        }
+    }
+
+    fn of_metallb(object: &IPAddressPool, all: &[&L2Advertisement]) -> Self {
+        let (spec, mut faults) = (&object.spec, Vec::new());
+        let name = object.metadata.name.clone().unwrap_or_default();
+        let labels = object.metadata.labels.clone().unwrap_or_default();
+        let mut advertisements = Vec::new();
+        for L2Advertisement { metadata, spec } in all {
+            let own_name = metadata.name.as_deref().unwrap_or_default();
+            let field = format!("ipAddressPoolSelectors of L2Advertisement {own_name}");
+            let pools = AnyOf::new(&field, &spec.ip_address_pool_selectors, &mut faults);
+            if pools.matches_or_names(&spec.ip_address_pools, &name, &labels) {
+                advertisements.push(Advertisement::of(own_name, spec, &mut faults));
+            }
+        }
+        let allocation = spec.service_allocation.clone().unwrap_or_default();
+        Self {
+            kind: PoolKind::IPAddressPool,
+            name,
+            ranges: ranges(&spec.addresses, false, &mut faults),
+            advertisements,
+            rank: match &spec.service_allocation {
+                Some(allocation) if allocation.priority > 0 => allocation.priority,
+                Some(_) => i64::MAX - 1,
+                None => i64::MAX,
+            },
+            namespace_names: allocation.namespaces,
+            namespaces: AnyOf::new("namespaceSelectors", &allocation.namespace_selectors, &mut faults),
+            services: AnyOf::new("serviceSelectors", &allocation.service_selectors, &mut faults),
+            auto_assign: spec.auto_assign != Some(false),
+            avoids_subnet_edges: spec.avoid_buggy_ips,
+            cool_down: 0,
+            reservations: Vec::new(),
+            saved_cooling: Vec::new(),
+            faults,
+        }
+    }
+
+    /// Whether one of its ranges has the address. Where pools overlap, the address belongs to the first.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        self.ranges.iter().any(|range| range.contains(address))
+    }
+
+    /// Whether a Service with these labels may use the pool.
+    pub(super) fn selects(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
+        self.namespaces.matches_or_names(&self.namespace_names, namespace, namespace_labels)
+            && self.services.matches(labels)
+    }
+}
+
+fn ranges(entries: &[String], is_strict: bool, faults: &mut Vec<String>) -> Vec<AddressRange> {
+    let valid = entries.iter().filter_map(|entry| {
+        let parsed = AddressRange::parse(entry, is_strict);
+        parsed.map_err(|error| faults.push(format!("{entry:?} is ignored: {error}"))).ok()
+    });
+    valid.collect()
+}

@@ -1,0 +1,169 @@
+//! What a Service says about its load balancer: the addresses and pool that it requests, and what it shares them with.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use service_api::service::{ports, protocol, spec_of};
+
+use super::pool::Labels;
+use crate::prefix::Family;
+
+/// The Service condition that says whether the Service has its addresses from a pool, or why not.
+pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
+/// The Service condition that says which node announces the addresses, or why none does.
+pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
+/// The annotations that record the pools from which the addresses were assigned: ours, then MetalLB's.
+pub const POOL_RECORDS: [&str; 3] = [
+    "service-control-plane.io/ip-allocated-from-pool",
+    "metallb.io/ip-allocated-from-pool",
+    "metallb.universe.tf/ip-allocated-from-pool",
+];
+const ADDRESSES: [&str; 3] = [
+    "service-control-plane.io/load-balancer-ips",
+    "metallb.io/loadBalancerIPs",
+    "metallb.universe.tf/loadBalancerIPs",
+];
+const POOL: [&str; 3] =
+    ["service-control-plane.io/address-pool", "metallb.io/address-pool", "metallb.universe.tf/address-pool"];
+const SHARING_KEY: [&str; 3] = [
+    "service-control-plane.io/allow-shared-ip",
+    "metallb.io/allow-shared-ip",
+    "metallb.universe.tf/allow-shared-ip",
+];
+
+/// Whether a Service is of type LoadBalancer and has exactly this class, where `None` means no class.
+pub fn is_served(service: &Service, class: Option<&str>) -> bool {
+    is_load_balancer(service) && spec_of(service).load_balancer_class.as_deref() == class
+}
+
+/// Whether a Service is of type LoadBalancer.
+pub fn is_load_balancer(service: &Service) -> bool {
+    spec_of(service).type_.as_deref() == Some("LoadBalancer")
+}
+
+/// The entries of `status.loadBalancer.ingress`.
+pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
+    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
+}
+
+/// The addresses in a Service's status that reach the nodes unchanged, which excludes `ipMode: Proxy`.
+pub fn virtual_addresses(service: &Service) -> Vec<IpAddr> {
+    let entries = ingress(service).iter().filter(|entry| entry.ip_mode.as_deref() != Some("Proxy"));
+    entries.filter_map(|entry| entry.ip.as_ref()?.parse().ok()).collect()
+}
+
+/// The condition of this type in a Service's status.
+pub fn condition<'a>(service: &'a Service, type_: &str) -> Option<&'a Condition> {
+    service.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == type_)
+}
+
+/// The names of the pools from which the addresses were assigned.
+pub fn recorded_pools(service: &Service) -> impl Iterator<Item = &str> {
+    annotation(service, POOL_RECORDS).into_iter().flat_map(|names| names.split(','))
+}
+
+/// The first of these annotations that is not empty.
+fn annotation<'a>(service: &'a Service, keys: [&str; 3]) -> Option<&'a str> {
+    let annotations = service.metadata.annotations.as_ref()?;
+    keys.iter()
+        .filter_map(|key| annotations.get(*key))
+        .map(|value| value.trim())
+        .find(|value| !value.is_empty())
+}
+
+/// Why a Service's request cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("spec.loadBalancerIP and an annotation both request addresses; remove one of them")]
+    Twice,
+    #[error("the requested address {0:?} is not an IP address")]
+    Syntax(String),
+    #[error("more than one {} address is requested; request at most one of each IP family", .0.as_str())]
+    Several(Family),
+    #[error("{0} is requested, but spec.ipFamilies does not list its IP family")]
+    Family(IpAddr),
+}
+
+/// The addresses that a Service wants.
+#[derive(Debug)]
+pub(super) struct Request<'a> {
+    pub(super) families: Vec<Family>,
+    /// Whether it needs an address of each family. Otherwise one address will do.
+    pub(super) needs_all: bool,
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) pool: Option<&'a str>,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn of(service: &'a Service) -> Result<Self, RequestError> {
+        let spec = spec_of(service);
+        let field = spec.load_balancer_ip.as_deref().filter(|text| !text.is_empty());
+        let text = match (field, annotation(service, ADDRESSES)) {
+            (Some(_), Some(_)) => return Err(RequestError::Twice),
+            (field, annotation) => field.or(annotation),
+        };
+        let listed: Vec<Family> =
+            spec.ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect();
+        let (mut addresses, mut requested_families) = (Vec::new(), Vec::new());
+        for entry in text.into_iter().flat_map(|text| text.split(',')).map(str::trim) {
+            let address =
+                entry.parse().map_err(|_| RequestError::Syntax(entry.chars().take(64).collect()))?;
+            let family = Family::of(address);
+            if requested_families.contains(&family) {
+                return Err(RequestError::Several(family));
+            }
+            if !listed.is_empty() && !listed.contains(&family) {
+                return Err(RequestError::Family(address));
+            }
+            addresses.push(address);
+            requested_families.push(family);
+        }
+        // Only a manifest lacks `ipFamilies`; the API server fills it in.
+        let families = [listed, requested_families].into_iter().find(|families| !families.is_empty());
+        Ok(Self {
+            families: families.unwrap_or_else(|| vec![Family::V4]),
+            needs_all: spec.ip_family_policy.as_deref() != Some("PreferDualStack"),
+            addresses,
+            pool: annotation(service, POOL),
+        })
+    }
+}
+
+/// What decides whether two Services can use one address.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Sharing {
+    pub(super) key: Option<String>,
+    ports: BTreeSet<(i32, String)>,
+    /// The selector of a Service with `externalTrafficPolicy: Local`.
+    local_selector: Option<Labels>,
+}
+
+impl Sharing {
+    pub(super) fn of(service: &Service) -> Self {
+        let spec = spec_of(service);
+        let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
+        Self {
+            key: annotation(service, SHARING_KEY).map(str::to_owned),
+            ports: ports(spec).iter().map(|port| (port.port, protocol(port).to_owned())).collect(),
+            local_selector: is_local.then(|| spec.selector.clone().unwrap_or_default()),
+        }
+    }
+
+    /// Why two Services that have the same sharing key cannot share after all.
+    pub(super) fn conflict(&self, other: &Self) -> Option<String> {
+        if let Some((port, protocol)) = self.ports.intersection(&other.ports).next() {
+            return Some(format!("both use port {port}/{protocol}"));
+        }
+        match (&self.local_selector, &other.local_selector) {
+            (own, others) if own == others => None,
+            (Some(_), Some(_)) => Some(
+                "with externalTrafficPolicy: Local their selectors must be identical, because one node answers for both"
+                    .to_owned(),
+            ),
+            _ => Some("only one of them has externalTrafficPolicy: Local".to_owned()),
+        }
+    }
+}

@@ -1,0 +1,225 @@
+use proptest::prelude::*;
+use rstest::rstest;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
+use service_api::crds::{Fill, LoadBalancerPool};
+
+use super::*;
+
+fn objects<T: DeserializeOwned>(specs: &Json) -> Vec<T> {
+    let object = |(name, spec)| json!({"metadata": {"name": name, "labels": {"name": name}}, "spec": spec});
+    specs.as_object().unwrap().iter().map(|entry| serde_json::from_value(object(entry)).unwrap()).collect()
+}
+
+fn own(specs: &Json) -> Vec<Pool> {
+    Pool::all(&objects::<LoadBalancerPool>(specs), [], [])
+}
+
+fn with(pools: Vec<Pool>) -> LoadBalancers {
+    let mut all = LoadBalancers::default();
+    all.set_pools(pools, Vec::new(), 0);
+    all
+}
+
+/// Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
+fn service(name: &str, fields: &Json) -> Service {
+    let mut object = json!({"metadata": {"namespace": "shop", "name": name, "labels": {"app": name}},
+        "spec": {"type": "LoadBalancer", "ipFamilies": ["IPv4"], "ports": [{"port": 80}]}});
+    for (key, value) in fields.as_object().unwrap() {
+        let parent =
+            if key.contains('/') { &mut object["metadata"]["annotations"] } else { &mut object["spec"] };
+        parent[key] = value.clone();
+    }
+    serde_json::from_value(object).unwrap()
+}
+
+/// Plans and stores a Service. Returns its addresses and the reason of its problem.
+fn assign_at(all: &mut LoadBalancers, now: Seconds, name: &str, fields: &Json) -> String {
+    let service = service(name, fields);
+    let current = all.claims.get(&key_of(&service)).map(|claim| claim.addresses.clone()).unwrap_or_default();
+    all.advance(now);
+    let Assignment { addresses, problem, .. } =
+        all.plan(&service, &current, &[("team".into(), "a".into())].into(), now);
+    all.set_service(&service, &addresses, now);
+    let reason = problem.map(|problem| problem.reason.as_str().to_owned());
+    addresses.iter().map(ToString::to_string).chain(reason).collect::<Vec<_>>().join(" ")
+}
+
+fn assign(all: &mut LoadBalancers, name: &str, fields: &Json) -> String {
+    assign_at(all, 0, name, fields)
+}
+
+#[rstest]
+#[case("10.0.0.8/30", Ok("10.0.0.8-10.0.0.11"))]
+#[case("10.0.0.8 - 10.0.1.9", Ok("10.0.0.8-10.0.1.9"))]
+#[case("fd00::5", Ok("fd00::5"))]
+#[case("10.0.0.240/24", Err("write 10.0.0.0/24"))]
+#[case("10.0.0.9-10.0.0.8", Err("must not be above"))]
+#[case("10.0.0.9-fd00::1", Err("one IP family"))]
+#[case("10.0.0.9-12", Err("not a CIDR"))]
+#[case("0.0.0.0/0", Err("cannot be announced"))]
+#[case("ff02::1", Err("cannot be announced"))]
+fn entries_of_a_pool(#[case] text: &str, #[case] expected: Result<&str, &str>) {
+    match (AddressRange::parse(text, true), expected) {
+        (Ok(range), Ok(expected)) => assert_eq!(range.to_string(), expected),
+        (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
+        (parsed, _) => panic!("{parsed:?}"),
+    }
+}
+
+#[rstest]
+#[case(json!({}), "10.0.1.1")]
+#[case(json!({"loadBalancerIP": "10.0.2.7"}), "10.0.2.7")]
+#[case(json!({"metallb.universe.tf/loadBalancerIPs": " 10.0.2.7 "}), "10.0.2.7")]
+#[case(json!({"metallb.io/address-pool": "manual"}), "10.0.2.1")]
+#[case(json!({"metallb.io/address-pool": "manual", "loadBalancerIP": "10.0.1.7"}), "OutsideOfPools")]
+#[case(json!({"service-control-plane.io/address-pool": "others"}), "NoPool")]
+#[case(json!({"service-control-plane.io/address-pool": "absent"}), "NoPool")]
+#[case(json!({"loadBalancerIP": "10.0.3.7"}), "NotSelected")]
+#[case(json!({"loadBalancerIP": "10.9.9.9"}), "OutsideOfPools")]
+#[case(json!({"loadBalancerIP": "10.0.1.7", "metallb.io/loadBalancerIPs": "10.0.1.7"}), "InvalidRequest")]
+#[case(json!({"metallb.io/loadBalancerIPs": "10.0.1.7,10.0.1.8"}), "InvalidRequest")]
+#[case(json!({"metallb.io/loadBalancerIPs": "fd00::1"}), "InvalidRequest")]
+#[case(json!({"metallb.io/loadBalancerIPs": "web"}), "InvalidRequest")]
+#[case(json!({"ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": "RequireDualStack"}), "fd00::1 10.0.1.1")]
+#[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack", "loadBalancerIP": "10.0.1.7"}), "10.0.1.7")]
+#[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "PreferDualStack", "metallb.io/address-pool": "team"}), "10.0.1.1")]
+#[case(json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack", "metallb.io/address-pool": "team"}), "NoPool")]
+fn a_new_service(#[case] fields: Json, #[case] expected: &str) {
+    let mut all = with(own(&json!({
+        "any": {"addresses": ["10.0.0.0/24", "fd00::/48"]},
+        "team": {"addresses": ["10.0.1.0/24"], "priority": 1, "namespaceSelector": {"matchLabels": {"team": "a"}}},
+        "manual": {"addresses": ["10.0.2.0/24"], "priority": 2, "autoAssign": false},
+        "others": {"addresses": ["10.0.3.0/24"], "priority": 3, "serviceSelector": {"matchLabels": {"app": "db"}}},
+    })));
+    assert_eq!(assign(&mut all, "web", &fields), expected);
+}
+
+#[test]
+fn edges_and_requested_addresses_go_last_and_excluded_ones_never() {
+    let mut all = LoadBalancers::default();
+    let exclusions = vec![
+        Exclusion::node("one", "10.0.0.254".parse().unwrap()),
+        Exclusion::service_cidr("kubernetes", "10.0.1.0/24".parse().unwrap()),
+    ];
+    all.set_pools(own(&json!({"lan": {"addresses": ["10.0.0.252-10.0.1.9"]}})), exclusions, 0);
+    all.set_service(&service("later", &json!({"loadBalancerIP": "10.0.0.252"})), &[], 0);
+    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut all, name, &json!({})));
+    assert_eq!(assigned, ["10.0.0.253", "10.0.0.252", "10.0.0.255", "PoolFull"]);
+    assert_eq!(assign(&mut all, "e", &json!({"loadBalancerIP": "10.0.0.254"})), "AddressExcluded");
+    let usage = all.usage(PoolKind::LoadBalancerPool, "lan", 0).unwrap();
+    assert_eq!(usage.v4, Some(Fill::of(3, 0)));
+    assert_eq!(
+        usage.faults.iter().map(|fault| fault.reason).collect::<Vec<_>>(),
+        ["OverlapsNode", "OverlapsServiceCIDR"]
+    );
+}
+
+#[test]
+fn only_the_service_itself_changes_its_address() {
+    let pools = |first| own(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));
+    let mut all = with(pools("10.0.0.1"));
+    let from_a = json!({"metallb.io/address-pool": "a", POOL_RECORDS[1]: "a"});
+    assert_eq!(assign(&mut all, "web", &from_a), "10.0.0.1");
+    all.set_pools(pools("10.0.0.2"), Vec::new(), 0);
+    assert_eq!(assign(&mut all, "web", &from_a), "10.0.0.1 OutsideOfPools");
+    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "10.9.9.9"})), "10.0.0.1 OutsideOfPools");
+    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "?"})), "10.0.0.1 InvalidRequest");
+    assert_eq!(
+        assign(&mut all, "web", &json!({"metallb.io/address-pool": "b", POOL_RECORDS[1]: "a"})),
+        "10.0.1.1"
+    );
+    let dual = json!({"ipFamilies": ["IPv4", "IPv6"], "ipFamilyPolicy": "RequireDualStack"});
+    assert_eq!(assign(&mut all, "web", &dual), "10.0.1.1 NoPool");
+    assert_eq!(assign(&mut all, "web", &json!({"loadBalancerIP": "10.0.0.2"})), "10.0.0.2");
+}
+
+#[rstest]
+#[case(json!({"ports": [{"port": 80, "protocol": "UDP"}]}), "10.0.0.1")]
+#[case(json!({"ports": [{"port": 80, "protocol": "TCP"}]}), "SharingConflict")]
+#[case(json!({"selector": {"app": "other"}}), "SharingConflict")]
+#[case(json!({"externalTrafficPolicy": "Cluster"}), "SharingConflict")]
+#[case(json!({"metallb.io/allow-shared-ip": "other"}), "AddressInUse")]
+#[case(json!({"loadBalancerIP": ""}), "10.0.0.1")]
+#[case(json!({"loadBalancerIP": "", "ports": [{"port": 80}]}), "10.0.0.2")]
+fn sharing(#[case] difference: Json, #[case] expected: &str) {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let mut fields = json!({"metallb.io/allow-shared-ip": "dns", "loadBalancerIP": "10.0.0.1",
+        "externalTrafficPolicy": "Local", "selector": {"app": "dns"}});
+    assert_eq!(assign(&mut all, "first", &fields), "10.0.0.1");
+    fields["ports"] = json!([{"port": 53}]);
+    fields.as_object_mut().unwrap().extend(difference.as_object().unwrap().clone());
+    assert_eq!(assign(&mut all, "second", &fields), expected);
+}
+
+#[test]
+fn reservations_and_cool_down_withhold_addresses_until_they_end() {
+    let pools = || {
+        own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 60, "reservations": [
+            {"address": "10.0.0.1", "namespace": "shop", "name": "till"},
+            {"address": "10.0.0.2", "namespace": "shop", "name": "never", "until": "1970-01-01T00:10:00Z"}]}}))
+    };
+    let (mut all, none) = (with(pools()), json!({}));
+    assert_eq!(assign(&mut all, "web", &none), "10.0.0.3");
+    assert_eq!(assign(&mut all, "api", &json!({"loadBalancerIP": "10.0.0.1"})), "AddressReserved");
+    assert_eq!(assign(&mut all, "till", &none), "10.0.0.1");
+    let web = ServiceKey::new("shop", "web");
+    assert!(all.remove_service(&web, 10));
+    all.set_pools(pools(), Vec::new(), 15);
+    assert_eq!((assign_at(&mut all, 20, "api", &none), all.next_expiry(20)), ("PoolFull".into(), Some(70)));
+    assert_eq!(assign_at(&mut all, 20, "web", &none), "10.0.0.3");
+    all.remove_service(&web, 30);
+    assert_eq!(assign_at(&mut all, 89, "api", &json!({"loadBalancerIP": "10.0.0.3"})), "AddressReserved");
+    assert_eq!(assign_at(&mut all, 90, "api", &none), "10.0.0.3");
+    assert_eq!([599, 600].map(|now| assign_at(&mut all, now, "db", &none)), ["PoolFull", "10.0.0.2"]);
+}
+
+#[test]
+fn metallb_pools_keep_their_own_order_and_advertisements() {
+    let pools = objects(&json!({
+        "a-unscoped": {"addresses": ["10.0.0.255/24"], "avoidBuggyIPs": true},
+        "b-last": {"addresses": ["10.0.1.0/32"], "serviceAllocation": {"namespaces": ["shop"]}},
+        "c-second": {"addresses": ["10.0.2.1/32"], "serviceAllocation": {"priority": 9, "namespaces": ["other"],
+            "namespaceSelectors": [{"matchLabels": {"team": "a"}}]}},
+        "d-first": {"addresses": ["10.0.3.1/32"], "serviceAllocation": {"priority": 1, "namespaces": ["shop"]}},
+        "e-others": {"addresses": ["10.0.4.1/32"], "serviceAllocation": {"priority": 1, "namespaces": ["other"]}},
+    }));
+    let advertisements = objects(&json!({
+        "named": {"ipAddressPools": ["b-last"], "ipAddressPoolSelectors": [{"matchLabels": {"name": "d-first"}}]},
+        "only-named": {"ipAddressPools": ["b-last"], "interfaces": ["eth1"]},
+    }));
+    let mut all = with(Pool::all([], &pools, &advertisements));
+    let assigned = ["a", "b", "c", "d"].map(|name| assign(&mut all, name, &json!({})));
+    assert_eq!(assigned, ["10.0.3.1", "10.0.2.1", "10.0.1.0", "10.0.0.1"]);
+    assert_eq!(all.pools().map(|pool| pool.advertisements.len()).collect::<Vec<_>>(), [1, 0, 0, 2, 0]);
+    assert_eq!(all.usage(PoolKind::IPAddressPool, "a-unscoped", 0).unwrap().v4, Some(Fill::of(1, 253)));
+}
+
+proptest! {
+    /// Under churn of Services and pools, no address has two holders, none changes, and none stays free while a Service waits.
+    #[test]
+    fn churn_keeps_addresses_unique_and_stable(steps in prop::collection::vec((0..3_u8, 1..9_u8), 1..60)) {
+        let pools = |last: u8| own(&json!({"a": {"addresses": [format!("10.0.0.1-10.0.0.{last}")]}, "b": {"addresses": ["10.0.0.3"]}}));
+        let (mut all, mut held) = (with(pools(4)), BTreeMap::<u8, String>::new());
+        for (action, number) in steps {
+            let name = format!("s{number}");
+            match action {
+                0 => all.set_pools(pools(number), Vec::new(), 0),
+                1 => prop_assert_eq!(all.remove_service(&ServiceKey::new("shop", &*name), 0), held.remove(&number).is_some()),
+                _ => {
+                    let result = assign(&mut all, &name, &json!({}));
+                    let address = result.split(' ').next().unwrap().to_owned();
+                    if result == "PoolFull" {
+                        let ranges: Vec<_> = all.pools().flat_map(|pool| &pool.ranges).collect();
+                        for address in (1..9).map(|last| IpAddr::from([10, 0, 0, last])) {
+                            prop_assert!(!ranges.iter().any(|range| range.contains(address)) || all.holders(address).count() == 1);
+                        }
+                    } else {
+                        prop_assert!(held.iter().all(|(other, theirs)| (*other == number) == (*theirs == address)));
+                        held.insert(number, address);
+                    }
+                }
+            }
+        }
+    }
+}

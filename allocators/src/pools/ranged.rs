@@ -1,0 +1,85 @@
+//! Pools that consist of address ranges outside any ServiceCIDR, from which the lowest free address is chosen.
+
+use std::net::IpAddr;
+
+use service_api::crds::Reservation;
+
+use super::cooling::Cooling;
+use super::define::{Definition, Stretch};
+use super::{Key, Kind, PoolId, Pools, Seconds, Value};
+use crate::service_key::ServiceKey;
+
+fn address(kind: Kind, key: Key) -> Option<IpAddr> {
+    match Value::at(kind, key)? {
+        Value::Address(address) => Some(address),
+        Value::Port(_) => None,
+    }
+}
+
+impl Pools {
+    /// Adds a pool after all others. It gets the addresses of its inclusive `ranges` that no earlier pool has.
+    pub(crate) fn add_ranges(
+        &mut self,
+        name: String,
+        ranges: impl Iterator<Item = (IpAddr, IpAddr)>,
+        cool_down: Seconds,
+        reservations: &[Reservation],
+    ) -> PoolId {
+        let id = PoolId(self.all.len());
+        for stretch in ranges.map(|(first, last)| Stretch::of_range(first, last)) {
+            self.parts.entry(stretch.kind).or_default().add(id, &stretch);
+        }
+        self.all.push(Definition::without_members(name, cool_down));
+        self.cooling.push(Cooling::new(cool_down));
+        self.reserve(id, reservations);
+        id
+    }
+
+    /// The inclusive ranges that belong to a pool.
+    pub(crate) fn ranges(&self, id: PoolId, kind: Kind) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.of(id));
+        parts.filter_map(move |(first, end, _)| address(kind, first).zip(address(kind, end - 1)))
+    }
+
+    /// The addresses that any Service may have at `now`: unused ones in ascending order, then those whose cool-down has ended.
+    pub(crate) fn available(&self, id: PoolId, kind: Kind, now: Seconds) -> impl Iterator<Item = IpAddr> {
+        let parts = self.parts.get(&kind).into_iter().flat_map(move |parts| parts.of(id));
+        let unused = parts.flat_map(|(first, _, set)| {
+            (0..).map_while(move |index| set.select_free(index).map(|place| first + Key::from(place)))
+        });
+        let cooled = self.cooling[id.0].cooled(kind, now).map(|(_, key)| key);
+        let cooled = cooled.filter(move |key| !self.reserved.contains_key(&(kind, *key)));
+        unused.chain(cooled).filter_map(move |key| address(kind, key))
+    }
+
+    /// The addresses that are reserved for a Service.
+    pub(crate) fn reserved_addresses(&self, service: &ServiceKey) -> impl Iterator<Item = IpAddr> {
+        self.reserved_for.get(service).into_iter().flatten().filter_map(|(kind, key)| address(*kind, *key))
+    }
+
+    /// The addresses of a pool that a Service of this name released, latest first.
+    pub(crate) fn released_by(
+        &self,
+        id: PoolId,
+        service: &ServiceKey,
+        kind: Kind,
+    ) -> impl Iterator<Item = IpAddr> {
+        self.cooling[id.0].of(service, kind).filter_map(move |key| address(kind, key))
+    }
+
+    /// Whether another Service released the address too recently.
+    pub(crate) fn is_cooling(&self, address: IpAddr, service: &ServiceKey, now: Seconds) -> bool {
+        let (kind, key) = Value::Address(address).locate();
+        self.part_of(kind, key).is_some_and(|id| self.cooling[id.0].keeps(kind, key, service, now).is_some())
+    }
+
+    /// When the first reservation expires.
+    pub(crate) fn first_expiry(&self) -> Option<Seconds> {
+        self.reserved_until.first().map(|(until, ..)| *until)
+    }
+
+    /// When the next cool-down after `now` ends.
+    pub(crate) fn next_cool_down_end(&self, now: Seconds) -> Option<Seconds> {
+        self.cooling.iter().filter_map(|cooling| cooling.next_end(now)).min()
+    }
+}

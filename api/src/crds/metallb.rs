@@ -1,0 +1,111 @@
+//! The parts of MetalLB's `metallb.io/v1beta1` kinds that are read. Their definitions are MetalLB's to install.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube_derive::CustomResource;
+use serde::{Deserialize, Serialize};
+
+/// MetalLB's API group.
+pub const GROUP: &str = "metallb.io";
+/// The version that is read.
+pub const VERSION: &str = "v1beta1";
+
+/// Addresses for LoadBalancer Services.
+#[derive(CustomResource, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[kube(
+    group = "metallb.io",
+    version = "v1beta1",
+    kind = "IPAddressPool",
+    plural = "ipaddresspools",
+    namespaced,
+    status = "IPAddressPoolStatus",
+    schema = "disabled",
+    derive = "PartialEq",
+    crates(kube_core = "::kube_core", kube = "::kube_derive")
+)]
+#[non_exhaustive]
+pub struct IPAddressPoolSpec {
+    /// CIDRs, or ranges written as `first-last`.
+    pub addresses: Vec<String>,
+    /// Whether Services that request nothing get addresses from the pool. Defaults to true.
+    pub auto_assign: Option<bool>,
+    /// Whether to skip addresses that end in `.0` or `.255`.
+    #[serde(rename = "avoidBuggyIPs")]
+    pub avoid_buggy_ips: bool,
+    /// Which Services may use the pool. Defaults to all.
+    pub service_allocation: Option<ServiceAllocation>,
+}
+
+/// The Services of an IPAddressPool.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[non_exhaustive]
+pub struct ServiceAllocation {
+    /// 1 is first, and 0 is last.
+    pub priority: i64,
+    /// Namespaces by name.
+    pub namespaces: Vec<String>,
+    /// Further namespaces by label.
+    pub namespace_selectors: Vec<LabelSelector>,
+    /// A Service must match one of these.
+    pub service_selectors: Vec<LabelSelector>,
+}
+
+/// The usage of an IPAddressPool.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct IPAddressPoolStatus {
+    /// IPv4 addresses in use.
+    #[serde(rename = "assignedIPv4")]
+    pub assigned_v4: i64,
+    /// IPv6 addresses in use.
+    #[serde(rename = "assignedIPv6")]
+    pub assigned_v6: i64,
+    /// Free IPv4 addresses.
+    #[serde(rename = "availableIPv4")]
+    pub available_v4: i64,
+    /// Free IPv6 addresses.
+    #[serde(rename = "availableIPv6")]
+    pub available_v6: i64,
+}
+
+/// Announces the addresses of IPAddressPools with ARP and NDP.
+#[derive(CustomResource, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+#[kube(
+    group = "metallb.io",
+    version = "v1beta1",
+    kind = "L2Advertisement",
+    plural = "l2advertisements",
+    namespaced,
+    schema = "disabled",
+    derive = "PartialEq",
+    crates(kube_core = "::kube_core", kube = "::kube_derive")
+)]
+#[non_exhaustive]
+pub struct L2AdvertisementSpec {
+    /// Pools by name. Without names or selectors, all pools are meant.
+    pub ip_address_pools: Vec<String>,
+    /// Further pools by label.
+    pub ip_address_pool_selectors: Vec<LabelSelector>,
+    /// A node must match one of these.
+    pub node_selectors: Vec<LabelSelector>,
+    /// The interfaces that answer.
+    pub interfaces: Vec<String>,
+    /// A Service must match one of these.
+    pub service_selectors: Vec<LabelSelector>,
+    /// Nodes with a higher sum of weights are elected first.
+    pub preferred_node_selectors: Vec<NodePreference>,
+}
+
+/// A weight for the nodes that match a selector.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodePreference {
+    /// The weight.
+    pub weight: i32,
+    /// The nodes.
+    pub preference: LabelSelector,
+}

@@ -1,0 +1,234 @@
+//! Starts the watches, and reconciles Services and pools.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use parking_lot::Mutex;
+use service_allocators::load_balancer::{Labels, PoolKind, is_load_balancer};
+use service_allocators::pools::Level;
+use service_client::api::Resource;
+use service_client::watch::stream::Selectors;
+use service_controllers_runtime::controller::{ControllerId, ObjectName};
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
+use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::trigger::Event;
+use service_controllers_runtime::startup::Runtime;
+
+use super::metrics::LoadBalancerMetrics;
+use super::plan::service::{ASSIGNED, Decision};
+use super::plan::{pool, service};
+use super::state::{Caches, State};
+use crate::allocation::Said;
+
+const CONCURRENCY: usize = 8;
+/// The shortest time between two writes of a pool's status.
+const POOL_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time between two writes of a Service whose status another controller keeps overwriting.
+const CONTESTED_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How load-balancer-controller runs.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The `spec.loadBalancerClass` that it serves. `None` serves the Services without a class.
+    pub class: Option<String>,
+    /// The namespace of MetalLB's IPAddressPools. `None` ignores them.
+    pub metallb_namespace: Option<String>,
+    /// Its metrics.
+    pub metrics: LoadBalancerMetrics,
+}
+
+/// Adds the controller and its watches to `runtime`.
+pub fn add_to(runtime: &mut Runtime, settings: Settings) {
+    let service_queue = runtime.add_queue(ControllerId::LoadBalancer, CONCURRENCY, Duration::ZERO);
+    let pool_queue = runtime.add_queue(ControllerId::LoadBalancerPool, CONCURRENCY, Duration::ZERO);
+    let state = Arc::new(Mutex::new(State {
+        class: settings.class,
+        metrics: settings.metrics,
+        service_queue: Arc::clone(&service_queue),
+        pool_queue: Arc::clone(&pool_queue),
+        caches: Caches::default(),
+    }));
+    runtime.follow_kind(Selectors::default(), &state, State::service_event);
+    runtime.follow_kind(Selectors::default(), &state, State::namespace_event);
+    runtime.follow_kind(Selectors::default(), &state, State::node_event);
+    runtime.follow_kind(Selectors::default(), &state, State::cidr_event);
+    runtime.follow_kind(Selectors::default(), &state, State::own_pool_event);
+    if let Some(namespace) = settings.metallb_namespace {
+        let selectors = Selectors { fields: Some(format!("metadata.namespace={namespace}")), labels: None };
+        runtime.follow_kind(selectors, &state, State::metallb_pool_event);
+    }
+    let services =
+        Services { state: Arc::clone(&state), patcher: runtime.patcher(), reported: Mutex::default() };
+    runtime.add_reconciler(service_queue, services);
+    runtime
+        .add_reconciler(pool_queue, Pools { state, patcher: runtime.patcher(), reported: Mutex::default() });
+}
+
+struct Services {
+    state: Arc<Mutex<State>>,
+    patcher: Patcher,
+    /// The last Event of each Service. A Service that was never ours gets no condition that would record it.
+    reported: Mutex<BTreeMap<ObjectName, String>>,
+}
+
+impl Reconciler<ObjectName> for Services {
+    fn enqueue_all(&self) {
+        self.state.lock().enqueue_services(Event::Start);
+    }
+
+    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
+        let (name, now) = (attempt.key(), Timestamp::now());
+        let Some((service, decision)) = self.decide(name, now) else {
+            self.reported.lock().remove(name);
+            return Ok(None);
+        };
+        if let Some(patch) = decision.patch {
+            attempt.decided(|| {
+                decision
+                    .event
+                    .as_ref()
+                    .map_or("update the condition and annotations", |(_, message)| message)
+                    .to_owned()
+            });
+            if decision.is_contested {
+                attempt.hold_back(CONTESTED_INTERVAL);
+            }
+            if !self
+                .patcher
+                .merge(attempt, (Resource::Services, service.as_ref()), Some("status"), patch)
+                .await?
+            {
+                return Ok(None);
+            }
+        }
+        if let Some((reason, message)) = decision.event
+            && self.reported.lock().insert(name.clone(), message.clone()).as_ref() != Some(&message)
+        {
+            let event = if reason == ASSIGNED { ObjectEvent::normal } else { ObjectEvent::warning };
+            attempt.event(event(service.as_ref(), reason, message));
+        }
+        Ok(decision.recheck_at.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
+    }
+}
+
+impl Services {
+    /// Decides, and claims the chosen addresses before another reconcile can choose.
+    fn decide(&self, name: &ObjectName, now: Timestamp) -> Option<(Arc<Service>, Decision)> {
+        let state = &mut *self.state.lock();
+        state.caches.allocator(now.as_second());
+        let caches = &state.caches;
+        let (service, manager) = caches.services.get(name).cloned()?;
+        if !is_load_balancer(&service) {
+            return Some((Arc::clone(&service), service::clean_up(&service)));
+        }
+        let ownership =
+            caches.ownership.get(name).filter(|_| service.metadata.deletion_timestamp.is_none())?;
+        let (unlabelled, namespace) = (Labels::new(), ObjectName::new("", name.namespace.clone()));
+        let labels = caches.namespaces.get(&namespace).unwrap_or(&unlabelled);
+        let decision = service::decide(
+            caches.current_allocator(),
+            (&service, manager.as_deref()),
+            ownership,
+            labels,
+            now,
+        );
+        if decision.is_waiting {
+            state.caches.waiting.insert(name.clone());
+        } else {
+            state.caches.waiting.remove(name);
+        }
+        if let Some((ownership, addresses)) =
+            state.caches.ownership.get_mut(name).zip(decision.addresses.clone())
+            && ownership.claim(addresses, decision.patch.is_some())
+        {
+            state.update_claim(name);
+        }
+        Some((service, decision))
+    }
+}
+
+struct Pools {
+    state: Arc<Mutex<State>>,
+    patcher: Patcher,
+    /// The faults and the level that the last Events of each pool named.
+    reported: Mutex<BTreeMap<ObjectName, (Vec<String>, Level)>>,
+}
+
+impl Reconciler<ObjectName> for Pools {
+    fn enqueue_all(&self) {
+        self.state.lock().enqueue_pools(Event::Start, |_| true);
+    }
+
+    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
+        let (name, now) = (attempt.key(), Timestamp::now());
+        let kind =
+            if name.namespace.is_empty() { PoolKind::LoadBalancerPool } else { PoolKind::IPAddressPool };
+        let (own, metallb, usage, said) = {
+            let State { caches, metrics, .. } = &mut *self.state.lock();
+            let usage = caches.allocator(now.as_second()).usage(kind, &name.name, now.as_second());
+            metrics.set_pool(kind, &name.name, usage.as_ref());
+            let Some(usage) = usage else {
+                self.reported.lock().remove(name);
+                return Ok(None);
+            };
+            let (own, metallb) =
+                (caches.own_pools.get(name).cloned(), caches.metallb_pools.get(name).cloned());
+            let stored = own.as_ref().map(pool::stored_level).unwrap_or_default();
+            let level = self.reported.lock().entry(name.clone()).or_insert((Vec::new(), stored)).1;
+            let said = pool::conditions(
+                &name.name,
+                &usage,
+                level,
+                caches.services.values().map(|(service, _)| &**service),
+            );
+            (own, metallb, usage, said)
+        };
+        let events = self.new_events(name, &usage, &said[1]);
+        attempt.decided(|| format!("{}, {}", said[0].in_words(), said[1].message));
+        attempt.hold_back(POOL_INTERVAL);
+        if let Some(object) = own {
+            self.apply(attempt, &object, events, pool::own_status(&object, &usage, said, now)).await
+        } else if let Some(object) = metallb {
+            self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await
+        } else {
+            Ok(None)
+        }
+    }
+}
+
+impl Pools {
+    /// The Events about faults that are new, and about a level that has risen.
+    fn new_events(
+        &self,
+        name: &ObjectName,
+        usage: &service_allocators::load_balancer::Usage,
+        filling: &Said,
+    ) -> Vec<(&'static str, String)> {
+        let level = crate::allocation::level_named(&filling.reason);
+        let faults = usage.faults.iter().map(|fault| fault.message.clone()).collect();
+        let (known, before) = self.reported.lock().insert(name.clone(), (faults, level)).unwrap_or_default();
+        let new = usage.faults.iter().filter(|fault| !known.contains(&fault.message)).take(5);
+        let risen = (level > before).then(|| (level.reason(), filling.message.clone()));
+        new.map(|fault| (fault.reason, fault.message.clone())).chain(risen).collect()
+    }
+
+    async fn apply(
+        &self,
+        attempt: &Attempt<ObjectName>,
+        object: &impl kube::Resource<DynamicType = ()>,
+        events: Vec<(&'static str, String)>,
+        patch: Option<serde_json::Value>,
+    ) -> Outcome {
+        for (reason, message) in events {
+            attempt.event(ObjectEvent::warning(object, reason, message));
+        }
+        if let Some(patch) = patch {
+            self.patcher.merge(attempt, (Resource::Pools, object), Some("status"), patch).await?;
+        }
+        Ok(None)
+    }
+}

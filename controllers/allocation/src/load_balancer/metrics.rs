@@ -1,0 +1,66 @@
+//! The usage of the pools, and the number of Services by the reason of their condition.
+
+use k8s_openapi::api::core::v1::Service;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use service_allocators::load_balancer::{ASSIGNED_CONDITION, PoolKind, Usage, condition};
+
+type Gauges = Family<Vec<(&'static str, String)>, Gauge>;
+
+/// The metrics of load-balancer-controller. Only the leader has series.
+#[derive(Clone, Debug, Default)]
+pub struct LoadBalancerMetrics {
+    addresses: Gauges,
+    faults: Gauges,
+    services: Gauges,
+}
+
+impl LoadBalancerMetrics {
+    /// Registers them.
+    pub fn register(registry: &mut Registry) -> Self {
+        let new = Self::default();
+        for (name, help, family) in [
+            ("pool_addresses", "Used and free addresses of a pool, by IP family", &new.addresses),
+            ("pool_faults", "Invalid entries and overlaps of a pool", &new.faults),
+            (
+                "services",
+                "Services by whether they have an address, and by the reason of that condition",
+                &new.services,
+            ),
+        ] {
+            registry.register(format!("service_load_balancer_{name}"), help, family.clone());
+        }
+        new
+    }
+
+    /// Sets the series of a pool, or removes them if it is gone.
+    pub(super) fn set_pool(&self, kind: PoolKind, name: &str, usage: Option<&Usage>) {
+        let pool = vec![("kind", format!("{kind:?}")), ("pool", name.to_owned())];
+        let set = |gauges: &Gauges, labels: &Vec<_>, value: Option<i64>| match value {
+            Some(value) => _ = gauges.get_or_create(labels).set(value),
+            None => _ = gauges.remove(labels),
+        };
+        set(&self.faults, &pool, usage.and_then(|usage| usage.faults.len().try_into().ok()));
+        for (family, fill) in
+            [("IPv4", usage.and_then(|usage| usage.v4)), ("IPv6", usage.and_then(|usage| usage.v6))]
+        {
+            for (state, value) in [("used", fill.map(|fill| fill.used)), ("free", fill.map(|fill| fill.free))]
+            {
+                let labels =
+                    [pool.clone(), vec![("family", family.to_owned()), ("state", state.to_owned())]].concat();
+                set(&self.addresses, &labels, value);
+            }
+        }
+    }
+
+    /// Adds 1 or -1 to the Services in the state of this one.
+    pub(super) fn count_service(&self, service: &Service, change: i64) {
+        if let Some(condition) = condition(service, ASSIGNED_CONDITION) {
+            // Others can write the condition, and label values are not escaped.
+            let reason = condition.reason.chars().filter(char::is_ascii_alphanumeric).take(64).collect();
+            let labels = vec![("assigned", (condition.status == "True").to_string()), ("reason", reason)];
+            self.services.get_or_create(&labels).inc_by(change);
+        }
+    }
+}

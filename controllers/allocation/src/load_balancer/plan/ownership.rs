@@ -1,0 +1,104 @@
+//! Which addresses in a Service's status are ours, and whether another controller writes that status too.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use service_allocators::load_balancer::{ASSIGNED_CONDITION, condition, ingress, virtual_addresses};
+use service_allocators::pools::Seconds;
+
+/// How long after its last write another controller is still reported.
+const RIVAL_REPORTED: Seconds = 300;
+/// After this many overwrites, an address is put back only once the other controller has been quiet for [`TRUCE`].
+const OVERWRITES: u32 = 3;
+const TRUCE: Seconds = 60;
+
+/// What is remembered of a Service beyond its stored state.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ownership {
+    /// The addresses that we assigned or adopted. They stay ours if their pool goes or someone clears the status.
+    pub(crate) addresses: Vec<IpAddr>,
+    /// The addresses of a patch whose outcome the watch has not shown yet. It applies only to the cached version, so the next
+    /// version of the Service settles it.
+    pub(crate) pending: Option<Vec<IpAddr>>,
+    pub(crate) rival: Option<Rival>,
+}
+
+/// Another writer of a status that was ours.
+#[derive(Debug, Clone)]
+pub(crate) struct Rival {
+    pub(crate) manager: Option<String>,
+    overwrites: u32,
+    last: Seconds,
+}
+
+impl Rival {
+    /// When it stops being reported.
+    pub(crate) const fn forgotten_at(&self) -> Seconds {
+        self.last + RIVAL_REPORTED
+    }
+
+    /// If the rival is persistent, the time until which the addresses are left as it wrote them.
+    pub(crate) fn truce_until(&self, now: Seconds) -> Option<Seconds> {
+        Some(self.last + TRUCE).filter(|end| self.overwrites >= OVERWRITES && now < *end)
+    }
+}
+
+impl Ownership {
+    /// For a Service that is seen for the first time.
+    pub(crate) fn of(service: &Service) -> Self {
+        let is_assigned =
+            condition(service, ASSIGNED_CONDITION).is_some_and(|condition| condition.status == "True");
+        Self {
+            addresses: if is_assigned { virtual_addresses(service) } else { Vec::new() },
+            ..Self::default()
+        }
+    }
+
+    /// Follows a change of the Service. `manager` is the other field manager of its load balancer status, if there is one.
+    pub(crate) fn observe(&mut self, old: &Service, new: &Service, manager: Option<&str>, now: Seconds) {
+        let has_condition = |service| condition(service, ASSIGNED_CONDITION).is_some();
+        let lost_condition = has_condition(old) && !has_condition(new);
+        if let Some(stored) =
+            self.pending.take().filter(|pending| *pending == virtual_addresses(new) && !lost_condition)
+        {
+            self.addresses = stored;
+        } else if lost_condition || (ingress(old) != ingress(new) && !self.addresses.is_empty()) {
+            let earlier = self.rival.take().filter(|rival| now < rival.forgotten_at());
+            let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
+            self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last: now });
+        }
+    }
+
+    /// Records the planned addresses. Returns whether they are new.
+    pub(crate) fn claim(&mut self, addresses: Vec<IpAddr>, needs_patch: bool) -> bool {
+        let is_new = *self.pending.as_ref().unwrap_or(&self.addresses) != addresses;
+        if needs_patch {
+            self.pending = Some(addresses);
+        } else {
+            self.addresses = addresses;
+        }
+        is_new
+    }
+
+    /// The addresses that no other Service may get: those in the status, whoever wrote them, and ours.
+    pub(crate) fn held(&self, service: &Service) -> Vec<IpAddr> {
+        let stored = ingress(service).iter().filter_map(|entry| entry.ip.as_ref()?.parse().ok());
+        let mut held: Vec<IpAddr> =
+            stored.chain(self.addresses.iter().chain(self.pending.iter().flatten()).copied()).collect();
+        held.sort_unstable();
+        held.dedup();
+        held
+    }
+}
+
+/// The field manager, other than `own`, that wrote the Service's load balancer status.
+pub(crate) fn other_manager(service: &Service, own: &str) -> Option<String> {
+    let entries = service.metadata.managed_fields.iter().flatten();
+    let writers = entries.filter(|entry| {
+        entry
+            .fields_v1
+            .as_ref()
+            .is_some_and(|fields| fields.0["f:status"]["f:loadBalancer"].get("f:ingress").is_some())
+    });
+    writers.filter_map(|entry| entry.manager.clone()).find(|manager| manager != own)
+}

@@ -1,0 +1,104 @@
+//! The status of a pool, and the Events about it.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use serde_json::{Value, json};
+use service_allocators::load_balancer::{ASSIGNED_CONDITION, Usage, condition, recorded_pools};
+use service_allocators::pools::Level;
+use service_api::crds::metallb::IPAddressPool;
+use service_api::crds::servicepool::User;
+use service_api::crds::{Fill, LoadBalancerPool};
+use service_client::watch::cache::ObjectName;
+use service_controllers_runtime::report::words::few;
+
+use super::service::ASSIGNED;
+use crate::allocation::{Said, level_in, with_condition};
+
+/// How many namespaces the status names.
+const USERS: usize = 5;
+
+/// The conditions of a pool whose status says that it is as full as `before`.
+pub(crate) fn conditions<'a>(
+    name: &str,
+    usage: &Usage,
+    before: Level,
+    services: impl Iterator<Item = &'a Service>,
+) -> [Said; 3] {
+    let said = |kind, holds, reason: &str, message| Said { kind, holds, reason: reason.to_owned(), message };
+    let ready = match usage.faults.first() {
+        Some(first) => {
+            said("Ready", false, first.reason, few(usage.faults.iter().map(|fault| fault.message.clone())))
+        }
+        None => said("Ready", true, "InUse", "the pool is in use".to_owned()),
+    };
+    let levels = [("IPv4", usage.v4), ("IPv6", usage.v6)].into_iter().filter_map(|(family, fill)| {
+        let Fill { used, free } = fill?;
+        let text = format!("{used} of {} {family} addresses are used", used.saturating_add(free));
+        Some((before.next(used.unsigned_abs(), free.unsigned_abs()), text))
+    });
+    let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_default();
+    let members = services.filter(|service| recorded_pools(service).any(|recorded| recorded == name));
+    let violations: Vec<_> = members
+        .filter_map(|service| {
+            Some((ObjectName::of(&service.metadata), condition(service, ASSIGNED_CONDITION)?))
+        })
+        .filter(|(_, condition)| condition.status == "True" && condition.reason != ASSIGNED)
+        .collect();
+    let compliant = match violations.first() {
+        Some((_, first)) => {
+            let named = violations
+                .iter()
+                .map(|(service, condition)| format!("Service {service}: {}", condition.message));
+            said("Compliant", false, &first.reason, few(named))
+        }
+        None => said("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
+    };
+    [ready, said("Filling", level != Level::Normal, level.reason(), text), compliant]
+}
+
+/// The merge patch of a LoadBalancerPool, if its status is out of date.
+pub(crate) fn own_status(
+    pool: &LoadBalancerPool,
+    usage: &Usage,
+    said: [Said; 3],
+    now: Timestamp,
+) -> Option<Value> {
+    let before = pool.status.clone().unwrap_or_default();
+    let mut status = before.clone();
+    status.observed_generation = pool.metadata.generation;
+    for said in said {
+        status.conditions = with_condition(&status.conditions, said, pool.metadata.generation, now);
+    }
+    (status.v4, status.v6) = (usage.v4, usage.v6);
+    status.largest_users = usage
+        .namespaces
+        .iter()
+        .map(|(namespace, values)| User { namespace: namespace.clone(), values: *values })
+        .collect();
+    status.largest_users.sort_by_key(|user| std::cmp::Reverse(user.values));
+    status.largest_users.truncate(USERS);
+    // The end of a cool-down needs no write, because its time is stored.
+    let has_new_release = usage.cooling_down.iter().any(|released| !before.cooling_down.contains(released));
+    (status != before || has_new_release).then(|| {
+        json!({"status": {
+            "observedGeneration": status.observed_generation,
+            "conditions": status.conditions,
+            "ipv4": status.v4,
+            "ipv6": status.v6,
+            "largestUsers": status.largest_users,
+            "coolingDown": usage.cooling_down,
+        }})
+    })
+}
+
+/// The merge patch of an IPAddressPool, whose status has only counts.
+pub(crate) fn metallb_status(pool: &IPAddressPool, usage: &Usage) -> Option<Value> {
+    let (v4, v6) = (usage.v4.unwrap_or_default(), usage.v6.unwrap_or_default());
+    let status = json!({"assignedIPv4": v4.used, "availableIPv4": v4.free, "assignedIPv6": v6.used, "availableIPv6": v6.free});
+    (json!(pool.status) != status).then(|| json!({"status": status}))
+}
+
+/// How full a LoadBalancerPool's status says that it is.
+pub(crate) fn stored_level(pool: &LoadBalancerPool) -> Level {
+    pool.status.as_ref().map(|status| level_in(&status.conditions)).unwrap_or_default()
+}

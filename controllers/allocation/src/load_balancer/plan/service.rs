@@ -1,0 +1,148 @@
+//! The patch of one Service's status: its addresses, our condition, and the annotation that names the pool.
+
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use serde_json::{Value, json};
+use service_allocators::load_balancer::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind, condition,
+    ingress, recorded_pools, virtual_addresses,
+};
+use service_allocators::pools::Seconds;
+
+use super::ownership::Ownership;
+use crate::allocation::{Said, with_condition};
+
+/// The reason of the condition when nothing is wrong.
+pub(crate) const ASSIGNED: &str = "Assigned";
+pub(crate) const OTHER_CONTROLLER: &str = "OtherController";
+
+/// What to do for a Service.
+#[derive(Debug, Default)]
+pub(crate) struct Decision {
+    pub(crate) patch: Option<Value>,
+    /// The reason and message of our condition, if they are new.
+    pub(crate) event: Option<(&'static str, String)>,
+    /// The addresses that are ours once the patch is stored. `None` leaves them as they are.
+    pub(crate) addresses: Option<Vec<IpAddr>>,
+    /// Whether it would take an address that became free.
+    pub(crate) is_waiting: bool,
+    /// When the decision may change without any event.
+    pub(crate) recheck_at: Option<Seconds>,
+    /// Whether another controller keeps overwriting the status.
+    pub(crate) is_contested: bool,
+}
+
+/// Removes our conditions and annotations from a Service that is no longer a LoadBalancer. The API server clears the rest.
+pub(crate) fn clean_up(service: &Service) -> Decision {
+    let mut conditions = conditions(service).to_vec();
+    conditions.retain(|condition| ![ASSIGNED_CONDITION, ANNOUNCED_CONDITION].contains(&&*condition.type_));
+    let patch = json!({"metadata": {"annotations": records(None)}, "status": {"conditions": conditions}});
+    Decision { patch: (conditions != self::conditions(service)).then_some(patch), ..Decision::default() }
+}
+
+/// Decides for a Service that this controller serves. `manager` is the other field manager of its status.
+pub(crate) fn decide(
+    all: &LoadBalancers,
+    (service, manager): (&Service, Option<&str>),
+    ownership: &Ownership,
+    namespace: &Labels,
+    now: Timestamp,
+) -> Decision {
+    let (stored, second) = (virtual_addresses(service), now.as_second());
+    let rival = ownership.rival.as_ref().filter(|rival| second < rival.forgotten_at());
+    let truce = rival.and_then(|rival| rival.truce_until(second));
+    let other = || describe_other(manager.or(rival.and_then(|rival| rival.manager.as_deref())));
+    let is_ours = |address: &IpAddr| ownership.addresses.contains(address) || all.pool_of(*address).is_some();
+    let is_foreign = stored.len() < ingress(service).len() || !stored.iter().all(is_ours);
+    if is_foreign || truce.is_some() {
+        let message = format!("{}; its addresses are left alone", other());
+        if condition(service, ASSIGNED_CONDITION).is_none()
+            && ownership.addresses.is_empty()
+            && rival.is_none()
+        {
+            return Decision { event: Some((OTHER_CONTROLLER, message)), ..Decision::default() };
+        }
+        let decision =
+            with_status(service, !is_foreign && !stored.is_empty(), (OTHER_CONTROLLER, message), now);
+        return Decision { recheck_at: truce, is_contested: truce.is_some(), ..decision };
+    }
+
+    let remembered = if stored.is_empty() { &ownership.addresses } else { &stored };
+    let assignment = all.plan(service, ownership.pending.as_ref().unwrap_or(remembered), namespace, second);
+    let addresses = assignment.addresses;
+    let said = match (assignment.problem, rival) {
+        (Some(problem), _) if addresses.is_empty() => (problem.reason.as_str(), problem.message),
+        (Some(problem), _) => (
+            problem.reason.as_str(),
+            format!("{}. The Service keeps {}", problem.message, list(addresses.iter())),
+        ),
+        (None, Some(_)) => {
+            (OTHER_CONTROLLER, format!("{}. The Service has {}", other(), list(addresses.iter())))
+        }
+        (None, None) => {
+            let from = |address: &IpAddr| Some(format!("{address} from {}", all.pool_of(*address)?));
+            (ASSIGNED, format!("assigned {}", list(addresses.iter().filter_map(from))))
+        }
+    };
+    let mut decision = with_status(service, !addresses.is_empty(), said, now);
+    if addresses != stored {
+        let entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
+        decision.patch.get_or_insert_default()["status"]["loadBalancer"] = json!({"ingress": entries});
+    }
+    // The record tells a request for another pool from a change of the pools, so only a new address replaces it.
+    let pools: Vec<_> = addresses.iter().filter_map(|address| all.pool_of(*address)).collect();
+    if let Some(first) =
+        pools.first().filter(|_| addresses != stored || recorded_pools(service).next().is_none())
+    {
+        let mut names: Vec<&str> = pools.iter().map(|pool| pool.name.as_str()).collect();
+        names.dedup();
+        decision.patch.get_or_insert_default()["metadata"]["annotations"] =
+            records(Some((first.kind, names.join(","))));
+    }
+    let expiry = all.next_expiry(second).filter(|_| assignment.is_waiting);
+    let recheck_at = expiry.into_iter().chain(rival.map(super::ownership::Rival::forgotten_at)).min();
+    Decision { addresses: Some(addresses), is_waiting: assignment.is_waiting, recheck_at, ..decision }
+}
+
+/// Sets our condition, and emits an Event if its reason or message is new.
+fn with_status(
+    service: &Service,
+    holds: bool,
+    (reason, message): (&'static str, String),
+    now: Timestamp,
+) -> Decision {
+    let is_known = condition(service, ASSIGNED_CONDITION)
+        .is_some_and(|old| old.reason == reason && old.message == message);
+    let event = (!is_known).then(|| (reason, message.clone()));
+    let said = Said { kind: ASSIGNED_CONDITION, holds, reason: reason.to_owned(), message };
+    let updated = with_condition(conditions(service), said, None, now);
+    let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
+    Decision { patch, event, ..Decision::default() }
+}
+
+fn conditions(service: &Service) -> &[Condition] {
+    service.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default()
+}
+
+/// A merge patch of the annotations that leaves only the record of this kind of pool.
+fn records(pool: Option<(PoolKind, String)>) -> Value {
+    let mut annotations: Value = POOL_RECORDS.into_iter().map(|key| (key, Value::Null)).collect();
+    if let Some((kind, names)) = pool {
+        annotations[POOL_RECORDS[usize::from(kind == PoolKind::IPAddressPool)]] = names.into();
+    }
+    annotations
+}
+
+fn describe_other(manager: Option<&str>) -> String {
+    let name = manager.map(|manager| format!(" (field manager {manager:?})")).unwrap_or_default();
+    format!(
+        "another controller{name} writes this Service's status; stop it, or give each controller a loadBalancerClass"
+    )
+}
+
+fn list(items: impl Iterator<Item = impl ToString>) -> String {
+    items.map(|item| item.to_string()).collect::<Vec<_>>().join(" and ")
+}

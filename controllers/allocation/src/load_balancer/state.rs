@@ -1,0 +1,242 @@
+//! The caches of the controller. Each watch event updates them and enqueues the Services and pools that it affects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use service_allocators::ServiceKey;
+use service_allocators::load_balancer::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Exclusion, Labels, LoadBalancers, Pool, condition,
+    is_load_balancer, is_served, recorded_pools,
+};
+use service_allocators::pools::Seconds;
+use service_api::crds::LoadBalancerPool;
+use service_api::crds::metallb::IPAddressPool;
+use service_client::objects::Lenient;
+use service_client::watch::cache::{Cache, ObjectName};
+use service_client::watch::stream::WatchEvent;
+use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{WorkItem, WorkQueue};
+use service_controllers_runtime::report::trigger::Event;
+
+use super::metrics::LoadBalancerMetrics;
+use super::plan::ownership::{Ownership, other_manager};
+
+type Watched<K> = WatchEvent<Lenient<K>>;
+
+/// A Service without its managed fields, and the other field manager of its load balancer status.
+pub(super) type CachedService = (Arc<Service>, Option<String>);
+
+pub(super) struct State {
+    pub(super) class: Option<String>,
+    pub(super) metrics: LoadBalancerMetrics,
+    pub(super) service_queue: Arc<WorkQueue>,
+    pub(super) pool_queue: Arc<WorkQueue>,
+    pub(super) caches: Caches,
+}
+
+#[derive(Default)]
+pub(super) struct Caches {
+    /// LoadBalancers of every class, and Services that still have one of our conditions.
+    pub(super) services: Cache<CachedService>,
+    pub(super) own_pools: Cache<LoadBalancerPool>,
+    pub(super) metallb_pools: Cache<IPAddressPool>,
+    pub(super) namespaces: Cache<Labels>,
+    nodes: Cache<Vec<IpAddr>>,
+    cidrs: Cache<Vec<IpNet>>,
+    /// Only of the Services that this controller serves.
+    pub(super) ownership: BTreeMap<ObjectName, Ownership>,
+    /// The Services that would take an address that became free.
+    pub(super) waiting: BTreeSet<ObjectName>,
+    allocator: LoadBalancers,
+    /// Whether the allocator has the cached pools and exclusions. It is updated on its next use, so a list costs one update.
+    is_current: bool,
+}
+
+impl Caches {
+    pub(super) fn allocator(&mut self, now: Seconds) -> &LoadBalancers {
+        if !std::mem::replace(&mut self.is_current, true) {
+            let nodes = self
+                .nodes
+                .iter()
+                .flat_map(|(node, all)| all.iter().map(|one| Exclusion::node(&node.name, *one)));
+            let cidrs = self
+                .cidrs
+                .iter()
+                .flat_map(|(cidr, all)| all.iter().map(|one| Exclusion::service_cidr(&cidr.name, *one)));
+            self.allocator.set_pools(self.pools(), nodes.chain(cidrs).collect(), now);
+        }
+        self.allocator.advance(now);
+        &self.allocator
+    }
+
+    pub(super) const fn current_allocator(&self) -> &LoadBalancers {
+        &self.allocator
+    }
+
+    fn pools(&self) -> Vec<Pool> {
+        Pool::all(self.own_pools.values(), self.metallb_pools.values(), [])
+    }
+}
+
+impl State {
+    pub(super) fn service_event(&mut self, event: Watched<Service>) {
+        let changed = self.caches.services.apply(event, |mut service| {
+            let has_condition = [ASSIGNED_CONDITION, ANNOUNCED_CONDITION]
+                .iter()
+                .any(|one| condition(&service, one).is_some());
+            let manager = other_manager(&service, ControllerId::LoadBalancer.name());
+            service.metadata.managed_fields = None;
+            (is_load_balancer(&service) || has_condition).then(|| (Arc::new(service), manager))
+        });
+        for (name, old) in changed {
+            self.service_changed(&name, old.as_ref().map(|(old, _)| &**old));
+        }
+    }
+
+    fn service_changed(&mut self, name: &ObjectName, old: Option<&Service>) {
+        let (new, class) = (self.caches.services.get(name).cloned(), self.class.clone());
+        let is_served = |service: &Service| is_served(service, class.as_deref());
+        let remembered = self.caches.ownership.remove(name);
+        if let Some((new, manager)) = new.as_ref().filter(|(new, _)| is_served(new)) {
+            let ownership = match old.filter(|old| old.metadata.uid == new.metadata.uid).zip(remembered) {
+                Some((old, mut ownership)) => {
+                    ownership.observe(old, new, manager.as_deref(), Timestamp::now().as_second());
+                    ownership
+                }
+                None => Ownership::of(new),
+            };
+            self.caches.ownership.insert(name.clone(), ownership);
+        }
+        let new = new.as_ref().map(|(new, _)| &**new);
+        for (service, change) in [(old, -1), (new, 1)] {
+            let Some(service) = service.filter(|service| is_served(service)) else { continue };
+            self.metrics.count_service(service, change);
+            self.enqueue_pools(Event::Fill, |pool| recorded_pools(service).any(|recorded| recorded == pool));
+        }
+        self.update_claim(name);
+        let event = match (old, new) {
+            (None, _) => Event::ServiceAdded,
+            (_, None) => Event::ServiceDeleted,
+            _ => Event::ServiceChanged,
+        };
+        self.enqueue(name.clone(), event);
+    }
+
+    /// Tells the allocator what a Service holds now, and enqueues the Services and pools that depend on that.
+    pub(super) fn update_claim(&mut self, name: &ObjectName) {
+        let Caches { services, ownership, allocator, waiting, .. } = &mut self.caches;
+        let (key, now) = (ServiceKey::new(&*name.namespace, &*name.name), Timestamp::now().as_second());
+        let (mut neighbours, mut addresses) =
+            (allocator.neighbours(&key), allocator.addresses(&key).to_vec());
+        let freed = if let Some((service, _)) = services.get(name) {
+            let held = ownership.get(name).cloned().unwrap_or_default().held(service);
+            addresses = if held == addresses { Vec::new() } else { [addresses, held.clone()].concat() };
+            allocator.set_service(service, &held, now)
+        } else {
+            waiting.remove(name);
+            allocator.remove_service(&key, now)
+        };
+        neighbours.extend(allocator.neighbours(&key));
+        let pools: Vec<String> =
+            addresses.iter().filter_map(|one| Some(allocator.pool_of(*one)?.name.clone())).collect();
+        self.enqueue_pools(Event::Fill, |pool| pools.iter().any(|affected| affected == pool));
+        for other in neighbours {
+            let item = WorkItem::new(
+                ObjectName::new(other.namespace(), other.name()),
+                Urgency::Now,
+                Event::ServiceChanged,
+            );
+            self.service_queue.enqueue(item.about(Some(&name.name)));
+        }
+        for other in self.caches.waiting.iter().filter(|_| freed) {
+            self.enqueue(other.clone(), Event::CameFree);
+        }
+    }
+
+    pub(super) fn own_pool_event(&mut self, event: Watched<LoadBalancerPool>) {
+        for (name, old) in self.caches.own_pools.apply(event, Some) {
+            let is_same =
+                old.map(|old| old.spec).as_ref() == self.caches.own_pools.get(&name).map(|new| &new.spec);
+            self.pool_changed(name, is_same);
+        }
+    }
+
+    pub(super) fn metallb_pool_event(&mut self, event: Watched<IPAddressPool>) {
+        for (name, old) in self.caches.metallb_pools.apply(event, Some) {
+            let is_same =
+                old.map(|old| old.spec).as_ref() == self.caches.metallb_pools.get(&name).map(|new| &new.spec);
+            self.pool_changed(name, is_same);
+        }
+    }
+
+    fn pool_changed(&mut self, name: ObjectName, has_same_spec: bool) {
+        self.pool_queue.enqueue(WorkItem::new(name, Urgency::Now, Event::RangesOrPools));
+        if !has_same_spec {
+            self.invalidate();
+        }
+    }
+
+    pub(super) fn namespace_event(&mut self, event: Watched<Namespace>) {
+        for (namespace, _) in self.caches.namespaces.apply(event, |namespace| namespace.metadata.labels) {
+            let from = self.caches.services.range(ObjectName::new(namespace.name.clone(), "")..);
+            for (name, _) in from.take_while(|(name, _)| name.namespace == namespace.name) {
+                self.enqueue(name.clone(), Event::RangesOrPools);
+            }
+        }
+    }
+
+    pub(super) fn node_event(&mut self, event: Watched<Node>) {
+        let addresses = |node: Node| {
+            Some(node.status?.addresses?.iter().filter_map(|one| one.address.parse().ok()).collect())
+        };
+        for (name, old) in self.caches.nodes.apply(event, addresses) {
+            let mut addresses = old.iter().chain(self.caches.nodes.get(&name)).flatten();
+            if addresses.any(|address| self.caches.allocator.pool_of(*address).is_some()) {
+                self.invalidate();
+            }
+        }
+    }
+
+    pub(super) fn cidr_event(&mut self, event: Watched<ServiceCIDR>) {
+        let cidrs =
+            |cidr: ServiceCIDR| Some(cidr.spec?.cidrs?.iter().filter_map(|one| one.parse().ok()).collect());
+        if !self.caches.cidrs.apply(event, cidrs).is_empty() {
+            self.invalidate();
+        }
+    }
+
+    /// The pools or exclusions changed, which may affect every Service and pool.
+    fn invalidate(&mut self) {
+        if std::mem::take(&mut self.caches.is_current) {
+            self.enqueue_services(Event::RangesOrPools);
+            self.enqueue_pools(Event::RangesOrPools, |_| true);
+        }
+    }
+
+    /// Enqueues all Services, the oldest first, so that they are first to get an address.
+    pub(super) fn enqueue_services(&self, event: Event) {
+        let mut all: Vec<_> = self.caches.services.iter().collect();
+        all.sort_by_key(|(_, (service, _))| service.metadata.creation_timestamp.as_ref().map(|time| time.0));
+        for (name, _) in all {
+            self.enqueue(name.clone(), event);
+        }
+    }
+
+    /// Enqueues pools by name. A key with a namespace is an IPAddressPool.
+    pub(super) fn enqueue_pools(&self, event: Event, is_affected: impl Fn(&str) -> bool) {
+        let all = self.caches.own_pools.keys().chain(self.caches.metallb_pools.keys());
+        for name in all.filter(|name| is_affected(&name.name)) {
+            self.pool_queue.enqueue(WorkItem::new(name.clone(), Urgency::Settle, event));
+        }
+    }
+
+    fn enqueue(&self, name: ObjectName, event: Event) {
+        self.service_queue.enqueue(WorkItem::new(name, Urgency::Now, event));
+    }
+}

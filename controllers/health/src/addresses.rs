@@ -1,0 +1,146 @@
+//! Which addresses must not be probed. Whoever can write a slice must not reach the cluster's own addresses through us.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use service_client::objects::{Lenient, PodWire, Watched};
+use service_client::watch::cache::Cache;
+use service_client::watch::stream::WatchEvent;
+
+/// Why an address is not probed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// It is never the address of another host.
+    #[error("is a loopback, link-local, multicast or otherwise special address")]
+    Special,
+    /// The administrator has not allowed it.
+    #[error("is outside --health-check-cidrs")]
+    NotAllowed,
+    /// The cluster uses it.
+    #[error("belongs to a node, a pod or a Service")]
+    Internal,
+}
+
+/// Why an address is not probed, as far as the address and the allowed ranges say.
+pub fn refusal(address: IpAddr, allowed: &[IpNet]) -> Option<Refusal> {
+    let is_special = match address {
+        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast() || v4.octets()[0] == 0,
+        IpAddr::V6(v6) => v6.is_unicast_link_local() || v6.to_ipv4().is_some(),
+    };
+    if is_special || address.is_loopback() || address.is_multicast() {
+        return Some(Refusal::Special);
+    }
+    (!allowed.iter().any(|net| net.contains(&address))).then_some(Refusal::NotAllowed)
+}
+
+/// An object that has addresses inside the cluster.
+pub(crate) trait Internal: Watched {
+    /// Its addresses and CIDRs.
+    fn addresses(self) -> Vec<String>;
+}
+
+impl Internal for Node {
+    fn addresses(self) -> Vec<String> {
+        let own =
+            self.status.and_then(|status| status.addresses).into_iter().flatten().map(|one| one.address);
+        own.chain(self.spec.and_then(|spec| spec.pod_cidrs).into_iter().flatten()).collect()
+    }
+}
+
+impl Internal for PodWire {
+    fn addresses(self) -> Vec<String> {
+        self.status.pod_ips.into_iter().map(|one| one.ip).chain([self.status.pod_ip]).collect()
+    }
+}
+
+impl Internal for Service {
+    fn addresses(self) -> Vec<String> {
+        let (spec, ingress) =
+            (self.spec.unwrap_or_default(), self.status.and_then(|status| status.load_balancer?.ingress));
+        let ingress = ingress.into_iter().flatten().filter_map(|entry| entry.ip);
+        [spec.cluster_ips, spec.external_ips].into_iter().flatten().flatten().chain(ingress).collect()
+    }
+}
+
+impl Internal for ServiceCIDR {
+    fn addresses(self) -> Vec<String> {
+        self.spec.and_then(|spec| spec.cidrs).unwrap_or_default()
+    }
+}
+
+/// The allowed ranges, and the parts of them that the cluster uses.
+#[derive(Debug, Default)]
+pub(crate) struct Addresses {
+    allowed: Vec<IpNet>,
+    by_kind: HashMap<&'static str, Cache<Vec<IpNet>>>,
+    /// How many objects have each address or CIDR.
+    internal: HashMap<IpNet, usize>,
+}
+
+impl Addresses {
+    pub(crate) fn new(allowed: Vec<IpNet>) -> Self {
+        Self { allowed, ..Self::default() }
+    }
+
+    pub(crate) fn refusal(&self, address: IpAddr) -> Option<Refusal> {
+        let mut enclosing = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
+        refusal(address, &self.allowed)
+            .or(enclosing.any(|net| self.internal.contains_key(&net)).then_some(Refusal::Internal))
+    }
+
+    /// Applies an event, and returns the addresses and CIDRs that came or went.
+    pub(crate) fn apply<K: Internal>(&mut self, event: WatchEvent<Lenient<K>>) -> Vec<IpNet> {
+        let (cache, mut changed) = (self.by_kind.entry(K::KIND.resource()).or_default(), Vec::new());
+        let is_allowed =
+            |net: &IpNet| self.allowed.iter().any(|allowed| allowed.contains(net) || net.contains(allowed));
+        let keep = |object: K| {
+            let parse =
+                |text: String| text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from));
+            let nets: Vec<IpNet> = object
+                .addresses()
+                .into_iter()
+                .filter_map(parse)
+                .map(|net| net.trunc())
+                .filter(is_allowed)
+                .collect();
+            (!nets.is_empty()).then_some(nets)
+        };
+        for (name, old) in cache.apply(event, keep) {
+            for net in cache.get(&name).into_iter().flatten() {
+                *self.internal.entry(*net).or_default() += 1;
+                changed.push(*net);
+            }
+            for net in old.into_iter().flatten() {
+                if let Some(count) = self.internal.remove(&net).filter(|count| *count > 1) {
+                    self.internal.insert(net, count - 1);
+                }
+                changed.push(net);
+            }
+        }
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn special_addresses_are_refused_even_if_everything_is_allowed() {
+        let everything = ["0.0.0.0/0", "::/0"].map(|net| net.parse().unwrap());
+        for special in
+            ["127.0.0.2", "169.254.0.9", "0.0.0.0", "224.0.0.1", "::", "::1", "fe80::1", "::ffff:192.0.2.1"]
+        {
+            assert_eq!(refusal(special.parse().unwrap(), &everything), Some(Refusal::Special), "{special}");
+        }
+        let ordinary = "192.0.2.1".parse().unwrap();
+        assert_eq!(
+            [refusal(ordinary, &everything), refusal(ordinary, &[])],
+            [None, Some(Refusal::NotAllowed)]
+        );
+    }
+}

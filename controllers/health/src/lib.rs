@@ -1,0 +1,19 @@
+//! endpoint-health-controller: probes the endpoints of annotated EndpointSlices, and writes their readiness.
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | [`annotation`] | Reads a slice's health check. Pure |
+//! | `addresses` | Knows which addresses must not be probed |
+//! | `prober` | Probes one endpoint periodically |
+//! | `plan` | Turns probe results into conditions. Pure |
+//! | `controller` | The watches and the reconcile of one Service |
+
+mod addresses;
+pub mod annotation;
+mod controller;
+mod plan;
+mod prober;
+
+pub use addresses::{Refusal, refusal};
+pub use controller::{Settings, add_to};
+pub use prober::HealthMetrics;

@@ -1,0 +1,66 @@
+//! Merge patches that apply only to the version of the object on which they were planned.
+
+use kube::api::{Patch, PatchParams};
+use kube::core::Request;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use service_client::api::{Answer, RequestError, Resource, Verb};
+use service_client::objects::IdentityWire;
+use service_client::status::request_error_of;
+
+use super::attempt::{Attempt, WriteTarget};
+
+/// Sends the patches of a controller, with the controller's name as the field manager.
+#[derive(Clone)]
+pub struct Patcher(pub(crate) kube::Client);
+
+impl std::fmt::Debug for Patcher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Patcher").finish_non_exhaustive()
+    }
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    metadata: IdentityWire,
+}
+
+impl Patcher {
+    /// Patches an object or its `subresource`, and records the write. `resource` names the kind in the log.
+    ///
+    /// It is no error if the object has changed or is gone: the watch delivers that, which leads to another reconcile. The
+    /// result says whether the patch was stored.
+    pub async fn merge<K, O: kube::Resource<DynamicType = ()>>(
+        &self,
+        attempt: &Attempt<K>,
+        (resource, object): (Resource, &O),
+        subresource: Option<&str>,
+        mut patch: Value,
+    ) -> Answer<bool> {
+        let meta = object.meta();
+        patch["metadata"]["uid"] = json!(meta.uid);
+        patch["metadata"]["resourceVersion"] = json!(meta.resource_version);
+        let (name, patch) = (meta.name.as_deref().unwrap_or_default(), Patch::Merge(patch));
+        let params = PatchParams::apply(attempt.controller().name());
+        let collection = Request::new(O::url_path(&(), meta.namespace.as_deref()));
+        let request = match subresource {
+            Some(subresource) => collection.patch_subresource(subresource, name, &params, &patch),
+            None => collection.patch(name, &params, &patch),
+        };
+        let send = async {
+            let request =
+                request.map_err(|error| RequestError::Rejected { code: 0, message: error.to_string() })?;
+            self.0.request::<Stored>(request).await.map_err(|error| request_error_of(&error))
+        };
+        let version = meta.resource_version.as_deref().and_then(|version| version.parse().ok());
+        let response =
+            attempt.write(WriteTarget::new(Verb::Merge, resource, name, version), send, |stored, written| {
+                written.after = stored.metadata.resource_version.parse().ok();
+            });
+        match response.await {
+            Ok(_) => Ok(true),
+            Err(RequestError::Conflict(_) | RequestError::NotFound(_)) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}

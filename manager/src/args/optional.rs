@@ -1,0 +1,57 @@
+//! The flags of the controllers that run only when `--controllers` names them.
+
+use clap::Args;
+use ipnet::IpNet;
+use service_api::names::dns_label;
+
+// These structs have no doc comment, because clap would make it the subcommand's description.
+
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Load balancers")]
+pub(crate) struct LoadBalancerFlags {
+    /// Serve only Services with this spec.loadBalancerClass. By default, only Services without a class are served.
+    #[arg(long, env = "SCM_LOAD_BALANCER_CLASS", value_name = "CLASS")]
+    load_balancer_class: Option<String>,
+    /// Namespace of MetalLB's IPAddressPools and L2Advertisements. An empty value ignores them.
+    #[arg(long, env = "SCM_METALLB_NAMESPACE", value_name = "NAMESPACE", default_value = "metallb-system", value_parser = namespace)]
+    metallb_namespace: String,
+}
+
+impl LoadBalancerFlags {
+    pub(crate) fn class(&self) -> Option<String> {
+        self.load_balancer_class.clone().filter(|class| !class.is_empty())
+    }
+
+    pub(crate) fn metallb_namespace(&self) -> Option<String> {
+        Some(self.metallb_namespace.clone()).filter(|namespace| !namespace.is_empty())
+    }
+}
+
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct OptionalFlags {
+    #[command(flatten)]
+    pub(crate) load_balancer: LoadBalancerFlags,
+    /// The only addresses that endpoint-health-controller may probe. By default it probes none.
+    #[arg(long, env = "SCM_HEALTH_CHECK_CIDRS", value_name = "CIDR[,CIDR]", value_parser = cidrs, help_heading = "Health checks")]
+    health_check_cidrs: Vec<Cidrs>,
+}
+
+#[derive(Debug, Clone)]
+struct Cidrs(Vec<IpNet>);
+
+impl OptionalFlags {
+    pub(crate) fn health_check_cidrs(&self) -> Vec<IpNet> {
+        self.health_check_cidrs.iter().flat_map(|cidrs| cidrs.0.clone()).collect()
+    }
+}
+
+fn cidrs(text: &str) -> Result<Cidrs, String> {
+    let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+    let parse =
+        |entry: &str| entry.parse().map_err(|_| format!("{entry:?} is not a CIDR such as 192.0.2.0/24"));
+    entries.map(parse).collect::<Result<_, _>>().map(Cidrs)
+}
+
+fn namespace(text: &str) -> Result<String, String> {
+    dns_label(text).into_iter().find(|_| !text.is_empty()).map_or_else(|| Ok(text.to_owned()), Err)
+}
