@@ -47,6 +47,10 @@
 //! assert_eq!(names, ["shop/web"]);
 //! # }
 //! ```
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod api;
 pub mod backoff;

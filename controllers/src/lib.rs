@@ -3,6 +3,10 @@
 //! [`runtime`] starts the controllers, [`shadow`] runs them read-only, and [`overlap`] detects upstream's.
 //! The other modules are re-exported from `service-client` and from the runtime,
 //! endpoints, allocation and diagnostics crates.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod overlap;
 pub mod runtime;

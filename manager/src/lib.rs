@@ -1,6 +1,10 @@
 //! The `service-controller-manager` program: command line, output, start-up and shutdown.
 //!
 //! This crate wires the controllers, the node proxy, the lab and the web UI together. It makes no decisions about Services.
+//!
+//! This library is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod args;
 pub mod cluster;

@@ -8,6 +8,10 @@
 //! watches -> track (small structs) -> plan (pure: one Service to its chains and elements)
 //!         -> nft::diff (pure: what changes) -> sync (transactions, retries) -> nft::netlink
 //! ```
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod addresses;
 pub mod agent;

@@ -7,6 +7,10 @@
 //! ```
 //!
 //! Owns the routes under `/page/` and their access control. It writes no objects, and watches only while it has viewers.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 mod access;
 mod answers;
@@ -82,7 +86,7 @@ pub trait Explainer: Send + Sync + 'static {
 pub struct Settings {
     /// What it is a page of, for its title.
     pub title: String,
-    /// The range of node ports of a cluster that has no NodePortRange objects.
+    /// The node port range, unless a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
     /// The names of hosts, beside `localhost`, by which it is reached; an address always does.
     pub hosts: Vec<String>,

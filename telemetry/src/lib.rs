@@ -1,6 +1,10 @@
 //! How a running process is observed: logging, log queries, traces, and the authenticated port for health and metrics.
 //!
 //! The controllers decide what to report; this crate formats, serves and exports it.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod admin;
 pub mod args;

@@ -2,6 +2,10 @@
 //!
 //! The lab stores its CA in the data directory, so that a kubeconfig outlives a restart. Serving certificates are generated
 //! at each start and never leave memory.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 use std::fs;
 use std::io;

@@ -2,6 +2,10 @@
 //!
 //! The ledger caches which Service holds which value. The allocation, audit, range and pool controllers and the webhook
 //! read it; the rules that they apply are in `service-allocators`. The ServiceCIDR controller is here too.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod allocation;
 mod compat;

@@ -1,6 +1,10 @@
 //! Checks, explains and simulates Services from a snapshot of a cluster.
 //!
 //! Calls the same plans as the controllers and does no I/O: the caller supplies the objects and prints the reports.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod check;
 pub mod explain;

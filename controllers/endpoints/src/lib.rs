@@ -7,6 +7,10 @@
 //! 3. `slices/mod.rs` sends the planned writes.
 //!
 //! The plans are pure functions, which the diagnostics call too.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 mod compat;
 mod confirm;

@@ -7,6 +7,10 @@
 //! | `prober` | Probes one endpoint periodically |
 //! | `plan` | Turns probe results into conditions. Pure |
 //! | `controller` | The watches and the reconcile of one Service |
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 mod addresses;
 pub mod annotation;

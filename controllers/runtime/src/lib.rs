@@ -2,6 +2,10 @@
 //!
 //! The index is here because the endpoint controllers, the ServiceCIDR controller and the diagnostics all read it. This
 //! crate contains no controller.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 pub mod cache;
 pub mod client;

@@ -8,6 +8,10 @@
 //!                                             |                                  |
 //!                                         machinery                        allocators::Ledger (an index of the store)
 //! ```
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 // The crates below, by the names that they are spoken of.
 use service_lab_machinery::{decode, managed_fields, patch, protobuf, schema};

@@ -9,6 +9,10 @@
 //! Store::read  -> View                                    State
 //! Watch::next_batch                                       event log of one resource
 //! ```
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 
 mod backend;
 mod disk;

@@ -71,7 +71,7 @@ pub struct DiffArgs {
     /// How long a difference must last before it is reported.
     #[arg(long, env = "SCM_SHADOW_GRACE", value_name = "DURATION", default_value = "5s")]
     pub shadow_grace: GoDuration,
-    /// Node port range to use when the cluster has no NodePortRange objects.
+    /// The API server's node port range. A NodePortRange named `kubernetes` replaces it.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",
@@ -175,7 +175,7 @@ pub struct LedgerArgs {
     /// uninstalling, run once without this flag to remove the finalizers.
     #[arg(long, env = "SCM_PROTECT_ADDRESSES")]
     pub protect_addresses: bool,
-    /// Node port range to use when the cluster has no NodePortRange objects.
+    /// The API server's node port range. A NodePortRange named `kubernetes` replaces it.
     #[arg(
         long,
         env = "SCM_SERVICE_NODE_PORT_RANGE",

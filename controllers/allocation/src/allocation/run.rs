@@ -34,7 +34,7 @@ const CONCURRENCY: usize = 32;
 pub struct Settings {
     /// The enabled controllers.
     pub controllers: BTreeSet<Controller>,
-    /// The node ports of a cluster without NodePortRanges.
+    /// The node port range, unless a NodePortRange named `kubernetes` replaces it.
     pub node_ports: NodePortRange,
     /// Who may share a node port.
     pub sharing: PortSharing,

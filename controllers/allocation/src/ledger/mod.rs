@@ -48,7 +48,7 @@ impl std::fmt::Debug for Ledger {
 }
 
 impl Ledger {
-    /// A ledger that knows nothing yet; `node_ports` are those of a cluster without NodePortRanges, and `listener` is told
+    /// An empty ledger. `node_ports` applies unless a NodePortRange named `kubernetes` replaces it. `listener` is notified
     /// of every change, outside of any lock.
     pub fn new(
         node_ports: NodePortRange,
