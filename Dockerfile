@@ -10,6 +10,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY api api
 COPY allocators allocators
+COPY announcer announcer
 COPY client client
 COPY controllers controllers
 COPY lab lab

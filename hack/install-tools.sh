@@ -10,7 +10,7 @@
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
-#   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete from conda-forge
+#   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser and
@@ -25,6 +25,8 @@ helm=4.2.0
 ruff=0.14.0
 mypy=1.18.2
 machete=0.9.1
+deny=0.19.0
+actionlint=1.7.12
 
 cache=$(realpath -m "${SCM_TOOLS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/service-controller-manager}")
 path_prefix=
@@ -125,6 +127,12 @@ pip_install() {
     path_prefix+=$cache/$1-$2/path:
 }
 
+conda_install() {
+    ! command -v "$1" >/dev/null || return 0
+    once "$cache/$1-$2" conda_create "$cache/$1-$2" "$1=$2"
+    path_prefix+=$cache/$1-$2/bin:
+}
+
 install_group() {
     case $1 in
         kubernetes)
@@ -154,10 +162,9 @@ install_group() {
             apt_install shellcheck:shellcheck
             pip_install ruff "$ruff"
             pip_install mypy "$mypy"
-            if ! command -v cargo-machete >/dev/null; then
-                once "$cache/machete-$machete" conda_create "$cache/machete-$machete" "cargo-machete=$machete"
-                path_prefix+=$cache/machete-$machete/bin:
-            fi
+            conda_install cargo-machete "$machete"
+            conda_install cargo-deny "$deny"
+            conda_install actionlint "$actionlint"
             ;;
         -h | --help) sed -n '2,/^set /s/^# \?//p' "$0"; exit ;;
         *) die "unknown group '$1'; see $0 --help" ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks that need no build: rustfmt, unused dependencies, shellcheck, ruff and mypy.
+# The checks that need no build: rustfmt, unused dependencies, deny.toml, actionlint, shellcheck, ruff and mypy.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -19,6 +19,8 @@ mapfile -t python < <(scripts py python | sort -u | grep -vE "$untyped")
 status=0
 cargo fmt --all --check || status=1
 cargo-machete || status=1
+cargo-deny --locked --log-level error check licenses bans sources || status=1
+actionlint .github/workflows/*.yaml || status=1
 shellcheck --external-sources --source-path=SCRIPTDIR "${shell[@]}" || status=1
 for script in "${python[@]}"; do
     ruff check --quiet --no-cache "$script" || status=1
