@@ -14,8 +14,8 @@ binary=${SCM_BINARY:-$target/dist/$program}
 
 sha256=(sha256sum)
 command -v sha256sum >/dev/null || sha256=(shasum -a 256)
-version=$("$binary" --version | cut -d " " -f 2)
-name=$program-$version-$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)
+version=$("$binary" --version)
+name=$program-${version##* }-$(uname -s | tr '[:upper:]' '[:lower:]')-$(uname -m)
 staging=$(mktemp -d)
 trap 'rm -rf "$staging"' EXIT
 tree=$staging/$name
