@@ -40,7 +40,7 @@ jobs:
       - name: Build the archive, the image and the chart
         run: |
           hack/release.sh dist
-          docker build --tag "$IMAGE:$VERSION" .
+          docker build --build-arg "SCM_COMMIT=${GITHUB_SHA:0:12}" --tag "$IMAGE:$VERSION" .
           yq --inplace '.image.repository = strenv(IMAGE)' charts/service-controller-manager/values.yaml
           helm package charts/service-controller-manager --destination dist
       - name: Publish
