@@ -103,6 +103,12 @@ fn the_allocation_example() {
 }
 
 #[test]
+#[ignore = "needs root, kubectl, helm and curl"]
+fn the_endpoints_example() {
+    Terminal::open().follow(guide::section(&guide::page("endpoints.md"), "Example"));
+}
+
+#[test]
 #[ignore = "needs root, kubectl, helm, curl, nft and conntrack"]
 fn the_network_guide() {
     Terminal::open().follow(&guide::page("network.md"));

@@ -1,6 +1,6 @@
 //! Small stand-ins for the workload controllers: enough to give Services their pods and to let kubectl and Helm finish.
 //!
-//! `docs/simulated-nodes.md` lists how they differ from upstream's. The decisions are pure ([`rollout`], [`replicas`],
+//! `docs/lab-api.md` lists how they differ from upstream's. The decisions are pure ([`rollout`], [`replicas`],
 //! `direct`, `claims`); `runner` applies them.
 
 mod claims;
