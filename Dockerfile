@@ -20,6 +20,8 @@ COPY page page
 COPY telemetry telemetry
 COPY tests tests
 COPY tls tls
+# The commit that --version names: --build-arg SCM_COMMIT=$(git rev-parse --short=12 HEAD)
+ARG SCM_COMMIT
 RUN cargo build --profile dist --locked -p service-controller-manager --bin service-controller-manager
 COPY hack/image image
 RUN image/rootfs.sh /rootfs target/dist/service-controller-manager /service-controller-manager

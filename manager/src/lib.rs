@@ -45,9 +45,17 @@ pub fn main() -> ExitCode {
     main_with(std::env::args_os())
 }
 
+/// Like [`main`], for a binary whose `--version` names this commit. An empty one counts as unknown.
+pub fn main_built_from(commit: Option<&str>) -> ExitCode {
+    dispatch(std::env::args_os().collect(), commit)
+}
+
 /// Does what the arguments say; the first is the program's name.
 pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    dispatch(arguments.into_iter().collect(), None)
+}
+
+fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     #[cfg(target_os = "linux")]
     match arguments.first().and_then(|program| std::path::Path::new(program).file_name()?.to_str()) {
         Some(agnhost::NAME) => return in_a_pod(agnhost::run, &arguments[1..]),
@@ -63,6 +71,10 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut command = called_as.command();
+    if let Some(commit) = commit.map(str::trim).filter(|commit| !commit.is_empty()) {
+        // Scripts read the version from the last word.
+        command = command.long_version(&*format!("(commit {commit}) {}", env!("CARGO_PKG_VERSION")).leak());
+    }
     let parsed = command.try_get_matches_from_mut(&arguments);
     let parsed = parsed.and_then(|matches| {
         Ok((args::Action::from_arg_matches(&matches)?, args::AddedFlags::read(&matches)?))

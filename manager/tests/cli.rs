@@ -123,6 +123,16 @@ fn help_and_version_go_to_standard_output() {
 }
 
 #[test]
+fn the_version_is_the_last_word_and_follows_the_commit() {
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = option_env!("SCM_COMMIT").or(service_commit::checked_out!()).map(str::trim);
+    let commit = commit.filter(|commit| !commit.is_empty()).map(|commit| format!("(commit {commit}) "));
+    let expected = format!("service-controller-manager {}{version}\n", commit.unwrap_or_default());
+    assert_eq!(call(&["--version"]).1, expected);
+    assert_eq!(call(&["-V"]).1, format!("service-controller-manager {version}\n"));
+}
+
+#[test]
 fn no_arguments_list_the_commands() {
     let (code, _, err) = call(&[]);
     assert!(code == Some(2) && err.contains("Commands:"), "{err}");

@@ -31,6 +31,7 @@ const CRATES: &[&str] = &[
     "lab/simulator",
     "lab/store",
     "manager",
+    "manager/commit",
     "nodeproxy",
     "page",
     "telemetry",
