@@ -9,9 +9,10 @@ use service_controllers::controller::ControllerId;
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ControllersArg {
     /// Controllers to run: `*`, `name`, `-name`, or `none`. `*` stands for endpointslice-controller, endpoints-controller,
-    /// endpointslice-mirroring-controller and service-cidr-controller. Outside the lab, these run only by name:
-    /// service-allocation-controller, ip-address-audit-controller, node-port-audit-controller, node-port-range-controller,
-    /// service-pool-controller, load-balancer-controller and endpoint-health-controller.
+    /// endpointslice-mirroring-controller and service-cidr-controller. These run only by name: service-allocation-controller,
+    /// ip-address-audit-controller, node-port-audit-controller, node-port-range-controller, service-pool-controller,
+    /// load-balancer-controller and endpoint-health-controller. In the lab, `*` also includes node-port-range-controller and
+    /// service-pool-controller, service-allocation-controller with --allocation=reconcile, and load-balancer-controller with --demo.
     #[arg(
         long = "controllers",
         env = "SCM_CONTROLLERS",
@@ -256,6 +257,11 @@ impl ControllerSelection {
             .map(|entry| !entry.starts_with('-'))
     }
 
+    /// Whether the list contains `*`.
+    pub(crate) fn has_star(&self) -> bool {
+        self.text.split(',').any(|entry| entry.trim() == "*")
+    }
+
     /// The controllers that are to run.
     pub fn enabled(&self) -> impl Iterator<Item = Controller> + '_ {
         self.enabled.iter().copied()
@@ -270,7 +276,7 @@ impl ControllerSelection {
     pub fn leaves_to_star(&self, controller: Controller) -> bool {
         let mut entries = self.text.split(',').map(str::trim);
         let named = |entry: &str| Controller::by_name(entry.strip_prefix('-').unwrap_or(entry));
-        entries.clone().any(|entry| entry == "*") && entries.all(|entry| named(entry) != Some(controller))
+        self.has_star() && entries.all(|entry| named(entry) != Some(controller))
     }
 
     /// Whether a controller is asked for by its name and not just by `*`.

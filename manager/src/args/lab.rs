@@ -65,8 +65,8 @@ pub struct LabArgs {
     /// Which controllers run in the server.
     #[command(flatten)]
     pub controllers: ControllersArg,
-    /// Create example Services of every type, with endpoints, in the namespace `demo`. Logs only problems unless run
-    /// with --v 1.
+    /// Create example Services of every type, with endpoints, in the namespace `demo`, and a LoadBalancerPool. Logs only
+    /// problems unless run with --v 1.
     #[arg(long, env = "SCM_DEMO")]
     pub demo: bool,
     /// Number of simulated nodes.
@@ -75,8 +75,8 @@ pub struct LabArgs {
     /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo.
     #[arg(long, env = "SCM_ZONES", value_name = "NAME[,NAME]", value_delimiter = ',')]
     pub zones: Vec<String>,
-    /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. Requires Linux,
-    /// root, and --nodes or --demo.
+    /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. If
+    /// load-balancer-controller runs, each node also runs the announcer. Requires Linux, root, and --nodes or --demo.
     #[arg(long, env = "SCM_NETWORK")]
     pub network: bool,
     /// Command to run instead of the built-in proxy, such as kube-proxy. It is started in

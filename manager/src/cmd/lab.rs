@@ -10,10 +10,13 @@ use std::{
 
 use http::{Request, header};
 use ipnet::IpNet;
-use kube::Client;
+use kube::{Api, Client, api::PostParams};
 use prometheus_client::registry::Registry;
-use service_api::address::Family;
-use service_controllers::{controller, runtime};
+use service_api::{address::Family, crds};
+use service_controllers::{
+    controller::{self, ControllerId},
+    runtime,
+};
 use service_lab_apiserver::{
     bootstrap::RangeOrigin,
     http::auth::Token,
@@ -22,7 +25,7 @@ use service_lab_apiserver::{
 };
 use service_lab_simulator::{
     self as simulator,
-    demo::{self, Access},
+    demo::{self, Access, LoadBalancers},
     nodes,
 };
 use service_page::{Page, Reconciles};
@@ -57,6 +60,10 @@ pub(super) async fn run(
     let place = KubeconfigPlace::choose(&args)?;
     let simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let bound = server::build(config(&args, token, place.file.clone())).await?;
+    let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
+    if has_load_balancers {
+        install_pool_definition(client(&bound)).await;
+    }
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
@@ -87,11 +94,17 @@ pub(super) async fn run(
     let working = tokio::spawn(work(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
         let access = Access { kubeconfig: &place.file, nodes: nodes(&args).count };
+        // The demo's Service has no class.
+        let load_balancers =
+            match (has_load_balancers && optional.load_balancer.class().is_none(), args.network) {
+                (false, _) => LoadBalancers::Pending,
+                (true, false) => LoadBalancers::Assigned,
+                (true, true) => LoadBalancers::Announced,
+            };
         let mut out = io::stdout();
         tokio::select! {
-            shown = demo::tour(&api, access, &mut out) => {
-                shown?;
-                demo::suggest(&mut out, access, &program(), Some(&link))?;
+            shown = demo::tour_with(&api, access, load_balancers, &mut out) => {
+                demo::suggest_with(&mut out, access, &program(), Some(&link), shown?)?;
             }
             () = shutdown.cancelled() => {}
         }
@@ -104,6 +117,23 @@ pub(super) async fn run(
     }
     api.store.close()?;
     Ok(worked?)
+}
+
+/// Whether an optional controller runs. Only the demo adds load-balancer-controller to `*`, because the controller writes a
+/// condition to every LoadBalancer Service, which a plain cluster does not.
+fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
+    let selection = &args.controllers.selection;
+    let by_default = controller == ControllerId::LoadBalancer && args.demo && selection.has_star();
+    selection.mention(controller).unwrap_or(by_default)
+}
+
+/// Creates the CRD of LoadBalancerPool, unless the data directory already has one.
+async fn install_pool_definition(client: Client) {
+    match Api::all(client).create(&PostParams::default(), &crds::load_balancer_definition()).await {
+        Ok(_) => {}
+        Err(kube::Error::Api(status)) if status.is_already_exists() => {}
+        Err(error) => tracing::warn!(%error, "failed to install the LoadBalancerPool CRD"),
+    }
 }
 
 /// How to run this program from another terminal: by its name if it was found on `PATH`, and otherwise by its path.
@@ -168,8 +198,7 @@ fn work(
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut of_ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
     of_ledger.controllers.extend(of_the_lab(args));
-    let is_enabled = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let optional = controllers::Optional::new(is_enabled, optional, &mut Registry::default());
+    let optional = controllers::Optional::new(|id| is_enabled(args, id), optional, &mut Registry::default());
     let optional = optional.run(client.clone(), settings.clone(), shutdown.clone());
     async move {
         let end = shutdown.clone();
@@ -323,6 +352,18 @@ mod tests {
         let line = ["lab", "--allocation=reconcile", "--controllers", selection];
         let of_ledger = of_the_lab(&Line::parse_from(line).lab);
         assert_eq!(of_ledger.contains(&controller::Controller::Allocation), runs);
+    }
+
+    #[rstest::rstest]
+    #[case("lab", false)]
+    #[case("lab --controllers=*,load-balancer-controller", true)]
+    #[case("lab --demo", true)]
+    #[case("lab --demo --controllers=*,-load-balancer-controller", false)]
+    #[case("lab --demo --controllers=none", false)]
+    fn load_balancer_controller_runs_by_name_or_in_the_demo(#[case] line: &str, #[case] runs: bool) {
+        let args = Line::parse_from(line.split(' ')).lab;
+        assert_eq!(is_enabled(&args, ControllerId::LoadBalancer), runs);
+        assert!(!is_enabled(&args, ControllerId::EndpointHealth));
     }
 
     #[test]

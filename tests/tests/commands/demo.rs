@@ -28,6 +28,9 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     });
     assert!(finished.await.is_ok(), "{}", lab.output());
     let output = lab.output();
+    let row = output.lines().find(|line| line.contains(" LoadBalancer ")).unwrap();
+    assert!(row.contains(" 192.168.10.200 ") && !output.contains("pending"), "{output}");
+    assert!(output.contains("\ndemo   192.168.10.200-192.168.10.249,"), "{output}");
     let (_, last) = output.split_once("Seconds later").unwrap();
     assert!(last.contains("READY   SERVING   TERMINATING") && !last.contains("more..."), "{last}");
     assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");

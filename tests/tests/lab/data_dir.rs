@@ -6,7 +6,7 @@
 use std::{fs, path::Path};
 
 use serde_json::json;
-use service_tests::{beside::OWN, cluster::Lab};
+use service_tests::{beside::OWN, cluster::Lab, eventually::eventually};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -22,12 +22,17 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-#[tokio::test]
-async fn format_1_keeps_its_services_allocations_and_pools() {
+fn format_1() -> tempfile::TempDir {
     let data = tempfile::tempdir().unwrap();
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/data-dir-format-1"), data.path());
     // Git stores no empty directories.
     fs::create_dir_all(data.path().join("objects/keyspaces/1/tables")).unwrap();
+    data
+}
+
+#[tokio::test]
+async fn format_1_keeps_its_services_allocations_and_pools() {
+    let data = format_1();
     let flags = ["--controllers=none", "--data-dir", data.path().to_str().unwrap()];
     let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
 
@@ -46,5 +51,35 @@ async fn format_1_keeps_its_services_allocations_and_pools() {
     assert_eq!(lab.service("web").await.unwrap().1, web);
     assert_eq!(lab.service("reserved").await.unwrap().1, reserved);
     assert_eq!(lab.complaints().await.unwrap(), [] as [&str; 0]);
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn format_1_gains_load_balancer_pools_and_keeps_an_edited_crd() {
+    const CRD: &str =
+        "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/loadbalancerpools.service-control-plane.io";
+    let data = format_1();
+    let flags = ["--controllers=load-balancer-controller", "--data-dir", data.path().to_str().unwrap()];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
+    assert_eq!(lab.service("web").await.unwrap().1["spec"]["clusterIP"], "10.96.16.7");
+    let new_address = async |lab: &Lab, name: &str| {
+        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
+        assert_eq!(lab.create(name, &spec).await.unwrap().0, 201);
+        let address =
+            async || lab.service(name).await.unwrap().1.pointer("/status/loadBalancer/ingress/0/ip").cloned();
+        eventually("an address", address).await
+    };
+
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
+        "metadata": {"name": "own"}, "spec": {"addresses": ["192.0.2.1-192.0.2.2"]}});
+    assert_eq!(lab.client.call("POST", &format!("{OWN}/loadbalancerpools"), &pool).await.unwrap().0, 201);
+    let first = new_address(&lab, "first").await;
+    let edit = json!({"spec": {"names": {"shortNames": ["mine"]}}});
+    let edited = lab.client.call("PATCH", CRD, &edit).await.unwrap();
+    assert_eq!(edited.0, 200, "{edited:?}");
+
+    let lab = lab.restart().await.unwrap();
+    assert_eq!(lab.client.get(CRD).await.unwrap(), edited);
+    assert_eq!([first, new_address(&lab, "second").await], ["192.0.2.1", "192.0.2.2"]);
     lab.stop().await.unwrap();
 }

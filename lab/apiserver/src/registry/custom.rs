@@ -219,7 +219,7 @@ impl Spec {
             verbs: Verb::ALL,
             subresources: if generic.has_status { &[Sub::STATUS] } else { &[] },
             fields: &[],
-            table: table_of(""),
+            table: table_of(if self.group == service_api::crds::GROUP { schema.kind } else { "" }),
             strategy: Arc::new(CustomResource { definition: definition.to_owned(), generic }),
             view_of: None,
             review: None,

@@ -3,10 +3,12 @@
 //! With simulated nodes it also runs a Deployment and tells how its pods become endpoints. Everything goes through the
 //! API's verbs; a second run on the same data creates nothing twice. Above each table stands the command that shows it.
 
+mod load_balancer;
 mod objects;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use thiserror::Error;
 
+pub use self::load_balancer::LoadBalancers;
 use self::objects::{broken_service, deployment, legacy_slice, services};
 use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS};
 use crate::registry::error::ApiError;
@@ -118,8 +121,24 @@ pub async fn tour(
     access: Access<'_>,
     out: &mut (impl Write + Send),
 ) -> Result<(), DemoError> {
+    tour_with(api, access, LoadBalancers::Pending, out).await.map(|_| ())
+}
+
+/// [`tour`] in a lab that may have load balancers. Returns the LoadBalancer Service's address if a node announces it.
+///
+/// # Errors
+/// As [`run`].
+pub async fn tour_with(
+    api: &Arc<Api>,
+    access: Access<'_>,
+    load_balancers: LoadBalancers,
+    out: &mut (impl Write + Send),
+) -> Result<Option<IpAddr>, DemoError> {
     let demo = Demo { local: Local::new(Arc::clone(api), "lab-demo") };
     demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
+    if load_balancers != LoadBalancers::Pending {
+        demo.create_pool()?;
+    }
     if access.nodes > 0 {
         demo.wait(NODES, None, |nodes| nodes.len() >= access.nodes).await?;
         demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment())?;
@@ -128,6 +147,9 @@ pub async fn tour(
         demo.create(SERVICES, "Service", NAMESPACE, &service)?;
     }
     demo.create(SLICES, "EndpointSlice", NAMESPACE, &legacy_slice(demo.is_ipv6("legacy-api")))?;
+    if load_balancers != LoadBalancers::Pending {
+        demo.wait_for_address().await?;
+    }
     demo.tell_of_services(out)?;
     if access.nodes > 0 {
         let count = access.nodes;
@@ -136,7 +158,7 @@ pub async fn tour(
         demo.show(out, &SHOWN_PODS)?;
         demo.story(out).await?;
     }
-    Ok(())
+    demo.show_load_balancer(out, load_balancers).await
 }
 
 /// Ends the demo with three things to try and the link to the web UI. `program` is the command that runs this binary.
@@ -149,10 +171,29 @@ pub fn suggest(
     program: &str,
     link: Option<&str>,
 ) -> Result<(), DemoError> {
-    let (third, command) = if access.nodes > 0 {
-        ("Add pods, which become endpoints", "scale deployment hello --replicas=5")
-    } else {
-        ("List the Services and their endpoints", "get services,endpointslices")
+    suggest_with(out, access, program, link, None)
+}
+
+/// [`suggest`] with the address that [`tour_with`] returned.
+///
+/// # Errors
+/// When the output is closed.
+pub fn suggest_with(
+    out: &mut impl Write,
+    access: Access<'_>,
+    program: &str,
+    link: Option<&str>,
+    announced: Option<IpAddr>,
+) -> Result<(), DemoError> {
+    let kubectl = |command| format!("kubectl -n {NAMESPACE} {command}");
+    let (third, command) = match announced {
+        Some(address) => {
+            ("Connect to the load balancer", format!("curl http://{}/", SocketAddr::new(address, 80)))
+        }
+        None if access.nodes > 0 => {
+            ("Add pods, which become endpoints", kubectl("scale deployment hello --replicas=5"))
+        }
+        None => ("List the Services and their endpoints", kubectl("get services,endpointslices")),
     };
     let link = link.map(|link| format!("\nWeb UI: {link}\n")).unwrap_or_default();
     let text = format!(
@@ -165,7 +206,7 @@ The lab keeps serving until Ctrl-C. Three things to try in another terminal:
   # 2. Check every Service
   {program} check -A
   # 3. {third}
-  kubectl -n {NAMESPACE} {command}
+  {command}
 {link}",
         access.kubeconfig.display()
     );
@@ -233,13 +274,19 @@ impl Demo {
     fn tell_of_services(&self, out: &mut impl Write) -> Result<(), DemoError> {
         writeln!(out, "\nServices of every type, in namespace {NAMESPACE}:\n")?;
         self.show(out, &SHOWN_SERVICES)?;
-        writeln!(out, "\nhello-lb is pending: nothing here provides load balancers.")?;
+        writeln!(out)?;
         let balanced = self.local.get(SERVICES, NAMESPACE, "hello-lb");
         if let Some(port) = balanced.as_ref().and_then(|service| service.pointer("/spec/healthCheckNodePort"))
         {
-            writeln!(out, "Its externalTrafficPolicy is Local, so it has a health check node port: {port}.")?;
+            writeln!(
+                out,
+                "hello-lb has externalTrafficPolicy Local, so it has a health check node port: {port}."
+            )?;
         }
-        writeln!(out, "legacy-api has no selector: its EndpointSlice legacy-api-1 was written by hand.")?;
+        writeln!(
+            out,
+            "legacy-api has no selector: its EndpointSlice legacy-api-1 is not managed by a controller."
+        )?;
         writeln!(out, "broken looks like the others, but will get no endpoints; `explain` finds the cause.")?;
         writeln!(out, "\nTheir ServiceCIDR and IPAddresses:\n")?;
         self.show(out, &SHOWN_CIDRS)?;
@@ -416,6 +463,7 @@ mod tests {
             "NodePort",
             "80:30080/TCP",
             "<pending>",
+            "hello-lb is pending: load-balancer-controller does not serve it",
             "None",
             "ghcr.io",
             "services/demo/hello",

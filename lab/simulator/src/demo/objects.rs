@@ -46,6 +46,13 @@ pub(super) fn services() -> [Value; 6] {
     ]
 }
 
+/// Addresses on the nodes' network, so that the host reaches them under `--network`.
+pub(super) fn pool() -> Value {
+    json!({"metadata": {"name": "demo"}, "spec": {
+        "addresses": ["192.168.10.200-192.168.10.249", "fd00:192:168:10::200/120"],
+    }})
+}
+
 /// A Service with a typo in its selector, for `explain` to find.
 pub(super) fn broken_service() -> Value {
     json!({"metadata": {"name": "broken"}, "spec": {

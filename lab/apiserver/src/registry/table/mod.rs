@@ -66,7 +66,7 @@ pub fn table_of(kind: &str) -> &'static Table {
         "Lease" => &cluster::LEASE,
         "NodePort" => &own::NODE_PORT,
         "NodePortRange" => &own::NODE_PORT_RANGE,
-        "ServicePool" => &own::SERVICE_POOL,
+        "ServicePool" | "LoadBalancerPool" => &own::SERVICE_POOL,
         _ => &cluster::OTHER,
     }
 }

@@ -61,7 +61,7 @@ fn node_port_range(object: &Value, now: Timestamp) -> Row {
 static SERVICE_POOL_COLUMNS: LazyLock<Vec<Column>> = LazyLock::new(|| {
     vec![
         Column::name(),
-        Column::text("Addresses", "The pool's CIDRs."),
+        Column::text("Addresses", "The pool's addresses."),
         Column::text("Priority", "Precedence among pools; the highest wins.").integer(),
         Column::text("Ready", "Whether the pool is in use."),
         Column::text("Fill", "The pool's usage."),

@@ -1,0 +1,94 @@
+//! The demo's LoadBalancer Service: its pool, its address, and the node that announces it.
+
+use std::io::Write;
+use std::net::IpAddr;
+
+use serde_json::Value;
+use service_api::crds;
+
+use super::{Demo, DemoError, NAMESPACE, SERVICES, Shown, objects};
+use crate::local::GroupResource;
+use crate::registry::object::meta;
+
+const SERVICE: &str = "hello-lb";
+const POOLS: GroupResource = (crds::GROUP, "loadbalancerpools");
+const SHOWN_POOLS: Shown<'_> = Shown {
+    command: "get loadbalancerpools",
+    name: "LoadBalancerPool",
+    kind: POOLS,
+    namespace: None,
+    wide: false,
+};
+
+/// What the lab does for LoadBalancer Services without a class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LoadBalancers {
+    /// Nothing.
+    Pending,
+    /// load-balancer-controller assigns addresses.
+    Assigned,
+    /// The nodes also announce them.
+    Announced,
+}
+
+impl Demo {
+    pub(super) fn create_pool(&self) -> Result<(), DemoError> {
+        self.create(POOLS, "LoadBalancerPool", "", &objects::pool())
+    }
+
+    pub(super) async fn wait_for_address(&self) -> Result<bool, DemoError> {
+        self.wait_for_service(|service| address(service).is_some()).await
+    }
+
+    async fn wait_for_service(&self, done: fn(&Value) -> bool) -> Result<bool, DemoError> {
+        let is_done = |service: &Value| meta(service, "name") == SERVICE && done(service);
+        self.wait(SERVICES, Some(NAMESPACE), |services| services.iter().any(is_done)).await
+    }
+
+    /// Shows the pools and the Service's address, and returns the address if a node announces it.
+    pub(super) async fn show_load_balancer(
+        &self,
+        out: &mut (impl Write + Send),
+        load_balancers: LoadBalancers,
+    ) -> Result<Option<IpAddr>, DemoError> {
+        if load_balancers == LoadBalancers::Pending {
+            writeln!(out, "\n{SERVICE} is pending: load-balancer-controller does not serve it in this lab.")?;
+            return Ok(None);
+        }
+        let service = || self.local.get(SERVICES, NAMESPACE, SERVICE).unwrap_or_default();
+        let Some(address) = address(&service()) else {
+            writeln!(out, "\n{SERVICE} is pending: {}", message(&service(), "AddressAssigned"))?;
+            return Ok(None);
+        };
+        writeln!(out, "\nThe LoadBalancer Service {SERVICE} got the address {address} from a pool:\n")?;
+        self.show(out, &SHOWN_POOLS)?;
+        if load_balancers == LoadBalancers::Assigned {
+            writeln!(
+                out,
+                "\nThe address is simulated. With --network (Linux, as root), a node answers for it."
+            )?;
+            return Ok(None);
+        }
+        let is_announced =
+            self.wait_for_service(|service| condition(service, "Announced")["status"] == "True").await?;
+        let state = if is_announced { "answers" } else { "does not answer" };
+        writeln!(out, "\nThe address {state}: {}", message(&service(), "Announced"))?;
+        Ok(is_announced.then_some(address))
+    }
+}
+
+fn address(service: &Value) -> Option<IpAddr> {
+    service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str()?.parse().ok()
+}
+
+/// The Service's condition of this name in our group, or null.
+fn condition<'a>(service: &'a Value, name: &str) -> &'a Value {
+    let type_ = format!("{}/{name}", crds::GROUP);
+    let mut conditions = service["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
+}
+
+fn message<'a>(service: &'a Value, name: &str) -> &'a str {
+    condition(service, name)["message"].as_str().unwrap_or("its status gives no reason yet.")
+}
