@@ -83,8 +83,8 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
         Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
-        Ok((args::Action::InstallCrds(place), _)) => {
-            run_to_completion(async { cmd::install_crds::run(&place).await.map(|()| true) }, FAILED)
+        Ok((args::Action::InstallCrds(args), _)) => {
+            run_to_completion(async { cmd::install_crds::run(&args).await.map(|()| true) }, FAILED)
         }
         Err(error) if !error.use_stderr() => {
             // Help and version; a closed pipe is no reason to complain.

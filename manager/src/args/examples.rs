@@ -115,4 +115,7 @@ namespace, controller or reconcile ID.";
 pub(super) const INSTALL_CRDS: &str = "\
 Examples:
   # Install ServicePool, NodePortRange and NodePort; CRDs from a newer release are left unchanged
-  service-controller-manager install-crds --context staging";
+  service-controller-manager install-crds --context staging
+
+  # Install LoadBalancerPool
+  service-controller-manager install-crds --load-balancer";

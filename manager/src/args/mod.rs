@@ -33,7 +33,7 @@ pub(crate) use optional::OptionalFlags;
 pub(crate) use place::ConnectionFlags;
 pub use place::PlaceArgs;
 pub(crate) use probe::ProbeArgs;
-pub(crate) use program::{Action, Program};
+pub(crate) use program::{Action, InstallCrdsArgs, Program};
 pub(crate) use proxy::ProxyFlag;
 pub use proxy::{DetectLocalMode, InsteadArgs, ProxyArgs, RuleArgs, RuleFormat, RunningArgs};
 pub use ranges::{RangeError, ServiceRanges};

@@ -29,5 +29,14 @@ pub(crate) enum Action {
     Library(Box<Command>),
     /// Create or update the CustomResourceDefinitions, and wait until they are established.
     #[command(after_help = examples::INSTALL_CRDS)]
-    InstallCrds(PlaceArgs),
+    InstallCrds(InstallCrdsArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct InstallCrdsArgs {
+    #[command(flatten)]
+    pub(crate) place: PlaceArgs,
+    /// Install LoadBalancerPool instead of ServicePool, NodePortRange and NodePort.
+    #[arg(long, env = "SCM_LOAD_BALANCER")]
+    pub(crate) load_balancer: bool,
 }

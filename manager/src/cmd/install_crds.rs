@@ -7,16 +7,17 @@ use std::{
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::{
-    Api, ResourceExt as _,
+    Api, CustomResourceExt as _, ResourceExt as _,
     api::{Patch, PatchParams},
     runtime::wait::{Condition as _, conditions::is_crd_established},
 };
 use semver::Version;
+use service_api::crds;
 use service_controllers::error::with_causes;
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    args::PlaceArgs,
+    args::InstallCrdsArgs,
     cluster::{self, ClusterError, Watched},
 };
 
@@ -30,7 +31,7 @@ const POLL: Duration = Duration::from_millis(200);
 pub(crate) enum InstallError {
     #[error("{}", cluster::with_next_step(.0))]
     Cluster(#[from] ClusterError),
-    #[error("cannot install CRD {name}: {}", describe(source))]
+    #[error("cannot install CRD {name}: {}", describe(name, source))]
     Request { name: String, source: Box<kube::Error> },
     #[error(
         "CRD {0} is being deleted; remove the finalizers of its objects (kubectl get {0}), then try again"
@@ -40,19 +41,23 @@ pub(crate) enum InstallError {
     Timeout(String),
 }
 
-fn describe(error: &kube::Error) -> String {
+fn describe(name: &str, error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) if status.code == 403 => {
-            format!("{}; grant the permissions in manifests/ledger/rbac-crds.yaml", status.message)
+            let folder = if name == crds::LoadBalancerPool::crd_name() { "load-balancer" } else { "ledger" };
+            format!("{}; grant the permissions in manifests/{folder}/rbac-crds.yaml", status.message)
         }
         kube::Error::Api(status) => status.message.clone(),
         error => with_causes(error),
     }
 }
 
-pub(crate) async fn run(place: &PlaceArgs) -> Result<(), InstallError> {
-    let api = Api::all(cluster::connect_as_kubectl(place, Watched::default()).await?);
-    for definition in service_api::crds::definitions() {
+pub(crate) async fn run(args: &InstallCrdsArgs) -> Result<(), InstallError> {
+    let api = Api::all(cluster::connect_as_kubectl(&args.place, Watched::default()).await?);
+    // Each ServiceAccount may write only the CRDs of its own component.
+    let definitions =
+        if args.load_balancer { vec![crds::load_balancer_definition()] } else { crds::definitions().into() };
+    for definition in definitions {
         let name = definition.name_any();
         let outcome = timeout(TIMEOUT, install(&api, definition)).await;
         let outcome = outcome.map_err(|_| InstallError::Timeout(name.clone()))??;
