@@ -1,18 +1,19 @@
 #!/usr/bin/env bash
-# Builds the image and installs it in a kind cluster: hack/kind-up.sh [endpoints|ledger|webhook|proxy|shadow|all]
-#   endpoints  replaces upstream's endpoint controllers
-#   ledger     records and audits cluster IPs and node ports
-#   webhook    allocates from ServicePools
-#   proxy      replaces kube-proxy
-#   shadow     runs read-only alongside the active controllers
-#   all        proxy, endpoints, ledger and webhook (default)
+# Builds the image and installs it in a kind cluster: hack/kind-up.sh [endpoints|ledger|webhook|proxy|load-balancer|shadow|all]
+#   endpoints      replaces upstream's endpoint controllers
+#   ledger         records and audits cluster IPs and node ports
+#   webhook        allocates from ServicePools
+#   proxy          replaces kube-proxy
+#   load-balancer  assigns and announces the addresses of LoadBalancer Services
+#   shadow         runs read-only alongside the active controllers
+#   all            everything but shadow (default)
 # Needs Docker or Podman, kind and kubectl, and makes the cluster kubectl's current context. KIND_NODE_IMAGE selects another
 # Kubernetes version, and KIND_EXPERIMENTAL_PROVIDER the container engine. See docs/kind.md for what to try.
 set -euo pipefail
 mode=${1:-all}
 case $mode in
-    all) components=(proxy endpoints ledger webhook) ;;
-    endpoints | ledger | webhook | proxy | shadow) components=("$mode") ;;
+    all) components=(proxy endpoints ledger webhook load-balancer) ;;
+    endpoints | ledger | webhook | proxy | load-balancer | shadow) components=("$mode") ;;
     *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac
 cd "$(dirname "$0")/.."
@@ -76,14 +77,16 @@ load_image() {
     fi
 }
 
-# deploy FOLDER WORKLOAD
+# deploy FOLDER WORKLOAD...
 deploy() {
-    local existing=
+    local workload existing=
     ! installed "$2" || existing=yes
     kube kustomize "$1" | sed "s/REPLACE-WITH-API-SERVER-ADDRESS.invalid/$name-control-plane/" | kube apply -f -
-    # The tag stays the same, so only a restart picks up a rebuilt image.
-    [ -z "$existing" ] || kube -n kube-system rollout restart "$2"
-    kube -n kube-system rollout status "$2" --timeout 300s
+    for workload in "${@:2}"; do
+        # The tag stays the same, so only a restart picks up a rebuilt image.
+        [ -z "$existing" ] || kube -n kube-system rollout restart "$workload"
+        kube -n kube-system rollout status "$workload" --timeout 300s
+    done
 }
 
 engine=${KIND_EXPERIMENTAL_PROVIDER:-$(find_engine)}
@@ -104,6 +107,7 @@ for component in "${components[@]}"; do
         proxy) deploy manifests/proxy daemonset/service-node-proxy ;;
         endpoints) deploy manifests deployment/service-controller-manager ;;
         webhook) deploy manifests/webhook statefulset/service-webhook ;;
+        load-balancer) deploy manifests/load-balancer deployment/service-load-balancer daemonset/service-announcer ;;
         ledger | shadow) deploy "manifests/$component" "deployment/service-$component" ;;
     esac
 done

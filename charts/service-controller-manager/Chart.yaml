@@ -1,6 +1,6 @@
 apiVersion: v2
 name: service-controller-manager
-description: A Kubernetes Service control plane, with endpoint controllers, address and port pools, and a node proxy
+description: A Kubernetes Service control plane, with endpoint controllers, address and port pools, a load balancer and a node proxy
 type: application
 version: 0.2.0
 appVersion: 0.2.0

@@ -7,7 +7,7 @@
 #   tolerations, podAnnotations, podLabels, extraEnv, extraVolumes, extraVolumeMounts
 #                                    added to the defaults
 #   affinity, priorityClassName      replace the defaults
-# Every component but the proxy also accepts:
+# Every component but the proxy and the announcer also accepts:
 #   topologySpreadConstraints        replaces the default
 #   securePort                       the port of the probes and metrics, 10257 by default
 #   hostNetwork                      needs a securePort that is free on the nodes
@@ -67,7 +67,7 @@ proxy:
     port: 6443
   # Needed without a ConfigMap: the pod CIDRs, one for each IP family.
   clusterCIDRs: []
-  # iptables serves node ports on all addresses; nftables, the default without a ConfigMap, on the Node's primary ones.
+  # iptables and ipvs serve node ports on all addresses; nftables, the default without a ConfigMap, on the Node's primary ones.
   mode: ""
   # shared or kube-proxy; see docs/proxy-rules.md. manifests/proxy uses kube-proxy.
   ruleLayout: shared
@@ -77,6 +77,32 @@ proxy:
   # probePort: 10266
   # updateStrategy: {type: RollingUpdate}
   # resources: {requests: {cpu: 10m, memory: 32Mi}}
+
+# Assigns and announces the addresses of LoadBalancer Services. load-balancer-only.yaml installs it without the other components.
+loadBalancer:
+  enabled: false
+  # Serve only Services with this spec.loadBalancerClass. By default, only Services without a class are served.
+  class: ""
+  # The namespace of MetalLB's IPAddressPools and L2Advertisements; "" ignores them.
+  metallbNamespace: metallb-system
+  controller:
+    replicas: 2
+    # resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}
+  announcer:
+    # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
+    # securePort: 10267
+    # kubeadm excludes control plane nodes from load balancers. To announce from them too, add --ignore-exclude-lb.
+    extraArgs: []
+    # updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+    # resources: {requests: {cpu: 50m, memory: 32Mi}}
+
+# Probes the endpoints of hand-written EndpointSlices that opt in; see docs/health-checks.md.
+endpointHealth:
+  enabled: false
+  # The only addresses that may be probed, such as [192.0.2.0/24]. While this is empty, none is.
+  cidrs: []
+  replicas: 2
+  # resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 256Mi}}
 
 # Read-only controllers that report where they would differ from the active ones.
 shadow:

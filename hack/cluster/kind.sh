@@ -35,7 +35,9 @@ set_controllers() {
 reset() {
     local folder range
     helm uninstall service-controller-manager --namespace kube-system --ignore-not-found
-    for folder in webhook ledger shadow . proxy; do kubectl delete -k "$manifests/$folder" --ignore-not-found --cascade=foreground; done
+    for folder in load-balancer endpoint-health webhook ledger shadow . proxy; do
+        kubectl delete -k "$manifests/$folder" --ignore-not-found --cascade=foreground
+    done
     kubectl -n kube-system delete daemonset kube-proxy --ignore-not-found
     kubectl delete namespaces -l 'kubernetes.io/metadata.name notin (default,kube-system,kube-public,kube-node-lease,local-path-storage)'
     kubectl -n default delete deployments,pods,services --field-selector metadata.name!=kubernetes
@@ -43,6 +45,7 @@ reset() {
         kubectl patch "$range" --type merge -p '{"metadata":{"finalizers":null}}'
     done
     kubectl delete -k "$manifests/crds" --ignore-not-found
+    kubectl delete -f "$manifests/load-balancer/crd.yaml" --ignore-not-found
     set_controllers "${CONTROLLERS:-*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller}"
     echo 'FROM busybox:1.37' | docker build -t busybox:local -
     kind load docker-image busybox:local --name "$name"

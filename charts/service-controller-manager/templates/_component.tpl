@@ -1,12 +1,12 @@
 {{/*
 Renders the resources of one kustomize folder, with the values applied.
 Takes a dict: root, component (its label), folder, values (the component's), and optionally args for the main container,
-extraFiles of the folder, and edit: the name of a template that changes .object in place.
+files to render in place of the folder's resources, extraFiles, and edit: the name of a template that changes .object in place.
 */}}
 {{- define "scm.component" -}}
 {{- $kustomization := include "scm.read" (dict "root" .root "paths" (list (print .folder "kustomization.yaml"))) | fromYamlArray | first -}}
 {{- $paths := list -}}
-{{- range concat $kustomization.resources (.extraFiles | default list) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
+{{- range concat (.files | default $kustomization.resources) (.extraFiles | default list) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
 {{- $objects := include "scm.read" (dict "root" .root "paths" $paths) | fromYamlArray -}}
 {{- range $objects -}}
   {{- if has .kind (list "Deployment" "StatefulSet" "DaemonSet") }}{{ include "scm.workload" (set $ "spec" .spec) }}{{ end -}}
@@ -20,7 +20,7 @@ extraFiles of the folder, and edit: the name of a template that changes .object 
   {{- end -}}
   {{- with $.edit }}{{ include . $ }}{{ end -}}
   {{- /* A budget for a single replica would block every drain. */ -}}
-  {{- if or (ne .kind "PodDisruptionBudget") (gt (int $.values.replicas) 1) }}{{ include "scm.print" $ }}{{ end -}}
+  {{- if or (ne .kind "PodDisruptionBudget") (gt (int $.spec.replicas) 1) }}{{ include "scm.print" $ }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
@@ -36,6 +36,12 @@ extraFiles of the folder, and edit: the name of a template that changes .object 
 {{- with .values.securePort }}{{ include "scm.override" (dict "container" $main "flags" (list (printf "--secure-port=%d" (int .)))) }}{{ end -}}
 {{- include "scm.override" (dict "container" $main "flags" .values.extraArgs) -}}
 {{- include "scm.ports" $main -}}
+{{- $taken := dict -}}
+{{- range $main.ports -}}
+  {{- $port := toString .containerPort -}}
+  {{- if hasKey $taken $port }}{{ fail (printf "webhook.port and webhook.securePort must differ, but both are %s" $port) }}{{ end -}}
+  {{- $_ := set $taken $port true -}}
+{{- end -}}
 {{- include "scm.resources" (dict "container" $main "given" (.values.resources | default dict)) -}}
 {{- with .values.extraEnv }}{{ $_ := set $main "env" (concat ($main.env | default list) .) }}{{ end -}}
 {{- with .values.extraVolumeMounts }}{{ $_ := set $main "volumeMounts" . }}{{ end -}}
@@ -60,6 +66,27 @@ extraFiles of the folder, and edit: the name of a template that changes .object 
 {{- end -}}
 {{- $_ := merge $metadata.labels (.values.podLabels | default dict) (include "scm.labels" . | fromYaml) -}}
 {{- with .values.podAnnotations }}{{ $_ := mergeOverwrite $metadata (dict "annotations" .) }}{{ end -}}
+{{- end -}}
+
+{{/* Fails unless the pods of a DaemonSet can use their port on the nodes. Takes a dict: object, port, value (its name). */}}
+{{- define "scm.checkHostNetwork" -}}
+{{- if has .port (list 10248 10249 10250 10256 10257 10258 10259) -}}
+  {{- fail (printf "%s must be free on the nodes, but Kubernetes uses %d; choose another port" .value .port) -}}
+{{- end -}}
+{{- $namespace := .object.metadata.namespace -}}
+{{- $level := lookup "v1" "Namespace" "" $namespace | dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" -}}
+{{- if and (ne $level "privileged") (ne $namespace "kube-system") -}}
+  {{- fail (printf "the namespace %s enforces the Pod Security level %s, which rejects %s; run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $namespace $level .object.metadata.name $namespace) -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "scm.nodePortRangeFlag" -}}
+{{- $range := .Values.serviceNodePortRange -}}
+{{- $ports := split "-" $range -}}
+{{- if or (gt (atoi $ports._0) (atoi $ports._1)) (gt (atoi $ports._1) 65535) -}}
+  {{- fail (printf "serviceNodePortRange must be FIRST-LAST with FIRST <= LAST <= 65535, but is %s" $range) -}}
+{{- end -}}
+--service-node-port-range={{ $range }}
 {{- end -}}
 
 {{- define "scm.image" -}}

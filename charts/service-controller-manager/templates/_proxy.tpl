@@ -19,9 +19,6 @@ Where the proxy's settings come from, as YAML:
   {{- $mounted := dig "spec" "template" "spec" "volumes" list $installed | toJson | contains "\"name\":\"kube-proxy\"" -}}
   {{- /* An upgrade must not open node ports on more addresses by itself. */ -}}
   {{- if and $config (or $mounted (not $installed) (not $values.apiServer.host)) -}}
-    {{- if and (regexMatch "(?m)^mode: \"?ipvs" $config) (not $values.mode) (not (contains "--proxy-mode" $flags)) -}}
-      {{- fail "kube-proxy's ConfigMap has the mode ipvs, which the proxy does not support; set proxy.mode to iptables or nftables, and see docs/nodeproxy.md" -}}
-    {{- end -}}
     {{- if and (eq $namespace "kube-system") (eq $found.metadata.name "kube-proxy") -}}
       {{- $_ = set $source "configMap" "kube-proxy" -}}
     {{- else -}}
@@ -55,14 +52,7 @@ Where the proxy's settings come from, as YAML:
   {{- $pod := .spec.template.spec -}}
   {{- $main := first $pod.containers -}}
   {{- $port := (first $main.ports).containerPort | int -}}
-  {{- if has $port (list 10248 10249 10250 10256 10257 10259) -}}
-    {{- fail (printf "proxy.probePort must be free on the nodes, but Kubernetes uses %d; choose another port" $port) -}}
-  {{- end -}}
-  {{- $namespace := .object.metadata.namespace -}}
-  {{- $level := lookup "v1" "Namespace" "" $namespace | dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" -}}
-  {{- if and (ne $level "privileged") (ne $namespace "kube-system") -}}
-    {{- fail (printf "the namespace %s enforces the Pod Security level %s, which rejects the proxy; run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $namespace $level $namespace) -}}
-  {{- end -}}
+  {{- include "scm.checkHostNetwork" (dict "object" .object "port" $port "value" "proxy.probePort") -}}
   {{- $kubeadm := (.root.Files.Get "manifests/proxy-kubeadm/daemonset.yaml" | fromYaml).spec.template.spec -}}
   {{- with .source.configMap -}}
     {{- $_ := set (first $kubeadm.volumes).configMap "name" . -}}

@@ -1,4 +1,4 @@
 {{- if .Values.ledger.enabled }}
-{{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
+{{- $args := list (include "scm.nodePortRangeFlag" .) }}
 {{- include "scm.component" (dict "root" . "component" "ledger" "folder" "ledger/" "values" .Values.ledger "args" $args) }}
 {{- end }}

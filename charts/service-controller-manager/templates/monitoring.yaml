@@ -1,8 +1,8 @@
 {{- if .Values.monitoring.enabled }}
 {{- $values := .Values.monitoring }}
 {{- $paths := list "monitoring/servicemonitor.yaml" "monitoring/alerts.yaml" }}
-{{- range list "ledger" "webhook" "proxy" "shadow" }}
-  {{- if (get $.Values .).enabled }}{{ $paths = append $paths (print . "/monitoring.yaml") }}{{ end }}
+{{- range list "ledger" "webhook" "proxy" "shadow" "loadBalancer" "endpointHealth" }}
+  {{- if (get $.Values . | default dict).enabled }}{{ $paths = append $paths (print (kebabcase .) "/monitoring.yaml") }}{{ end }}
 {{- end }}
 {{- $wanted := dict "service-controller-manager" .Values.controllers.enabled "service-ranges" .Values.ledger.enabled }}
 {{- $dashboard := dict "apiVersion" "v1" "kind" "ConfigMap" "data" (dict "service-controllers.json" (.Files.Get "manifests/monitoring/dashboard.json")) }}
@@ -19,6 +19,8 @@
     {{- if and $values.authorization $endpoint.bearerTokenFile }}
       {{- $_ := set (unset $endpoint "bearerTokenFile") "authorization" $values.authorization }}
     {{- end }}
+  {{- else if eq .metadata.name "service-announcer-metrics" }}
+    {{- $_ := set (first .spec.ports) "targetPort" (include "scm.announcer.port" $ | int) }}
   {{- else if eq .kind "PrometheusRule" }}
     {{- $groups := list }}
     {{- range .spec.groups }}

@@ -1,4 +1,4 @@
 {{- if .Values.shadow.enabled }}
-{{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
+{{- $args := list (include "scm.nodePortRangeFlag" .) }}
 {{- include "scm.component" (dict "root" . "component" "shadow" "folder" "shadow/" "values" .Values.shadow "args" $args) }}
 {{- end }}

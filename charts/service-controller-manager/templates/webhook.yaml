@@ -11,7 +11,7 @@
 {{- end -}}
 
 {{- if .Values.webhook.enabled }}
-{{- $args := list (printf "--service-node-port-range=%s" .Values.serviceNodePortRange) }}
+{{- $args := list (include "scm.nodePortRangeFlag" .) }}
 {{- with .Values.webhook.port }}{{ $args = append $args (printf "--webhook-port=%d" (int .)) }}{{ end }}
 {{- include "scm.component" (dict "root" . "component" "webhook" "folder" "webhook/" "values" .Values.webhook "args" $args "edit" "scm.webhook.edit") }}
 {{- end }}

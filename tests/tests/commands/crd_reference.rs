@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use service_api::crds;
 
 struct Field<'a> {
     schema: &'a Value,
@@ -33,7 +34,7 @@ fn code(value: &Value) -> String {
 #[test]
 fn the_page_matches_the_schemas() {
     let page = service_tests::guide::page("crds.md");
-    for definition in service_api::crds::definitions() {
+    for definition in crds::definitions().into_iter().chain([crds::load_balancer_definition()]) {
         let section = service_tests::guide::section(&page, &definition.spec.names.kind);
         let schema = serde_json::to_value(&definition.spec.versions[0].schema).unwrap();
         let mut fields = BTreeMap::new();

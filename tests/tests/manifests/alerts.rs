@@ -12,7 +12,8 @@ use crate::{
     files::{read, sh},
 };
 
-const EVERYTHING: &[&str] = &["controllers", "ledger", "webhook", "proxy", "shadow"];
+const EVERYTHING: &[&str] =
+    &["controllers", "ledger", "webhook", "proxy", "shadow", "loadBalancer", "endpointHealth"];
 
 /// Samples by series.
 type Series = BTreeMap<String, String>;
@@ -70,7 +71,8 @@ impl Monitored {
             series.insert("up{}".into(), "1+0x70".into());
             jobs.insert(job, series);
         }
-        assert_eq!(of_kind("ServiceMonitor").count(), components.len());
+        let announcers = usize::from(components.contains(&"loadBalancer"));
+        assert_eq!(of_kind("ServiceMonitor").count(), components.len() + announcers);
         let groups = of_kind("PrometheusRule").flat_map(|rule| rule["spec"]["groups"].as_array().unwrap());
         Self { groups: groups.cloned().collect(), jobs }
     }
@@ -82,10 +84,11 @@ impl Monitored {
     /// A promtool test that these alerts fire, with every label that their texts use, and that no other is even pending.
     fn case(&self, jobs: &Jobs, fires: &[String]) -> Value {
         let input = jobs.iter().flat_map(|(job, series)| {
-            let target = format!(r#"{{job="{job}",instance="192.0.2.1:1",pod="pod","#);
-            series
-                .iter()
-                .map(move |(name, values)| json!({"series": name.replace('{', &target), "values": values}))
+            series.iter().map(move |(name, values)| {
+                let pod =
+                    if name.contains("instance=") { "" } else { r#"instance="192.0.2.1:1",pod="pod","# };
+                json!({"series": name.replace('{', &format!(r#"{{job="{job}",{pod}"#)), "values": values})
+            })
         });
         let expect = |selector: &str, alerts: &[String]| {
             let samples =
@@ -128,6 +131,8 @@ impl Monitored {
 #[case(&["webhook"])]
 #[case(&["proxy"])]
 #[case(&["shadow"])]
+#[case(&["loadBalancer"])]
+#[case(&["endpointHealth"])]
 #[ignore = "needs helm and promtool"]
 fn a_healthy_cluster_is_quiet(#[case] components: &[&str]) {
     let monitored = Monitored::new(components);

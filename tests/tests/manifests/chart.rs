@@ -10,7 +10,7 @@ use crate::files::{kustomize, objects, sh};
 pub(crate) const CHART: &str = "charts/service-controller-manager";
 pub(crate) const NOTHING: &str = "--set controllers.enabled=false,ledger.enabled=false,webhook.enabled=false";
 const EVERYTHING: &str = "--set proxy.enabled=true,proxy.configMap=kube-proxy,shadow.enabled=true,monitoring.enabled=true \
-    --set controllers.networkPolicy=true,webhook.strict=true";
+    --set controllers.networkPolicy=true,webhook.strict=true,loadBalancer.enabled=true,endpointHealth.enabled=true";
 const RELEASED: &str = "tests/fixtures/chart-0.1.0";
 
 pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
@@ -54,6 +54,16 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 #[case("webhook", "--set webhook.enabled=true")]
 #[case("webhook-strict", "--set webhook.enabled=true,webhook.strict=true")]
 #[case("shadow", "--set shadow.enabled=true")]
+#[case("load-balancer", "--set loadBalancer.enabled=true")]
+#[case::reused_values(
+    "load-balancer",
+    "--set loadBalancer.enabled=true,loadBalancer.metallbNamespace=null,loadBalancer.controller=null,loadBalancer.announcer=null"
+)]
+#[case("endpoint-health", "--set endpointHealth.enabled=true")]
+#[case::reused_values(
+    "endpoint-health",
+    "--set endpointHealth.enabled=true,endpointHealth.cidrs=null,endpointHealth.replicas=null"
+)]
 #[case(
     "proxy",
     "--set proxy.enabled=true,proxy.initSysctls=false,proxy.apiServer.host=REPLACE-WITH-API-SERVER-ADDRESS.invalid"
@@ -66,6 +76,29 @@ fn each_switch_renders_its_folder(#[case] folder: &str, #[case] flags: &str) {
     for (name, object) in chart {
         assert_eq!(object, folder[&name], "{name}");
     }
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn a_values_file_installs_only_the_load_balancer() {
+    assert_eq!(
+        template(&format!("-f {CHART}/load-balancer-only.yaml")).unwrap(),
+        template(&format!("{NOTHING} --set loadBalancer.enabled=true")).unwrap()
+    );
+}
+
+/// `--reuse-values` replaces the chart's defaults with those of the installed release.
+#[rstest]
+#[ignore = "needs helm"]
+fn the_defaults_of_the_last_release_are_enough(
+    #[values("", ",loadBalancer.enabled=true,endpointHealth.enabled=true")] more: &str,
+) {
+    let (copy, flags) = (tempfile::tempdir().unwrap(), format!("--set monitoring.enabled=true{more}"));
+    let yaml = sh(&format!(
+        "cp -RL {CHART}/. '{0}'; cp {RELEASED}/defaults.yaml '{0}/values.yaml'; helm template test '{0}' {flags}",
+        copy.path().display()
+    ));
+    assert_eq!(objects(&yaml.unwrap()), template(&flags).unwrap());
 }
 
 #[test]
@@ -184,10 +217,14 @@ fn every_object_is_labelled_and_only_the_controllers_pods_match_their_selector()
     }
 }
 
-/// Where objects mention kube-system, other than in the conditions that exempt its Services.
+/// Where objects mention kube-system, other than in the conditions that exempt its Services, and as the
+/// Namespace whose UID identifies the cluster.
 fn in_kube_system(objects: &[Value]) -> Vec<String> {
     let all = objects.iter().map(Value::to_string);
-    all.filter(|object| object.replace("'kube-system'", "").contains("kube-system")).collect()
+    all.filter(|object| {
+        object.replace("'kube-system'", "").replace(r#"["kube-system"]"#, "").contains("kube-system")
+    })
+    .collect()
 }
 
 #[rstest]
@@ -206,7 +243,18 @@ fn the_chart_moves_to_another_namespace(
 #[rstest]
 #[ignore = "needs kubectl"]
 fn a_folder_moves_to_another_namespace(
-    #[values(".", "ledger", "allocation", "webhook", "webhook-strict", "shadow", "proxy", "monitoring")]
+    #[values(
+        ".",
+        "ledger",
+        "allocation",
+        "webhook",
+        "webhook-strict",
+        "shadow",
+        "proxy",
+        "monitoring",
+        "load-balancer",
+        "endpoint-health"
+    )]
     folder: &str,
 ) {
     let overlay = tempfile::tempdir().unwrap();
@@ -221,6 +269,8 @@ fn a_folder_moves_to_another_namespace(
 const CONTROLLERS: &str = "Deployment/service-controller-manager";
 const PROXY: &str = "DaemonSet/service-node-proxy";
 const WEBHOOK: &str = "StatefulSet/service-webhook";
+const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
+const ANNOUNCER: &str = "DaemonSet/service-announcer";
 
 /// `~` stands for the pod's spec.
 #[rstest]
@@ -237,6 +287,17 @@ const WEBHOOK: &str = "StatefulSet/service-webhook";
 #[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
+#[case("proxy.mode=ipvs", PROXY, "~/initContainers/0/args/4", json!("--proxy-mode=ipvs"))]
+#[case("loadBalancer.class=example.com/a", LOAD_BALANCER, "~/containers/0/args/4", json!("--load-balancer-class=example.com/a"))]
+#[case("loadBalancer.class=example.com/a", ANNOUNCER, "~/containers/0/args/2", json!("--load-balancer-class=example.com/a"))]
+#[case("loadBalancer.metallbNamespace=", LOAD_BALANCER, "~/containers/0/args/4", json!("--metallb-namespace="))]
+#[case("loadBalancer.metallbNamespace=lb", ANNOUNCER, "~/containers/0/args/2", json!("--metallb-namespace=lb"))]
+#[case("loadBalancer.controller.replicas=1", LOAD_BALANCER, "/spec/replicas", json!(1))]
+#[case("monitoring.enabled=true", ANNOUNCER, "~/containers/0/args/1", json!("--bind-address=0.0.0.0"))]
+#[case("loadBalancer.announcer.securePort=9", ANNOUNCER, "~/containers/0/readinessProbe/httpGet/port", json!(9))]
+#[case("loadBalancer.announcer.extraArgs[0]=--secure-port=9", ANNOUNCER, "~/containers/0/livenessProbe/httpGet/port", json!(9))]
+#[case("loadBalancer.announcer.securePort=9", "Service/service-announcer-metrics", "/spec/ports/0/targetPort", json!(9))]
+#[case("endpointHealth.cidrs={0.0.0.0/0,::/0,2001:db8::1/128,1:2:3:4:5:6:7:8/64,1::3:4:5:6:7:8/9}", "Deployment/service-endpoint-health", "~/containers/0/args/3", json!("--health-check-cidrs=0.0.0.0/0,::/0,2001:db8::1/128,1:2:3:4:5:6:7:8/64,1::3:4:5:6:7:8/9"))]
 #[case("webhook.affinity.podAffinity.x=y", WEBHOOK, "~/affinity", json!({"podAffinity": {"x": "y"}}))]
 #[case("webhook.podLabels.team=network", WEBHOOK, "/spec/template/metadata/labels/team", json!("network"))]
 #[case("image.tag=20261226", WEBHOOK, "~/initContainers/0/image", json!("service-controller-manager:20261226"))]
@@ -277,7 +338,19 @@ fn a_value_has_its_effect(
 #[case("webhook.enable=true", "enable")]
 #[case("proxy.enabled=true,proxy.configMap=kube-proxy,proxy.probePort=10256", "proxy.probePort must be free")]
 #[case("proxy.clusterCIDRs[0]=10.244.0.0", "clusterCIDRs")]
-#[case("proxy.mode=ipvs", "mode")]
+#[case("proxy.clusterCIDRs[0]=10.244.0.0/99", "clusterCIDRs")]
+#[case("proxy.mode=userspace", "mode")]
+#[case("endpointHealth.cidrs[0]=192.0.256.0/24", "cidrs")]
+#[case("endpointHealth.cidrs[0]=fd00::/129", "cidrs")]
+#[case("endpointHealth.cidrs[0]=fd00::1::/64", "cidrs")]
+#[case("endpointHealth.cidrs[0]=1:2:3:4::5:6:7:8/64", "cidrs")]
+#[case("loadBalancer.class=a b", "class")]
+#[case("loadBalancer.metallbNamespace=Metal_LB", "metallbNamespace")]
+#[case("loadBalancer.enabled=true,loadBalancer.announcer.securePort=10258", "securePort must be free")]
+#[case("loadBalancer.enabled=true,proxy.enabled=true,proxy.configMap=a,proxy.probePort=10267", "must differ")]
+#[case("webhook.port=10257", "webhook.port and webhook.securePort must differ")]
+#[case("serviceNodePortRange=32767-30000", "serviceNodePortRange must be")]
+#[case("serviceNodePortRange=30000-70000", "serviceNodePortRange must be")]
 #[case("controllers.hostNetwork=true", "needs another securePort")]
 #[case("ledger.podLabels.app=mine", "podLabels must not set app")]
 #[case("namespaceOverride=Net_plane", "namespaceOverride")]

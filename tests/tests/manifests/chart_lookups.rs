@@ -81,12 +81,17 @@ fn leaves_an_existing_installation_as_it_is(shell: &Shell) {
 }
 
 fn uses_a_copy_in_another_namespace(shell: &Shell) {
-    shell.fails("kube_proxy ipvs; upgrade netplane", "set proxy.mode");
+    shell.prints("kube_proxy ipvs; upgrade netplane --dry-run=server", &["mode: ipvs"], &[]);
     shell.fails(
         "kube_proxy nftables; kubectl label namespace old pod-security.kubernetes.io/enforce=baseline; upgrade old",
         "enforce=privileged",
     );
-    let values = "--set webhook.strict=true,shadow.enabled=true,controllers.resources.requests.memory=512Mi \
+    shell.fails(
+        "upgrade old --set proxy.enabled=false,loadBalancer.enabled=true",
+        "rejects service-announcer",
+    );
+    let values = "--set loadBalancer.enabled=true,endpointHealth.enabled=true \
+        --set webhook.strict=true,shadow.enabled=true,controllers.resources.requests.memory=512Mi \
         --set ledger.hostNetwork=true,ledger.securePort=10300,ledger.resources.limits.cpu=10m,proxy.apiServer.host=api";
     let copy = "kubectl -n netplane get configmap service-node-proxy -o yaml";
     shell.prints(

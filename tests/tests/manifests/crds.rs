@@ -49,6 +49,10 @@ async fn released_objects_survive_an_upgrade_and_a_rollback() {
     install().unwrap();
     assert_eq!(stored(), before);
     assert_eq!(install().unwrap().matches(" unchanged\n").count(), 3);
+    assert_eq!(
+        run(&format!("'{BINARY}' install-crds --load-balancer")).unwrap(),
+        "customresourcedefinition/loadbalancerpools.service-control-plane.io created\n"
+    );
     run(&format!("kubectl apply -f {DEFINITIONS}")).unwrap();
     assert_eq!(stored(), before);
 

@@ -41,14 +41,16 @@ fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
 #[case("webhook", &["manifests/webhook"])]
 #[case("shadow", &["manifests/shadow"])]
 #[case("proxy", &["manifests/proxy"])]
-#[case("all", &["manifests/proxy", "manifests", "manifests/ledger", "manifests/webhook"])]
+#[case("load-balancer", &["manifests/load-balancer"])]
+#[case("all", &["manifests/proxy", "manifests", "manifests/ledger", "manifests/webhook", "manifests/load-balancer"])]
 fn a_mode_disables_only_what_it_replaces(#[case] mode: &str, #[case] folders: &[&str]) {
     let log = kind_up("", mode).unwrap();
     let applied = log
         .lines()
         .filter_map(|line| line.strip_prefix("kubectl --context kind-service-controllers kustomize "));
     assert_eq!(applied.collect::<Vec<_>>(), folders);
-    assert_eq!(log.matches("rollout status").count(), folders.len());
+    let announcers = usize::from(folders.contains(&"manifests/load-balancer"));
+    assert_eq!(log.matches("rollout status").count(), folders.len() + announcers);
     assert_eq!(log.contains("-endpointslice-controller"), folders.contains(&"manifests"), "{log}");
     assert_eq!(
         log.contains("networking: {kubeProxyMode: none}"),
@@ -67,7 +69,7 @@ fn a_second_run_selects_the_context_and_restarts_the_pods() {
     let log = kind_up("EXISTS=yes", "all").unwrap();
     let before_kubectl = log.split_once("kubectl ").unwrap().0;
     assert!(before_kubectl.contains("kind export kubeconfig --name service-controllers"), "{log}");
-    assert_eq!((log.matches("rollout restart").count(), log.contains("kind create")), (4, false), "{log}");
+    assert_eq!((log.matches("rollout restart").count(), log.contains("kind create")), (6, false), "{log}");
 }
 
 #[rstest]
@@ -76,7 +78,7 @@ fn a_second_run_selects_the_context_and_restarts_the_pods() {
 #[case("EXISTS=yes MISSING=deployment/service-controller-manager", "webhook", "kind-up.sh endpoints' first")]
 #[case("EXISTS=yes MISSING=daemonset/service-node-proxy", "endpoints", "kind-up.sh proxy' first")]
 #[case("MINOR=29", "ledger", "1.30 or later")]
-#[case("", "everything", "[endpoints|ledger|webhook|proxy|shadow|all]")]
+#[case("", "everything", "[endpoints|ledger|webhook|proxy|load-balancer|shadow|all]")]
 fn an_unsuitable_cluster_or_mode_is_rejected(
     #[case] cluster: &str,
     #[case] mode: &str,

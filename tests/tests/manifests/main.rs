@@ -11,6 +11,7 @@ mod files;
 mod image;
 mod kind;
 mod ledger;
+mod load_balancer;
 mod monitoring;
 mod overlays;
 mod pods;

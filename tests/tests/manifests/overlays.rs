@@ -73,7 +73,7 @@ fn run_args(objects: &[Value]) -> RunArgs {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn every_folder_is_one_whole() {
-    for folder in [".", "crds", "ledger", "allocation", "shadow", "webhook", "proxy"] {
+    for folder in [".", "crds", "ledger", "allocation", "shadow", "webhook", "proxy", "endpoint-health"] {
         let objects = rendered(folder).await;
         let names: BTreeSet<(String, String)> = objects
             .iter()
@@ -107,6 +107,8 @@ fn policies_are_about_the_pods_and_open_the_ports_that_are_served() {
         ("ledger/deployment.yaml", "ledger/deployment.yaml"),
         ("shadow/deployment.yaml", "shadow/deployment.yaml"),
         ("webhook/statefulset.yaml", "webhook/statefulset.yaml"),
+        ("load-balancer/deployment.yaml", "load-balancer/deployment.yaml"),
+        ("endpoint-health/deployment.yaml", "endpoint-health/deployment.yaml"),
     ] {
         let (policies, workload) = (policies.split(' ').flat_map(file).collect::<Vec<_>>(), file(workload));
         let pods = pods(&workload);
@@ -146,6 +148,8 @@ fn what_is_scraped_is_there() {
         ("shadow", "shadow/deployment.yaml"),
         ("webhook", "webhook/statefulset.yaml"),
         ("proxy", "proxy/daemonset.yaml"),
+        ("load-balancer", "load-balancer/deployment.yaml"),
+        ("endpoint-health", "endpoint-health/deployment.yaml"),
     ] {
         let objects = file(&format!("{folder}/monitoring.yaml"));
         let service: Service = all(&objects, "Service").remove(0);

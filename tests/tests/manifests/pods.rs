@@ -12,7 +12,14 @@ fn pod(file: &str) -> Value {
 
 #[rstest]
 fn pods_are_as_confined_as_the_controllers(
-    #[values("ledger/deployment.yaml", "webhook/statefulset.yaml", "shadow/deployment.yaml")] file: &str,
+    #[values(
+        "ledger/deployment.yaml",
+        "webhook/statefulset.yaml",
+        "shadow/deployment.yaml",
+        "load-balancer/deployment.yaml",
+        "endpoint-health/deployment.yaml"
+    )]
+    file: &str,
 ) {
     let (base, pod) = (pod("deployment.yaml"), pod(file));
     for field in ["securityContext", "enableServiceLinks", "nodeSelector"] {
@@ -27,7 +34,14 @@ fn pods_are_as_confined_as_the_controllers(
 
 #[rstest]
 fn replicas_spread_and_leave_a_failed_node(
-    #[values("deployment.yaml", "ledger/deployment.yaml", "webhook/statefulset.yaml")] file: &str,
+    #[values(
+        "deployment.yaml",
+        "ledger/deployment.yaml",
+        "webhook/statefulset.yaml",
+        "load-balancer/deployment.yaml",
+        "endpoint-health/deployment.yaml"
+    )]
+    file: &str,
 ) {
     let pod = pod(file);
     let [spread] = &pod["topologySpreadConstraints"].as_array().unwrap()[..] else {

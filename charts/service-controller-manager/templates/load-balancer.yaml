@@ -1,0 +1,32 @@
+{{/* The port of the announcer's probes and metrics. */}}
+{{- define "scm.announcer.port" -}}
+{{- $values := .Values.loadBalancer.announcer | default dict -}}
+{{- $port := $values.securePort | default 10267 -}}
+{{- range $values.extraArgs }}{{ if hasPrefix "--secure-port=" . }}{{ $port = trimPrefix "--secure-port=" . }}{{ end }}{{ end -}}
+{{- int $port -}}
+{{- end -}}
+
+{{- define "scm.announcer.edit" -}}
+{{- if eq .object.kind "DaemonSet" -}}
+  {{- $port := include "scm.announcer.port" .root | int -}}
+  {{- include "scm.checkHostNetwork" (dict "object" .object "port" $port "value" "loadBalancer.announcer.securePort") -}}
+  {{- if and .root.Values.proxy.enabled (eq $port (.root.Values.proxy.probePort | default 10266 | int)) -}}
+    {{- fail (printf "loadBalancer.announcer.securePort and proxy.probePort must differ, but both are %d" $port) -}}
+  {{- end -}}
+  {{- range pick (first .spec.template.spec.containers) "livenessProbe" "readinessProbe" }}{{ $_ := set .httpGet "port" $port }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* With --reuse-values from an older chart, any of these values may be missing. */}}
+{{- if (.Values.loadBalancer).enabled }}
+{{- $values := .Values.loadBalancer }}
+{{- $args := list (print "--metallb-namespace=" (dig "metallbNamespace" "metallb-system" $values)) }}
+{{- with $values.class }}{{ $args = append $args (print "--load-balancer-class=" .) }}{{ end }}
+
+{{- $files := list "rbac.yaml" "rbac-crds.yaml" "deployment.yaml" }}
+{{- include "scm.component" (dict "root" . "component" "load-balancer" "folder" "load-balancer/" "files" $files "values" ($values.controller | default dict) "args" $args) }}
+
+{{- $files = list "rbac-announcer.yaml" "announcer.yaml" }}
+{{- if .Values.monitoring.enabled }}{{ $args = append $args "--bind-address=0.0.0.0" }}{{ end }}
+{{- include "scm.component" (dict "root" . "component" "announcer" "folder" "load-balancer/" "files" $files "values" ($values.announcer | default dict) "args" $args "edit" "scm.announcer.edit") }}
+{{- end }}

@@ -1,0 +1,32 @@
+//! `manifests/load-balancer` keeps the user's pools, and its announcer can be upgraded without a gap.
+
+use serde_json::{Value, json};
+
+use crate::files::{kustomize, objects, read};
+
+#[test]
+#[ignore = "needs kubectl"]
+fn the_folder_installs_the_crd_without_owning_it() {
+    let all = kustomize("load-balancer");
+    assert!(all.iter().all(|object| object["kind"] != "CustomResourceDefinition"));
+    let init = all.iter().find_map(|object| object.pointer("/spec/template/spec/initContainers/0/args"));
+    assert_eq!(init, Some(&json!(["install-crds", "--load-balancer"])));
+    let names = json!([service_api::crds::load_balancer_definition().metadata.name]);
+    assert!(all.iter().any(|object| object["rules"][0]["resourceNames"] == names));
+}
+
+#[test]
+fn a_second_announcer_fits_on_a_node_and_neither_is_privileged() {
+    let spec = &objects(&read("manifests/load-balancer/announcer.yaml"))[0]["spec"];
+    assert_eq!(spec["updateStrategy"]["rollingUpdate"], json!({"maxSurge": 1, "maxUnavailable": 0}));
+    let container = &spec["template"]["spec"]["containers"][0];
+    assert_eq!([&container["ports"], &container["resources"]["limits"]["cpu"]], [&Value::Null; 2]);
+    assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"], "add": ["NET_RAW"]}));
+
+    let monitoring = objects(&read("manifests/load-balancer/monitoring.yaml"));
+    let service = monitoring.iter().find(|object| object["metadata"]["name"] == "service-announcer-metrics");
+    let service = &service.unwrap()["spec"];
+    assert_eq!(service["selector"], spec["template"]["metadata"]["labels"]);
+    let flag = format!("--secure-port={}", service["ports"][0]["targetPort"]);
+    assert!(container["args"].as_array().unwrap().contains(&json!(flag)), "{container}");
+}
