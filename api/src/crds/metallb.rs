@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube_derive::CustomResource;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// MetalLB's API group.
 pub const GROUP: &str = "metallb.io";
@@ -72,7 +72,7 @@ pub struct IPAddressPoolStatus {
 
 /// Announces the addresses of IPAddressPools with ARP and NDP.
 #[derive(CustomResource, Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(rename_all = "camelCase", default, remote = "Self")]
 #[kube(
     group = "metallb.io",
     version = "v1beta1",
@@ -99,6 +99,22 @@ pub struct L2AdvertisementSpec {
     pub preferred_node_selectors: Vec<NodePreference>,
 }
 
+/// The usual L2Advertisement has no `spec`. serde accepts a missing field if it is read as an `Option`.
+impl<'de> Deserialize<'de> for L2AdvertisementSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Present(#[serde(with = "L2AdvertisementSpec")] L2AdvertisementSpec);
+
+        Ok(Option::deserialize(deserializer)?.map(|Present(spec)| spec).unwrap_or_default())
+    }
+}
+
+impl Serialize for L2AdvertisementSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
 /// A weight for the nodes that match a selector.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -108,4 +124,19 @@ pub struct NodePreference {
     pub weight: i32,
     /// The nodes.
     pub preference: LabelSelector,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_advertisement_needs_no_spec() {
+        let read = |text| serde_json::from_str::<L2Advertisement>(text).unwrap().spec;
+        assert_eq!(read(r#"{"metadata": {"name": "all"}}"#), L2AdvertisementSpec::default());
+        assert_eq!(
+            read(r#"{"metadata": {}, "spec": {"ipAddressPools": ["lan"]}}"#).ip_address_pools,
+            ["lan"]
+        );
+    }
 }
