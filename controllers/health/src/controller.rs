@@ -35,6 +35,17 @@ const NAMESPACE_LIMIT: usize = 10_000;
 /// How soon a slice beyond that limit is considered again.
 const LIMITED_RETRY: Duration = Duration::from_secs(30);
 
+// The reasons of warnings.
+const SOME_FAIL: &str = "EndpointUnhealthy";
+const ALL_FAIL: &str = "AllEndpointsUnhealthy";
+const NOT_ALLOWED: &str = "HealthCheckAddressNotAllowed";
+const LIMITED: &str = "HealthCheckLimited";
+/// Warnings, and the reason and message of the Event that says that they have ended.
+const ENDS: [([&str; 2], &str, &str); 2] = [
+    ([SOME_FAIL, ALL_FAIL], "EndpointsHealthy", "no endpoint fails a health check"),
+    ([NOT_ALLOWED, LIMITED], "HealthCheckResumed", "no endpoint is excluded from a health check any more"),
+];
+
 /// How endpoint-health-controller runs.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -219,6 +230,20 @@ impl State {
                 attempt.event(ObjectEvent::warning(object, reason, message.clone()));
             }
         }
+        for (name, object) in slices.iter().filter_map(|(name, slice)| Some((name, slice.object.as_deref()?)))
+        {
+            for (warnings, reason, message) in ENDS {
+                let applies = |checked: &Checked| {
+                    checked
+                        .warnings
+                        .iter()
+                        .any(|(slice, reason, _)| slice == name && warnings.contains(reason))
+                };
+                if applies(&old) && !applies(&new) {
+                    attempt.event(ObjectEvent::normal(object, reason, message.to_owned()));
+                }
+            }
+        }
         for labels in &old.series {
             self.metrics.unhealthy.remove(labels);
         }
@@ -259,7 +284,7 @@ impl State {
             }
         }
         if !refused.is_empty() {
-            warn("HealthCheckAddressNotAllowed", format!("not probed: {}", few(refused.into_iter())));
+            warn(NOT_ALLOWED, format!("not probed: {}", few(refused.into_iter())));
         }
         let load = allowed.len() * usize::try_from(10_u64.div_ceil(check.period.as_secs())).unwrap_or(1);
         if new.load + load > limit {
@@ -267,7 +292,7 @@ impl State {
                 "not probed: the namespace would exceed {NAMESPACE_LIMIT} endpoints or probes in 10 s; raise periodSeconds, or \
                  check fewer endpoints"
             );
-            warn("HealthCheckLimited", message);
+            warn(LIMITED, message);
             return false;
         }
         new.load += load;
@@ -335,11 +360,9 @@ impl State {
         }
         if let Some(check) = check.filter(|_| !named.is_empty()) {
             let (reason, effect) = match overall {
-                Overall::AllFail if check.fails_open => {
-                    ("AllEndpointsUnhealthy", "all endpoints fail, so they stay ready")
-                }
-                Overall::AllFail => ("AllEndpointsUnhealthy", "all endpoints fail, and failOpen is false"),
-                _ => ("EndpointUnhealthy", "the health check failed"),
+                Overall::AllFail if check.fails_open => (ALL_FAIL, "all endpoints fail, so they stay ready"),
+                Overall::AllFail => (ALL_FAIL, "all endpoints fail, and failOpen is false"),
+                _ => (SOME_FAIL, "the health check failed"),
             };
             warnings.insert((name.clone(), reason, format!("{effect}: {}", few(named.into_iter()))));
         }

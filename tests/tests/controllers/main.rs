@@ -5,6 +5,7 @@
 mod encodings;
 mod explained;
 mod faults;
+mod health;
 mod metrics;
 mod order;
 mod permissions;
