@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use service_api::service::{ports, protocol, spec_of};
+use service_api::service::{ports, spec_of};
 
 use super::pool::Labels;
 use crate::prefix::Family;
@@ -147,7 +147,10 @@ impl Sharing {
         let is_local = spec.external_traffic_policy.as_deref() == Some("Local");
         Self {
             key: annotation(service, SHARING_KEY).map(str::to_owned),
-            ports: ports(spec).iter().map(|port| (port.port, protocol(port).to_owned())).collect(),
+            ports: ports(spec)
+                .iter()
+                .map(|port| (port.port, port.protocol.as_deref().unwrap_or("TCP").to_owned()))
+                .collect(),
             local_selector: is_local.then(|| spec.selector.clone().unwrap_or_default()),
         }
     }

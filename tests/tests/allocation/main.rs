@@ -6,6 +6,7 @@
 mod admission;
 mod audits;
 mod ledger_on_any_server;
+mod load_balancer;
 mod order_independence;
 mod orders;
 mod simulation;

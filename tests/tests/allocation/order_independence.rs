@@ -141,7 +141,9 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
 }
 
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    0..std::env::var("ORDER_SEEDS").map_or(default, |count| count.parse().unwrap())
+    let Ok(text) = std::env::var("ORDER_SEEDS") else { return 0..default };
+    let (first, end) = text.split_once("..").unwrap_or(("0", &text));
+    first.parse().unwrap()..end.parse().unwrap()
 }
 
 /// Delivers each object twice in a random order, with pauses, relists and restarts. A delivery deletes the object, and recreates

@@ -441,3 +441,22 @@ fn before_it_knows_the_cluster_it_leaves_everything_alone() {
     let outside = service("shop", &json!({"clusterIP": "10.96.1.1", "clusterIPs": ["10.96.1.1"]}));
     assert_eq!(ask(&webhook, Stage::Mutate, &question("1", &outside, None))["allowed"], json!(true));
 }
+
+/// Another replica may have seen a Service that was deleted before this one started, and is newer than all that are listed.
+#[tokio::test]
+async fn a_new_replica_claims_at_the_version_of_its_lists() {
+    let server = tower::service_fn(|request: http::Request<kube::client::Body>| async move {
+        if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
+            std::future::pending::<()>().await;
+        }
+        let list = json!({"metadata": {"resourceVersion": "50"}, "items": []});
+        http::Response::builder().body(kube::client::Body::from(list.to_string().into_bytes()))
+    });
+    let (webhook, client) = (webhook(Share::WHOLE, json!({})), kube::Client::new(server, "default"));
+    let (metrics, failures, shutdown) = Default::default();
+    let (lists, watches) =
+        feed(&client, &webhook.ledger, Wanted { pools: false }, metrics, failures, shutdown);
+    lists.complete.run_until_cancelled(watches).await;
+    let cursor = webhook.ledger.with(|known| known.releases.cursor);
+    assert_eq!((cursor.services, cursor.addresses), (50, 50));
+}

@@ -53,6 +53,7 @@ struct Record {
     object_events: Vec<ObjectEvent>,
     failure_event: Option<Note>,
     hold_back: Duration,
+    needs_recheck: bool,
 }
 
 /// The object of a write.
@@ -268,6 +269,15 @@ impl<K> Attempt<K> {
             }
         }
         response
+    }
+
+    /// Asks for another reconcile even if no event follows.
+    pub(super) fn request_recheck(&self) {
+        self.record.lock().needs_recheck = true;
+    }
+
+    pub(super) fn needs_recheck(&self) -> bool {
+        self.record.lock().needs_recheck
     }
 
     pub(super) fn a_request_succeeded(&self) -> bool {

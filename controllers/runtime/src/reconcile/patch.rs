@@ -57,6 +57,8 @@ impl Patcher {
             attempt.write(WriteTarget::new(Verb::Merge, resource, name, version), send, |stored, written| {
                 written.after = stored.metadata.resource_version.parse().ok();
             });
+        // A restore of etcd can undo the write before the watch shows it.
+        attempt.request_recheck();
         match response.await {
             Ok(_) => Ok(true),
             Err(RequestError::Conflict(_) | RequestError::NotFound(_)) => Ok(false),

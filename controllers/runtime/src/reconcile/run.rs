@@ -20,6 +20,9 @@ use crate::report::log::FailureLog;
 use crate::report::metrics::{Metrics, SyncResult};
 use crate::report::reconcile::Told;
 
+/// How long after a patch its key is reconciled again if the watch shows no change.
+const RECHECK: Duration = Duration::from_secs(30);
+
 /// What a controller does. The runtime schedules it, limits it, retries it and reports on it.
 ///
 /// The key `K` is an [`ObjectName`], except in the original controllers, which share caches and so need a [`Key`].
@@ -141,7 +144,8 @@ impl<R: Reconciler<K>, K> Context<R, K> {
             attempt.pace(&mut schedule.pacing, now);
             match &outcome {
                 Ok(again) => {
-                    schedule.succeeded(key, *again, now);
+                    let again = again.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
+                    schedule.succeeded(key, again, now);
                     Duration::ZERO
                 }
                 Err(Error::Request(error)) => schedule.failed(key, work, Some(error), now),

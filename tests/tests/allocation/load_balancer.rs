@@ -1,0 +1,316 @@
+//! load-balancer-controller as a process with its shipped role, on any server. The cases are faults that users of other load
+//! balancers have reported, which `docs/decisions/0025-load-balancer-addresses.md` lists.
+
+use serde_json::{Value, json};
+use service_allocators::load_balancer::ASSIGNED_CONDITION;
+use service_tests::account::Account;
+use service_tests::api_server::{ApiServer, ranges};
+use service_tests::beside::{Beside, EVENTS, OWN, SERVICES};
+use service_tests::eventually::eventually;
+use service_tests::require;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+/// Installs a CRD, and waits until it is served.
+async fn install(server: &ApiServer, definition: Value) {
+    server.apply(&definition).await.unwrap();
+    let spec = &definition["spec"];
+    let parts = [&spec["group"], &spec["versions"][0]["name"], &spec["names"]["plural"]];
+    let path = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
+    server.until("the kind", &path, |list| list["items"].is_array()).await.unwrap();
+}
+
+async fn prepared(server: ApiServer) -> ApiServer {
+    install(&server, json!(service_api::crds::load_balancer_definition())).await;
+    server
+}
+
+async fn start(server: ApiServer, flags: &[&str]) -> Beside {
+    let flags = [
+        &[
+            "--controllers=load-balancer-controller",
+            "--leader-elect=false",
+            "--authorization-always-allow-paths=/readyz,/metrics",
+        ],
+        flags,
+    ]
+    .concat();
+    Beside::on(server, BINARY, Account::LoadBalancer, &flags).await.unwrap()
+}
+
+fn pool_path(name: &str) -> String {
+    format!("{OWN}/loadbalancerpools/{name}")
+}
+
+async fn add_pool(server: &ApiServer, name: &str, spec: Value) {
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
+        "metadata": {"name": name}, "spec": spec});
+    server.send("POST", &format!("{OWN}/loadbalancerpools"), &pool).await.unwrap();
+}
+
+/// Creates a LoadBalancer. Keys of `fields` that contain a slash are annotations, and the others belong to the spec.
+async fn create(server: &ApiServer, name: &str, fields: Value) {
+    let mut service = json!({"metadata": {"name": name},
+        "spec": {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "ports": [{"port": 80}]}});
+    for (key, value) in fields.as_object().unwrap() {
+        let parent =
+            if key.contains('/') { &mut service["metadata"]["annotations"] } else { &mut service["spec"] };
+        parent[key] = value.clone();
+    }
+    server.send("POST", SERVICES, &service).await.unwrap();
+}
+
+async fn delete(server: &ApiServer, path: &str) {
+    server.send("DELETE", path, &Value::Null).await.unwrap();
+}
+
+async fn write_ingress(server: &ApiServer, name: &str, ingress: Value) -> Value {
+    let (path, status) = (
+        format!("{SERVICES}/{name}/status?fieldManager=rival"),
+        json!({"loadBalancer": {"ingress": ingress}}),
+    );
+    server.send("PATCH", &path, &json!({"status": status})).await.unwrap()
+}
+
+fn each(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn condition<'a>(object: &'a Value, type_: &str) -> &'a Value {
+    each(&object["status"]["conditions"]).find(|condition| condition["type"] == type_).unwrap_or(&Value::Null)
+}
+
+/// The addresses of a Service, then the reason of its condition.
+fn summary(service: &Value) -> String {
+    let addresses = each(&service["status"]["loadBalancer"]["ingress"]).map(|entry| &entry["ip"]);
+    addresses
+        .chain([&condition(service, ASSIGNED_CONDITION)["reason"]])
+        .filter_map(Value::as_str)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+async fn until(server: &ApiServer, name: &str, expected: &str) -> Value {
+    server
+        .until(expected, &format!("{SERVICES}/{name}"), |service| summary(service) == expected)
+        .await
+        .unwrap()
+}
+
+async fn until_pool(server: &ApiServer, name: &str, type_: &str, reason: &str) -> Value {
+    server.until(reason, &pool_path(name), |pool| condition(pool, type_)["reason"] == reason).await.unwrap()
+}
+
+/// Waits for an Event, and returns its message.
+async fn until_event(server: &ApiServer, path: &str, name: &str, reason: &str) -> String {
+    let is_it = |event: &&Value| event["involvedObject"]["name"] == name && event["reason"] == reason;
+    let list =
+        server.until(reason, path, |list| each(&list["items"]).any(|event| is_it(&event))).await.unwrap();
+    each(&list["items"]).find(is_it).unwrap()["message"].as_str().unwrap().to_owned()
+}
+
+const POOL_EVENTS: &str = "/api/v1/namespaces/default/events";
+
+#[tokio::test]
+async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_change_while_it_is_down() {
+    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
+    for number in 0..25 {
+        create(&server, &format!("s{number}"), json!({})).await;
+    }
+    let run = start(server, &[]).await;
+    let is_decided = |list: &Value| each(&list["items"]).all(|service| !summary(service).is_empty());
+    let before = run.until("all conditions", SERVICES, is_decided).await.unwrap();
+    let mut states: Vec<String> = each(&before["items"]).map(summary).collect();
+    states.sort();
+    states.dedup();
+    assert_eq!((states.len(), states[20].as_str()), (21, "PoolFull"), "{states:?}");
+    assert!(until_event(&run.server, POOL_EVENTS, "lan", "Full").await.contains("20 of 20"));
+    run.until("the usage", &pool_path("lan"), |pool| {
+        pool["status"]["ipv4"] == json!({"used": 20, "free": 0})
+    })
+    .await
+    .unwrap();
+
+    // The oldest Services are reconciled first.
+    let run = start(run.kill().await.unwrap(), &[]).await;
+    create(&run.server, "z-last", json!({})).await;
+    until(&run.server, "z-last", "PoolFull").await;
+    let series = r#"service_load_balancer_pool_addresses{kind="LoadBalancerPool",pool="lan",family="IPv4",state="used"} 20"#;
+    eventually(series, async || {
+        run.ask_controllers("/metrics", None).await.unwrap().1.contains(series).then_some(())
+    })
+    .await;
+    delete(&run.server, &format!("{SERVICES}/z-last")).await;
+    assert_eq!(run.send("GET", SERVICES, &Value::Null).await.unwrap()["items"], before["items"]);
+
+    let server = run.kill().await.unwrap();
+    let holder = each(&before["items"]).find(|service| summary(service).ends_with("Assigned")).unwrap();
+    delete(&server, &format!("{SERVICES}/{}", holder["metadata"]["name"].as_str().unwrap())).await;
+    add_pool(&server, "more", json!({"addresses": ["198.51.100.4/30"]})).await;
+    let run = start(server, &[]).await;
+    let is_served = |list: &Value| each(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
+    let after = run.until("an address for everyone", SERVICES, is_served).await.unwrap();
+    assert_eq!(each(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(), 24);
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses() {
+    let run = start(prepared(ApiServer::start(BINARY).await.unwrap()).await, &[]).await;
+    let server = &run.server;
+    create(server, "web", json!({})).await;
+    until(server, "web", "NoPool").await;
+    let node = json!({"metadata": {"name": "lb-node"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
+    server.send("POST", "/api/v1/nodes", &node).await.unwrap();
+    add_pool(server, "lan", json!({"addresses": ["192.0.2.1"], "coolDownSeconds": 3600})).await;
+    until_pool(server, "lan", "Ready", "OverlapsNode").await;
+    assert!(until_event(server, POOL_EVENTS, "lan", "OverlapsNode").await.contains("Node lb-node"));
+    until(server, "web", "PoolFull").await;
+    let set =
+        async |spec: Value| server.send("PATCH", &pool_path("lan"), &json!({"spec": spec})).await.unwrap();
+    set(json!({"addresses": ["192.0.2.1-192.0.2.2"]})).await;
+    until(server, "web", "192.0.2.2 Assigned").await;
+
+    create(server, "api", json!({})).await;
+    delete(server, &format!("{SERVICES}/web")).await;
+    let is_cooling = |pool: &Value| pool["status"]["coolingDown"][0]["value"] == "192.0.2.2";
+    server.until("the cool-down", &pool_path("lan"), is_cooling).await.unwrap();
+    let run = start(run.kill().await.unwrap(), &[]).await;
+    let server = &run.server;
+    let set =
+        async |spec: Value| server.send("PATCH", &pool_path("lan"), &json!({"spec": spec})).await.unwrap();
+    create(server, "web", json!({})).await;
+    until(server, "web", "192.0.2.2 Assigned").await;
+    until(server, "api", "PoolFull").await;
+    set(json!({"coolDownSeconds": 2})).await;
+    server.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"type": "ClusterIP"}})).await.unwrap();
+    assert_eq!(until(server, "web", "").await["metadata"]["annotations"], Value::Null);
+    until(server, "api", "192.0.2.2 Assigned").await;
+
+    set(json!({"addresses": ["192.0.2.8/30"]})).await;
+    until(server, "api", "192.0.2.2 OutsideOfPools").await;
+    until_pool(server, "lan", "Compliant", "OutsideOfPools").await;
+    add_pool(server, "other", json!({"addresses": ["192.0.2.11-192.0.2.12"]})).await;
+    until_pool(server, "other", "Ready", "OverlapsPool").await;
+    let cidr = &ranges().service_cidrs[0];
+    add_pool(server, "inside", json!({"addresses": [cidr]})).await;
+    until_pool(server, "inside", "Ready", "OverlapsServiceCIDR").await;
+    delete(server, &pool_path("lan")).await;
+    let run = start(run.kill().await.unwrap(), &[]).await;
+    create(&run.server, "new", json!({})).await;
+    until(&run.server, "new", "192.0.2.11 Assigned").await;
+    until(&run.server, "api", "192.0.2.2 OutsideOfPools").await;
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
+    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.9"]})).await;
+    create(&server, "classed", json!({"loadBalancerClass": "example.com/other"})).await;
+    let classed = write_ingress(&server, "classed", json!([{"ip": "192.0.2.1"}])).await;
+    create(&server, "proxied", json!({})).await;
+    let proxied = write_ingress(&server, "proxied", json!([{"ip": "192.0.2.2", "ipMode": "Proxy"}])).await;
+    let run = start(server, &[]).await;
+    let server = &run.server;
+    let local = |port: u16, app: &str| {
+        json!({"metallb.io/allow-shared-ip": "key", "loadBalancerIP": "192.0.2.9", "externalTrafficPolicy": "Local",
+            "selector": {"app": app}, "ports": [{"port": port}]})
+    };
+    create(server, "first", local(80, "a")).await;
+    until(server, "first", "192.0.2.9 Assigned").await;
+    create(server, "second", local(443, "b")).await;
+    until(server, "second", "SharingConflict").await;
+    assert!(
+        until_event(server, EVENTS, "second", "SharingConflict")
+            .await
+            .contains("selectors must be identical")
+    );
+    server
+        .send("PATCH", &format!("{SERVICES}/first"), &json!({"spec": {"selector": {"app": "b"}}}))
+        .await
+        .unwrap();
+    until(server, "second", "192.0.2.9 Assigned").await;
+
+    create(server, "web", json!({})).await;
+    until(server, "web", "192.0.2.3 Assigned").await;
+    write_ingress(server, "web", json!([{"ip": "203.0.113.7"}])).await;
+    until(server, "web", "203.0.113.7 OtherController").await;
+    assert!(until_event(server, EVENTS, "web", "OtherController").await.contains(r#""rival""#));
+    write_ingress(server, "web", Value::Null).await;
+    until(server, "web", "192.0.2.3 OtherController").await;
+    write_ingress(server, "web", Value::Null).await;
+    let is_left_alone = |service: &Value| condition(service, ASSIGNED_CONDITION)["status"] == "False";
+    let web = server.until("the truce", &format!("{SERVICES}/web"), is_left_alone).await.unwrap();
+    assert_eq!(summary(&web), "OtherController");
+
+    until_event(server, EVENTS, "proxied", "OtherController").await;
+    for (name, before) in [("classed", classed), ("proxied", proxied)] {
+        assert_eq!(server.send("GET", &format!("{SERVICES}/{name}"), &Value::Null).await.unwrap(), before);
+    }
+    let run = start(run.kill().await.unwrap(), &["--load-balancer-class=example.com/other"]).await;
+    until(&run.server, "classed", "192.0.2.1 Assigned").await;
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn services_of_metallb_keep_their_addresses_and_its_pools_serve_new_ones() {
+    let server = ApiServer::start(BINARY).await.unwrap();
+    let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {
+        "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
+        "status": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}});
+    let definition = json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+        "metadata": {"name": "ipaddresspools.metallb.io"},
+        "spec": {"group": "metallb.io", "scope": "Namespaced", "names": {"kind": "IPAddressPool", "plural": "ipaddresspools"},
+            "versions": [{"name": "v1beta1", "served": true, "storage": true, "subresources": {"status": {}}, "schema": schema}]}});
+    install(&server, definition).await;
+    let pool = json!({"apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
+        "metadata": {"name": "lan", "namespace": server.namespace}, "spec": {"addresses": ["192.0.2.0/29"], "avoidBuggyIPs": true}});
+    let pool = server.apply(&pool).await.unwrap();
+    create(&server, "pending", json!({})).await;
+    create(
+        &server,
+        "web",
+        json!({"metallb.io/ip-allocated-from-pool": "lan", "metallb.universe.tf/address-pool": "lan"}),
+    )
+    .await;
+    write_ingress(&server, "web", json!([{"ip": "192.0.2.1"}])).await;
+
+    let flag = format!("--metallb-namespace={}", server.namespace);
+    let run = start(server, &[&flag]).await;
+    until(&run.server, "web", "192.0.2.1 Assigned").await;
+    let pending = until(&run.server, "pending", "192.0.2.2 Assigned").await;
+    assert_eq!(pending["metadata"]["annotations"], json!({"metallb.io/ip-allocated-from-pool": "lan"}));
+    let usage = json!({"assignedIPv4": 2, "availableIPv4": 5, "assignedIPv6": 0, "availableIPv6": 0});
+    run.until("the usage", &pool, |pool| pool["status"] == usage).await.unwrap();
+    run.until_logged(&["wrote load balancer status", "pending", "assigned 192.0.2.2 from IPAddressPool lan"])
+        .await
+        .unwrap();
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver 1.30"]
+async fn case_16_dual_stack_from_two_pools_on_kubernetes_1_30() {
+    let mut options = ranges();
+    options.service_cidrs.push("fd00:96::/112".to_owned());
+    let server =
+        prepared(ApiServer::real(require::variable("KUBE_BIN_1_30").into(), &options).await.unwrap()).await;
+    add_pool(&server, "four", json!({"addresses": ["192.0.2.0/24"]})).await;
+    let run = start(server, &[]).await;
+    create(&run.server, "prefers", json!({"ipFamilyPolicy": "PreferDualStack"})).await;
+    until(&run.server, "prefers", "192.0.2.1 Assigned").await;
+    create(
+        &run.server,
+        "requires",
+        json!({"ipFamilyPolicy": "RequireDualStack", "metallb.io/loadBalancerIPs": "2001:db8::7"}),
+    )
+    .await;
+    until(&run.server, "requires", "OutsideOfPools").await;
+    add_pool(&run.server, "six", json!({"addresses": ["2001:db8::/64"]})).await;
+    until(&run.server, "prefers", "192.0.2.1 2001:db8::1 Assigned").await;
+    until(&run.server, "requires", "192.0.2.2 2001:db8::7 Assigned").await;
+    let invalid = json!({"spec": {"addresses": ["the office"]}});
+    assert_eq!(run.server.client.call("PATCH", &pool_path("six"), &invalid).await.unwrap().0, 422);
+}
