@@ -1,1 +1,25 @@
 //! Answers ARP and NDP for the addresses of LoadBalancer Services.
+//!
+//! ```text
+//! API server -> cluster -> candidates -> node (own thread) <-> heartbeats, ARP, NDP
+//! API server <- cluster <- standings  <-
+//! ```
+//!
+//! `plan` makes all decisions, and `wire` reads and writes frames; both are pure. `cluster` talks to the API server, and
+//! `node` to the kernel. They exchange messages, so the election never waits for the API server.
+//!
+//! The crate is empty on systems other than Linux.
+#![cfg(target_os = "linux")]
+
+mod cluster;
+mod error;
+mod metrics;
+mod node;
+mod plan;
+mod run;
+mod wire;
+
+pub use error::Error;
+pub use metrics::AnnouncerMetrics;
+pub use plan::timers::{Timers, TimersError};
+pub use run::{Settings, run};

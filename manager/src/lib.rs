@@ -81,6 +81,9 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     });
     match parsed.map_err(|error| error.format(&mut command)) {
         Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
+        Ok((args::Action::Announce(args), _)) => {
+            run_to_completion(async { cmd::announce::run(*args).await.map(|()| true) }, FAILED)
+        }
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
         Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
         Ok((args::Action::InstallCrds(args), _)) => {
@@ -116,7 +119,7 @@ fn in_a_pod(run: fn(&[String]) -> Result<String, String>, words: &[OsString]) ->
     }
 }
 
-/// Runs a short command that returns whether it succeeded, and exits with `on_error` if it cannot tell.
+/// Runs a command that returns whether it succeeded, and exits with `on_error` if it cannot tell.
 fn run_to_completion<E: std::fmt::Display>(
     command: impl Future<Output = Result<bool, E>>,
     on_error: u8,

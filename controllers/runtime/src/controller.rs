@@ -134,6 +134,8 @@ pub enum ControllerId {
     LoadBalancerPool,
     /// endpoint-health-controller
     EndpointHealth,
+    /// The part of `announce` that writes the conditions of Services.
+    Announcer,
 }
 
 impl From<Controller> for ControllerId {
@@ -150,6 +152,7 @@ impl ControllerId {
             Self::Original(controller) => controller.name(),
             Self::LoadBalancer => "load-balancer-controller",
             Self::LoadBalancerPool => "load-balancer-pool-controller",
+            Self::Announcer => "load-balancer-announcer",
             Self::EndpointHealth => "endpoint-health-controller",
         }
     }

@@ -80,6 +80,13 @@ Examples:
   # List the Services that a different range would force you to recreate
   service-controller-manager ranges --dump cluster.yaml --if-cidr 10.112.0.0/16 -o json";
 
+pub(super) const ANNOUNCE: &str = "\
+Examples:
+  # Run on every node, as root with the capability NET_RAW
+  service-controller-manager announce --node-name node-1
+  # Tolerate longer stalls, at the price of a slower failover
+  service-controller-manager announce --node-name node-1 --heartbeat-interval 500ms --failover-timeout 2s";
+
 pub(super) const WEBHOOK: &str = "\
 Examples:
   # Run in a pod, with its service account

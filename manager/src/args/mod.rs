@@ -1,5 +1,6 @@
 //! The command line: what can be said, and the one-line errors for what cannot. Values are checked here, at the edge.
 
+mod announce;
 mod check;
 mod complaint;
 mod controllers;
@@ -21,6 +22,7 @@ mod simulate;
 mod survey;
 mod webhook;
 
+pub(crate) use announce::AnnounceArgs;
 pub(crate) use check::{AddedFlags, CheckArgs, CheckFormat, ExplainFlags, SimulateFlags};
 pub use complaint::one_line;
 pub(crate) use complaint::usage_error;

@@ -4,7 +4,7 @@
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use super::{AddedFlags, CheckArgs, Cli, Command, PlaceArgs, ProbeArgs, examples};
+use super::{AddedFlags, AnnounceArgs, CheckArgs, Cli, Command, PlaceArgs, ProbeArgs, examples};
 
 #[derive(Debug, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
@@ -27,6 +27,9 @@ pub(crate) enum Action {
     Probe(Box<ProbeArgs>),
     #[command(flatten)]
     Library(Box<Command>),
+    /// Answer ARP and NDP on this node for the addresses of LoadBalancer Services.
+    #[command(after_help = examples::ANNOUNCE)]
+    Announce(Box<AnnounceArgs>),
     /// Create or update the CustomResourceDefinitions, and wait until they are established.
     #[command(after_help = examples::INSTALL_CRDS)]
     InstallCrds(InstallCrdsArgs),

@@ -1,5 +1,7 @@
 //! What each subcommand does, from checked flags to the end of the process.
 
+#[cfg_attr(not(target_os = "linux"), path = "announce_unsupported.rs")]
+pub(crate) mod announce;
 pub(crate) mod check;
 mod controllers;
 mod explain;

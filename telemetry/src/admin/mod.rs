@@ -16,7 +16,7 @@ use std::{
 
 use rustls::ServerConfig;
 use service_tls::server::{self, Options};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio_util::sync::CancellationToken;
 
 pub use access::Access;
@@ -48,6 +48,25 @@ pub async fn bind(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound
     let failed = |source| BindError { flag: FLAG, address: SocketAddr::new(ip, port), source };
     let address = listener.local_addr().map_err(failed)?;
     Ok(Bound { listener, tls, address })
+}
+
+/// Like [`bind`], but other processes of the same user may bind the port too. Each connection reaches one of them.
+pub fn bind_shared(ip: IpAddr, port: u16, tls: Arc<ServerConfig>) -> Result<Bound, BindError> {
+    let listen = |ip: IpAddr| {
+        let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.set_reuseport(true)?;
+        socket.bind(SocketAddr::new(ip, port))?;
+        socket.listen(128)
+    };
+    let listener = match listen(if ip.is_unspecified() { Ipv6Addr::UNSPECIFIED.into() } else { ip }) {
+        Err(error) if ip.is_unspecified() && error.kind() != io::ErrorKind::AddrInUse => {
+            listen(Ipv4Addr::UNSPECIFIED.into())
+        }
+        bound => bound,
+    };
+    let bound = listener.and_then(|listener| Ok(Bound { address: listener.local_addr()?, listener, tls }));
+    bound.map_err(|source| BindError { flag: "--secure-port", address: SocketAddr::new(ip, port), source })
 }
 
 /// Binds a port as [`bind`] does; `flag` is the one that names it.

@@ -33,14 +33,36 @@ impl Patcher {
     pub async fn merge<K, O: kube::Resource<DynamicType = ()>>(
         &self,
         attempt: &Attempt<K>,
+        target: (Resource, &O),
+        subresource: Option<&str>,
+        patch: Value,
+    ) -> Answer<bool> {
+        self.send(attempt, target, subresource, patch, Patch::Merge).await
+    }
+
+    /// Like [`merge`](Self::merge), but lists such as conditions are merged by their key. Custom resources do not support it.
+    pub async fn strategic_merge<K, O: kube::Resource<DynamicType = ()>>(
+        &self,
+        attempt: &Attempt<K>,
+        target: (Resource, &O),
+        subresource: Option<&str>,
+        patch: Value,
+    ) -> Answer<bool> {
+        self.send(attempt, target, subresource, patch, Patch::Strategic).await
+    }
+
+    async fn send<K, O: kube::Resource<DynamicType = ()>>(
+        &self,
+        attempt: &Attempt<K>,
         (resource, object): (Resource, &O),
         subresource: Option<&str>,
         mut patch: Value,
+        kind: fn(Value) -> Patch<Value>,
     ) -> Answer<bool> {
         let meta = object.meta();
         patch["metadata"]["uid"] = json!(meta.uid);
         patch["metadata"]["resourceVersion"] = json!(meta.resource_version);
-        let (name, patch) = (meta.name.as_deref().unwrap_or_default(), Patch::Merge(patch));
+        let (name, patch) = (meta.name.as_deref().unwrap_or_default(), kind(patch));
         let params = PatchParams::apply(attempt.controller().name());
         let collection = Request::new(O::url_path(&(), meta.namespace.as_deref()));
         let request = match subresource {

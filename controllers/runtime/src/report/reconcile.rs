@@ -146,6 +146,7 @@ const fn said(controller: ControllerId) -> (&'static str, Objects) {
     let controller = match controller {
         ControllerId::Original(controller) => controller,
         ControllerId::LoadBalancer => return ("load balancer status", Objects::Key),
+        ControllerId::Announcer => return ("announcement status", Objects::Key),
         ControllerId::LoadBalancerPool => return ("load balancer pool", Objects::Key),
         ControllerId::EndpointHealth => return ("endpoint health", Objects::Slices),
     };

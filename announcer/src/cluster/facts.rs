@@ -1,0 +1,109 @@
+//! What the announcer keeps of Services, EndpointSlices and Nodes.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use service_allocators::load_balancer::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, condition, is_served, virtual_addresses,
+};
+use service_api::service::spec_of;
+use service_client::watch::cache::ObjectName;
+
+use crate::plan::candidates::{Endpoint, NodeFacts};
+use crate::plan::model::NodeId;
+
+const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+
+/// Which objects an announcer serves.
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub(crate) node_name: String,
+    pub(crate) class: Option<String>,
+    pub(crate) metallb_namespace: Option<String>,
+    pub(crate) ignore_exclude_label: bool,
+}
+
+/// A LoadBalancer of the announcer's class.
+#[derive(Debug, PartialEq)]
+pub(super) struct ServiceFacts {
+    pub(super) uid: Option<String>,
+    pub(super) resource_version: Option<String>,
+    pub(super) labels: Labels,
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) is_local: bool,
+    /// Whether load-balancer-controller vouches for the addresses, even if no pool contains them any more.
+    pub(super) is_assigned: bool,
+    pub(super) announced: Option<Condition>,
+}
+
+/// The endpoints of a slice that can take traffic.
+#[derive(Debug, PartialEq)]
+pub(super) struct SliceFacts {
+    pub(super) service: ObjectName,
+    pub(super) is_ipv4: bool,
+    pub(super) endpoints: Vec<(NodeId, Endpoint)>,
+}
+
+impl Scope {
+    pub(super) fn service(&self, service: Service) -> Option<ServiceFacts> {
+        is_served(&service, self.class.as_deref()).then(|| ServiceFacts {
+            addresses: virtual_addresses(&service)
+                .into_iter()
+                .filter(|address| is_unicast(*address))
+                .collect(),
+            is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
+            is_assigned: condition(&service, ASSIGNED_CONDITION)
+                .is_some_and(|assigned| assigned.status == "True"),
+            announced: condition(&service, ANNOUNCED_CONDITION).cloned(),
+            uid: service.metadata.uid,
+            resource_version: service.metadata.resource_version,
+            labels: service.metadata.labels.unwrap_or_default(),
+        })
+    }
+
+    pub(super) fn node(&self, node: Node) -> NodeFacts {
+        let (labels, status) = (node.metadata.labels.unwrap_or_default(), node.status.unwrap_or_default());
+        let is_unavailable = status
+            .conditions
+            .iter()
+            .flatten()
+            .any(|one| one.type_ == "NetworkUnavailable" && one.status == "True");
+        NodeFacts {
+            id: NodeId::of(&node.metadata.name.unwrap_or_default()),
+            addresses: status.addresses.iter().flatten().filter_map(|one| one.address.parse().ok()).collect(),
+            is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
+            is_cordoned: node.spec.is_some_and(|spec| spec.unschedulable == Some(true)),
+            labels,
+        }
+    }
+}
+
+const fn is_unicast(address: IpAddr) -> bool {
+    !(address.is_unspecified() || address.is_multicast() || address.is_loopback())
+}
+
+pub(super) fn slice(slice: EndpointSlice) -> Option<SliceFacts> {
+    let service = slice.metadata.labels?.remove(SERVICE_NAME_LABEL)?;
+    let is_ipv4 = match &*slice.address_type {
+        "IPv4" => true,
+        "IPv6" => false,
+        _ => return None,
+    };
+    let usable = slice.endpoints.into_iter().flatten().filter_map(|endpoint| {
+        let conditions = endpoint.conditions.unwrap_or_default();
+        let state = match (conditions.ready, conditions.serving, conditions.terminating) {
+            (None | Some(true), ..) => Endpoint::Ready,
+            (_, None | Some(true), Some(true)) => Endpoint::Terminating,
+            _ => return None,
+        };
+        Some((NodeId::of(&endpoint.node_name?), state))
+    });
+    let mut endpoints: Vec<_> = usable.collect();
+    endpoints.sort_unstable();
+    endpoints.dedup();
+    let service = ObjectName::new(slice.metadata.namespace.unwrap_or_default(), service);
+    Some(SliceFacts { service, is_ipv4, endpoints })
+}

@@ -1,0 +1,119 @@
+//! Writes the `Announced` condition, and an Event for each change of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use service_allocators::load_balancer::ANNOUNCED_CONDITION;
+use service_client::api::Resource;
+use service_client::watch::cache::ObjectName;
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
+use service_controllers_runtime::report::note::ObjectEvent;
+use service_controllers_runtime::report::trigger::Event;
+
+use super::state::{State, Wanted};
+use crate::plan::condition::{ADDRESS_CONFLICT, ANNOUNCED, Verdict};
+
+/// The shortest time between two writes of a Service.
+const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+/// How often in a row the same condition is written. Nodes that cannot hear each other would otherwise never stop.
+const MAX_WRITES: u8 = 3;
+
+pub(super) struct ConditionWriter {
+    pub(super) state: Arc<Mutex<State>>,
+    pub(super) patcher: Patcher,
+}
+
+impl Reconciler<ObjectName> for ConditionWriter {
+    fn enqueue_all(&self) {
+        self.state.lock().enqueue_all(Event::Start);
+    }
+
+    async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
+        let name = attempt.key();
+        let Some((service, condition, verdict)) = self.decide(name) else { return Ok(None) };
+        attempt.decided(|| {
+            verdict.as_ref().map_or("remove the condition", |verdict| &verdict.message).to_owned()
+        });
+        // The patch names the resource version, so it cannot reach a Service that is no longer a LoadBalancer.
+        let patch = json!({"status": {"conditions": [condition]}});
+        let target = (Resource::Services, &service);
+        if !self.patcher.strategic_merge(attempt, target, Some("status"), patch).await? {
+            return Ok(None);
+        }
+        attempt.hold_back(WRITE_INTERVAL);
+        let Some(verdict) = verdict else { return Ok(None) };
+        let message = verdict.message.clone();
+        attempt.event(match verdict.reason {
+            ANNOUNCED if verdict.is_contested => ObjectEvent::warning(&service, ADDRESS_CONFLICT, message),
+            ANNOUNCED => ObjectEvent::normal(&service, ANNOUNCED, message),
+            reason => ObjectEvent::warning(&service, reason, message),
+        });
+        let state = &mut *self.state.lock();
+        let count =
+            state.written.remove(name).filter(|(last, _)| *last == verdict).map_or(0, |(_, count)| count);
+        if state.services.contains_key(name) {
+            state.written.insert(name.clone(), (verdict, count + 1));
+        }
+        Ok(None)
+    }
+}
+
+impl ConditionWriter {
+    /// The Service to patch, the entry of the patch's list of conditions, and what that says.
+    fn decide(&self, name: &ObjectName) -> Option<(Service, Value, Option<Verdict>)> {
+        let state = &mut *self.state.lock();
+        state.refresh();
+        let service = state.services.get(name)?;
+        let stored = service.announced.as_ref();
+        let (condition, verdict) = match state.wanted(name, service) {
+            Wanted::Unchanged => {
+                state.written.entry(name.clone()).and_modify(|(_, count)| *count = 0);
+                return None;
+            }
+            Wanted::Absent => {
+                (stored.map(|_| json!({"type": ANNOUNCED_CONDITION, "$patch": "delete"}))?, None)
+            }
+            Wanted::Present(verdict) => {
+                let status = if verdict.reason == ANNOUNCED { "True" } else { "False" };
+                let same_status = stored.filter(|stored| stored.status == status);
+                if same_status.is_some_and(|stored| {
+                    stored.reason == verdict.reason && stored.message == verdict.message
+                }) {
+                    // After an upgrade, the condition of the previous process counts as this one's.
+                    state.written.entry(name.clone()).or_insert((verdict, 0));
+                    return None;
+                }
+                if state
+                    .written
+                    .get(name)
+                    .is_some_and(|(last, count)| *last == verdict && *count >= MAX_WRITES)
+                {
+                    return None;
+                }
+                let since = same_status
+                    .map_or_else(|| Time(Timestamp::now()), |stored| stored.last_transition_time.clone());
+                let condition = json!({
+                    "type": ANNOUNCED_CONDITION,
+                    "status": status,
+                    "reason": verdict.reason,
+                    "message": verdict.message,
+                    "lastTransitionTime": since,
+                });
+                (condition, Some(verdict))
+            }
+        };
+        let metadata = ObjectMeta {
+            namespace: Some(name.namespace.to_string()),
+            name: Some(name.name.to_string()),
+            uid: service.uid.clone(),
+            resource_version: service.resource_version.clone(),
+            ..ObjectMeta::default()
+        };
+        Some((Service { metadata, ..Service::default() }, condition, verdict))
+    }
+}

@@ -1,0 +1,21 @@
+//! Why an announcer stops.
+
+use std::io;
+
+/// Why an announcer stopped before it was told to.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The process may not send and receive Ethernet frames.
+    #[error("cannot open a packet socket: {0}; run as root with the capability NET_RAW")]
+    PacketSocket(#[source] io::Error),
+    /// The kernel does not report the node's interfaces or routes.
+    #[error("cannot read the network interfaces and routes: {0}")]
+    Interfaces(#[source] io::Error),
+    /// The thread that handles packets did not start, or panicked.
+    #[error("the thread that answers ARP and NDP failed: {0}")]
+    Thread(#[source] io::Error),
+    /// The task that writes conditions panicked.
+    #[error("the writer of Service conditions failed: {0}")]
+    Writer(#[from] tokio::task::JoinError),
+}

@@ -1,0 +1,81 @@
+//! The announcer's own metrics.
+
+use std::net::IpAddr;
+
+use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
+use prometheus_client::registry::Registry;
+
+use crate::plan::model::Standing;
+
+type Gauges = Family<Vec<(&'static str, String)>, Gauge>;
+
+/// The metrics of an announcer.
+#[derive(Clone, Debug, Default)]
+pub struct AnnouncerMetrics {
+    addresses: Gauges,
+    announced: Gauges,
+    takeovers: Counter,
+    pub(crate) malformed_packets: Counter,
+    pub(crate) peers: Gauge,
+}
+
+impl AnnouncerMetrics {
+    /// Registers them.
+    pub fn register(registry: &mut Registry) -> Self {
+        let new = Self::default();
+        let registry = registry.sub_registry_with_prefix("service_announcer");
+        registry.register(
+            "addresses",
+            "Load balancer addresses by their state on this node",
+            new.addresses.clone(),
+        );
+        registry.register("announced", "1 for each address that this node announces", new.announced.clone());
+        registry.register(
+            "takeovers",
+            "Times that this process began to announce an address",
+            new.takeovers.clone(),
+        );
+        registry.register(
+            "malformed_packets",
+            "Malformed ARP, NDP and heartbeat packets that were dropped",
+            new.malformed_packets.clone(),
+        );
+        registry.register("peers", "Other nodes whose heartbeats arrive", new.peers.clone());
+        for state in ["announced", "standby", "conflict", "unannounced"] {
+            new.count(state, 0);
+        }
+        new
+    }
+
+    /// Replaces what is recorded about an address.
+    pub(crate) fn update(&self, address: IpAddr, old: Option<&Standing>, new: Option<&Standing>) {
+        let is_held = |standing| matches!(standing, Some(&Standing::Held { .. }));
+        if is_held(new) && !is_held(old) {
+            self.takeovers.inc();
+        }
+        for (standing, change) in [(old, -1), (new, 1)] {
+            let (state, interfaces) = match standing {
+                None => continue,
+                Some(Standing::Held { interfaces, .. }) => ("announced", &interfaces[..]),
+                Some(Standing::HeldBy(_)) => ("standby", &[][..]),
+                Some(Standing::Conflict(_)) => ("conflict", &[][..]),
+                Some(Standing::Electing | Standing::Vacant { .. }) => ("unannounced", &[][..]),
+            };
+            self.count(state, change);
+            for interface in interfaces {
+                // An interface name may contain quotes, and label values are not escaped.
+                let interface = interface.replace(['"', '\\'], "_");
+                let labels = vec![("address", address.to_string()), ("interface", interface)];
+                if change > 0 {
+                    self.announced.get_or_create(&labels).set(1);
+                } else {
+                    self.announced.remove(&labels);
+                }
+            }
+        }
+    }
+
+    fn count(&self, state: &str, change: i64) {
+        self.addresses.get_or_create(&vec![("state", state.to_owned())]).inc_by(change);
+    }
+}

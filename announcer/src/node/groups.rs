@@ -1,0 +1,47 @@
+//! Membership in solicited-node multicast groups. Without it, network cards and snooping switches drop solicitations.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::Ipv6Addr;
+
+use socket2::{Domain, Socket, Type};
+
+use crate::plan::model::LinkId;
+
+/// The kernel limits the memory of a socket's options, to about 350 groups with the smallest default.
+const GROUPS_PER_SOCKET: usize = 200;
+
+/// The groups that one interface has joined.
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    /// Each with the number of its groups.
+    sockets: Vec<(Socket, usize)>,
+    /// The index of each group's socket.
+    joined: BTreeMap<Ipv6Addr, usize>,
+}
+
+impl Groups {
+    /// Joins and leaves groups until exactly the `wanted` ones are joined.
+    pub(super) fn set(&mut self, link: LinkId, wanted: &BTreeSet<Ipv6Addr>) -> io::Result<()> {
+        for (group, index) in self.joined.extract_if(.., |group, _| !wanted.contains(group)) {
+            let (socket, count) = &mut self.sockets[index];
+            *count -= 1;
+            socket.leave_multicast_v6(&group, link)?;
+        }
+        for group in wanted {
+            if self.joined.contains_key(group) {
+                continue;
+            }
+            let free = self.sockets.iter().position(|(_, count)| *count < GROUPS_PER_SOCKET);
+            let index = free.unwrap_or(self.sockets.len());
+            if free.is_none() {
+                self.sockets.push((Socket::new(Domain::IPV6, Type::DGRAM, None)?, 0));
+            }
+            let (socket, count) = &mut self.sockets[index];
+            socket.join_multicast_v6(group, link)?;
+            *count += 1;
+            self.joined.insert(*group, index);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,146 @@
+//! Follows the node's Ethernet interfaces and default routes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use ipnet::IpNet;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::libc::ARPHRD_ETHER;
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{LinkAddr, SockaddrStorage};
+use rtnetlink::packet_core::{NetlinkMessage, NetlinkPayload};
+use rtnetlink::packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType};
+use rtnetlink::{Handle, MulticastGroup, RouteMessageBuilder};
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::messages::Input;
+use crate::plan::interfaces::Interface;
+use crate::plan::model::{LinkId, Mac};
+
+/// The shortest time between two readings. Each new pod causes several notifications.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Sends the interfaces now and whenever they change. It returns only if it fails.
+pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Result<()> {
+    use MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv6Ifaddr, Ipv6Route, Link};
+    let (listener, _handle, notifications) =
+        rtnetlink::new_multicast_connection(&[Link, Ipv4Ifaddr, Ipv6Ifaddr, Ipv4Route, Ipv6Route])?;
+    // Requests have their own socket, so that a flood of notifications cannot displace a reply.
+    let (requests, handle, _) = rtnetlink::new_connection()?;
+    let mut changes = notifications.filter(|(message, _)| std::future::ready(is_relevant(message)));
+    let follow = async {
+        let mut known = None;
+        loop {
+            let interfaces = read(&default_routes(&handle).await.map_err(io::Error::other)?)?;
+            if known.as_ref() != Some(&interfaces) {
+                // If the thread has ended, its own result says why.
+                let _ = inputs.send(Input::Interfaces(known.insert(interfaces).clone()));
+            }
+            tokio::time::sleep(PAUSE).await;
+            changes.next().await.ok_or(io::ErrorKind::BrokenPipe)?;
+            while let Some(Some(_)) = changes.next().now_or_never() {}
+        }
+    };
+    tokio::select! {
+        result = follow => result,
+        () = listener => Err(io::ErrorKind::BrokenPipe.into()),
+        () = requests => Err(io::ErrorKind::BrokenPipe.into()),
+    }
+}
+
+fn is_relevant(message: &NetlinkMessage<RouteNetlinkMessage>) -> bool {
+    match &message.payload {
+        NetlinkPayload::InnerMessage(
+            RouteNetlinkMessage::NewRoute(route) | RouteNetlinkMessage::DelRoute(route),
+        ) => is_default(route),
+        _ => true,
+    }
+}
+
+fn is_default(RouteMessage { header, .. }: &RouteMessage) -> bool {
+    header.destination_prefix_length == 0
+        && header.table == RouteHeader::RT_TABLE_MAIN
+        && header.kind == RouteType::Unicast
+}
+
+/// The interfaces and next hops of each family's default route with the lowest metric.
+async fn default_routes(handle: &Handle) -> Result<Vec<(LinkId, IpAddr)>, rtnetlink::Error> {
+    let families = [
+        (RouteMessageBuilder::<Ipv4Addr>::new().build(), IpAddr::from(Ipv4Addr::UNSPECIFIED)),
+        (RouteMessageBuilder::<Ipv6Addr>::new().build(), IpAddr::from(Ipv6Addr::UNSPECIFIED)),
+    ];
+    let mut hops = Vec::new();
+    for (request, unspecified) in families {
+        let family = request.header.address_family;
+        // A kernel without IPv6 answers with the routes of all other families.
+        let is_wanted = |route: &RouteMessage| {
+            std::future::ready(is_default(route) && route.header.address_family == family)
+        };
+        let routes: Vec<_> =
+            handle.route().get(request).execute().try_filter(is_wanted).try_collect().await?;
+        let metric = |route: &&RouteMessage| {
+            route
+                .attributes
+                .iter()
+                .find_map(|one| if let RouteAttribute::Priority(metric) = one { Some(*metric) } else { None })
+        };
+        let gateway = |attributes: &[RouteAttribute]| {
+            let found = attributes.iter().find_map(|attribute| match attribute {
+                RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::from(*address)),
+                RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::from(*address)),
+                _ => None,
+            });
+            found.unwrap_or(unspecified)
+        };
+        let Some(route) = routes.iter().min_by_key(metric) else { continue };
+        for attribute in &route.attributes {
+            match attribute {
+                RouteAttribute::Oif(index) => hops.push((*index, gateway(&route.attributes))),
+                RouteAttribute::MultiPath(paths) => {
+                    hops.extend(paths.iter().map(|path| (path.interface_index, gateway(&path.attributes))));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(hops)
+}
+
+fn read(default_routes: &[(LinkId, IpAddr)]) -> io::Result<Vec<(Interface, LinkAddr)>> {
+    let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
+    let mut subnets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
+    for entry in &entries {
+        // An IPv4 address may have a label such as `eth0:1` in place of the name.
+        let name = entry.interface_name.split(':').next().unwrap_or_default();
+        subnets.entry(name).or_default().extend(subnet(entry));
+    }
+    let interfaces = entries.iter().filter_map(|entry| {
+        let link = *entry.address.as_ref()?.as_link_addr()?;
+        if link.hatype() != ARPHRD_ETHER || entry.flags.contains(InterfaceFlags::IFF_NOARP) {
+            return None;
+        }
+        let index = link.ifindex().try_into().ok()?;
+        let interface = Interface {
+            index,
+            name: entry.interface_name.clone(),
+            mac: Mac(link.addr()?),
+            has_carrier: entry.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
+            subnets: subnets.remove(&*entry.interface_name).unwrap_or_default(),
+            gateways: default_routes.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
+        };
+        Some((interface, link))
+    });
+    Ok(interfaces.collect())
+}
+
+fn subnet(entry: &InterfaceAddress) -> Option<IpNet> {
+    let ip = |address: &SockaddrStorage| {
+        let ipv4 = address.as_sockaddr_in().map(|address| IpAddr::from(address.ip()));
+        ipv4.or_else(|| address.as_sockaddr_in6().map(|address| address.ip().into()))
+    };
+    IpNet::with_netmask(ip(entry.address.as_ref()?)?, ip(entry.netmask.as_ref()?)?).ok()
+}

@@ -1,0 +1,124 @@
+//! The packet socket of one interface.
+
+use std::io::{self, Read as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsRawFd as _;
+use std::task::{Context, Poll};
+
+use nix::libc::ETH_P_ALL;
+use nix::sys::socket::{LinkAddr, bind};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use tokio::io::unix::AsyncFd;
+
+use super::groups::Groups;
+use crate::error::Error;
+use crate::plan::interfaces::Interface;
+use crate::plan::model::ClusterId;
+use crate::wire::frame::{PORT, Station};
+
+/// The kernel may grant less.
+const BUFFER_BYTES: usize = 2 << 20;
+pub(super) const MAX_FRAME_BYTES: usize = 2048;
+
+/// Fails unless the process may open packet sockets.
+pub(crate) fn check_permission() -> Result<(), Error> {
+    Socket::new(Domain::PACKET, Type::RAW, None).map(drop).map_err(Error::PacketSocket)
+}
+
+/// A classic BPF program that accepts ARP, neighbour solicitations and advertisements, and broadcasts to the heartbeat port.
+fn filter() -> [SockFilter; 19] {
+    const VLAN_ID: u32 = 0xffff_f000 + 44;
+    const ACCEPT: u8 = 17;
+    const DROP: u8 = 18;
+    let word = |offset| SockFilter::new(0x20, 0, 0, offset);
+    let half = |offset| SockFilter::new(0x28, 0, 0, offset);
+    let byte = |offset| SockFilter::new(0x30, 0, 0, offset);
+    let jump = |code, at: u8, value, yes: u8, no: u8| SockFilter::new(code, yes - at - 1, no - at - 1, value);
+    let if_equal = |at, value, yes, no| jump(0x15, at, value, yes, no);
+    let keep = |bytes| SockFilter::new(0x06, 0, 0, bytes);
+    [
+        // A tagged frame belongs to another interface. Old kernels leave the ID in place when they remove the tag.
+        word(VLAN_ID + 4),
+        if_equal(1, 0, 4, 2),
+        word(VLAN_ID),
+        jump(0x45, 3, 0xfff, DROP, 4),
+        // 4: the EtherType.
+        half(12),
+        if_equal(5, 0x0806, ACCEPT, 6),
+        if_equal(6, 0x86dd, 7, 12),
+        // 7: IPv6. The next header, and the ICMPv6 type.
+        byte(20),
+        if_equal(8, 58, 9, DROP),
+        byte(54),
+        if_equal(10, 135, ACCEPT, 11),
+        if_equal(11, 136, ACCEPT, DROP),
+        // 12: IPv4. The destination address and port.
+        if_equal(12, 0x0800, 13, DROP),
+        word(30),
+        if_equal(14, u32::MAX, 15, DROP),
+        half(36),
+        if_equal(16, PORT.into(), ACCEPT, DROP),
+        keep(u32::MAX),
+        keep(0),
+    ]
+}
+
+/// An interface on which this process listens and sends.
+#[derive(Debug)]
+pub(super) struct Link {
+    socket: AsyncFd<Socket>,
+    pub(super) station: Station,
+    pub(super) groups: Groups,
+}
+
+impl Link {
+    pub(super) fn open(station: Station, address: &LinkAddr) -> io::Result<Self> {
+        // Only a socket for all protocols also gets the frames that a second announcer on this node sends.
+        let protocol = Protocol::from(i32::from(u16::try_from(ETH_P_ALL).map_err(io::Error::other)?.to_be()));
+        let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(protocol))?;
+        // Until it is bound, the socket receives from all interfaces.
+        socket.attach_filter(&[SockFilter::new(0x06, 0, 0, 0)])?;
+        bind(socket.as_raw_fd(), address)?;
+        while (&socket).read(&mut [0]).is_ok() {}
+        socket.attach_filter(&filter())?;
+        socket.set_recv_buffer_size(BUFFER_BYTES)?;
+        socket.set_send_buffer_size(BUFFER_BYTES)?;
+        // The replacement is unsafe, and `Socket` owns its descriptor as that requires.
+        #[allow(deprecated)]
+        let socket = AsyncFd::new(socket)?;
+        Ok(Self { socket, station, groups: Groups::default() })
+    }
+
+    /// A frame that cannot be sent counts as lost, which the protocols tolerate.
+    pub(super) fn send(&self, frame: &[u8]) {
+        let _ = self.socket.get_ref().send(frame);
+    }
+
+    /// The next frame that is waiting. An error only says that the interface is down, which netlink reports too.
+    pub(super) fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+        let length = self.socket.get_ref().read(buffer).ok()?;
+        buffer.get(..length)
+    }
+
+    /// Is ready if frames have arrived since it was last ready.
+    pub(super) fn poll_arrival(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.socket
+            .poll_read_ready(context)
+            .map(|ready| ready.into_iter().for_each(|mut ready| ready.clear_ready()))
+    }
+}
+
+/// The addresses from which this process sends on an interface.
+pub(super) fn station(cluster: ClusterId, interface: &Interface) -> Station {
+    let [m0, m1, m2, m3, m4, m5] = interface.mac.0;
+    let link_local = Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, m0 ^ 2, m1, m2, 0xff, 0xfe, m3, m4, m5]);
+    let mut station = Station { cluster, mac: interface.mac, ipv4: Ipv4Addr::UNSPECIFIED, ipv6: link_local };
+    for subnet in interface.subnets.iter().rev() {
+        match subnet.addr() {
+            IpAddr::V4(address) => station.ipv4 = address,
+            IpAddr::V6(address) if address.is_unicast_link_local() => station.ipv6 = address,
+            IpAddr::V6(_) => {}
+        }
+    }
+    station
+}

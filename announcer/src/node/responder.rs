@@ -1,0 +1,282 @@
+//! The thread that connects the election to the packet sockets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::net::IpAddr;
+use std::task::Poll;
+use std::time::Duration;
+
+use nix::sys::socket::LinkAddr;
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::link::{Link, MAX_FRAME_BYTES, station};
+use super::messages::{Input, Report};
+use crate::error::Error;
+use crate::plan::candidates::Eligible;
+use crate::plan::election::{Election, Notice, Output};
+use crate::plan::interfaces::{Allowed, Interface, remember_failed};
+use crate::plan::model::{ClusterId, Heartbeat, LinkId, NodeId, ProcessId};
+use crate::plan::timers::{Millis, Timers};
+use crate::wire::frame::{Question, Statement, solicited_node};
+
+/// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
+const BATCH: usize = 2000;
+
+/// Starts the thread, which inherits the caller's network namespace. It ends after [`Input::Leave`], or without senders.
+pub(crate) fn start(
+    (cluster, node): (ClusterId, NodeId),
+    timers: Timers,
+    malformed: Counter,
+    inputs: UnboundedReceiver<Input>,
+    reports: UnboundedSender<Report>,
+) -> Result<impl Future<Output = Result<(), Error>>, Error> {
+    let [.., r0, r1, r2, r3] = RandomState::new().hash_one(node.0).to_be_bytes();
+    let own = ProcessId { node, instance: u32::from_be_bytes([r0, r1, r2, r3]) };
+    let (done, result) = oneshot::channel();
+    let run = move || {
+        let responder = Responder {
+            cluster,
+            election: Election::new(own, timers, 0),
+            started: Instant::now(),
+            addresses: BTreeMap::new(),
+            interfaces: Vec::new(),
+            bind_addresses: BTreeMap::new(),
+            links: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            malformed,
+            reports,
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let _ = done.send(runtime.map(|runtime| runtime.block_on(responder.run(inputs))));
+    };
+    std::thread::Builder::new().name("announcer".to_owned()).spawn(run).map_err(Error::Thread)?;
+    Ok(async { result.await.unwrap_or_else(|_| Err(io::Error::other("it panicked"))).map_err(Error::Thread) })
+}
+
+struct Responder {
+    cluster: ClusterId,
+    election: Election,
+    started: Instant,
+    /// Each address with the interfaces that were chosen for it.
+    addresses: BTreeMap<IpAddr, (Eligible, Vec<LinkId>)>,
+    interfaces: Vec<Interface>,
+    bind_addresses: BTreeMap<LinkId, LinkAddr>,
+    links: BTreeMap<LinkId, Link>,
+    /// The interfaces whose failure has been reported.
+    failed: BTreeSet<LinkId>,
+    malformed: Counter,
+    reports: UnboundedSender<Report>,
+}
+
+impl Responder {
+    async fn run(mut self, mut inputs: UnboundedReceiver<Input>) {
+        loop {
+            let (questions, has_more) = self.receive();
+            let now = self.now();
+            let output = self.election.advance(now);
+            self.send(output);
+            // Questions come last: after a stall, a later frame may show that another node has taken over.
+            for (index, question) in questions {
+                if let Some((link, holder)) =
+                    self.links.get(&index).zip(self.election.answer(index, question.address))
+                {
+                    link.send(&link.station.answer(question, holder));
+                }
+            }
+            if let Some(farewell) = self.election.farewell(now) {
+                return self.broadcast(&farewell);
+            }
+            let next = if has_more { now } else { self.election.next_step() };
+            let arrival = std::future::poll_fn(|context| {
+                let has_arrived = self.links.values().any(|link| link.poll_arrival(context).is_ready());
+                if has_arrived { Poll::Ready(()) } else { Poll::Pending }
+            });
+            tokio::select! {
+                input = inputs.recv() => match input {
+                    Some(input) => self.apply(input),
+                    None => return,
+                },
+                () = arrival => {}
+                () = tokio::time::sleep_until(self.started + Duration::from_millis(next)) => {}
+            }
+        }
+    }
+
+    fn now(&self) -> Millis {
+        self.started.elapsed().as_millis().try_into().unwrap_or(Millis::MAX)
+    }
+
+    /// Passes the waiting frames to the election. Returns the questions among them, and whether more frames may wait.
+    fn receive(&mut self) -> (Vec<(LinkId, Question)>, bool) {
+        let (mut questions, mut has_more, mut buffer) = (Vec::new(), false, [0; MAX_FRAME_BYTES]);
+        for (&index, link) in &self.links {
+            for count in 1..=BATCH {
+                let Some(frame) = link.receive(&mut buffer) else { break };
+                has_more |= count == BATCH;
+                let Ok(received) = link.station.read(frame) else {
+                    self.malformed.inc();
+                    continue;
+                };
+                let (now, is_remote) = (self.now(), received.source != link.station.mac);
+                if is_remote {
+                    self.election.hear_link(index, now);
+                }
+                if let Some(heartbeat) = received.heartbeat {
+                    self.election.hear_heartbeat(index, heartbeat, now);
+                }
+                match received.statement {
+                    Some(Statement { address, holder: Some(holder), .. }) => {
+                        self.election.hear_holder(index, address, holder, now);
+                    }
+                    Some(Statement { address, mac, .. }) if is_remote => {
+                        self.election.hear_rival(index, address, mac, now);
+                    }
+                    _ => {}
+                }
+                questions.extend(received.question.map(|question| (index, question)));
+            }
+        }
+        (questions, has_more)
+    }
+
+    fn broadcast(&self, heartbeat: &Heartbeat) {
+        for link in self.links.values() {
+            link.send(&link.station.heartbeat(heartbeat));
+        }
+    }
+
+    fn send(&self, output: Output) {
+        for heartbeat in &output.heartbeats {
+            self.broadcast(heartbeat);
+        }
+        for interface in self.interfaces.iter().filter(|_| output.probes_gateways) {
+            let Some(link) = self.links.get(&interface.index) else { continue };
+            for gateway in interface.gateways.iter().filter(|gateway| !gateway.is_unspecified()) {
+                link.send(&link.station.probe(*gateway));
+            }
+        }
+        for (index, address, notice) in output.notices {
+            let Some(link) = self.links.get(&index) else { continue };
+            link.send(&match notice {
+                Notice::Probe => link.station.probe(address),
+                Notice::Announce(holder) => link.station.announcement(address, holder),
+            });
+        }
+        if !output.standings.is_empty() {
+            let name = |index| Some(self.interface(index)?.name.clone());
+            let named =
+                output.standings.into_iter().map(|(address, standing)| (address, standing.with_names(name)));
+            self.report(Report::Standings(named.collect()));
+        }
+        if let Some(membership) = output.membership {
+            self.report(Report::Membership(membership));
+        }
+    }
+
+    fn report(&self, report: Report) {
+        // The receiver is gone only while the announcer stops.
+        let _ = self.reports.send(report);
+    }
+
+    fn interface(&self, index: LinkId) -> Option<&Interface> {
+        self.interfaces.iter().find(|interface| interface.index == index)
+    }
+
+    fn apply(&mut self, input: Input) {
+        match input {
+            Input::Addresses(changes) => {
+                let mut changed = Vec::new();
+                for (address, eligible) in changes {
+                    if let Some(mut eligible) = eligible {
+                        // A holder that is no longer a candidate answers where it did, until a successor takes over.
+                        if let Some((before, _)) = self.addresses.remove(&address)
+                            && eligible.interfaces == Allowed::default()
+                        {
+                            eligible.interfaces = before.interfaces;
+                        }
+                        self.addresses.insert(address, (eligible, Vec::new()));
+                        changed.push(address);
+                    } else {
+                        self.addresses.remove(&address);
+                        self.election.remove_address(address);
+                    }
+                }
+                self.update(&changed);
+                self.election.start();
+            }
+            Input::Interfaces(all) => {
+                self.bind_addresses =
+                    all.iter().map(|(interface, address)| (interface.index, *address)).collect();
+                let mut interfaces: Vec<_> = all.into_iter().map(|(interface, _)| interface).collect();
+                remember_failed(&mut interfaces, &self.interfaces);
+                self.interfaces = interfaces;
+                self.update(&self.addresses.keys().copied().collect::<Vec<_>>());
+            }
+            Input::Stale(is_stale) => self.election.set_stale(is_stale),
+            Input::Leave => self.election.leave(self.now()),
+        }
+    }
+
+    /// Chooses the interfaces of these addresses, and passes the addresses to the election.
+    fn update(&mut self, changed: &[IpAddr]) {
+        for address in changed {
+            if let Some((eligible, chosen)) = self.addresses.get_mut(address) {
+                *chosen = eligible
+                    .interfaces
+                    .choose(*address, &self.interfaces)
+                    .iter()
+                    .map(|one| one.index)
+                    .collect();
+            }
+        }
+        self.update_links();
+        let now = self.now();
+        self.election.set_links(&self.links.keys().copied().collect(), now);
+        for (address, (eligible, chosen)) in
+            changed.iter().filter_map(|address| self.addresses.get_key_value(address))
+        {
+            let links = chosen.iter().copied().filter(|index| self.links.contains_key(index)).collect();
+            self.election.set_address(*address, &eligible.candidates, links, now);
+        }
+    }
+
+    /// Listens on the interfaces of all addresses and of the default routes, so that nodes without an address are heard too.
+    fn update_links(&mut self) {
+        let mut groups: BTreeMap<LinkId, BTreeSet<_>> = BTreeMap::new();
+        for (address, (_, chosen)) in &self.addresses {
+            for index in chosen {
+                let groups = groups.entry(*index).or_default();
+                if let IpAddr::V6(address) = address {
+                    groups.insert(solicited_node(*address));
+                }
+            }
+        }
+        let (mut before, now) = (std::mem::take(&mut self.links), self.now());
+        for interface in self.interfaces.iter().filter(|interface| interface.has_carrier) {
+            let (index, station) = (interface.index, station(self.cluster, interface));
+            // A link stays open without addresses, because opening it again would delay the next election.
+            let is_used =
+                groups.contains_key(&index) || !interface.gateways.is_empty() || before.contains_key(&index);
+            let Some(address) = self.bind_addresses.get(&index).filter(|_| is_used) else { continue };
+            let opened = before.remove(&index).map_or_else(|| Link::open(station, address), Ok);
+            let result = opened.and_then(|link| {
+                let link = self.links.entry(index).or_insert(link);
+                if std::mem::replace(&mut link.station, station).mac != station.mac {
+                    self.election.announce_again(index, now);
+                }
+                link.groups.set(index, &groups.remove(&index).unwrap_or_default())
+            });
+            match result {
+                Ok(()) => _ = self.failed.remove(&index),
+                Err(error) if self.failed.insert(index) => {
+                    self.report(Report::Failure { interface: interface.name.clone(), error });
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}

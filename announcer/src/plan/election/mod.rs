@@ -1,0 +1,349 @@
+//! Elects one holder for each address, by heartbeats on the links where the addresses are announced.
+//!
+//! [`Election`] is the state of one process. It takes what arrives, and [`Election::advance`] returns what to send. While
+//! nothing changes, it only sends heartbeats and does not look at the addresses.
+
+mod address;
+mod peers;
+#[cfg(test)]
+mod simulation;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+pub(crate) use address::Notice;
+use address::{Address, Round};
+use peers::Peers;
+
+use super::model::{
+    Candidate, Claim, Heartbeat, Holder, LinkId, Mac, Membership, Page, ProcessId, Stage, Standing,
+};
+use super::timers::{Millis, Timers};
+
+/// The shortest time between two rounds, and how many addresses may send in one. Larger bursts overflow socket buffers.
+const ROUND_GAP: Millis = 4;
+const ROUND_BUDGET: usize = 100;
+/// The time between announcements of an address that does not move. They repair faults that no announcer has noticed.
+const REFRESH: Millis = 60_000;
+
+/// What a step of the election sends and reports.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// To be sent on every link.
+    pub(crate) heartbeats: Vec<Heartbeat>,
+    pub(crate) notices: Vec<(LinkId, IpAddr, Notice)>,
+    /// Whether to probe the gateways, whose answer shows that this node is not cut off.
+    pub(crate) probes_gateways: bool,
+    pub(crate) standings: Vec<(IpAddr, Standing<LinkId>)>,
+    pub(crate) membership: Option<Membership>,
+}
+
+/// The election as one process sees it.
+#[derive(Debug)]
+pub(crate) struct Election {
+    own: ProcessId,
+    timers: Timers,
+    stage: Stage,
+    is_stale: bool,
+    peers: Peers,
+    addresses: BTreeMap<IpAddr, Address>,
+    /// The links with carrier, and when another host was last heard on each.
+    links: BTreeMap<LinkId, Option<Millis>>,
+    membership: Membership,
+    /// Until then, this process only listens.
+    listens_until: Millis,
+    leaves_at: Option<Millis>,
+    next_refresh: Millis,
+    last_round: Millis,
+    next_round: Millis,
+    /// When `advance` is due.
+    next_step: Millis,
+    sender: Sender,
+}
+
+/// What this process tells the others, and when.
+#[derive(Debug, Default)]
+struct Sender {
+    claims: Vec<(IpAddr, Claim)>,
+    generation: u32,
+    next_beat: Millis,
+    next_list: Millis,
+    last_list: Millis,
+    wants_reply: bool,
+    yielded_until: Millis,
+}
+
+impl Election {
+    pub(crate) fn new(own: ProcessId, timers: Timers, now: Millis) -> Self {
+        Self {
+            own,
+            timers,
+            stage: Stage::Starting,
+            is_stale: false,
+            peers: Peers::default(),
+            addresses: BTreeMap::new(),
+            links: BTreeMap::new(),
+            membership: Membership::default(),
+            listens_until: now + timers.timeout,
+            leaves_at: None,
+            next_refresh: now + REFRESH,
+            last_round: now,
+            next_round: now,
+            next_step: now,
+            sender: Sender::default(),
+        }
+    }
+
+    /// Sets the links with carrier on which heartbeats are exchanged.
+    pub(crate) fn set_links(&mut self, links: &BTreeSet<LinkId>, now: Millis) {
+        self.links.retain(|link, _| links.contains(link));
+        if self.links.len() < links.len() {
+            self.links = links.iter().map(|link| (*link, self.links.get(link).copied().flatten())).collect();
+            self.listens_until = now + self.timers.timeout;
+            self.sender.wants_reply = true;
+            self.send_list_soon();
+            self.changed();
+        }
+    }
+
+    /// Sets the candidates of an address, in order of preference, and the links on which this node would answer.
+    pub(crate) fn set_address(
+        &mut self,
+        address: IpAddr,
+        candidates: &[Candidate],
+        links: Vec<LinkId>,
+        now: Millis,
+    ) {
+        let known = self.addresses.entry(address).or_default();
+        if links.iter().any(|link| !known.links.contains(link)) {
+            known.announce_again(now);
+        }
+        known.set(candidates, links);
+        self.changed();
+    }
+
+    pub(crate) fn remove_address(&mut self, address: IpAddr) {
+        self.addresses.remove(&address);
+        self.changed();
+    }
+
+    /// Tells the neighbours on a link again, as after its carrier was briefly lost.
+    pub(crate) fn announce_again(&mut self, link: LinkId, now: Millis) {
+        for known in self.addresses.values_mut().filter(|known| known.links.contains(&link)) {
+            known.announce_again(now);
+        }
+        self.changed();
+    }
+
+    /// All addresses are set, so this process takes part from now on.
+    pub(crate) fn start(&mut self) {
+        if self.stage == Stage::Starting {
+            self.stage = Stage::Running;
+            self.send_list_soon();
+            self.changed();
+        }
+    }
+
+    /// Sets whether the candidates may be outdated, because the API server cannot be watched.
+    pub(crate) const fn set_stale(&mut self, is_stale: bool) {
+        self.is_stale = is_stale;
+        self.changed();
+    }
+
+    /// Begins to hand all addresses over.
+    pub(crate) fn leave(&mut self, now: Millis) {
+        self.stage = Stage::Leaving;
+        self.leaves_at.get_or_insert(now + self.timers.handover());
+        self.send_list_soon();
+        self.changed();
+    }
+
+    /// After [`Self::leave`]: the last heartbeat, once there is nothing left to wait for.
+    pub(crate) fn farewell(&self, now: Millis) -> Option<Heartbeat> {
+        let leaves_at = self.leaves_at?;
+        let awaits_replacement = self.awaits_replacement(now);
+        let mut held = self.addresses.values().filter(|known| known.term().is_some());
+        let must_wait =
+            now < leaves_at && held.any(|known| awaits_replacement || known.has_successor(&self.peers));
+        (!must_wait).then(|| Heartbeat { lifetime: 0, ..self.heartbeat(now) })
+    }
+
+    fn awaits_replacement(&self, now: Millis) -> bool {
+        self.leaves_at.is_some_and(|end| now + self.timers.vacancy() < end)
+            && self.peers.on(self.own.node, Stage::Starting).next().is_some()
+    }
+
+    /// This process as the holder, if it answers for an address on this link.
+    pub(crate) fn answer(&self, link: LinkId, address: IpAddr) -> Option<Holder> {
+        let known = self.addresses.get(&address).filter(|known| known.links.contains(&link))?;
+        Some(Holder { term: known.term()?, process: self.own })
+    }
+
+    /// Records that a frame from another host has arrived.
+    pub(crate) fn hear_link(&mut self, link: LinkId, now: Millis) {
+        self.links.entry(link).and_modify(|heard| *heard = Some(now));
+    }
+
+    pub(crate) fn hear_heartbeat(&mut self, link: LinkId, heartbeat: Heartbeat, now: Millis) {
+        if heartbeat.sender == self.own {
+            return;
+        }
+        if heartbeat.wants_reply {
+            self.send_list_soon();
+        }
+        // While this node heard no other, its neighbours may have learned another holder.
+        let was_alone =
+            heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none();
+        let news = self.peers.hear(link, heartbeat, now);
+        if news.has_yielded || was_alone {
+            self.announce_again(link, now);
+        } else if news.is_change {
+            self.changed();
+        }
+    }
+
+    /// Records that an announcer has answered for an address.
+    pub(crate) fn hear_holder(&mut self, link: LinkId, address: IpAddr, holder: Holder, now: Millis) {
+        let known = self.addresses.get_mut(&address).filter(|known| known.links.contains(&link));
+        if let Some(known) = known.filter(|_| holder.process != self.own) {
+            known.hear_holder(holder, self.own, self.timers, now);
+            self.changed();
+        }
+    }
+
+    /// Records that a host that is no announcer of this cluster has answered for an address.
+    pub(crate) fn hear_rival(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
+        if let Some(known) = self.addresses.get_mut(&address).filter(|known| known.links.contains(&link)) {
+            known.hear_rival(mac, now);
+            self.changed();
+        }
+    }
+
+    /// When to call [`Self::advance`] again, if nothing arrives before.
+    pub(crate) const fn next_step(&self) -> Millis {
+        self.next_step
+    }
+
+    /// Does what is due. Call it after everything that has arrived was passed in.
+    pub(crate) fn advance(&mut self, now: Millis) -> Output {
+        let mut output = Output::default();
+        if now > self.next_step + self.timers.interval {
+            // This process was stalled. If the whole machine was, its peers had no chance to be heard.
+            self.peers.extend_to(now + self.timers.interval);
+        }
+        if self.peers.expire(now) {
+            self.changed();
+        }
+        if now >= self.next_refresh {
+            self.next_refresh = now + REFRESH;
+            self.addresses.values_mut().for_each(Address::refresh);
+            self.changed();
+        }
+        if now >= self.next_round {
+            self.round(now, &mut output);
+        }
+        output.heartbeats = self.heartbeats(now);
+        let own = self.next_round.min(self.sender.next_beat).min(self.sender.next_list);
+        self.next_step = self.peers.next_expiry().map_or(own, |expiry| expiry.min(own));
+        output
+    }
+
+    const fn changed(&mut self) {
+        self.next_round = self.last_round + ROUND_GAP;
+    }
+
+    fn send_list_soon(&mut self) {
+        self.sender.next_list = self.sender.next_list.min(self.sender.last_list + self.timers.probe() / 2);
+    }
+
+    fn round(&mut self, now: Millis, output: &mut Output) {
+        let is_listening = self.stage == Stage::Running && now < self.listens_until;
+        let awaits_replacement = self.awaits_replacement(now);
+        let mut round = Round {
+            now,
+            own: self.own,
+            timers: self.timers,
+            peers: &self.peers,
+            stage: if is_listening { Stage::Starting } else { self.stage },
+            is_stale: self.is_stale,
+            awaits_replacement,
+            connected_since: self.peers.connected_since(self.own.node),
+            last_heard: &|link| self.links.get(&link).copied().flatten(),
+            budget: ROUND_BUDGET,
+            notices: Vec::new(),
+            next: match (is_listening, awaits_replacement) {
+                (true, _) => self.listens_until,
+                (_, true) => now + self.timers.interval,
+                _ => Millis::MAX,
+            },
+            wants_witness: false,
+            has_yielded: false,
+        };
+        let mut claims = Vec::new();
+        for (&address, known) in &mut self.addresses {
+            output.standings.extend(known.advance(address, &mut round).map(|standing| (address, standing)));
+            claims.extend(known.claim().map(|claim| (address, claim)));
+        }
+        let Round { stage, notices, next, wants_witness, has_yielded, .. } = round;
+        (output.notices, output.probes_gateways) = (notices, wants_witness);
+        (self.last_round, self.next_round) = (now, next.max(now + ROUND_GAP));
+
+        let nodes: BTreeSet<_> = self.peers.running().map(|process| process.node).collect();
+        let membership = Membership {
+            peers: nodes.iter().filter(|node| **node != self.own.node).count(),
+            is_reporter: stage == Stage::Running && self.peers.running().all(|other| other > self.own),
+        };
+        output.membership =
+            (std::mem::replace(&mut self.membership, membership) != membership).then_some(membership);
+
+        if has_yielded {
+            self.sender.yielded_until = now + 3 * self.timers.idle_interval();
+        }
+        if wants_witness {
+            self.sender.wants_reply = true;
+            self.send_list_soon();
+        }
+        if claims != self.sender.claims {
+            (self.sender.claims, self.sender.generation) = (claims, self.sender.generation.wrapping_add(1));
+            self.send_list_soon();
+        }
+    }
+
+    /// The time between heartbeats, and their lifetime.
+    fn pace(&self) -> (Millis, Millis) {
+        if self.sender.claims.iter().any(|(_, claim)| matches!(claim, Claim::Holds { .. })) {
+            (self.timers.interval, self.timers.timeout)
+        } else {
+            (self.timers.idle_interval(), self.timers.timeout.max(3 * self.timers.idle_interval()))
+        }
+    }
+
+    fn heartbeat(&self, now: Millis) -> Heartbeat {
+        Heartbeat {
+            sender: self.own,
+            stage: self.stage,
+            lifetime: self.pace().1,
+            wants_reply: self.sender.wants_reply,
+            has_yielded: now < self.sender.yielded_until,
+            generation: self.sender.generation,
+            page: None,
+        }
+    }
+
+    fn heartbeats(&mut self, now: Millis) -> Vec<Heartbeat> {
+        if now < self.sender.next_beat.min(self.sender.next_list) {
+            return Vec::new();
+        }
+        let heartbeat = self.heartbeat(now);
+        (self.sender.next_beat, self.sender.wants_reply) = (now + self.pace().0, false);
+        if now < self.sender.next_list {
+            return vec![heartbeat];
+        }
+        (self.sender.last_list, self.sender.next_list) = (now, now + self.timers.idle_interval());
+        let count = self.sender.claims.len().div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
+        let mut chunks = self.sender.claims.chunks(Page::CAPACITY);
+        let pages =
+            (0..count).map(|index| Page { index, count, claims: chunks.next().unwrap_or_default().to_vec() });
+        pages.map(|page| Heartbeat { page: Some(page), ..heartbeat.clone() }).collect()
+    }
+}

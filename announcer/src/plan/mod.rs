@@ -1,0 +1,8 @@
+//! All decisions of the announcer, without I/O or clocks.
+
+pub(crate) mod candidates;
+pub(crate) mod condition;
+pub(crate) mod election;
+pub(crate) mod interfaces;
+pub(crate) mod model;
+pub(crate) mod timers;

@@ -1,0 +1,65 @@
+//! The timers of the election.
+
+use std::time::Duration;
+
+/// Milliseconds on a monotonic clock, or a difference of them.
+pub(crate) type Millis = u64;
+
+/// How quickly a failed node is replaced. Nodes may differ in this, because each heartbeat says how long it is valid.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timers {
+    /// The time between the heartbeats of a holder, and between the turns of two candidates.
+    pub(crate) interval: Millis,
+    /// The silence after which a holder counts as failed.
+    pub(crate) timeout: Millis,
+}
+
+/// Timers with which an election cannot work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TimersError {
+    /// The interval is out of range.
+    #[error("the heartbeat interval must be between 10ms and 10s")]
+    Interval,
+    /// The timeout is out of range.
+    #[error("the failover timeout must be at least twice the heartbeat interval, and at most 1m")]
+    Timeout,
+}
+
+impl Default for Timers {
+    fn default() -> Self {
+        Self { interval: 100, timeout: 300 }
+    }
+}
+
+impl Timers {
+    /// From the time between a holder's heartbeats, and the silence after which it is replaced.
+    pub fn new(heartbeat_interval: Duration, failover_timeout: Duration) -> Result<Self, TimersError> {
+        let within = |time: Duration, least, most| {
+            Millis::try_from(time.as_millis()).ok().filter(|time| (least..=most).contains(time))
+        };
+        let interval = within(heartbeat_interval, 10, 10_000).ok_or(TimersError::Interval)?;
+        let timeout = within(failover_timeout, 2 * interval, 60_000).ok_or(TimersError::Timeout)?;
+        Ok(Self { interval, timeout })
+    }
+
+    /// How long a candidate waits for the answer to a probe.
+    pub(crate) const fn probe(self) -> Millis {
+        self.interval / 2
+    }
+
+    /// The time between complete lists of claims, and between the heartbeats of a node that holds nothing.
+    pub(crate) fn idle_interval(self) -> Millis {
+        self.interval.max(1000)
+    }
+
+    /// How long an address may have no holder before that is reported.
+    pub(crate) const fn vacancy(self) -> Millis {
+        self.timeout + 20 * self.interval
+    }
+
+    /// How long a holder that must give up an address waits for a successor.
+    pub(crate) fn handover(self) -> Millis {
+        self.vacancy().max(10_000)
+    }
+}

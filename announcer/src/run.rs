@@ -1,0 +1,129 @@
+//! Starts and stops one announcer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Namespace;
+use service_client::leadership::Leadership;
+use service_controllers_runtime::client::KubeApi;
+use service_controllers_runtime::readiness::Readiness;
+use service_controllers_runtime::report::{metrics::Metrics, reconcile::Told};
+use service_controllers_runtime::startup::Runtime;
+use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::{Cluster, Scope};
+use crate::error::Error;
+use crate::metrics::AnnouncerMetrics;
+use crate::node::{self, Input};
+use crate::plan::model::{ClusterId, NodeId};
+use crate::plan::timers::Timers;
+
+const API_QPS: f64 = 100.0;
+const API_BURST: u32 = 200;
+const RETRY: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How an announcer runs.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The name of this node's Node object.
+    pub node_name: String,
+    /// The `spec.loadBalancerClass` that it serves. `None` serves the Services without a class.
+    pub class: Option<String>,
+    /// The namespace of MetalLB's IPAddressPools and L2Advertisements. `None` ignores them.
+    pub metallb_namespace: Option<String>,
+    /// Whether nodes with the label `node.kubernetes.io/exclude-from-external-load-balancers` announce too.
+    pub ignore_exclude_label: bool,
+    /// The timers of the election.
+    pub timers: Timers,
+    /// Its own metrics.
+    pub metrics: AnnouncerMetrics,
+    /// The metrics of its watches, requests and work queue.
+    pub runtime_metrics: Metrics,
+    /// It is ready once its caches are filled, and stays ready in an API outage.
+    pub readiness: Readiness,
+    /// Notified when the client's credentials were reloaded.
+    pub renewed: Arc<Notify>,
+}
+
+impl Settings {
+    /// The defaults for a node.
+    pub fn new(node_name: impl Into<String>) -> Self {
+        Self { node_name: node_name.into(), ..Self::default() }
+    }
+}
+
+/// Announces addresses until `shutdown`, and then until other announcers have taken them over.
+///
+/// It uses the network namespace of the thread that polls it, so poll it with `block_on` if threads differ in that.
+pub async fn run(client: kube::Client, settings: Settings, shutdown: CancellationToken) -> Result<(), Error> {
+    node::check_permission()?;
+    let starting = settings.readiness.wait_for("caches");
+    let Some(cluster_id) = shutdown.run_until_cancelled(cluster_id(&client, settings.class.as_deref())).await
+    else {
+        return Ok(());
+    };
+    let (inputs, input_receiver) = mpsc::unbounded_channel();
+    let (report_sender, reports) = mpsc::unbounded_channel();
+    let identity = (cluster_id, NodeId::of(&settings.node_name));
+    let malformed = settings.metrics.malformed_packets.clone();
+    let packets = node::start(identity, settings.timers, malformed, input_receiver, report_sender)?;
+
+    // The watches outlive `shutdown`, because the handover needs them.
+    let stop = CancellationToken::new();
+    let _stop_on_return = stop.clone().drop_guard();
+    let api = KubeApi::new(client, API_QPS, API_BURST, Leadership::without_election());
+    let (metrics, failures) = (&settings.runtime_metrics, Arc::default());
+    let mut runtime = Runtime::new(api, metrics, &Told::default(), &failures, &settings.readiness, &stop);
+    runtime.retry_on_new_credentials(settings.renewed);
+    let scope = Scope {
+        node_name: settings.node_name,
+        class: settings.class,
+        metallb_namespace: settings.metallb_namespace,
+        ignore_exclude_label: settings.ignore_exclude_label,
+    };
+    let cluster = Cluster::add_to(&mut runtime, scope, settings.metrics);
+    let follow_cluster = async {
+        runtime.caches_filled().await;
+        runtime.spawn(cluster.exchange(inputs.clone(), reports, metrics.watches().health().clone()));
+        tracing::info!("the caches are filled; joined the election");
+        drop(starting);
+        runtime.run(&stop).await
+    };
+    let leave = async {
+        shutdown.cancelled().await;
+        // If the thread has ended, `packets` says why.
+        let _ = inputs.send(Input::Leave);
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        result = packets => result,
+        result = node::follow_interfaces(&inputs) => result.map_err(Error::Interfaces),
+        result = follow_cluster => Ok(result?),
+        () = leave => Ok(()),
+    }
+}
+
+/// Identifies the announcers that elect together, because several clusters and classes can share a link.
+async fn cluster_id(client: &kube::Client, class: Option<&str>) -> ClusterId {
+    let namespaces = kube::Api::<Namespace>::all(client.clone());
+    let mut failures = 0_u32;
+    loop {
+        let error = match tokio::time::timeout(REQUEST_TIMEOUT, namespaces.get("kube-system")).await {
+            Ok(Ok(namespace)) => {
+                let uid = namespace.metadata.uid.unwrap_or_default();
+                return ClusterId(xxh3_64(format!("{uid}/{}", class.unwrap_or_default()).as_bytes()));
+            }
+            Ok(Err(error)) => service_client::error::with_causes(&error),
+            Err(timeout) => timeout.to_string(),
+        };
+        failures = failures.wrapping_add(1);
+        if failures.is_power_of_two() {
+            tracing::warn!(%error, "cannot get the Namespace kube-system, which identifies the cluster; retrying");
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}

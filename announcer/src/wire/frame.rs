@@ -1,0 +1,260 @@
+//! ARP (RFC 826 and 5227), neighbour discovery (RFC 4861), and the UDP broadcasts that carry heartbeats.
+//!
+//! An announcer signs its answers, after the ARP packet or in an NDP option. Other hosts ignore the signature. Peers use it
+//! to tell each other from foreign hosts, and to settle on one holder even if heartbeats are blocked.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use etherparse::icmpv6::NeighborAdvertisementHeader;
+use etherparse::{
+    ArpEthIpv4Packet, ArpOperation, ArpPacket, EtherType, Ethernet2Header, Icmpv6Slice, Icmpv6Type, IpNumber,
+    Ipv4Slice, Ipv6Slice, PacketBuilder, UdpSlice,
+};
+
+use super::{Malformed, heartbeat, require, take};
+use crate::plan::model::{ClusterId, Heartbeat, Holder, Mac};
+
+/// The UDP port of heartbeats.
+pub(crate) const PORT: u16 = 10267;
+/// Only a packet that no router has forwarded has this hop limit.
+const ON_LINK: u8 = 255;
+const BROADCAST: Mac = Mac([0xff; 6]);
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const SOURCE_MAC_OPTION: u8 = 1;
+const TARGET_MAC_OPTION: u8 = 2;
+/// An option type that RFC 4727 reserves for experiments.
+const SIGNATURE_OPTION: u8 = 253;
+
+/// What a frame says. An ARP request is both a question and a statement about its sender.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Received {
+    pub(crate) source: Mac,
+    pub(crate) question: Option<Question>,
+    pub(crate) statement: Option<Statement>,
+    pub(crate) heartbeat: Option<Heartbeat>,
+}
+
+/// A host asks who has an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Question {
+    pub(crate) address: IpAddr,
+    asker: IpAddr,
+    asker_mac: Mac,
+}
+
+/// A host says that it has an address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Statement {
+    pub(crate) address: IpAddr,
+    pub(crate) mac: Mac,
+    /// Present if the host is an announcer of this cluster.
+    pub(crate) holder: Option<Holder>,
+}
+
+/// This announcer on one interface.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Station {
+    pub(crate) cluster: ClusterId,
+    pub(crate) mac: Mac,
+    /// The source of heartbeats. It may be unspecified.
+    pub(crate) ipv4: Ipv4Addr,
+    /// The source of neighbour solicitations.
+    pub(crate) ipv6: Ipv6Addr,
+}
+
+/// The multicast group in which an address is solicited.
+pub(crate) const fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
+    Ipv6Addr::from_bits(0xff02_0000_0000_0000_0000_0001_ff00_0000 | (address.to_bits() & 0xff_ffff))
+}
+
+const fn multicast_mac(group: Ipv6Addr) -> Mac {
+    let octets = group.octets();
+    Mac([0x33, 0x33, octets[12], octets[13], octets[14], octets[15]])
+}
+
+const fn is_multicast(mac: Mac) -> bool {
+    mac.0[0] & 1 == 1
+}
+
+impl Station {
+    pub(crate) fn read(&self, frame: &[u8]) -> Result<Received, Malformed> {
+        let (ethernet, payload) = Ethernet2Header::from_slice(frame).map_err(|_| Malformed)?;
+        let mut received =
+            Received { source: Mac(ethernet.source), question: None, statement: None, heartbeat: None };
+        require(!is_multicast(received.source))?;
+        match ethernet.ether_type {
+            EtherType::ARP => self.read_arp(payload, &mut received)?,
+            EtherType::IPV6 => self.read_ndp(payload, &mut received)?,
+            EtherType::IPV4 => received.heartbeat = self.read_heartbeat(payload)?,
+            _ => {}
+        }
+        // A switch floods frames for a station that it does not know, such as a failed holder.
+        let destination = Mac(ethernet.destination);
+        received.question =
+            received.question.filter(|_| destination == self.mac || is_multicast(destination));
+        Ok(received)
+    }
+
+    fn read_arp(&self, payload: &[u8], received: &mut Received) -> Result<(), Malformed> {
+        let packet = ArpPacket::from_slice(payload).map_err(|_| Malformed)?;
+        let arp = packet.try_eth_ipv4().map_err(|_| Malformed)?;
+        let (sender, target, mac) = (arp.sender_ipv4_addr(), arp.target_ipv4_addr(), Mac(arp.sender_mac));
+        if arp.operation != ArpOperation::REQUEST && arp.operation != ArpOperation::REPLY {
+            return Ok(());
+        }
+        if arp.operation == ArpOperation::REQUEST && sender != target {
+            require(!is_multicast(mac))?;
+            received.question =
+                Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac });
+        }
+        let holder =
+            heartbeat::signer(self.cluster, payload.get(ArpEthIpv4Packet::LEN..).unwrap_or_default());
+        received.statement =
+            (!sender.is_unspecified()).then_some(Statement { address: sender.into(), mac, holder });
+        Ok(())
+    }
+
+    fn read_ndp(&self, payload: &[u8], received: &mut Received) -> Result<(), Malformed> {
+        let packet = Ipv6Slice::from_slice(payload).map_err(|_| Malformed)?;
+        let (header, payload) = (packet.header(), packet.payload());
+        if payload.ip_number != IpNumber::IPV6_ICMP {
+            return Ok(());
+        }
+        let icmp = Icmpv6Slice::from_slice(payload.payload).map_err(|_| Malformed)?;
+        require(header.hop_limit() == ON_LINK && icmp.code_u8() == 0 && !payload.fragmented)?;
+        require(icmp.is_checksum_valid(header.source(), header.destination()))?;
+        let mut body = icmp.payload();
+        let target = Ipv6Addr::from(take::<16>(&mut body)?);
+        require(!target.is_multicast() && !header.source_addr().is_multicast())?;
+        let (mut mac, mut holder) = (None, None);
+        while !body.is_empty() {
+            let [kind, units] = take(&mut body)?;
+            let length = (usize::from(units) * 8).checked_sub(2).ok_or(Malformed)?;
+            let (mut value, rest) = body.split_at_checked(length).ok_or(Malformed)?;
+            match kind {
+                SOURCE_MAC_OPTION | TARGET_MAC_OPTION => mac = Some(Mac(take(&mut value)?)),
+                SIGNATURE_OPTION => holder = heartbeat::signer(self.cluster, value),
+                _ => {}
+            }
+            body = rest;
+        }
+        let (address, asker) = (target.into(), header.source_addr());
+        match icmp.icmp_type() {
+            Icmpv6Type::NeighborSolicitation => {
+                let is_duplicate_check = mac.is_none() && header.destination_addr() == solicited_node(target);
+                let asker_mac = mac.unwrap_or(received.source);
+                require((is_duplicate_check || !asker.is_unspecified()) && !is_multicast(asker_mac))?;
+                received.question = Some(Question { address, asker: asker.into(), asker_mac });
+            }
+            Icmpv6Type::NeighborAdvertisement(flags) => {
+                require(!(flags.solicited && header.destination_addr().is_multicast()))?;
+                received.statement = Some(Statement { address, mac: mac.unwrap_or(received.source), holder });
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn read_heartbeat(&self, payload: &[u8]) -> Result<Option<Heartbeat>, Malformed> {
+        let packet = Ipv4Slice::from_slice(payload).map_err(|_| Malformed)?;
+        let (header, payload) = (packet.header().to_header(), packet.payload());
+        require(header.time_to_live == ON_LINK && payload.ip_number == IpNumber::UDP && !payload.fragmented)?;
+        let udp = UdpSlice::from_slice(payload.payload).map_err(|_| Malformed)?;
+        let checksum = udp.to_header().calc_checksum_ipv4(&header, udp.payload());
+        require(udp.destination_port() == PORT && checksum.is_ok_and(|checksum| checksum == udp.checksum()))?;
+        heartbeat::decode(self.cluster, udp.payload())
+    }
+
+    /// Heartbeats use IPv4 also on a link without IPv4 addresses, because they bypass the kernel's IP stack.
+    pub(crate) fn heartbeat(&self, heartbeat: &Heartbeat) -> Vec<u8> {
+        let builder = PacketBuilder::ethernet2(self.mac.0, BROADCAST.0)
+            .ipv4(self.ipv4.octets(), Ipv4Addr::BROADCAST.octets(), ON_LINK)
+            .udp(PORT, PORT);
+        let payload = heartbeat::encode(self.cluster, heartbeat);
+        let mut frame = vec![0; builder.size(payload.len())];
+        // This fails only for a payload of more than 64 KiB.
+        let _ = builder.write_to_slice(&mut frame, &payload);
+        frame
+    }
+
+    /// Asks who has an address, without changing what any neighbour has cached for it.
+    pub(crate) fn probe(&self, address: IpAddr) -> Vec<u8> {
+        match address {
+            IpAddr::V4(address) => {
+                self.arp(ArpOperation::REQUEST, Ipv4Addr::UNSPECIFIED, (BROADCAST, address), None)
+            }
+            IpAddr::V6(address) => {
+                let group = solicited_node(address);
+                let body = [&address.octets()[..], &[SOURCE_MAC_OPTION, 1], &self.mac.0].concat();
+                self.ndp(Icmpv6Type::NeighborSolicitation, self.ipv6, (multicast_mac(group), group), &body)
+            }
+        }
+    }
+
+    /// Tells all neighbours that this interface has an address.
+    pub(crate) fn announcement(&self, address: IpAddr, holder: Holder) -> Vec<u8> {
+        match address {
+            IpAddr::V4(address) => {
+                self.arp(ArpOperation::REQUEST, address, (BROADCAST, address), Some(holder))
+            }
+            IpAddr::V6(address) => self.advertisement(address, (multicast_mac(ALL_NODES), ALL_NODES), holder),
+        }
+    }
+
+    pub(crate) fn answer(&self, question: Question, holder: Holder) -> Vec<u8> {
+        match (question.address, question.asker) {
+            (IpAddr::V4(address), IpAddr::V4(asker)) => {
+                self.arp(ArpOperation::REPLY, address, (question.asker_mac, asker), Some(holder))
+            }
+            (IpAddr::V6(address), IpAddr::V6(asker)) if !asker.is_unspecified() => {
+                self.advertisement(address, (question.asker_mac, asker), holder)
+            }
+            (address, _) => self.announcement(address, holder),
+        }
+    }
+
+    fn arp(
+        &self,
+        operation: ArpOperation,
+        sender: Ipv4Addr,
+        to: (Mac, Ipv4Addr),
+        holder: Option<Holder>,
+    ) -> Vec<u8> {
+        let ethernet =
+            Ethernet2Header { source: self.mac.0, destination: to.0.0, ether_type: EtherType::ARP };
+        let arp = ArpEthIpv4Packet {
+            operation,
+            sender_mac: self.mac.0,
+            sender_ipv4: sender.octets(),
+            target_mac: if to.0 == BROADCAST { [0; 6] } else { to.0.0 },
+            target_ipv4: to.1.octets(),
+        };
+        let signature = holder.map(|holder| heartbeat::signature(self.cluster, holder)).unwrap_or_default();
+        [&ethernet.to_bytes()[..], &arp.to_bytes(), &signature].concat()
+    }
+
+    fn advertisement(&self, address: Ipv6Addr, to: (Mac, Ipv6Addr), holder: Holder) -> Vec<u8> {
+        let flags =
+            NeighborAdvertisementHeader { router: false, solicited: !to.1.is_multicast(), r#override: true };
+        let signature = heartbeat::signature(self.cluster, holder);
+        let body: [&[u8]; 6] = [
+            &address.octets(),
+            &[TARGET_MAC_OPTION, 1],
+            &self.mac.0,
+            &[SIGNATURE_OPTION, 4],
+            &signature,
+            &[0; 6],
+        ];
+        self.ndp(Icmpv6Type::NeighborAdvertisement(flags), address, to, &body.concat())
+    }
+
+    fn ndp(&self, kind: Icmpv6Type, source: Ipv6Addr, to: (Mac, Ipv6Addr), body: &[u8]) -> Vec<u8> {
+        let builder = PacketBuilder::ethernet2(self.mac.0, to.0.0)
+            .ipv6(source.octets(), to.1.octets(), ON_LINK)
+            .icmpv6(kind);
+        let mut frame = vec![0; builder.size(body.len())];
+        // This fails only for a payload of more than 64 KiB.
+        let _ = builder.write_to_slice(&mut frame, body);
+        frame
+    }
+}

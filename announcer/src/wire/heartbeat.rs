@@ -1,0 +1,133 @@
+//! The encoding of heartbeats, and of the signature in an announcer's ARP and NDP messages. Integers are big-endian.
+//!
+//! ```text
+//! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
+//! claim:     family:1 address:4|16 kind:1 (term:4 | mac:6)
+//! signature: cluster:8 node:8 instance:4 term:4
+//! ```
+//!
+//! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat.
+
+use std::net::IpAddr;
+
+use bytes::{Buf as _, BufMut as _};
+
+use super::{Malformed, require, take};
+use crate::plan::model::{Claim, ClusterId, Heartbeat, Holder, Intent, Mac, NodeId, Page, ProcessId, Stage};
+
+const MAGIC: [u8; 4] = *b"SCA1";
+const WANTS_REPLY: u8 = 1;
+const HAS_YIELDED: u8 = 2;
+/// No valid timers give a longer lifetime.
+const MAX_LIFETIME: u32 = 60_000;
+
+fn put_sender(out: &mut Vec<u8>, cluster: ClusterId, process: ProcessId) {
+    out.put_u64(cluster.0);
+    out.put_u64(process.node.0);
+    out.put_u32(process.instance);
+}
+
+fn get_sender(input: &mut &[u8]) -> Result<(ClusterId, ProcessId), Malformed> {
+    let (cluster, node) = (ClusterId(input.try_get_u64()?), NodeId(input.try_get_u64()?));
+    Ok((cluster, ProcessId { node, instance: input.try_get_u32()? }))
+}
+
+pub(super) fn signature(cluster: ClusterId, holder: Holder) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_sender(&mut out, cluster, holder.process);
+    out.put_u32(holder.term);
+    out
+}
+
+/// The holder, if `input` begins with the signature of an announcer of this cluster.
+pub(super) fn signer(cluster: ClusterId, mut input: &[u8]) -> Option<Holder> {
+    let (_, process) = get_sender(&mut input).ok().filter(|(signed, _)| *signed == cluster)?;
+    Some(Holder { term: input.try_get_u32().ok()?, process })
+}
+
+pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat) -> Vec<u8> {
+    let mut out = MAGIC.to_vec();
+    put_sender(&mut out, cluster, heartbeat.sender);
+    out.put_u8(match heartbeat.stage {
+        Stage::Starting => 0,
+        Stage::Running => 1,
+        Stage::Leaving => 2,
+    });
+    out.put_u8(
+        (u8::from(heartbeat.wants_reply) * WANTS_REPLY) | (u8::from(heartbeat.has_yielded) * HAS_YIELDED),
+    );
+    out.put_u32(heartbeat.lifetime.try_into().unwrap_or(MAX_LIFETIME));
+    out.put_u32(heartbeat.generation);
+    out.put_u16(heartbeat.page.as_ref().map_or(0, |page| page.count));
+    let Some(page) = &heartbeat.page else { return out };
+    out.put_u16(page.index);
+    out.put_u8(page.claims.len().try_into().unwrap_or(u8::MAX));
+    for (address, claim) in &page.claims {
+        match address {
+            IpAddr::V4(address) => out.extend([4].into_iter().chain(address.octets())),
+            IpAddr::V6(address) => out.extend([6].into_iter().chain(address.octets())),
+        }
+        match claim {
+            Claim::Holds { term, intent } => {
+                out.put_u8(match intent {
+                    Intent::Keep => 0,
+                    Intent::Offer => 1,
+                    Intent::Release => 2,
+                });
+                out.put_u32(*term);
+            }
+            Claim::Conflict(mac) => out.extend([3].into_iter().chain(mac.0)),
+        }
+    }
+    out
+}
+
+/// The heartbeat, unless it is of another cluster.
+pub(super) fn decode(cluster: ClusterId, mut input: &[u8]) -> Result<Option<Heartbeat>, Malformed> {
+    let input = &mut input;
+    require(take(input)? == MAGIC)?;
+    let (sender_cluster, sender) = get_sender(input)?;
+    if sender_cluster != cluster {
+        return Ok(None);
+    }
+    let stage = match input.try_get_u8()? {
+        0 => Stage::Starting,
+        1 => Stage::Running,
+        2 => Stage::Leaving,
+        _ => return Err(Malformed),
+    };
+    let (flags, lifetime, generation) = (input.try_get_u8()?, input.try_get_u32()?, input.try_get_u32()?);
+    require(lifetime <= MAX_LIFETIME)?;
+    let count = input.try_get_u16()?;
+    Ok(Some(Heartbeat {
+        sender,
+        stage,
+        lifetime: lifetime.into(),
+        wants_reply: flags & WANTS_REPLY != 0,
+        has_yielded: flags & HAS_YIELDED != 0,
+        generation,
+        page: (count > 0).then(|| page(input, count)).transpose()?,
+    }))
+}
+
+fn page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
+    let (index, claims) = (input.try_get_u16()?, input.try_get_u8()?);
+    require(index < count)?;
+    Ok(Page { index, count, claims: (0..claims).map(|_| claim(input)).collect::<Result<_, _>>()? })
+}
+
+fn claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
+    let address = match input.try_get_u8()? {
+        4 => take::<4>(input)?.into(),
+        6 => take::<16>(input)?.into(),
+        _ => return Err(Malformed),
+    };
+    let intent = match input.try_get_u8()? {
+        0 => Intent::Keep,
+        1 => Intent::Offer,
+        2 => Intent::Release,
+        3 => return Ok((address, Claim::Conflict(Mac(take(input)?)))),
+        _ => return Err(Malformed),
+    };
+    Ok((address, Claim::Holds { term: input.try_get_u32()?, intent }))
+}

@@ -1,0 +1,72 @@
+//! `announce`: starts and stops the announcer of one node, with its secure port.
+
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+use prometheus_client::registry::Registry;
+use service_announcer::{AnnouncerMetrics, Settings, Timers, TimersError};
+use service_controllers::report::metrics::Metrics;
+
+use super::CommandError;
+use crate::{
+    admin::{self, Access, Shown},
+    args::{AnnounceArgs, ServingArgs},
+    cluster::{self, Watched},
+    process_metrics::ProcessMetrics,
+    shutdown, trace,
+};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AnnounceError {
+    #[error("--heartbeat-interval and --failover-timeout: {0}")]
+    Timers(#[from] TimersError),
+    #[error(transparent)]
+    Start(#[from] CommandError),
+    #[error(transparent)]
+    Announcer(#[from] service_announcer::Error),
+}
+
+/// Runs until a signal comes and the addresses are handed over.
+pub(crate) async fn run(args: AnnounceArgs) -> Result<(), AnnounceError> {
+    let mut settings = Settings::new(&args.node_name);
+    settings.timers = Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)?;
+    settings.class = args.load_balancer.class();
+    settings.metallb_namespace = args.load_balancer.metallb_namespace();
+    settings.ignore_exclude_label = args.ignore_exclude_lb;
+    let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
+    let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, &mut settings)).await else {
+        return Ok(());
+    };
+    Ok(service_announcer::run(client?, settings, shutdown).await?)
+}
+
+/// Connects to the API server, and serves the secure port until the process ends.
+async fn connect_and_serve(
+    args: AnnounceArgs,
+    settings: &mut Settings,
+) -> Result<kube::Client, CommandError> {
+    let verbosity = trace::start(&args.logging, false, None)?;
+    let certificate = super::run::certificate(&args.serving)?;
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(ProcessMetrics));
+    settings.runtime_metrics = Metrics::register(&mut registry);
+    settings.metrics = AnnouncerMetrics::register(&mut registry);
+    let requests = settings.runtime_metrics.requests().clone();
+    let watched = Watched { requests, renewed: Arc::clone(&settings.renewed) };
+    let place = cluster::Place { file: args.kubeconfig, context: args.connection.context, server: None };
+    let client = cluster::connect_with(place, watched, args.connection.kube_api_content_type).await?;
+    // The port is shared with the process that this one replaces, so it is bound only when it can be served at once.
+    let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
+    let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
+    tracing::info!(address = %admin.address(), "metrics and readiness");
+    let shown = Shown {
+        readiness: settings.readiness.clone(),
+        metrics: Arc::new(RwLock::new(registry)),
+        verbosity,
+        access: Arc::new(Access::new(client.clone(), authorization_always_allow_paths)),
+        page: None,
+    };
+    tokio::spawn(admin.serve(shown, tokio_util::sync::CancellationToken::new()));
+    tokio::spawn(certificate.keep_fresh());
+    Ok(client)
+}
