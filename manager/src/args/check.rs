@@ -8,6 +8,7 @@ use service_api::labels::Selector;
 use service_controllers::check::{CheckReport, Ignore};
 use service_controllers::explain::report::Severity;
 
+use super::optional::{Cidrs, cidrs};
 use super::{ColorMode, ExplainFormat, LinesFormat, LoggingArgs, OutputFormat, PlaceArgs, output, selector};
 
 #[derive(Debug, Args)]
@@ -57,6 +58,9 @@ pub(crate) struct CheckArgs {
     /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
     #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
     pub(crate) service_node_port_range: Option<NodePortRange>,
+    /// The cluster's --health-check-cidrs. Endpoints with a health check outside them are reported.
+    #[arg(long, env = "SCM_HEALTH_CHECK_CIDRS", value_name = "CIDR[,CIDR]", value_parser = cidrs)]
+    health_check_cidrs: Vec<Cidrs>,
     /// The cluster's maximum number of endpoints per EndpointSlice.
     #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value = "100")]
     pub(crate) max_endpoints_per_slice: NonZeroUsize,
@@ -73,6 +77,11 @@ pub(crate) struct CheckArgs {
 }
 
 impl CheckArgs {
+    pub(crate) fn health_check_cidrs(&self) -> Option<Vec<ipnet::IpNet>> {
+        let given = &self.health_check_cidrs;
+        (!given.is_empty()).then(|| given.iter().flat_map(|cidrs| cidrs.0.clone()).collect())
+    }
+
     pub(crate) fn has_manifests(&self) -> bool {
         !self.filename.is_empty() || !self.kustomize.is_empty()
     }

@@ -37,7 +37,7 @@ pub(crate) struct OptionalFlags {
 }
 
 #[derive(Debug, Clone)]
-struct Cidrs(Vec<IpNet>);
+pub(super) struct Cidrs(pub(super) Vec<IpNet>);
 
 impl OptionalFlags {
     pub(crate) fn health_check_cidrs(&self) -> Vec<IpNet> {
@@ -45,7 +45,7 @@ impl OptionalFlags {
     }
 }
 
-fn cidrs(text: &str) -> Result<Cidrs, String> {
+pub(super) fn cidrs(text: &str) -> Result<Cidrs, String> {
     let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     let parse =
         |entry: &str| entry.parse().map_err(|_| format!("{entry:?} is not a CIDR such as 192.0.2.0/24"));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::IntOrString};
 use serde::{Deserialize, Serialize};
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
 
 use super::{Kind, Shown, created, list, slim, text};
 
@@ -52,6 +53,15 @@ struct ServicePort {
 #[serde(rename_all = "camelCase", default)]
 struct Status {
     load_balancer: LoadBalancer,
+    #[serde(deserialize_with = "list")]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    message: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -85,6 +95,10 @@ struct Row<'a> {
     external_name: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ingress: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    assignment: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    announcement: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     health: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,6 +143,7 @@ impl Shown for Service {
             ips.extend(spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty()));
         }
         let ingress = self.status.load_balancer.ingress.iter();
+        let message = |name| Some(&*self.status.conditions.iter().find(|own| own.r#type == name)?.message);
         text(&Row {
             ns: self.metadata.namespace.as_deref().unwrap_or_default(),
             name: self.metadata.name.as_deref().unwrap_or_default(),
@@ -138,6 +153,8 @@ impl Shown for Service {
             selector: spec.selector.as_ref().filter(|selector| !selector.is_empty()),
             external_name: spec.external_name.as_deref().filter(|name| !name.is_empty()),
             ingress: ingress.filter_map(|at| at.ip.as_deref().or(at.hostname.as_deref())).collect(),
+            assignment: message(ASSIGNED_CONDITION),
+            announcement: message(ANNOUNCED_CONDITION),
             health: spec.health_check_node_port.filter(|port| *port > 0),
             internal: unless(spec.internal_traffic_policy.as_deref(), "Cluster"),
             external: unless(spec.external_traffic_policy.as_deref(), "Cluster"),
@@ -196,12 +213,14 @@ mod tests {
                 "healthCheckNodePort": 30900, "externalTrafficPolicy": "Local", "trafficDistribution": "PreferSameZone",
                 "publishNotReadyAddresses": true
             },
-            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"hostname": "lb.example"}]}}
+            "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"hostname": "lb.example"}]}, "conditions": [
+                {"type": ASSIGNED_CONDITION, "message": "from lan"}, {"type": ANNOUNCED_CONDITION, "message": "by node-1"}]}
         });
         let expected = json!({
             "ns": "demo", "name": "lb", "type": "LoadBalancer", "ips": ["10.96.0.7", "fd00::7"],
             "ports": [{"name": "http", "protocol": "TCP", "port": 80, "target": "web", "node": 30080}, {"protocol": "TCP", "port": 81}],
             "selector": {"app": "lb"}, "ingress": ["192.0.2.1", "lb.example"], "health": 30900, "external": "Local",
+            "assignment": "from lan", "announcement": "by node-1",
             "distribution": "PreferSameZone", "notReadyToo": true, "created": 1_796_083_200_000_i64, "deleting": true
         });
         assert_eq!(row(whole), expected);

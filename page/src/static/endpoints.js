@@ -108,6 +108,7 @@ export class ServiceView {
       fact("Type", typeOf(service)), fact("Cluster IPs", addressLinks(service).length ? h("span", { class: "mono" }, addressLinks(service)) : null),
       fact("Ports", portsText(service)), fact("Node ports", nodes.length ? nodes.map((port, at) => [at ? ", " : "", h("a", { class: "mono", href: `#/find/port/${port}` }, String(port))]) : null),
       fact("Selector", service.type === "ExternalName" ? null : selector), fact("External name", service.externalName), fact("Load balancer", service.ingress?.join(", ")),
+      fact("Address pool", service.assignment), fact("Announcement", service.announcement),
       fact("External traffic", service.external && `${service.external}: a node without a ready endpoint drops it`), fact("Internal traffic", service.internal && `${service.internal}: a node without an endpoint drops it`),
       fact("Traffic distribution", service.distribution), fact("Affinity", service.affinity), fact("Publishes", service.notReadyToo && "not-ready addresses")));
   }

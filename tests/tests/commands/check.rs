@@ -34,7 +34,7 @@ spec:
 ";
 
 /// Runs a command next to `web.yaml`, and returns its exit status and all its output.
-async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i32, String) {
+pub(super) async fn run(command: &str, manifests: &str, kubeconfig: &str) -> (i32, String) {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("web.yaml"), manifests).unwrap();
     fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();

@@ -8,6 +8,7 @@ mod demo;
 mod explain;
 mod guides;
 mod input;
+mod optional_controllers;
 mod ranges;
 mod release;
 mod repository;

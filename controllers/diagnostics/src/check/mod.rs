@@ -15,7 +15,7 @@ use crate::explain::code::{Code, is_ignored};
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Finding, Severity, Unknown};
 use crate::explain::unseen::Unseen;
-use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose};
+use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health};
 use crate::words::counted;
 
 /// Which Services to check. The default is all of them.
@@ -122,7 +122,8 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         let Some(service) = snapshot.index.service(&key.0, &key.1) else { continue };
         let is_read = scope.namespaces_read.as_ref().is_none_or(|read| read.contains(&key.0));
         if !is_read {
-            explanation.findings.retain(|found| Code::named(found.reason).is_some_and(Code::is_about_client));
+            let is_known = |code: Code| code.is_about_client() || code.is_about_pool();
+            explanation.findings.retain(|found| Code::named(found.reason).is_some_and(is_known));
         }
         let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
         let lacks_pods =
@@ -165,6 +166,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
             report.add(snapshot, scope, id, vec![found.finding.clone()]);
         }
     }
+    report.add_pools_and_slices(&lookup, snapshot, scope);
     report.sort();
     report.unknown = unknown(snapshot, without_pods, new == report.services);
     report.unknown.retain(|gap| gap.kind != "Namespace" || !knows_namespaces);
@@ -209,6 +211,26 @@ impl CheckReport {
     /// Records input that was not read.
     pub fn add_unread(&mut self, file: String, line: Option<usize>, message: String) {
         self.unread.push(Unread { file, line, message });
+    }
+
+    /// Adds the findings for load balancer pools, and for the health checks in files. The others are their Service's.
+    fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
+        let is_whole = scope.namespace.is_none() && !scope.only_changed;
+        for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
+            if is_whole || snapshot.related.is_from_file(id) {
+                self.add(snapshot, scope, id, findings);
+            }
+        }
+        for key in snapshot.health.of_service.keys() {
+            let labels = || snapshot.services.get(key).and_then(|service| service.metadata.labels.clone());
+            if scope.selector.as_ref().is_none_or(|selector| selector.matches(&labels().unwrap_or_default()))
+            {
+                let slices = health::of_service(snapshot, key).into_iter();
+                for (id, findings) in slices.filter(|(id, _)| snapshot.related.is_from_file(id)) {
+                    self.add(snapshot, scope, &id, findings);
+                }
+            }
+        }
     }
 
     fn sort(&mut self) {

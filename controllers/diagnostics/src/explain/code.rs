@@ -36,6 +36,7 @@ codes! {
     ProbePortMissing: "Declare a port with that name in the container, or give the probe a port number.",
     ProbePortNotDeclared: "Use the port that the application listens on in the probe, containerPort and targetPort.",
     WaitsForItself: "Wait only for other Services in an init container, or move the step to a Job.",
+    AllEndpointsUnhealthy: "Repair the backends, or correct the health check. The controller's pod must be able to reach them.",
     NoReadyEndpoint: "Make the pods or backends ready. For a pod, start with `kubectl describe pod` and `kubectl logs`.",
     NamedPortMissing: "Set targetPort to the name or number of a container port with the same protocol, or name the container port.",
     EndpointPortMismatch: "Give the port the same name and protocol in the Service and in its Endpoints or EndpointSlice.",
@@ -81,9 +82,18 @@ codes! {
     OutsidePool: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
     PortExcluded: "Change the node port or the NodePortRange.",
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
-    LoadBalancerPending: "Check the load balancer controller. If the cluster has none, install one (such as MetalLB) or use type NodePort.",
+    PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
+    PoolOverlaps: "Remove the common addresses from the pool.",
+    AddressNotAssigned: "Correct the Service's request or the pool. `ranges` lists the pools and their free addresses.",
+    AddressNotAnnounced: "Run the announcer on a node that the pool or its L2Advertisement selects, on the address's network.",
+    AddressDisputed: "Correct the Service's request or the pool. The Service keeps its address meanwhile.",
+    LoadBalancerPending: "Check the load balancer controller. If the cluster has none, enable load-balancer-controller and create a LoadBalancerPool, or use type NodePort.",
     HeadlessPortMapping: "Connect to the target port, or remove `clusterIP: None`.",
     NoEndpointsOfFamily: "Give the pods addresses of both families, or make the Service single-stack.",
+    EndpointUnhealthy: "Repair the backend, or remove it from the EndpointSlice.",
+    InvalidHealthCheck: "Write a probe such as {\"tcpSocket\": {\"port\": 5432}}, with a port of the EndpointSlice.",
+    EndpointNotProbed: "Check only addresses outside the cluster and inside the controller's --health-check-cidrs, within the namespace's limit.",
+    InvalidScheduler: "Use random, round-robin or source-hash.",
     PodsNotReady: "Inspect the pods with `kubectl describe pod`.",
     NodeUnknown: "Delete the pods so that they are rescheduled, or restore the Node.",
     LocalPolicyDrops: "Run a pod on every node that receives traffic, or set the policy to Cluster.",
@@ -151,6 +161,11 @@ impl Code {
                 | Self::ClientPortMismatch
                 | Self::ClientWithoutClusterDNS
         )
+    }
+
+    /// Whether the finding is about a load balancer address, and needs nothing but the Services and the pools.
+    pub(crate) const fn is_about_pool(self) -> bool {
+        matches!(self, Self::AddressNotAssigned | Self::AddressNotAnnounced | Self::AddressDisputed)
     }
 
     /// The field of a Service that the finding points to, if it is always the same.

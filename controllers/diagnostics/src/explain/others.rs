@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use super::code::Code;
+use super::findings::health;
 use super::kind::Kind;
 use super::near::{self, label_off};
 use super::planned::Planned;
@@ -137,10 +138,11 @@ pub fn slice(
         let slices = space?.slices_of(keeper, &service);
         Some((keeper, slices.iter().find(|slice| &*slice.name == name)?))
     });
-    let (facts, service, endpoints, findings) = match (known, space) {
+    let (facts, service, endpoints, mut findings) = match (known, space) {
         (Some((keeper, slice)), Some(space)) => of_ours(snapshot, space, keeper, slice, question),
         _ => of_others(snapshot, namespace, name)?,
     };
+    findings.splice(0..0, health::of_slice(snapshot, &(namespace.to_owned(), name.to_owned())));
     Some(SliceExplanation {
         api_version: API_VERSION,
         kind: "EndpointSliceExplanation",

@@ -11,6 +11,7 @@ use service_allocators::pools::Value;
 use service_api::labels::Selector;
 
 use super::operators::Operators;
+use super::pools::PoolObjects;
 use super::profile::{ConfigMaps, Profile};
 use super::report::Finding;
 use crate::cache::NamedPort;
@@ -156,6 +157,13 @@ pub(crate) struct Related {
     pub policies: BTreeMap<Key, Policy>,
     pub namespace_labels: HashMap<String, BTreeMap<String, String>>,
     pub operators: Operators,
+    pub pools: PoolObjects,
+    /// The objects in `pools`, by `Kind name`.
+    pub pool_ids: HashMap<String, ObjectId>,
+    /// Those that cannot be decoded.
+    pub pool_errors: BTreeMap<ObjectId, Finding>,
+    /// Whether a manifest defines a load balancer pool or an advertisement.
+    pub has_pool_manifests: bool,
     /// Workloads whose replicas another resource sets, such as an Argo Rollout or a KEDA ScaledObject.
     pub scaled_by_others: HashSet<ObjectId>,
     /// Namespaces that ask a webhook to add sidecars to their pods.

@@ -154,6 +154,7 @@ pub(crate) fn diagnose(
         service: facts(service, object),
         pods,
     };
+    lookup.balancers.describe(key, object, &mut explanation.addresses);
     explanation.findings = findings::of_service(lookup, key, service, object, &explanation);
     Some(explanation)
 }

@@ -14,6 +14,7 @@ use service_api::service::{ports, spec_of};
 
 use super::Question;
 use super::claims::{has_address, has_port};
+use super::findings::balancers::Balancers;
 use super::kind::Kind;
 use super::origin::Origins;
 use super::report::others::{
@@ -23,7 +24,7 @@ use super::report::{API_VERSION, Many, Origin, Unknown};
 use super::service::{changes, events, unknown};
 use super::snapshot::Snapshot;
 use crate::servicecidr::plan::{self, GRACE, Hold, Range};
-use crate::words::counted;
+use crate::words::{counted, listed};
 
 /// So many of those that hold a range are named.
 const NAMED: usize = 10;
@@ -40,7 +41,7 @@ fn essential(service: &str) -> Option<&'static str> {
 /// Explains an address.
 #[must_use]
 pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
-    let origin = Origins::new(snapshot).of_address(ip);
+    let mut origin = Origins::new(snapshot).of_address(ip);
     let having = |role: fn(&Service, IpAddr) -> bool| {
         let all = snapshot.services.iter().filter(move |(_, service)| role(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
@@ -52,7 +53,9 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             format!("To free it, delete Service {service} or change its type to ExternalName.")
         });
     let usable = origin.band.is_some();
-    let (holding, message, frees) = match holding {
+    let mut unknown = unknown(snapshot, "", &ip.to_string());
+    let is_unused = holding == Holding::Free && pods.is_empty() && snapshot.knows(Kind::Service);
+    let mut verdict = match holding {
         Holding::Free if !pods.is_empty() => (
             Holding::Pod,
             format!("the address of pod {}; {}", pods.join(", "), origin.message),
@@ -72,6 +75,11 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         ),
         _ => (holding, message, frees),
     };
+    if is_unused && let Some((message, of_pool)) = in_pool(snapshot, ip) {
+        (origin, verdict) = (Origin { message, ..Origin::default() }, of_pool);
+        unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
+    }
+    let (holding, message, frees) = verdict;
     let other = |what: &str, services: Vec<String>| {
         services.into_iter().map(|service| format!("{service} ({what})")).collect::<Vec<_>>()
     };
@@ -89,8 +97,41 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         pods,
         frees,
         changes: changes(snapshot, "", &ip.to_string()),
-        unknown: unknown(snapshot, "", &ip.to_string()),
+        unknown,
     }
+}
+
+/// The origin of an address of a load balancer pool, and its holding, message and what frees it.
+fn in_pool(snapshot: &Snapshot, ip: IpAddr) -> Option<(String, (Holding, String, String))> {
+    let balancers = Balancers::new(snapshot, snapshot.now);
+    let holders: Vec<_> = snapshot
+        .services
+        .iter()
+        .filter(|(key, service)| balancers.addresses(key, service).contains(&ip))
+        .collect();
+    let Some((_, first)) = holders.first() else {
+        let origin = format!("in {}", balancers.pool_of(ip)?);
+        let verdict = match balancers.obstacle(ip) {
+            Some(why) => (Holding::Unavailable, format!("cannot be assigned: {why}"), "Choose another address.".to_owned()),
+            None => (
+                Holding::Free,
+                format!("not used by any Service; {origin}"),
+                "This address is free. Request it with the annotation service-control-plane.io/load-balancer-ips.".to_owned(),
+            ),
+        };
+        return Some((origin, verdict));
+    };
+    let origin = balancers.origin(first, ip)?;
+    let names = listed(holders.iter().map(|((namespace, name), _)| format!("{namespace}/{name}")));
+    let mut message = format!("the load balancer address of Service {names}; {origin}");
+    if let Some(finding) = holders.iter().find_map(|(key, service)| balancers.of_service(key, service).pop())
+    {
+        message = format!("{message}. {}", finding.message);
+    }
+    Some((
+        origin,
+        (Holding::Held, message, format!("To free it, delete Service {names} or change its type.")),
+    ))
 }
 
 /// The answer for a value that nothing is known to use, when `kind` is missing. See [`Holding::is_certain`].

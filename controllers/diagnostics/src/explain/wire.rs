@@ -4,6 +4,7 @@
 //! Owns the form on the wire only.
 
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::objects::list;
 
@@ -97,6 +98,7 @@ pub(super) struct ManagerWire {
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct EventWire {
+    pub metadata: InvolvedWire,
     pub involved_object: InvolvedWire,
     pub r#type: String,
     pub reason: String,
@@ -108,12 +110,14 @@ pub(super) struct EventWire {
     pub series: Option<SeriesWire>,
 }
 
+/// The fields that identify an object, in a reference or in its metadata.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct InvolvedWire {
     pub kind: String,
     pub namespace: String,
     pub name: String,
+    pub uid: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -121,4 +125,22 @@ pub(super) struct InvolvedWire {
 pub(super) struct SeriesWire {
     pub count: Option<i64>,
     pub last_observed_time: Option<String>,
+}
+
+/// Removes null fields, which templates often render and the API server treats as unset.
+/// Also turns `80.0` into `80`, as kubectl does.
+pub(crate) fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
+                *number = whole.into();
+            }
+        }
+        _ => {}
+    }
 }

@@ -148,6 +148,16 @@ impl Input {
         self.snapshot.related.node_ports = range;
     }
 
+    /// Sets endpoint-health-controller's `--health-check-cidrs`.
+    pub fn set_health_check_cidrs(&mut self, cidrs: Option<Vec<ipnet::IpNet>>) {
+        self.snapshot.health.cidrs = cidrs;
+    }
+
+    /// Records that one of [`crate::explain::pools::KINDS`] could not be listed.
+    pub fn miss_pools(&mut self) {
+        self.snapshot.related.pools.is_incomplete = true;
+    }
+
     /// Records that a kind outside [`Kind`], such as NetworkPolicy, could not be listed.
     pub fn miss_related(&mut self, kind: &'static str, why: String) {
         self.snapshot.related.unreadable.push((kind, why));
@@ -173,6 +183,7 @@ impl Input {
     #[must_use]
     pub fn finish(mut self, now: i64) -> Snapshot {
         self.snapshot.settle();
+        self.snapshot.now = now;
         let subject = self.snapshot.subject();
         if !self.snapshot.knows(Kind::Pod) && (subject.is_of_services() || *subject == Subject::All) {
             let mut workloads = self.stored_workloads;

@@ -25,7 +25,7 @@ pub(super) fn is_read(group: &str, kind: &str) -> bool {
 }
 
 pub(super) fn is_cluster_scoped(kind: &str) -> bool {
-    kind == "APIService" || kind.ends_with("WebhookConfiguration")
+    matches!(kind, "APIService" | "LoadBalancerPool") || kind.ends_with("WebhookConfiguration")
 }
 
 pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {

@@ -7,6 +7,7 @@ use serde_json::{Error, Value};
 use super::workload::{self, MAX_PODS, Workload};
 use super::{Input, Object, references, strict, template};
 use crate::explain::code::Code;
+use crate::explain::pools::{PoolObjects, has_variable};
 use crate::explain::profile::{Settings, injection};
 use crate::explain::related::ObjectId;
 use crate::objects::MetaWire;
@@ -48,6 +49,8 @@ impl Input {
         if let Some(message) = misspelled {
             self.locate(object, &value);
             self.snapshot.related.report(id, Code::UnknownKind.problem(message));
+        } else if PoolObjects::reads(group, kind) {
+            self.read_pool(object, id, &value, change);
         } else if networking {
             self.read_networking(object, id, &value)?;
         } else if is_policy {
@@ -59,6 +62,24 @@ impl Input {
             self.snapshot.related.operators.add(group, kind, id.key, &value["spec"]);
         }
         Ok(())
+    }
+
+    fn read_pool(&mut self, object: Object<'_>, id: ObjectId, value: &Value, change: bool) {
+        let name = format!("{} {}", id.kind, id.key.1);
+        if self.snapshot.related.pool_ids.get(&name).is_some_and(|known| self.is_overridden(object, known)) {
+            return;
+        }
+        self.locate(object, value);
+        let related = &mut self.snapshot.related;
+        related.has_pool_manifests |= change || value["metadata"]["uid"].is_null();
+        if has_variable(&value["spec"].to_string()) {
+            related.pools.is_incomplete = true;
+        } else if let Err(error) = related.pools.add(object.kind, object.json) {
+            related
+                .pool_errors
+                .insert(id.clone(), Code::PoolInvalid.problem(format!("It cannot be read: {error}.")));
+        }
+        related.pool_ids.insert(name, id);
     }
 
     fn read_networking(&mut self, object: Object<'_>, id: ObjectId, value: &Value) -> Result<(), Error> {

@@ -4,6 +4,8 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Value};
 
+pub(crate) use crate::explain::wire::drop_nulls;
+
 /// The most unknown fields reported for one object.
 pub(super) const MAX_UNKNOWN_FIELDS: usize = 20;
 
@@ -56,24 +58,6 @@ pub(super) fn field<T: DeserializeOwned + Default>(object: &Value, path: &[&str]
         let path = format!("{}.{}", path.join("."), error.path()).replace(".[", "[");
         Error::custom(format!("{}: {}", path.trim_end_matches('.'), error.inner()))
     })
-}
-
-/// Removes null fields, which templates often render and the API server treats as unset.
-/// Also turns `80.0` into `80`, as kubectl does.
-pub(crate) fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        Value::Number(number) if number.is_f64() => {
-            if let Some(Ok(whole)) = number.to_string().strip_suffix(".0").map(str::parse::<i64>) {
-                *number = whole.into();
-            }
-        }
-        _ => {}
-    }
 }
 
 /// The paths in `written` that were lost in `known`, its round trip through the API type.

@@ -101,6 +101,7 @@ impl Run<'_> {
             None => from_files(args, source)?,
         };
         input.set_node_port_range(args.service_node_port_range);
+        input.set_health_check_cidrs(args.health_check_cidrs());
         let question = Question {
             max_endpoints_per_slice: args.max_endpoints_per_slice.get(),
             now: Timestamp::now().as_second(),

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use kube::Client;
 use parking_lot::Mutex;
 use service_client::source::{self, Query};
-use service_controllers::explain::{Kind, Snapshot, Subject};
+use service_controllers::explain::{Kind, Snapshot, Subject, pools};
 use service_controllers::input::{Input, Object};
 
 use crate::objects::Item;
@@ -136,6 +136,15 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     loader.load(requests(&subject)).await?;
     if matches!(
         subject,
+        Subject::Service { .. }
+            | Subject::Selected { kind: Kind::Service, .. }
+            | Subject::Address(_)
+            | Subject::All
+    ) {
+        loader.pools().await;
+    }
+    if matches!(
+        subject,
         Subject::Service { .. } | Subject::Selected { kind: Kind::Service, .. } | Subject::All
     ) {
         loader.related(subject.namespace()).await?;
@@ -161,6 +170,7 @@ pub(in crate::cmd) async fn whole_cluster(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, target);
     loader.load(requests(&Subject::All)).await?;
+    loader.pools().await;
     loader.related(None).await
 }
 
@@ -171,6 +181,7 @@ pub(in crate::cmd) async fn one_namespace(
 ) -> Result<(), FetchError> {
     let loader = Loader::new(client, input);
     loader.load([cluster_scoped(), namespaced(Some(namespace))].concat()).await?;
+    loader.pools().await;
     loader.related(Some(namespace)).await?;
     loader.hints(loader.settled(|snapshot| elsewhere(snapshot, namespace))).await;
     Ok(())
@@ -184,6 +195,7 @@ pub(in crate::cmd) async fn around_manifests(
 ) -> Result<BTreeSet<String>, FetchError> {
     let loader = Loader::new(client, input);
     loader.load(cluster_scoped()).await?;
+    loader.pools().await;
     if let Fetched::Refused(why) = loader.fetch(&Want::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
@@ -252,7 +264,21 @@ impl<'a> Loader<'a> {
         !matches!(source::fetch(self.client, &query, &mut |_: Item<'_>| Ok(())).await, Ok(Fetched::NotFound))
     }
 
-    /// Loads workloads, NetworkPolicies, the objects that refer to Services, and the Namespace.
+    /// Loads the load balancer pools. Most clusters have none, and most users may not list them, so neither is reported.
+    async fn pools(&self) {
+        let requests = pools::KINDS.map(|[group, version, kind, resource]| async move {
+            let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
+            match source::fetch(self.client, &query, &mut |item: Item<'_>| self.put(group, kind, item)).await
+            {
+                Ok(Fetched::Whole | Fetched::NotFound) => {}
+                Ok(Fetched::Refused(_)) if !self.serves(group).await => {}
+                _ => self.target.lock().input().miss_pools(),
+            }
+        });
+        join_all(requests).await;
+    }
+
+    /// Loads workloads, NetworkPolicies, the objects that refer to Services, the Namespace, and the Events of health checks.
     async fn related(&self, namespace: Option<&str>) -> Result<(), FetchError> {
         const NAMESPACES: &str = "/api/v1/namespaces";
         let within = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
@@ -280,7 +306,12 @@ impl<'a> Loader<'a> {
             self.target.lock().input().miss_related(kind, why);
             Ok(())
         });
-        try_join_all(requests).await.map(drop)
+        try_join_all(requests).await?;
+        if self.target.lock().input().snapshot().has_health_checks() {
+            let events = Want::all(Kind::Event, namespace);
+            self.hints(vec![events.selected("fieldSelector", "involvedObject.kind=EndpointSlice")]).await;
+        }
+        Ok(())
     }
 }
 

@@ -9,6 +9,7 @@ use kube::{Client, Resource};
 use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch};
+use service_controllers::explain::pools::{self, PoolObjects};
 
 use crate::objects::dump;
 use crate::progress::Progress;
@@ -27,6 +28,7 @@ pub enum ListError {
 #[derive(Debug, Default)]
 pub(super) struct Input {
     pub(super) objects: Objects,
+    pub(super) pools: PoolObjects,
     pub(super) namespaces: Vec<Namespace>,
     /// False if the input says nothing about Services, as opposed to having none.
     pub(super) knows_services: bool,
@@ -65,6 +67,13 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
             Fetched::Refused(message) => return Err(ListError::Denied(message)),
         }
     }
+    // Most clusters have no load balancer pools, and most users may not list them.
+    for [group, version, _, resource] in pools::KINDS {
+        let query = Query::list(format!("/apis/{group}/{version}/{resource}"));
+        if let Err(error) = fetch(client, &query, &mut |item: Item<'_>| input.add(item)).await {
+            input.notes.push(error.to_string());
+        }
+    }
     Ok(input.finish(|_, kind| listed.contains(&kind)))
 }
 
@@ -78,7 +87,10 @@ impl Input {
                 service.spec.iter_mut().for_each(service_api::service::fill_cluster_ips);
                 objects.services.push(service);
             }
-            ("", "Node") => objects.nodes.push(from_slice(item.json)?),
+            ("", "Node") => {
+                objects.nodes.push(from_slice(item.json)?);
+                self.pools.add_node(item.json);
+            }
             ("", "Namespace") => self.namespaces.push(from_slice(item.json)?),
             ("networking.k8s.io", "ServiceCIDR") => objects.cidrs.push(from_slice(item.json)?),
             ("networking.k8s.io", "IPAddress") => {
@@ -86,6 +98,11 @@ impl Input {
             }
             (crds::GROUP, "NodePortRange") => objects.port_ranges.push(from_slice(item.json)?),
             (crds::GROUP, "ServicePool") => objects.pools.push(from_slice(item.json)?),
+            (group, kind) if PoolObjects::reads(group, kind) => {
+                if let Err(error) = self.pools.add(kind, item.json) {
+                    self.notes.push(format!("an invalid {kind} is left out: {error}"));
+                }
+            }
             _ => {}
         }
         Ok(())

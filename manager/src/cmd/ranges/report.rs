@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use serde::Serialize;
 use service_allocators::ranges::{self, Many, Questions, Report};
+use service_controllers::explain::pools::PoolReport;
 
 use super::load::Input;
 
@@ -11,6 +12,8 @@ pub(super) struct FullReport {
     #[serde(flatten)]
     pub(super) ranges: Report,
     pub(super) violations: Many<Violation>,
+    #[serde(rename = "loadBalancerPools")]
+    pub(super) load_balancer_pools: Vec<PoolReport>,
     /// Kinds that the input does not cover. Counts that depend on them are lower bounds.
     unknown: Vec<&'static str>,
 }
@@ -28,7 +31,7 @@ pub(super) struct Violation {
 
 impl FullReport {
     pub(super) fn of(input: Input, questions: &Questions, now: Timestamp) -> Self {
-        let Input { objects, namespaces, knows_services, notes } = input;
+        let Input { objects, pools, namespaces, knows_services, notes } = input;
         let mut report = ranges::survey(&objects, questions);
         report.notes.splice(0..0, notes);
         let mut found = ranges::violations(&objects, questions, &namespaces, now.as_second());
@@ -48,6 +51,7 @@ impl FullReport {
         Self {
             ranges: report,
             violations: Many { count: found.len(), first: first.collect() },
+            load_balancer_pools: pools.report(&objects.cidrs, &objects.services, now.as_second()),
             unknown: known.into_iter().filter(|(_, known)| !known).map(|(kind, _)| kind).collect(),
         }
     }

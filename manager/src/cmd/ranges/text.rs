@@ -1,6 +1,7 @@
 //! A report on ranges as tables and sentences.
 
 use service_allocators::ranges::{Band, Outlook, Shown};
+use service_api::crds::Fill;
 use service_client::source::printable;
 
 use super::report::FullReport;
@@ -58,10 +59,18 @@ fn tables(report: &FullReport) -> Vec<String> {
             [pool.name.clone(), kind.clone(), usage(*lower, services), usage(*upper, services)]
         })
     });
+    let balancers = report.load_balancer_pools.iter().map(|pool| {
+        let [v4, v6] = [&pool.v4, &pool.v6].map(|fill| {
+            let band = |fill: &Fill| Band { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() };
+            fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), services))
+        });
+        [pool.name.clone(), pool.kind.clone(), pool.addresses.join(","), v4, v6]
+    });
     [
         table(["SERVICECIDR", "CIDR", "STATE", "LOWER USED", "UPPER USED"], cidrs),
         table(["NODEPORTRANGE", "PORTS", "ROLE", "LOWER USED", "UPPER USED"], ports),
         table(["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED"], pools),
+        table(["LOAD BALANCER POOL", "KIND", "ADDRESSES", "IPV4 USED", "IPV6 USED"], balancers),
     ]
     .concat()
 }
@@ -83,6 +92,9 @@ fn sentences(full: &FullReport) -> Vec<String> {
     }
     for pool in &report.pools {
         lines.extend(pool.faults.iter().map(|fault| format!("ServicePool {}: {fault}.", pool.name)));
+    }
+    for pool in &full.load_balancer_pools {
+        lines.extend(pool.faults.iter().map(|fault| format!("{} {}: {fault}.", pool.kind, pool.name)));
     }
     for found in &full.violations.first {
         let label = if found.fallback { "Fallback" } else { "Violation" };

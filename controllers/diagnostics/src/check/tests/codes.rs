@@ -17,7 +17,7 @@ const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addr
     ports: [{port: 80}], endpoints: [{addresses: [10.1.0.1]}]}";
 
 /// Joins the objects and makes replacements written as `from => to`.
-fn edited(objects: &[&str], edits: &[&str]) -> String {
+pub(super) fn edited(objects: &[&str], edits: &[&str]) -> String {
     edits.iter().fold(objects.join("\n"), |text, edit| {
         let (from, to) = edit.split_once(" => ").unwrap();
         assert!(text.contains(from), "{from}");
@@ -195,6 +195,8 @@ fn every_code_is_expected_by_a_test() {
         include_str!("causes.rs"),
         include_str!("codes.rs"),
         include_str!("evidence.rs"),
+        include_str!("health.rs"),
+        include_str!("pools.rs"),
         include_str!("../../probe/tests.rs"),
     ]
     .concat();

@@ -3,6 +3,8 @@
 mod causes;
 mod codes;
 mod evidence;
+mod health;
+mod pools;
 
 use rstest::rstest;
 use serde_json::Value;

@@ -14,6 +14,7 @@ use crate::words::listed;
 /// How long a cloud provider may take to create a load balancer.
 const PROVISIONING_SECONDS: i64 = 600;
 const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
+const SCHEDULER: &str = "service-control-plane.io/scheduler";
 
 /// By Service.
 pub(super) type References<'a> = HashMap<&'a Key, Vec<(&'a ObjectId, &'a Reference)>>;
@@ -32,7 +33,13 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     if case.service.external_name {
         return;
     }
-    found.extend(load_balancer(case));
+    let of_pools = case.lookup.balancers.of_service(case.key, case.object);
+    // These name the cause, which the Service's last warning would only repeat.
+    if of_pools.is_empty() {
+        found.extend(load_balancer(case));
+    }
+    found.extend(of_pools);
+    found.extend(scheduler(case));
     references(case, found);
     traffic_policies(case, found);
     if let Some(proxy) = case.service.labels.get(PROXY_NAME) {
@@ -50,6 +57,15 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     }
 }
 
+fn scheduler(case: &Case<'_, '_>) -> Option<Finding> {
+    let value = case.object.metadata.annotations.as_ref()?.get(SCHEDULER)?;
+    (!matches!(value.as_str(), "random" | "round-robin" | "source-hash")).then(|| {
+        let value: String = value.chars().take(64).collect();
+        Code::InvalidScheduler
+            .warning(format!("The annotation {SCHEDULER} is ignored: {value:?} is not a scheduler."))
+    })
+}
+
 fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     let event = case.snapshot.warnings.get(&ObjectId::service(case.key));
     let event =
@@ -61,7 +77,8 @@ fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     let overdue = case.created().is_some_and(|time| case.lookup.now - time > PROVISIONING_SECONDS);
     // Clusters without a controller often use such a Service through its node ports.
     let failed = event.is_some() || case.spec().allocate_load_balancer_node_ports == Some(false);
-    let why = event.unwrap_or_else(|| match &case.spec().load_balancer_class {
+    let why = event.or_else(|| case.lookup.balancers.no_controller(case.object));
+    let why = why.unwrap_or_else(|| match &case.spec().load_balancer_class {
         Some(class) => format!("No controller for loadBalancerClass {class} has assigned one."),
         None => "No load balancer controller has assigned one.".to_owned(),
     });

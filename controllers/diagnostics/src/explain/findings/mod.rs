@@ -8,9 +8,11 @@ mod advice;
 mod affected;
 mod allocation;
 mod application;
+pub(super) mod balancers;
 mod clients;
 mod dangling;
 mod endpoints;
+pub(crate) mod health;
 mod isolation;
 mod listeners;
 mod names;
@@ -25,6 +27,7 @@ use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1 as core;
 
 use self::application::Application;
+use self::balancers::Balancers;
 use self::dangling::Dangling;
 use super::code::{Code, IGNORE_ANNOTATION, is_ignored};
 use super::origin::Origins;
@@ -38,6 +41,7 @@ use crate::text::Labels;
 pub(crate) struct Lookup<'a> {
     pub(super) snapshot: &'a Snapshot,
     pub(super) origins: Origins<'a>,
+    pub(crate) balancers: Balancers<'a>,
     pub(super) gaps: Vec<Unknown>,
     references: access::References<'a>,
     policies: isolation::Policies<'a>,
@@ -62,6 +66,7 @@ impl<'a> Lookup<'a> {
         let mut lookup = Self {
             snapshot,
             origins: Origins::new(snapshot),
+            balancers: Balancers::new(snapshot, now),
             references: access::index(&snapshot.related),
             policies: isolation::index(&snapshot.related),
             applications: Application::all(snapshot),
@@ -226,6 +231,8 @@ pub(super) fn of_service(
         isolation::check(&case, &mut found);
     }
     endpoints::check(&case, &mut found);
+    let slices = health::of_service(snapshot, key).into_iter();
+    found.extend(slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, found)| found));
     access::check(&case, &mut found);
     clients::check(&case, &mut found);
     allocation::check(&case, &mut found);
@@ -240,6 +247,13 @@ pub(super) fn of_service(
 /// The findings for the manifests that provide a Service's backends. `check` lists them under those objects.
 pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Vec<Finding> {
     let mut found = Vec::new();
+    let key = (service.namespace.to_string(), service.name.to_string());
+    for (id, mut findings) in health::of_service(snapshot, &key) {
+        findings.retain(|one| {
+            snapshot.related.is_from_file(&id) && !is_ignored(snapshot.ignored_by(&id), one.reason)
+        });
+        found.extend(findings);
+    }
     let others = snapshot
         .related
         .findings

@@ -4,6 +4,7 @@
 //! the objects that are asked about. Never where they come from, and never what they mean.
 
 mod evidence;
+mod health;
 mod pods;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -135,6 +136,9 @@ pub struct Snapshot {
     /// The names of the slices in `foreign`, by Service.
     pub(super) foreign_of: BTreeMap<Key, BTreeSet<String>>,
     pub(crate) related: Related,
+    pub(crate) health: health::Health,
+    /// When the input was finished, in seconds since 1970.
+    pub(crate) now: i64,
     /// The namespaces for which the input has Endpoints or slices that the control plane wrote.
     pub(crate) published_in: BTreeSet<String>,
     /// Whether the history and Events of Services are kept.
@@ -165,6 +169,8 @@ impl Snapshot {
             warnings: BTreeMap::new(),
             foreign_of: BTreeMap::new(),
             related: Related::default(),
+            health: health::Health::default(),
+            now: 0,
             published_in: BTreeSet::new(),
             has_redacted_pods: false,
             lists_services: false,
@@ -197,6 +203,12 @@ impl Snapshot {
     /// Keeps the history and Events of every Service under [`Subject::All`], for [`super::services`].
     pub fn keep_service_details(&mut self) {
         self.service_details |= self.subject == Subject::All;
+    }
+
+    /// Whether an EndpointSlice has a health check, so that the Events of slices matter.
+    #[must_use]
+    pub fn has_health_checks(&self) -> bool {
+        !self.health.slices.is_empty()
     }
 
     /// What is asked about.
@@ -282,6 +294,7 @@ impl Snapshot {
             Kind::Pod => self.add_pod(json),
             Kind::Node => {
                 self.index.apply_node(&read::<NodeWire>(json)?);
+                self.related.pools.add_node(json);
                 Ok(())
             }
             Kind::EndpointSlice => self.add_slice(json),
@@ -381,6 +394,7 @@ impl Snapshot {
             }
             _ => {}
         }
+        self.health.add_slice(meta, service, json);
         if crate::cache::keeper(meta).is_none() {
             self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
@@ -427,8 +441,13 @@ impl Snapshot {
         if namespace.is_some_and(|own| object.namespace != *own) {
             return Ok(());
         }
+        let own_name = std::mem::take(&mut wire.metadata.name);
         let EventSeen(event) = wire.into();
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
+        if object.kind == "EndpointSlice" {
+            let event = health::SliceEvent { name: own_name, slice_uid: object.uid, facts: event.clone() };
+            self.health.events.entry(key.clone()).or_default().push(event);
+        }
         let is_kind = object.kind == kind || (kind == "Service" && object.kind == "Endpoints");
         if is_kind && name.is_none_or(|name| key.1 == *name) {
             self.events.entry(key.clone()).or_default().push(event.clone());

@@ -1,0 +1,74 @@
+//! Health checks of EndpointSlices, and the scheduler annotation.
+
+use rstest::rstest;
+
+use super::codes::edited;
+use super::{DEPLOYMENT, SELECTOR, SERVICE, STORED, assert_first, input, report};
+use crate::check::{Scope, check};
+use crate::explain::{self, Question, Subject};
+
+const SLICE: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: db, \
+    namespace: default, uid: e, labels: {kubernetes.io/service-name: web}, \
+    annotations: {service-control-plane.io/health-check: '{tcpSocket: {port: 80}}'}}, ports: [{port: 80}], \
+    endpoints: [{addresses: [192.0.2.1]}, {addresses: [192.0.2.2], conditions: {ready: false}}]}";
+
+/// A Service with one checked slice, and Events with these reasons, in this order within one second.
+fn cluster(reasons: &[&str], edits: &[&str]) -> String {
+    let events = reasons.iter().enumerate().rev().map(|(number, reason)| {
+        let type_ = if matches!(*reason, "EndpointsHealthy" | "HealthCheckResumed") { "Normal" } else { "Warning" };
+        format!(
+            "{{apiVersion: v1, kind: Event, metadata: {{name: db.{number}}}, type: {type_}, reason: {reason}, message: about {number}, \
+             lastTimestamp: '1970-01-01T00:00:00Z', involvedObject: {{uid: e, kind: EndpointSlice, namespace: default, name: db}}}}"
+        )
+    });
+    edited(&[&STORED.replace(SELECTOR, ""), SLICE, &events.collect::<Vec<_>>().join("\n")], edits)
+}
+
+#[rstest]
+#[case("", &[], &[])]
+#[case("Warning InvalidHealthCheck: port 81", &["EndpointUnhealthy"], &["{port: 80}}' => {port: 81}}'"])]
+#[case("Warning EndpointNotProbed: 169.254.0.1 is a loopback, link-local", &[], &["192.0.2.1 => 169.254.0.1"])]
+#[case("Warning EndpointNotProbed: about 0", &["HealthCheckAddressNotAllowed"], &[])]
+#[case("Warning EndpointNotProbed: about 0", &["HealthCheckLimited"], &[])]
+#[case("", &["HealthCheckLimited", "HealthCheckResumed"], &[])]
+#[case("Warning EndpointUnhealthy: about 1", &["AllEndpointsUnhealthy", "EndpointUnhealthy"], &[])]
+#[case("Problem AllEndpointsUnhealthy: about 1", &["EndpointUnhealthy", "AllEndpointsUnhealthy"], &["false => true"])]
+#[case("", &["AllEndpointsUnhealthy", "EndpointsHealthy"], &[])]
+#[case("", &["EndpointUnhealthy"], &["false => true"])]
+#[case("", &["AllEndpointsUnhealthy"], &["{uid: e => {uid: earlier"])]
+#[case("", &["AllEndpointsUnhealthy"], &["health-check => other"])]
+fn only_current_events_are_reported(
+    #[case] expected: &str,
+    #[case] reasons: &[&str],
+    #[case] edits: &[&str],
+) {
+    assert_first(&cluster(reasons, edits), "", expected);
+}
+
+#[rstest]
+#[case(1800, true)]
+#[case(3000, false)]
+fn a_warning_that_is_no_longer_repeated_has_ended(#[case] now: i64, #[case] is_reported: bool) {
+    let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
+    snapshot.of_server = true;
+    let first = explain::slice(&snapshot, "default", "db", &Question::default()).unwrap().findings.remove(0);
+    assert_eq!(first.reason == "AllEndpointsUnhealthy", is_reported, "{first:?}");
+}
+
+#[test]
+fn a_manifest_is_checked_against_the_given_cidrs_even_without_its_service() {
+    assert!(report("", SLICE).findings.is_empty());
+    let mut input = input(Subject::All, "", SLICE);
+    input.set_health_check_cidrs(Some(vec!["192.0.2.1/32".parse().unwrap()]));
+    let found = check(&input.finish(0), &Scope::default(), &Question::default()).findings;
+    assert_eq!((found.len(), &*found[0].kind, found[0].line), (1, "EndpointSlice", Some(1)));
+    assert!(found[0].message.ends_with("probed: 192.0.2.2 is outside --health-check-cidrs."), "{found:?}");
+}
+
+#[rstest]
+#[case("", "source-hash")]
+#[case("Warning InvalidScheduler: rr", "rr")]
+fn the_scheduler_annotation_is_checked(#[case] expected: &str, #[case] value: &str) {
+    let annotated = format!("web, annotations: {{service-control-plane.io/scheduler: {value}}}}}, spec");
+    assert_first(&edited(&[&SERVICE.replace("web}, spec", &annotated), DEPLOYMENT], &[]), "", expected);
+}

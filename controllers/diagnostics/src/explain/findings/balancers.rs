@@ -1,0 +1,235 @@
+//! Load balancer addresses from pools: where they come from, and why they are not assigned or not announced.
+//!
+//! The evidence for a stored Service is its conditions. If a manifest changes the Service or the pools, those describe an
+//! earlier state, so the Service is planned as the controller would plan it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use service_allocators::load_balancer::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Assignment, Labels, LoadBalancers, Pool, PoolKind, Reason,
+    condition, ingress, is_load_balancer, is_served, recorded_pools, virtual_addresses,
+};
+
+use crate::explain::code::Code;
+use crate::explain::pools::has_variable;
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::report::{AddressFacts, Finding, Origin};
+use crate::explain::snapshot::Snapshot;
+use crate::words::listed;
+
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+/// The pools of a snapshot, with its manifests applied.
+pub(crate) struct Balancers<'a> {
+    snapshot: &'a Snapshot,
+    allocator: LoadBalancers,
+    pub(super) planned: BTreeMap<&'a Key, Assignment>,
+    now: i64,
+}
+
+impl<'a> Balancers<'a> {
+    pub(crate) fn new(snapshot: &'a Snapshot, now: i64) -> Self {
+        let related = &snapshot.related;
+        let services = || snapshot.accepted_services().filter(|(_, service)| is_load_balancer(service));
+        let mut allocator = related.pools.allocator(&snapshot.cidrs, services().map(|(_, one)| one), now);
+        let mut planned = BTreeMap::new();
+        let can_plan = !related.pools.is_empty() && !related.pools.is_incomplete;
+        for (key, service) in services().filter(|_| can_plan) {
+            let held = virtual_addresses(service);
+            let is_foreign = !ingress(service).is_empty()
+                && recorded_pools(service).next().is_none()
+                && held.iter().all(|address| allocator.pool_of(*address).is_none());
+            let is_ours =
+                condition(service, ASSIGNED_CONDITION).is_some() || (is_served(service, None) && !is_foreign);
+            if is_ours && (related.has_pool_manifests || related.changed.contains(key)) {
+                let name_only = || [("kubernetes.io/metadata.name".to_owned(), key.0.clone())].into();
+                let namespace = related.namespace_labels.get(&key.0).cloned().unwrap_or_else(name_only);
+                let assignment = allocator.plan(service, &held, &namespace, now);
+                allocator.set_service(service, &assignment.addresses, now);
+                planned.insert(key, assignment);
+            }
+        }
+        Self { snapshot, allocator, planned, now }
+    }
+
+    /// The addresses that a Service has, or would get.
+    pub(crate) fn addresses(&self, key: &Key, service: &Service) -> Vec<IpAddr> {
+        self.planned.get(key).map_or_else(|| virtual_addresses(service), |plan| plan.addresses.clone())
+    }
+
+    pub(crate) fn pool_of(&self, address: IpAddr) -> Option<&Pool> {
+        self.allocator.pool_of(address)
+    }
+
+    /// The pool of a Service's address and the node that announces it. `None` if it is not known to come from a pool.
+    pub(crate) fn origin(&self, service: &Service, address: IpAddr) -> Option<String> {
+        let assigned = || {
+            Some(
+                condition(service, ASSIGNED_CONDITION)
+                    .filter(|own| own.reason == "Assigned")?
+                    .message
+                    .clone(),
+            )
+        };
+        let pool = self.pool_of(address).map(|pool| format!("from {pool}")).or_else(assigned)?;
+        Some(match condition(service, ANNOUNCED_CONDITION).filter(|own| own.status == "True") {
+            _ if !virtual_addresses(service).contains(&address) => {
+                format!("{pool}; an example, the real address is assigned after creation")
+            }
+            Some(announced) => format!("{pool}; {}", announced.message),
+            None => pool,
+        })
+    }
+
+    /// Gives a Service's load balancer addresses their origin, and adds the planned ones.
+    pub(crate) fn describe(&self, key: &Key, service: &Service, facts: &mut Vec<AddressFacts>) {
+        for address in self.addresses(key, service) {
+            let Some(message) = self.origin(service, address) else { continue };
+            facts.retain(|fact| fact.role != "LoadBalancer" || fact.address.parse() != Ok(address));
+            let origin = Origin { message, ..Origin::default() };
+            facts.push(AddressFacts { address: address.to_string(), role: "LoadBalancer", origin });
+        }
+    }
+
+    /// Why no new Service can get an address of a pool that no Service has.
+    pub(crate) fn obstacle(&self, address: IpAddr) -> Option<String> {
+        let spec = ServiceSpec { load_balancer_ip: Some(address.to_string()), ..ServiceSpec::default() };
+        let service = Service { spec: Some(spec), ..Service::default() };
+        let problem = self.allocator.plan(&service, &[], &Labels::new(), self.now).problem?;
+        (problem.reason != Reason::NotSelected).then_some(problem.message)
+    }
+
+    /// Why a pending Service has no condition, if there are pools that it could use.
+    pub(super) fn no_controller(&self, service: &Service) -> Option<String> {
+        (!self.snapshot.related.pools.is_empty() && is_served(service, None)).then(|| {
+            format!(
+                "There are pools ({}), but no controller has written the Service's status. Check that \
+                 load-balancer-controller is named in --controllers, or that MetalLB is running.",
+                listed(self.allocator.pools())
+            )
+        })
+    }
+
+    /// The findings for the assignment and the announcement of a Service's addresses.
+    pub(crate) fn of_service(&self, key: &Key, service: &Service) -> Vec<Finding> {
+        if !is_load_balancer(service) {
+            return Vec::new();
+        }
+        let addresses = self.addresses(key, service);
+        let assignment = self.assignment(key, service).map(|(reason, message, is_proven)| {
+            if addresses.is_empty() && ingress(service).is_empty() {
+                let message = format!("The Service gets no external address ({reason}): {message}.");
+                Code::AddressNotAssigned.problem_if(is_proven, message)
+            } else {
+                Code::AddressDisputed
+                    .warning(format!("The external address is disputed ({reason}): {message}."))
+            }
+        });
+        assignment.into_iter().chain(self.announcement(key, service, &addresses)).collect()
+    }
+
+    /// The reason and message of a failed assignment, and whether nothing outside the input could make it succeed.
+    fn assignment<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
+        let Some(planned) = self.planned.get(key) else {
+            let stored = condition(service, ASSIGNED_CONDITION).filter(|own| own.reason != "Assigned")?;
+            return Some((&stored.reason, &stored.message, true));
+        };
+        // The message quotes the requested address or pool.
+        let problem = planned.problem.as_ref().filter(|problem| !has_variable(&problem.message))?;
+        let is_proven = match problem.reason {
+            // A cluster may have more pools and Namespace labels than the files.
+            Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected => {
+                self.snapshot.of_server && self.snapshot.related.namespace_labels.contains_key(&key.0)
+            }
+            // The Service's IP family is a guess, and the pools suggest that it is wrong.
+            _ => {
+                self.snapshot.knows_all_cidrs()
+                    || self.allocator.pools().flat_map(|pool| &pool.ranges).any(|range| range.first.is_ipv4())
+            }
+        };
+        Some((problem.reason.as_str(), &problem.message, is_proven))
+    }
+
+    fn announcement(&self, key: &Key, service: &Service, addresses: &[IpAddr]) -> Option<Finding> {
+        let subject = listed(Some(addresses).filter(|all| !all.is_empty())?);
+        let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
+        if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
+            let is_fine = stored.status == "True" || (has_bgp && stored.reason == "NoAdvertisement");
+            return (!is_fine).then(|| silent(&subject, &stored.reason, &stored.message, true));
+        }
+        let labels = service.metadata.labels.clone().unwrap_or_default();
+        let cause =
+            |address: &IpAddr| self.silence(&address.to_string(), self.pool_of(*address)?, Some(&labels));
+        // Without our condition the address is MetalLB's, whose speakers write no condition.
+        let is_assigned = condition(service, ASSIGNED_CONDITION).is_some_and(|own| own.status == "True");
+        addresses.iter().find_map(cause).or_else(|| {
+            (is_assigned && !is_planned && !has_bgp && !self.snapshot.related.changed.contains(key)).then(|| {
+                let why = "no announcer has written the Service's status; check that the DaemonSet that runs \
+                           `announce` is ready, with the controller's --load-balancer-class";
+                silent(&subject, "NoAnnouncer", why, false)
+            })
+        })
+    }
+
+    /// Why the advertisements of a pool let no node announce, for a Service with these labels or for any.
+    fn silence(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
+        let objects = &self.snapshot.related.pools;
+        let is_own = pool.kind == PoolKind::LoadBalancerPool;
+        if !is_own && (objects.has_bgp || objects.is_incomplete) {
+            return None;
+        }
+        let mut advertisements = pool.advertisements.clone();
+        advertisements.retain(|one| service.is_none_or(|labels| one.selects_service(labels)));
+        if advertisements.is_empty() {
+            let and = if pool.advertisements.is_empty() { "" } else { " and this Service" };
+            let why = format!("no L2Advertisement selects {pool}{and}; create one");
+            return Some(silent(subject, "NoAdvertisement", &why, false));
+        }
+        let nodes = objects.nodes.values().map(|node| &node.metadata.labels);
+        let mut selected =
+            nodes.filter(|node| advertisements.iter().any(|one| one.selects_node(node))).peekable();
+        if objects.nodes.is_empty() {
+            None
+        } else if selected.peek().is_none() {
+            let field = if is_own { "nodeSelector of" } else { "nodeSelectors of the L2Advertisements for" };
+            Some(silent(subject, "NoEligibleNode", &format!("no node matches the {field} {pool}"), is_own))
+        } else {
+            selected.all(|node| node.contains_key(EXCLUDED)).then(|| {
+                let why = format!(
+                    "every node that {pool} may use has the label {EXCLUDED}; remove it, or pass --ignore-exclude-lb"
+                );
+                silent(subject, "NoEligibleNode", &why, false)
+            })
+        }
+    }
+
+    /// The findings for each pool.
+    pub(crate) fn of_pools(&self) -> impl Iterator<Item = (&'a ObjectId, Vec<Finding>)> {
+        let related = &self.snapshot.related;
+        let has_pools = related.pool_ids.values().any(|id| id.kind.ends_with("Pool"));
+        let errors = related.pool_errors.iter().filter(move |_| has_pools);
+        let valid = self.allocator.pools().filter_map(|pool| {
+            let usage = self.allocator.usage(pool.kind, &pool.name, self.now)?;
+            let faults = usage.faults.iter().map(|fault| match fault.reason {
+                "Faulty" => Code::PoolInvalid.problem(format!("{}.", fault.message)),
+                _ => Code::PoolOverlaps.warning(format!("{}.", fault.message)),
+            });
+            let mut found: Vec<Finding> = faults.collect();
+            if pool.ranges.is_empty() && found.is_empty() {
+                found.push(Code::PoolInvalid.problem("spec.addresses is missing or empty."));
+            }
+            // Otherwise its Services have the finding.
+            if usage.namespaces.is_empty() {
+                found.extend(self.silence("the pool's addresses", pool, None));
+            }
+            Some((related.pool_ids.get(&pool.to_string())?, found))
+        });
+        errors.map(|(id, error)| (id, vec![error.clone()])).chain(valid)
+    }
+}
+
+fn silent(subject: &str, reason: &str, why: &str, is_proven: bool) -> Finding {
+    Code::AddressNotAnnounced.problem_if(is_proven, format!("No node announces {subject} ({reason}): {why}."))
+}

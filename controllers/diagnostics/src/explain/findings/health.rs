@@ -1,0 +1,87 @@
+//! Health checks of hand-written EndpointSlices: invalid ones, addresses that are not probed, and endpoints that fail.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use service_controllers_health::annotation::{HEALTH_CHECK, HealthCheck};
+use service_controllers_health::{Refusal, refusal};
+use service_controllers_runtime::report::events::REPEAT_WARNINGS;
+
+use crate::explain::code::Code;
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::report::{EventFacts, Finding};
+use crate::explain::snapshot::Snapshot;
+use crate::words::listed;
+
+/// How late the repetition of a warning may be, including the difference between the clocks.
+const SLACK_SECONDS: i64 = 300;
+
+/// The findings for each slice of a Service that has any.
+pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<Finding>)> {
+    let slices = snapshot.health.of_service.get(key).into_iter().flatten();
+    slices
+        .map(|name| ObjectId::new("EndpointSlice", &key.0, name))
+        .map(|id| (id.clone(), of_slice(snapshot, &id.key)))
+        .collect()
+}
+
+pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
+    let Some(slice) = snapshot.health.slices.get(key) else { return Vec::new() };
+    let name = &key.1;
+    if let Some(Err(error)) = HealthCheck::of(slice) {
+        let message = format!("The annotation {HEALTH_CHECK} of EndpointSlice {name} is ignored: {error}.");
+        return vec![Code::InvalidHealthCheck.warning(message)];
+    }
+    let endpoints = || slice.endpoints.iter().flatten();
+    let addresses = || endpoints().filter_map(|endpoint| endpoint.addresses.first()?.parse::<IpAddr>().ok());
+    let cidrs = snapshot.health.cidrs.as_deref();
+    let refused = addresses().filter_map(|address| {
+        let why = refusal(address, cidrs.unwrap_or_default())?;
+        (cidrs.is_some() || why != Refusal::NotAllowed).then(|| format!("{address} {why}"))
+    });
+    let refused = listed(refused);
+    let latest = |reasons: &[&str]| latest(snapshot, key, slice, reasons);
+    let quoted =
+        |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
+
+    let mut found = Vec::new();
+    if refused.is_empty() {
+        let event = latest(&["HealthCheckAddressNotAllowed", "HealthCheckResumed"]);
+        found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
+    } else {
+        found
+            .push(Code::EndpointNotProbed.warning(format!("EndpointSlice {name}: never probed: {refused}.")));
+    }
+    let event = latest(&["HealthCheckLimited", "HealthCheckResumed"]);
+    found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
+    let has_unready =
+        endpoints().any(|one| one.conditions.as_ref().is_some_and(|own| own.ready == Some(false)));
+    match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {
+        // By default these stay ready, so their conditions say nothing.
+        Some(event) if event.reason == "AllEndpointsUnhealthy" => {
+            found.push(Code::AllEndpointsUnhealthy.problem(quoted(event)));
+        }
+        Some(event) if has_unready => found.push(Code::EndpointUnhealthy.warning(quoted(event))),
+        _ => {}
+    }
+    found
+}
+
+/// The slice's latest Event with one of these reasons, if it is a warning that still applies.
+fn latest<'a>(
+    snapshot: &'a Snapshot,
+    key: &Key,
+    slice: &EndpointSlice,
+    reasons: &[&str],
+) -> Option<&'a EventFacts> {
+    // A manifest has no UID, and the Events of the slice that it replaces describe an earlier state.
+    let uid = slice.metadata.uid.as_deref()?;
+    let events = snapshot.health.events.get(key)?.iter();
+    let own = events.filter(|event| event.slice_uid == uid && reasons.contains(&&*event.facts.reason));
+    // Times are whole seconds, but the names end in nanoseconds.
+    let event = &own.max_by_key(|event| (&event.facts.time, &event.name))?.facts;
+    // A warning can end without an Event while no controller runs, but it is then no longer repeated.
+    let age = snapshot.now - event.time.parse::<k8s_openapi::jiff::Timestamp>().ok()?.as_second();
+    let is_repeated = age <= REPEAT_WARNINGS.as_secs().cast_signed() + SLACK_SECONDS;
+    (event.r#type == "Warning" && (is_repeated || !snapshot.of_server)).then_some(event)
+}

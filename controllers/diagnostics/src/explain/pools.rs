@@ -1,0 +1,174 @@
+//! Load balancer pools and their advertisements, read into the controller's own model.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{NodeAddress, Service};
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Error, Value, json};
+use service_allocators::load_balancer::{Exclusion, Labels, LoadBalancers, Pool, ingress};
+use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
+use service_api::crds::{self, Fill, LoadBalancerPool};
+
+/// The API group, version, kind and resource of everything that [`PoolObjects::add`] reads.
+pub const KINDS: [[&str; 4]; 4] = [
+    [crds::GROUP, crds::VERSION, "LoadBalancerPool", "loadbalancerpools"],
+    [metallb::GROUP, metallb::VERSION, "IPAddressPool", "ipaddresspools"],
+    [metallb::GROUP, metallb::VERSION, "L2Advertisement", "l2advertisements"],
+    [metallb::GROUP, metallb::VERSION, "BGPAdvertisement", "bgpadvertisements"],
+];
+
+/// The objects that decide load balancer addresses, by name. MetalLB's count in any namespace, because the controller's
+/// `--metallb-namespace` is unknown.
+#[derive(Debug, Default)]
+pub struct PoolObjects {
+    own: BTreeMap<String, LoadBalancerPool>,
+    metallb: BTreeMap<String, IPAddressPool>,
+    advertisements: BTreeMap<String, L2Advertisement>,
+    pub(crate) nodes: BTreeMap<String, Node>,
+    pub(crate) has_bgp: bool,
+    /// Whether a pool or an advertisement could not be read, so that nothing follows from its absence.
+    pub(crate) is_incomplete: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Node {
+    pub metadata: NodeMeta,
+    status: NodeStatus,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeMeta {
+    name: String,
+    pub labels: Labels,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeStatus {
+    addresses: Vec<NodeAddress>,
+}
+
+/// The usage and faults of one pool.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct PoolReport {
+    /// `LoadBalancerPool` or `IPAddressPool`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// Its valid ranges.
+    pub addresses: Vec<String>,
+    /// Its IPv4 addresses, if it lists any.
+    pub v4: Option<Fill>,
+    /// Its IPv6 addresses, if it lists any.
+    pub v6: Option<Fill>,
+    /// What keeps a part of it from being used.
+    pub faults: Vec<String>,
+}
+
+impl PoolObjects {
+    /// Whether a kind is one of [`KINDS`].
+    #[must_use]
+    pub fn reads(group: &str, kind: &str) -> bool {
+        KINDS.iter().any(|own| (own[0], own[2]) == (group, kind))
+    }
+
+    /// Adds or replaces an object of one of [`KINDS`].
+    ///
+    /// # Errors
+    /// If a field is missing or has the wrong type.
+    pub fn add(&mut self, kind: &str, json: &[u8]) -> Result<(), Error> {
+        let added = match kind {
+            "LoadBalancerPool" => insert(&mut self.own, json),
+            "IPAddressPool" => insert(&mut self.metallb, json),
+            "L2Advertisement" => insert(&mut self.advertisements, json),
+            _ => {
+                self.has_bgp = true;
+                Ok(())
+            }
+        };
+        self.is_incomplete |= added.is_err();
+        added
+    }
+
+    /// Adds a Node, whose addresses no pool assigns.
+    pub fn add_node(&mut self, json: &[u8]) {
+        self.nodes.extend(serde_json::from_slice(json).map(|node: Node| (node.metadata.name.clone(), node)));
+    }
+
+    /// Whether there is no pool.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.own.is_empty() && self.metallb.is_empty()
+    }
+
+    /// The pools, with the addresses in the status of `services` taken.
+    pub(crate) fn allocator<'a>(
+        &self,
+        cidrs: &[ServiceCIDR],
+        services: impl IntoIterator<Item = &'a Service>,
+        now: i64,
+    ) -> LoadBalancers {
+        let mut allocator = LoadBalancers::default();
+        if self.is_empty() {
+            return allocator;
+        }
+        let mut exclusions = Vec::new();
+        for (name, node) in &self.nodes {
+            let addresses = node.status.addresses.iter().filter_map(|one| one.address.parse().ok());
+            exclusions.extend(addresses.map(|address| Exclusion::node(name, address)));
+        }
+        for cidr in cidrs {
+            let name = cidr.metadata.name.as_deref().unwrap_or_default();
+            let nets = cidr.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten());
+            exclusions.extend(nets.filter_map(|net| Some(Exclusion::service_cidr(name, net.parse().ok()?))));
+        }
+        let pools = Pool::all(self.own.values(), self.metallb.values(), self.advertisements.values());
+        allocator.set_pools(pools, exclusions, now);
+        for service in services {
+            let held: Vec<_> =
+                ingress(service).iter().filter_map(|one| one.ip.as_ref()?.parse().ok()).collect();
+            allocator.set_service(service, &held, now);
+        }
+        allocator
+    }
+
+    /// Every pool, in order of precedence.
+    #[must_use]
+    pub fn report(&self, cidrs: &[ServiceCIDR], services: &[Service], now: i64) -> Vec<PoolReport> {
+        let allocator = self.allocator(cidrs, services, now);
+        let reports = allocator.pools().map(|pool| {
+            let usage = allocator.usage(pool.kind, &pool.name, now).unwrap_or_default();
+            PoolReport {
+                kind: format!("{:?}", pool.kind),
+                name: pool.name.clone(),
+                addresses: pool.ranges.iter().map(ToString::to_string).collect(),
+                v4: usage.v4,
+                v6: usage.v6,
+                faults: usage.faults.into_iter().map(|fault| fault.message).collect(),
+            }
+        });
+        reports.collect()
+    }
+}
+
+/// Whether text has a `${VARIABLE}`, which Flux or envsubst replaces before the manifest is applied.
+pub(crate) fn has_variable(text: &str) -> bool {
+    text.contains("${")
+}
+
+fn insert<T: DeserializeOwned>(objects: &mut BTreeMap<String, T>, json: &[u8]) -> Result<(), Error> {
+    let mut value: Value = serde_json::from_slice(json)?;
+    super::wire::drop_nulls(&mut value);
+    if let Some(fields) = value.as_object_mut() {
+        // An L2Advertisement for all pools is usually written without a spec.
+        fields.entry("spec").or_insert_with(|| json!({}));
+    }
+    let object = serde_path_to_error::deserialize(&value).map_err(Error::custom)?;
+    objects.insert(value["metadata"]["name"].as_str().unwrap_or_default().to_owned(), object);
+    Ok(())
+}

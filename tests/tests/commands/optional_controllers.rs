@@ -1,0 +1,74 @@
+//! `check`, `explain` and `ranges` on what load-balancer-controller and endpoint-health-controller write.
+
+use serde_json::{Value, json};
+use service_tests::{
+    account::Account,
+    api_server::ApiServer,
+    beside::{Beside, OWN, SERVICES, SLICES},
+    cluster::service,
+    eventually::eventually,
+    person::has,
+};
+
+use crate::check::run;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const FLAGS: [&str; 2] =
+    ["--controllers=load-balancer-controller,endpoint-health-controller", "--leader-elect=false"];
+const MANIFEST: &str =
+    "{apiVersion: v1, kind: Service, metadata: {name: new}, spec: {type: LoadBalancer, ports: [{port: 80}]}}";
+
+#[tokio::test]
+async fn the_commands_show_what_the_controllers_report() {
+    let server = ApiServer::start(BINARY).await.unwrap();
+    let (admin, namespace) = (server.kubeconfig(), server.namespace.clone());
+    let run_as = async |kubeconfig: &str, line: &str| {
+        run(&format!("{line} -n {namespace}"), MANIFEST, kubeconfig).await
+    };
+    let output = async |line: &str| run_as(&admin, line).await.1;
+    let until = async |line: &str, words: &str| {
+        eventually(words, async || Some(output(line).await).filter(|text| text.contains(words))).await
+    };
+    let balancer = json!({"type": "LoadBalancer", "selector": {"app": "web"}, "ports": [{"port": 80}]});
+    server.send("POST", SERVICES, &service("web", &balancer)).await.unwrap();
+    has(&output("check").await, &["No load balancer controller has assigned one"]);
+
+    let pools = format!("{OWN}/loadbalancerpools");
+    server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
+    server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
+        "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10/32"]}});
+    server.send("POST", &pools, &pool).await.unwrap();
+    has(&output("check").await, &["There are pools (LoadBalancerPool lan), but no controller has written"]);
+    if !server.is_lab() {
+        let limited = server.kubeconfig_of(Account::Controllers, &server.target.url()).await.unwrap();
+        let words = "No load balancer controller has assigned one";
+        let text = eventually(words, async || {
+            Some(run_as(&limited, "check").await.1).filter(|text| text.contains(words))
+        })
+        .await;
+        assert!(!text.contains("LoadBalancerPool") && !text.contains("metallb"), "{text}");
+    }
+
+    // No address is allowed, so nothing is probed.
+    let beside = Beside::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
+    has(&until("explain web", "NoAnnouncer").await, &["192.0.2.10", "from LoadBalancerPool lan"]);
+    has(&output("explain 192.0.2.10").await, &["Held: the load balancer address of Service", "NoAnnouncer"]);
+    has(&output("check --from-server -f web.yaml").await, &["Problem AddressNotAssigned", "PoolFull"]);
+    beside.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();
+    has(&until("check", "PoolFull").await, &["no IPv4 address is free in LoadBalancerPool lan"]);
+    let ranges: Value = serde_json::from_str(&output("ranges -o json").await).unwrap();
+    assert_eq!(ranges["loadBalancerPools"][0]["v4"], json!({"used": 1, "free": 0}));
+    has(&output("ranges").await, &["LoadBalancerPool  192.0.2.10  1/1"]);
+
+    beside.send("POST", SERVICES, &service("db", &json!({"ports": [{"port": 5432}]}))).await.unwrap();
+    let slice = json!({"addressType": "IPv4", "ports": [{"port": 5432}], "endpoints": [{"addresses": ["198.51.100.7"]}],
+        "metadata": {"name": "db-1", "labels": {"kubernetes.io/service-name": "db"},
+            "annotations": {"service-control-plane.io/health-check": "tcpSocket: {port: 5432}"}}});
+    beside.send("POST", SLICES, &slice).await.unwrap();
+    for line in ["check", "explain db", "explain endpointslice/db-1"] {
+        has(&until(line, "EndpointNotProbed").await, &["198.51.100.7 is outside --health-check-cidrs"]);
+    }
+    beside.send("DELETE", &format!("{pools}/lan"), &Value::Null).await.unwrap();
+    beside.stop().await.unwrap();
+}
