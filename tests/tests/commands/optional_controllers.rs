@@ -47,17 +47,22 @@ async fn the_commands_show_what_the_controllers_report() {
             Some(run_as(&limited, "check").await.1).filter(|text| text.contains(words))
         })
         .await;
-        assert!(!text.contains("LoadBalancerPool") && !text.contains("metallb"), "{text}");
+        assert!(!text.contains("loadbalancerpools") && !text.contains("metallb"), "{text}");
     }
 
     // No address is allowed, so nothing is probed.
     let beside = Beside::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
-    has(&until("explain web", "NoAnnouncer").await, &["192.0.2.10", "from LoadBalancerPool lan"]);
-    has(&output("explain 192.0.2.10").await, &["Held: the load balancer address of Service", "NoAnnouncer"]);
+    has(&until("explain service web", "NoAnnouncer").await, &["192.0.2.10", "from LoadBalancerPool lan"]);
+    has(
+        &output("explain ip 192.0.2.10").await,
+        &["Held: the load balancer address of Service", "NoAnnouncer"],
+    );
     has(&output("check --from-server -f web.yaml").await, &["Problem AddressNotAssigned", "PoolFull"]);
     beside.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();
     has(&until("check", "PoolFull").await, &["no IPv4 address is free in LoadBalancerPool lan"]);
-    let ranges: Value = serde_json::from_str(&output("ranges -o json").await).unwrap();
+    // Standard error follows the report.
+    let ranges = output("ranges -o json").await;
+    let ranges: Value = serde_json::Deserializer::from_str(&ranges).into_iter().next().unwrap().unwrap();
     assert_eq!(ranges["loadBalancerPools"][0]["v4"], json!({"used": 1, "free": 0}));
     has(&output("ranges").await, &["LoadBalancerPool  192.0.2.10  1/1"]);
 
@@ -66,7 +71,7 @@ async fn the_commands_show_what_the_controllers_report() {
         "metadata": {"name": "db-1", "labels": {"kubernetes.io/service-name": "db"},
             "annotations": {"service-control-plane.io/health-check": "tcpSocket: {port: 5432}"}}});
     beside.send("POST", SLICES, &slice).await.unwrap();
-    for line in ["check", "explain db", "explain endpointslice/db-1"] {
+    for line in ["check", "explain service db", "explain endpointslice db-1"] {
         has(&until(line, "EndpointNotProbed").await, &["198.51.100.7 is outside --health-check-cidrs"]);
     }
     beside.send("DELETE", &format!("{pools}/lan"), &Value::Null).await.unwrap();

@@ -169,6 +169,7 @@ fn insert<T: DeserializeOwned>(objects: &mut BTreeMap<String, T>, json: &[u8]) -
         fields.entry("spec").or_insert_with(|| json!({}));
     }
     let object = serde_path_to_error::deserialize(&value).map_err(Error::custom)?;
-    objects.insert(value["metadata"]["name"].as_str().unwrap_or_default().to_owned(), object);
+    let name = value["metadata"]["name"].as_str().filter(|name| !name.is_empty());
+    objects.insert(name.ok_or_else(|| Error::missing_field("metadata.name"))?.to_owned(), object);
     Ok(())
 }

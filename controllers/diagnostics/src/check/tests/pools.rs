@@ -55,6 +55,7 @@ fn cluster(address: &str, conditions: &[&str]) -> String {
 #[case("", manifests(&[METALLB, L2], &["LoadBalancer => LoadBalancer, loadBalancerIP: '${IP}'"]))]
 #[case("Problem PoolInvalid: beyond its prefix", manifests(&[&pool("[192.0.2.9/24, 192.0.2.9]")], &[]))]
 #[case("Problem PoolInvalid: spec.addresses: invalid type", manifests(&[&pool("192.0.2.9")], &[]))]
+#[case("Problem PoolInvalid: metadata.name", manifests(&[METALLB, L2], &["name: lan => "]))]
 #[case("Problem PoolInvalid: missing or empty", manifests(&[METALLB, L2], &["addresses => adresses"]))]
 #[case("Warning PoolOverlaps: IPAddressPool lan", manifests(&[&pool("[192.0.2.8/29]"), METALLB, L2], &[]))]
 #[case("Warning PoolOverlaps: Node n1", manifests(&[&pool("[192.0.2.0/29]"), NODE], &[]))]

@@ -157,7 +157,9 @@ impl<'a> Balancers<'a> {
         let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
         if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
             let is_fine = stored.status == "True" || (has_bgp && stored.reason == "NoAdvertisement");
-            return (!is_fine).then(|| silent(&subject, &stored.reason, &stored.message, true));
+            let message =
+                format!("The condition Announced is false ({}): {}.", stored.reason, stored.message);
+            return (!is_fine).then(|| Code::AddressNotAnnounced.problem(message));
         }
         let labels = service.metadata.labels.clone().unwrap_or_default();
         let cause =
