@@ -9,6 +9,10 @@
 //! `node` to the kernel. They exchange messages, so the election never waits for the API server.
 //!
 //! The crate is empty on systems other than Linux.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
+
+#![cfg_attr(doc, doc(hidden))]
 #![cfg(target_os = "linux")]
 
 mod cluster;
