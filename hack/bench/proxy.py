@@ -64,6 +64,12 @@ class Proxy:
         self.sample_memory()
 
 
+def own_flags(name: str) -> list[str]:
+    """The flags for a layout, for `ipvs`, or for `ipvs-SCHEDULER`."""
+    mode, _, scheduler = name.partition("-")
+    return ["--proxy-mode=ipvs", f"--ipvs-scheduler={scheduler or 'rr'}"] if mode == "ipvs" else [f"--rule-layout={name}"]
+
+
 @contextlib.contextmanager
 def synced_proxy(name: str, api: Api) -> Iterator[Proxy]:
     with tempfile.TemporaryDirectory() as work:
@@ -75,8 +81,10 @@ def synced_proxy(name: str, api: Api) -> Iterator[Proxy]:
         if name == "upstream":
             command = [os.environ["KUBE_PROXY_BINARY"], "-v=2"]
         else:
-            command = [os.environ["SCM_BINARY"], "proxy", f"--rule-layout={name}"]
-        command += ["--proxy-mode=nftables", "--conntrack-max-per-core=0", "--hostname-override=node-0", f"--kubeconfig={kubeconfig}",
+            command = [os.environ["SCM_BINARY"], "proxy", *own_flags(name)]
+        if not name.startswith("ipvs"):
+            command.append("--proxy-mode=nftables")
+        command += ["--conntrack-max-per-core=0", "--hostname-override=node-0", f"--kubeconfig={kubeconfig}",
                     f"--cluster-cidr={POD_CIDR}"]
         with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
             try:
@@ -140,7 +148,7 @@ def main(name: str, services: int) -> None:
     if name != "upstream":
         with synced_proxy(name, api) as proxy:
             restart = f"{proxy.cpu_seconds():.2f}"
-    label = "kube-proxy" if name == "upstream" else f"`--rule-layout={name}`"
+    label = "kube-proxy" if name == "upstream" else f"`{' '.join(own_flags(name))}`"
     print(f"| {label} | {services:,} | {start:.2f} | {change * 1e3:.2f} | {peak:.0f} | {connect * 1e6:.1f} | {repair} | {restart} |")
 
 

@@ -14,10 +14,13 @@ use service_api::address::Family;
 use crate::nft::wire::{Socket, SocketError, address_bytes, family_number};
 
 // From `linux/netlink.h` and `linux/rtnetlink.h`.
+const DELETE_LINK: u16 = 17;
 const GET_ADDRESS: u16 = 22;
 const GET_ROUTE: u16 = 26;
 const DUMP: u16 = 0x301;
 const ACKNOWLEDGED: u16 = 5;
+const IFINFOMSG_LENGTH: usize = 16;
+const IFLA_IFNAME: u16 = 3;
 const RTMSG_LENGTH: usize = 12;
 const RTMSG_TYPE: usize = 7;
 const RTA_DST: u16 = 1;
@@ -50,6 +53,15 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
         local = route.get(RTMSG_TYPE) == Some(&RTN_LOCAL);
     });
     local
+}
+
+/// Deletes an interface, and with it its addresses.
+pub(crate) fn delete_interface(name: &str) -> Result<(), SocketError> {
+    let mut request = vec![0; IFINFOMSG_LENGTH];
+    push_header(&mut request, IFLA_IFNAME, u16::try_from(name.len() + 1).unwrap_or(0));
+    request.extend(name.bytes().chain([0]));
+    request.resize(request.len().next_multiple_of(4), 0);
+    Socket::route()?.ask(&message(DELETE_LINK, ACKNOWLEDGED, &request), |_, _| {})
 }
 
 fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {

@@ -7,8 +7,8 @@ use service_api::address::Family;
 use service_client::source::{self, FetchError, Fetched, Item, Query, Summary};
 
 use crate::{
-    agent::{Options, Settings},
-    config::NodeView,
+    agent::{Options, SchedulerProblem, Settings},
+    config::{Backend, NodeView},
     iptables,
     names::{self, TABLE},
     nft::{json, render},
@@ -170,7 +170,9 @@ pub fn rules_with(
         forward_invalid: options.sysctls.tcp_be_liberal,
         routes_loopback: localhost,
     };
-    let mut cluster = Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone());
+    let mut cluster = Cluster::new(&settings.node_name)
+        .for_proxy(settings.proxy_name.clone())
+        .with_scheduler(options.scheduler);
     for node in &objects.nodes {
         cluster.on_node(Seen::Object(node.clone()));
     }
@@ -182,6 +184,12 @@ pub fn rules_with(
     }
     for slice in &objects.slices {
         cluster.on_slice(Seen::Object(slice.clone()));
+    }
+    let backend = if format == OutputFormat::Iptables { Backend::Iptables } else { Backend::Nftables };
+    for (key, _) in cluster.services() {
+        if let Some(problem) = SchedulerProblem::of(&cluster, key, backend) {
+            tracing::warn!(service = %key, "{problem}");
+        }
     }
     let Some(mut info) = cluster.node().cloned() else {
         return Err(DumpError::Node(settings.node_name.clone()));

@@ -29,6 +29,7 @@ pub mod names;
 pub mod nft;
 pub mod objects;
 pub mod plan;
+pub mod scheduler;
 mod switch;
 pub mod sync;
 pub mod sysctl;

@@ -69,12 +69,68 @@ macro_rules! kind {
     };
 }
 
+/// The condition that `load-balancer-controller` sets on a Service whose addresses it assigned.
+const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
+/// Carries that condition among the annotations of a [`ServiceWire`]. The API server accepts no annotation with this key.
+const ASSIGNED_MARKER: &str = "status: AddressAssigned";
+
+/// A Service as it is decoded.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct DecodedService {
+    #[serde(deserialize_with = "meta")]
+    pub metadata: ObjectMeta,
+    pub spec: ServiceSpecWire,
+    pub status: DecodedStatus,
+}
+
+/// [`ServiceStatusWire`] with the conditions.
+#[derive(Deserialize, prost::Message)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct DecodedStatus {
+    #[prost(message, required, tag = 1)]
+    pub load_balancer: LoadBalancerWire,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 2)]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Deserialize, prost::Message)]
+#[serde(default)]
+struct Condition {
+    #[serde(rename = "type")]
+    #[prost(string, tag = 1)]
+    kind: String,
+    #[prost(string, tag = 2)]
+    status: String,
+}
+
+impl From<DecodedService> for ServiceWire {
+    fn from(DecodedService { mut metadata, spec, status }: DecodedService) -> Self {
+        if status.conditions.iter().any(|of| of.kind == ASSIGNED_CONDITION && of.status == "True") {
+            metadata.annotations.get_or_insert_default().insert(ASSIGNED_MARKER.to_owned(), String::new());
+        }
+        Self { metadata, spec, status: ServiceStatusWire { load_balancer: status.load_balancer } }
+    }
+}
+
+impl ServiceWire {
+    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+    }
+
+    /// Whether `load-balancer-controller` assigned the addresses. The annotation that names the pool is no evidence, because the
+    /// Service's author can write it.
+    pub(crate) fn has_assigned_addresses(&self) -> bool {
+        self.annotation(ASSIGNED_MARKER).is_some()
+    }
+}
+
 /// A `Service`.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(from = "DecodedService")]
 pub struct ServiceWire {
     /// Metadata.
-    #[serde(deserialize_with = "meta")]
     pub metadata: ObjectMeta,
     /// Desired state.
     pub spec: ServiceSpecWire,

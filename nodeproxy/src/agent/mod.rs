@@ -7,6 +7,7 @@ mod local;
 mod messages;
 mod pod_ranges;
 mod report;
+mod schedulers;
 mod stand_in;
 mod watches;
 
@@ -32,12 +33,14 @@ use crate::{
     },
     objects::ServiceWire,
     plan::RuleLayout,
+    scheduler::Scheduler,
     sync::Syncer,
     sysctl::Sysctls,
     track::{NodeInfo, Seen},
 };
 use event_loop::Agent;
 use listeners::Listeners;
+pub(crate) use schedulers::SchedulerProblem;
 
 /// How a proxy runs.
 #[derive(Debug, Clone)]
@@ -70,6 +73,8 @@ pub struct Options {
     pub backend: Backend,
     /// The layout of the nftables rules.
     pub layout: RuleLayout,
+    /// The scheduler of the Services that select none.
+    pub scheduler: Scheduler,
     /// Overrides the Node's primary address of this family.
     pub node_ip: Option<IpAddr>,
     /// Applied after the first sync. `route_localnet` also enables node ports on 127.0.0.1.

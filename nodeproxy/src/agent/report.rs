@@ -1,28 +1,37 @@
 //! Log lines (one per outage), Events and counters.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashMap},
     io,
     net::SocketAddr,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::{
+    api::{core::v1::ObjectReference, events::v1 as events},
+    apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta},
+};
 use kube::{
-    Client,
+    Api, Client,
+    api::PostParams,
     runtime::events::{Event, EventType, Recorder, Reporter as Source},
 };
 
 use service_api::address::Family;
 
-use super::pod_ranges;
+use super::{SchedulerProblem, pod_ranges};
 use crate::{
+    config::Backend,
     endpoint::ServiceKey,
     metrics::Metrics,
+    names,
     sync::{Known, Report},
     track::Cluster,
 };
 
+/// The source of Events.
+const CONTROLLER: &str = "kube-proxy";
 /// This many repairs, with no quiet period between them, suggest a second proxy.
 const RIVAL: usize = 3;
 const QUIET: Duration = Duration::from_mins(5);
@@ -32,6 +41,7 @@ const NOTE_LIMIT: usize = 1024;
 const EVENT_DELAYS: [u64; 6] = [0, 1, 4, 15, 40, 60];
 
 pub(super) struct Reporter {
+    client: Client,
     recorder: Recorder,
     metrics: Metrics,
     stopped: bool,
@@ -41,13 +51,15 @@ pub(super) struct Reporter {
     edits: usize,
     /// The families whose pod range was reported as wrong.
     wrong_ranges: Vec<Family>,
+    scheduler_problems: HashMap<ServiceKey, SchedulerProblem>,
 }
 
 impl Reporter {
     pub(super) fn new(client: Client, node: String, metrics: Metrics) -> Self {
-        let source = Source { controller: "kube-proxy".to_owned(), instance: Some(node) };
+        let source = Source { controller: CONTROLLER.to_owned(), instance: Some(node) };
         Self {
-            recorder: Recorder::new(client, source),
+            recorder: Recorder::new(client.clone(), source),
+            client,
             metrics,
             stopped: false,
             refused: BTreeSet::new(),
@@ -55,6 +67,7 @@ impl Reporter {
             last_edit: Instant::now(),
             edits: 0,
             wrong_ranges: Vec::new(),
+            scheduler_problems: HashMap::new(),
         }
     }
 
@@ -160,18 +173,45 @@ impl Reporter {
         self.event(cluster, key, "FailedToStartServiceHealthcheck", "Listen", note);
     }
 
+    /// Warns once if a Service does not get the scheduler that it selects.
+    pub(super) fn scheduler(&mut self, cluster: &Cluster, key: &ServiceKey, backend: Backend) {
+        let Some(problem) = SchedulerProblem::of(cluster, key, backend) else {
+            self.scheduler_problems.remove(key);
+            return;
+        };
+        if self.scheduler_problems.insert(key.clone(), problem.clone()).as_ref() == Some(&problem) {
+            return;
+        }
+        tracing::warn!(service = %key, "{problem}");
+        // Every node finds the same problem. They choose the same name, so only the first creates the Event.
+        let hash = names::hash(&format!("{:?} {problem}", cluster.service_uid(key))).to_lowercase();
+        let event = events::Event {
+            metadata: ObjectMeta { name: Some(format!("{}.{hash}", key.name())), ..ObjectMeta::default() },
+            event_time: Some(MicroTime(jiff::Timestamp::now())),
+            type_: Some("Warning".to_owned()),
+            reason: Some(problem.reason().to_owned()),
+            action: Some("Sync".to_owned()),
+            note: Some(problem.to_string()),
+            regarding: Some(reference(cluster, key)),
+            reporting_controller: Some(CONTROLLER.to_owned()),
+            reporting_instance: Some(cluster.node_name().to_owned()),
+            ..events::Event::default()
+        };
+        let api = Api::namespaced(self.client.clone(), key.namespace());
+        send_in_background(move || {
+            let (api, event) = (api.clone(), event.clone());
+            async move {
+                match api.create(&PostParams::default(), &event).await {
+                    Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(()),
+                    result => result.map(drop),
+                }
+            }
+        });
+    }
+
     /// Sends a warning about a Service in the background.
     fn event(&self, cluster: &Cluster, key: &ServiceKey, reason: &str, action: &str, mut note: String) {
         note.truncate(note.floor_char_boundary(NOTE_LIMIT));
-        let about = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Service".to_owned()),
-            namespace: Some(key.namespace().to_owned()),
-            name: Some(key.name().to_owned()),
-            // `kubectl describe` selects Events by UID.
-            uid: cluster.service_uid(key).map(str::to_owned),
-            ..ObjectReference::default()
-        };
         let event = Event {
             type_: EventType::Warning,
             reason: reason.to_owned(),
@@ -179,13 +219,37 @@ impl Reporter {
             action: action.to_owned(),
             secondary: None,
         };
-        let recorder = self.recorder.clone();
-        tokio::spawn(async move {
-            for delay in EVENT_DELAYS {
-                tokio::time::sleep(Duration::from_secs(delay)).await;
-                let Err(error) = recorder.publish(&event, &about).await else { return };
-                tracing::debug!(%error, "failed to send an Event");
+        let request = Arc::new((self.recorder.clone(), event, reference(cluster, key)));
+        send_in_background(move || {
+            let request = Arc::clone(&request);
+            async move {
+                let (recorder, event, about) = &*request;
+                recorder.publish(event, about).await
             }
         });
     }
+}
+
+fn reference(cluster: &Cluster, key: &ServiceKey) -> ObjectReference {
+    ObjectReference {
+        api_version: Some("v1".to_owned()),
+        kind: Some("Service".to_owned()),
+        namespace: Some(key.namespace().to_owned()),
+        name: Some(key.name().to_owned()),
+        // `kubectl describe` selects Events by UID.
+        uid: cluster.service_uid(key).map(str::to_owned),
+        ..ObjectReference::default()
+    }
+}
+
+/// Retries the request for an Event until it succeeds or the attempts are used up.
+fn send_in_background<F: Future<Output = kube::Result<()>> + Send>(send: impl Fn() -> F + Send + 'static) {
+    tokio::spawn(async move {
+        for delay in EVENT_DELAYS {
+            tokio::time::sleep(Duration::from_secs(delay)).await;
+            let request = send();
+            let Err(error) = request.await else { return };
+            tracing::debug!(%error, "failed to send an Event");
+        }
+    });
 }

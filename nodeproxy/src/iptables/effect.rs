@@ -53,7 +53,9 @@ fn canonical<'a>(name: &'a str, value: &str) -> Option<(&'a str, String)> {
         "--or-mark" => ("--set-xmark", format!("{value}/{value}")),
         "--xor-mark" => ("--set-xmark", format!("{value}/0x0")),
         "-m" | "-p" | "-i" | "-o" | "-j" | "-g" | "--dport" | "--sport" | "--src-type" | "--dst-type"
-        | "--ctstate" | "--mark" | "--set-xmark" | "--name" | "--seconds" => (name, value.to_owned()),
+        | "--ctstate" | "--mark" | "--set-xmark" | "--name" | "--seconds" | "--every" => {
+            (name, value.to_owned())
+        }
         _ => return None,
     })
 }

@@ -16,6 +16,7 @@ use crate::{
     endpoint::{Place, ServiceKey},
     nft::model::Key,
     plan::{Choice, Owners, choose, from_outside, of_port},
+    scheduler::Scheduler,
     sync::Known,
     track::{PortInfo, ServiceInfo},
 };
@@ -56,6 +57,7 @@ pub(crate) fn render(
             Port { key, service, info: port, cluster_ip, choice: &choice, owners: &owners }.write(&mut text);
         }
     }
+    text.load_balancers();
     text.finish(variant)
 }
 
@@ -113,6 +115,22 @@ impl<'a> Text<'a> {
 
     fn add(&mut self, chain: &str, rule: impl Into<String>) {
         self.chains.entry(chain.to_owned()).or_default().push(rule.into());
+    }
+
+    /// Answers ping on the addresses that `load-balancer-controller` assigned, and rejects what no earlier rule has taken.
+    fn load_balancers(&mut self) {
+        let ping = match self.family {
+            Family::V4 => "-p icmp -m icmp --icmp-type 8",
+            Family::V6 => "-p ipv6-icmp -m icmp6 --icmpv6-type 128",
+        };
+        for ip in self.known.cluster.assigned_addresses(self.family) {
+            let to = format!("-m comment --comment \"assigned load balancer IP\" -d {}", host(ip));
+            self.services.push(format!("{to} {ping} -j REDIRECT"));
+            // The ICMP redirect for a client on the same link uses up the rate limit for an ICMP rejection.
+            self.refused_outside.push(format!("{to} -p tcp -j REJECT --reject-with tcp-reset"));
+            self.refused_outside.push(format!("{to} -j REJECT"));
+            self.refused_services.push(format!("{to} -m addrtype --src-type LOCAL -j REJECT"));
+        }
     }
 
     fn finish(self, variant: Variant) -> String {
@@ -339,10 +357,12 @@ impl Port<'_> {
         for (i, place) in places.iter().enumerate() {
             let (to, comment) = (self.endpoint_chain(*place), self.comment(&format!("-> {place}")));
             let left = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
-            let chance = if left > 1 {
-                format!("-m statistic --mode random --probability {:.10} ", 1.0 / f64::from(left))
-            } else {
-                String::new()
+            let chance = match text.known.cluster.scheduler(self.key) {
+                _ if left == 1 => String::new(),
+                Scheduler::RoundRobin => format!("-m statistic --mode nth --every {left} --packet 0 "),
+                Scheduler::Random | Scheduler::SourceHash => {
+                    format!("-m statistic --mode random --probability {:.10} ", 1.0 / f64::from(left))
+                }
             };
             text.add(chain, format!("{comment} {chance}-j {to}"));
             self.endpoint(text, *place);

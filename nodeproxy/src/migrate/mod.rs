@@ -2,6 +2,7 @@
 //!
 //! Frozen rules keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no gap.
 
+mod ipvs;
 mod netlink;
 mod node_ports;
 mod plan;
@@ -21,8 +22,9 @@ use crate::{
     },
     sync::Syncer,
 };
+pub(crate) use ipvs::remove_ipvs_interface;
 pub(crate) use node_ports::warn_of_closed_addresses;
-use plan::{Inventory, Jump, Outcome};
+use plan::{Inventory, Jump, Outcome, is_removable};
 
 /// Removes all Service rules but those of the back end in use. `mark` is the masquerade mark.
 pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u32) -> io::Result<()> {
@@ -72,11 +74,8 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u3
             }
         }
     }
-    if proc_net("dev").contains("kube-ipvs0:") {
-        tracing::warn!(
-            "found the interface of kube-proxy's IPVS mode, which intercepts Service traffic; run `kube-proxy --cleanup` on \
-             the node, or `ipvsadm --clear && ip link delete kube-ipvs0`"
-        );
+    if !takeover {
+        ipvs::report_interface();
     }
     results.into_iter().collect()
 }
@@ -141,7 +140,7 @@ async fn remove_with(tool: Tool, takeover: bool) -> io::Result<Outcome> {
 fn removal_script(saved: &str, takeover: bool) -> (String, Outcome) {
     let (mut script, mut outcome) = (String::new(), Outcome::default());
     for (table, chains) in iptables::parse(saved).iter().rev() {
-        let foreign = chains.iter().filter(|(chain, _)| !iptables::is_proxy_chain(chain));
+        let foreign = chains.iter().filter(|(chain, _)| !is_removable(chain));
         let jumps = foreign.flat_map(|(chain, rules)| {
             rules.iter().filter_map(|id| {
                 Some(Jump { chain: chain.clone(), target: iptables::target(id)?.to_owned(), id })

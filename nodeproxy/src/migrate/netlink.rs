@@ -8,11 +8,8 @@ use netlink_bindings::{
 };
 use service_api::address::Family;
 
-use super::plan::{Destination, Inventory, Jump, Outcome};
-use crate::{
-    iptables::is_proxy_chain,
-    nft::wire::{Kind, Socket, SocketError, family_number, message, of_family},
-};
+use super::plan::{Destination, Inventory, Jump, Outcome, is_removable};
+use crate::nft::wire::{Kind, Socket, SocketError, family_number, message, of_family};
 
 // From `linux/netlink.h`, `nfnetlink.h` and `nf_tables.h`.
 const NLM_F_DUMP: u16 = 0x300;
@@ -103,7 +100,7 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
         }
     })?;
     for (table, inventory) in TABLES.into_iter().zip(&mut tables) {
-        for chain in inventory.chains.iter().filter(|chain| !is_proxy_chain(chain)) {
+        for chain in inventory.chains.iter().filter(|chain| !is_removable(chain)) {
             request.clear();
             message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
                 select_rules(body, table, chain, None);

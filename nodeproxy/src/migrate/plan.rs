@@ -7,6 +7,18 @@ use std::{
 
 use crate::iptables::{is_built_in, is_proxy_chain};
 
+/// Whether a chain belongs to kube-proxy's mode `iptables` or `ipvs`.
+pub(super) fn is_removable(chain: &str) -> bool {
+    const OF_IPVS: [&str; 5] = [
+        "KUBE-NODE-PORT",
+        "KUBE-LOAD-BALANCER",
+        "KUBE-SOURCE-RANGES-FIREWALL",
+        "KUBE-IPVS-FILTER",
+        "KUBE-IPVS-OUT-FILTER",
+    ];
+    is_proxy_chain(chain) || OF_IPVS.contains(&chain)
+}
+
 /// A rule outside kube-proxy's chains; `id` identifies it for deletion.
 #[derive(Debug)]
 pub(super) struct Jump<Id> {
@@ -54,7 +66,7 @@ impl<Id> Inventory<Id> {
         let goes = |chain: &str| match chain {
             "KUBE-MARK-MASQ" => !in_use.contains(chain),
             "KUBE-FORWARD" => !(takeover && self.blocks_forwarding()),
-            _ => is_proxy_chain(chain),
+            _ => is_removable(chain),
         };
         let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
         Removal {

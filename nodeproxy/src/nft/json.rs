@@ -9,9 +9,13 @@ use super::{
     model::{
         BaseKind, Chain, Container, Element, Key, KeyShape, Rule, Side, Statement, Verdict, family_word,
     },
-    render::hook_word,
+    render::{hook_word, icmp_word},
+    step::PING_CHAIN,
 };
-use crate::names::{Name, TABLE, TABLE_COMMENT};
+use crate::{
+    names::{Name, TABLE, TABLE_COMMENT},
+    scheduler::{SEED, Scheduler},
+};
 
 /// All tables as one document.
 pub fn tables(tables: &[(Family, Table)]) -> String {
@@ -38,11 +42,12 @@ fn objects(table: &Table, family: Family) -> Vec<Value> {
             "flags": ["timeout", "dynamic"], "timeout": set.timeout, "size": 65535}),
         )
     }));
-    let mut chains: Vec<&Chain> = table.chains().collect();
-    chains.sort_by_key(|chain| &chain.name);
-    items.extend(chains.iter().map(|chain| chain_object(chain, family)));
-    for chain in &chains {
-        items.extend(chain.rules.iter().map(|rule| rule_object(chain, rule, family)));
+    let mut chains: Vec<_> = table.scheduled_chains().collect();
+    chains.sort_by_key(|(chain, _)| &chain.name);
+    items.extend(chains.iter().map(|(chain, _)| chain_object(chain, family)));
+    for (chain, scheduler) in chains {
+        items.extend((&*chain.name == PING_CHAIN).then(|| ping_rule(family)));
+        items.extend(chain.rules.iter().map(|rule| rule_object(chain, rule, family, scheduler)));
     }
     let mut elements: Vec<&Element> = table.elements().collect();
     elements.sort_by_key(|element| (element.container, element.key));
@@ -125,8 +130,17 @@ fn goto(chain: &Name) -> Value {
     json!({"goto": {"target": chain.as_ref()}})
 }
 
-fn rule_object(chain: &Chain, rule: &Rule, family: Family) -> Value {
-    let statements: Vec<Value> = rule.statements.iter().map(|of| statement(of, family)).collect();
+fn ping_rule(family: Family) -> Value {
+    let kind = json!({"payload": {"protocol": icmp_word(family), "field": "type"}});
+    let statements = json!([matches("==", kind, json!("echo-request")), {"redirect": null}]);
+    add(
+        "rule",
+        json!({"family": family_word(family), "table": TABLE, "chain": PING_CHAIN, "expr": statements}),
+    )
+}
+
+fn rule_object(chain: &Chain, rule: &Rule, family: Family, scheduler: Scheduler) -> Value {
+    let statements: Vec<Value> = rule.statements.iter().map(|of| statement(of, family, scheduler)).collect();
     let mut object = json!({"family": family_word(family), "table": TABLE, "chain": chain.name.as_ref(),
         "expr": statements});
     if let Some(comment) = rule.comment {
@@ -163,11 +177,18 @@ fn port() -> Value {
     json!({"payload": {"protocol": "th", "field": "dport"}})
 }
 
-fn random(of: usize) -> Value {
-    json!({"numgen": {"mode": "random", "mod": of, "offset": 0}})
+fn draw(slots: usize, family: Family, scheduler: Scheduler) -> Value {
+    let numgen = |mode| json!({"numgen": {"mode": mode, "mod": slots, "offset": 0}});
+    match scheduler {
+        Scheduler::Random => numgen("random"),
+        Scheduler::RoundRobin => numgen("inc"),
+        Scheduler::SourceHash => {
+            json!({"jhash": {"mod": slots, "seed": SEED, "expr": address(Side::Source, family)}})
+        }
+    }
 }
 
-fn statement(of: &Statement, family: Family) -> Value {
+fn statement(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
     match of {
         Statement::ConnectionIsNew => matches("in", json!({"ct": {"key": "state"}}), json!("new")),
         Statement::ConnectionIsRewritten => matches("in", json!({"ct": {"key": "status"}}), json!("dnat")),
@@ -205,11 +226,11 @@ fn statement(of: &Statement, family: Family) -> Value {
             let elem = address(Side::Source, family);
             json!({"set": {"op": "update", "elem": elem, "set": format!("@{set}")}})
         }
-        decision => decide(decision, family),
+        decision => decide(decision, family, scheduler),
     }
 }
 
-fn decide(of: &Statement, family: Family) -> Value {
+fn decide(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
     match of {
         Statement::ByAddress(map) => {
             let key = json!({"concat": [address(Side::Destination, family), meta("l4proto"), port()]});
@@ -219,18 +240,23 @@ fn decide(of: &Statement, family: Family) -> Value {
             json!({"vmap": {"key": {"concat": [meta("l4proto"), port()]}, "data": format!("@{map}")}})
         }
         Statement::SendToOneOf(places) => {
-            let data: Vec<Value> = places
+            let data: Vec<Value> = scheduler
+                .endpoint_slots(places)
                 .iter()
                 .enumerate()
                 .map(|(i, place)| json!([i, {"concat": [place.ip.to_string(), place.port]}]))
                 .collect();
-            let map = json!({"map": {"key": random(places.len()), "data": {"set": data}}});
+            let map = json!({"map": {"key": draw(data.len(), family, scheduler), "data": {"set": data}}});
             json!({"dnat": {"family": family_word(family), "addr": map}})
         }
         Statement::GotoOneOf(chains) => {
-            let data: Vec<Value> =
-                chains.iter().enumerate().map(|(i, chain)| json!([i, goto(chain)])).collect();
-            json!({"vmap": {"key": random(chains.len()), "data": {"set": data}}})
+            let data: Vec<Value> = scheduler
+                .chain_slots(chains)
+                .iter()
+                .enumerate()
+                .map(|(i, chain)| json!([i, goto(chain)]))
+                .collect();
+            json!({"vmap": {"key": draw(data.len(), family, scheduler), "data": {"set": data}}})
         }
         Statement::SendTo(place) => json!({"dnat": {"addr": place.ip.to_string(), "port": place.port}}),
         Statement::Masquerade => json!({"masquerade": {"flags": "fully-random"}}),

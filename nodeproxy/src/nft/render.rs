@@ -14,8 +14,12 @@ use super::{
         Rule, Side, Statement, Verdict, family_word,
     },
     shared::{AFFINITY_CLIENTS, Entry, Field, SharedSet, Term},
+    step::PING_CHAIN,
 };
-use crate::names::{TABLE, TABLE_COMMENT};
+use crate::{
+    names::{TABLE, TABLE_COMMENT},
+    scheduler::{SEED, Scheduler},
+};
 
 /// The whole table of a family, in the order of names.
 pub fn table(table: &Table, family: Family) -> String {
@@ -43,13 +47,14 @@ fn write_table(out: &mut String, table: &Table, family: Family) -> fmt::Result {
         writeln!(out, "\n\tset {name} {{\n\t\ttype {}\n\t\tsize 65535", address_type(family))?;
         writeln!(out, "\t\tflags dynamic,timeout\n\t\ttimeout {timeout}s\n\t}}")?;
     }
-    let chains: BTreeMap<_, _> = table.chains().map(|chain| (&chain.name, chain)).collect();
+    let chains: BTreeMap<_, _> =
+        table.scheduled_chains().map(|(chain, scheduler)| (&chain.name, (chain, scheduler))).collect();
     // Rules can only lead to chains that are there, so all are made before the first rule.
-    for chain in chains.values().filter(|chain| chain.base.is_none()) {
+    for (chain, _) in chains.values().filter(|(chain, _)| chain.base.is_none()) {
         writeln!(out, "\n\tchain {} {{\n\t}}", chain.name)?;
     }
-    for chain in chains.values() {
-        write_chain(out, chain, family)?;
+    for (chain, scheduler) in chains.values() {
+        write_chain(out, chain, family, *scheduler)?;
     }
     let shared: BTreeMap<_, _> = table.shared_chains().map(|chain| (chain.name, chain.rules)).collect();
     for (name, rules) in shared {
@@ -112,7 +117,7 @@ fn term_text(term: &Term, family: Family) -> String {
     let key = |set: SharedSet, number: u32| fields_text(set.key(), family, &format!("1 offset {number}"));
     let lookup = |set: SharedSet, number| format!("{} @{}", key(set, number), set.name());
     match *term {
-        Term::Plain(ref statement) => statement_text(statement, family),
+        Term::Plain(ref statement) => statement_text(statement, family, Scheduler::Random),
         Term::FrontendIn(set) => lookup(set, 0),
         Term::SizeIs(list, slots) => lookup(SharedSet::Sizes(list), slots),
         Term::IsClient(id) => lookup(SharedSet::Affinity, id),
@@ -126,6 +131,14 @@ fn term_text(term: &Term, family: Family) -> String {
             format!("update @{} {{ {} timeout {timeout}s }}", set.name(), key(set, id))
         }
         Term::OneIn(count) => format!("numgen random mod {count} 0"),
+        Term::RedirectPing => format!("{} type echo-request redirect", icmp_word(family)),
+    }
+}
+
+pub(super) const fn icmp_word(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "icmp",
+        Family::V6 => "icmpv6",
     }
 }
 
@@ -188,7 +201,7 @@ pub fn element_text(element: &Element) -> String {
     text
 }
 
-fn write_chain(out: &mut String, chain: &Chain, family: Family) -> fmt::Result {
+fn write_chain(out: &mut String, chain: &Chain, family: Family, scheduler: Scheduler) -> fmt::Result {
     writeln!(out, "\n\tchain {} {{", chain.name)?;
     if let Some(comment) = chain.comment {
         writeln!(out, "\t\tcomment \"{comment}\"")?;
@@ -196,8 +209,11 @@ fn write_chain(out: &mut String, chain: &Chain, family: Family) -> fmt::Result {
     if let Some(base) = chain.base {
         writeln!(out, "\t\t{}", base_text(base))?;
     }
+    if &*chain.name == PING_CHAIN {
+        writeln!(out, "\t\t{}", term_text(&Term::RedirectPing, family))?;
+    }
     for rule in &chain.rules {
-        writeln!(out, "\t\t{}", rule_text(rule, family))?;
+        writeln!(out, "\t\t{}", scheduled_rule_text(rule, family, scheduler))?;
     }
     writeln!(out, "\t}}")
 }
@@ -227,23 +243,34 @@ fn priority(base: Base) -> String {
         (0, _) => "filter".to_owned(),
         (PRIORITY_DSTNAT, Hook::Prerouting) => "dstnat".to_owned(),
         (PRIORITY_SRCNAT, Hook::Postrouting) => "srcnat".to_owned(),
-        (number, Hook::Prerouting) if number < 0 => format!("dstnat - {}", PRIORITY_DSTNAT - number),
+        (number, Hook::Prerouting) if number < PRIORITY_DSTNAT => {
+            format!("dstnat - {}", PRIORITY_DSTNAT - number)
+        }
         (number, _) => number.to_string(),
     }
 }
 
 /// A rule as `nft` prints it.
 pub fn rule_text(rule: &Rule, family: Family) -> String {
+    scheduled_rule_text(rule, family, Scheduler::Random)
+}
+
+fn scheduled_rule_text(rule: &Rule, family: Family, scheduler: Scheduler) -> String {
     let mut texts: Vec<String> =
-        rule.statements.iter().map(|statement| statement_text(statement, family)).collect();
+        rule.statements.iter().map(|statement| statement_text(statement, family, scheduler)).collect();
     if let Some(comment) = rule.comment {
         texts.push(format!("comment \"{comment}\""));
     }
     texts.join(" ")
 }
 
-fn statement_text(statement: &Statement, family: Family) -> String {
+fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -> String {
     let ip = family_word(family);
+    let draw = |slots: usize| match scheduler {
+        Scheduler::Random => format!("numgen random mod {slots}"),
+        Scheduler::RoundRobin => format!("numgen inc mod {slots}"),
+        Scheduler::SourceHash => format!("jhash {ip} saddr mod {slots} seed {SEED:#x}"),
+    };
     match statement {
         Statement::ConnectionIsNew => "ct state new".to_owned(),
         Statement::ConnectionIsRewritten => "ct status dnat".to_owned(),
@@ -270,16 +297,19 @@ fn statement_text(statement: &Statement, family: Family) -> String {
         Statement::ByAddress(map) => format!("{ip} daddr . meta l4proto . th dport vmap @{map}"),
         Statement::ByPort(map) => format!("meta l4proto . th dport vmap @{map}"),
         Statement::SendToOneOf(places) => {
-            let elements: Vec<String> = (places.iter().enumerate())
+            let elements: Vec<String> = (scheduler.endpoint_slots(places).iter().enumerate())
                 .map(|(i, place)| format!("{i} : {} . {}", place.ip, place.port))
                 .collect();
-            let n = places.len();
-            format!("dnat {ip} addr . port to numgen random mod {n} map {{ {} }}", elements.join(", "))
+            format!("dnat {ip} addr . port to {} map {{ {} }}", draw(elements.len()), elements.join(", "))
         }
         Statement::GotoOneOf(chains) => {
-            let elements: Vec<String> =
-                chains.iter().enumerate().map(|(i, chain)| format!("{i} : goto {chain}")).collect();
-            format!("numgen random mod {} vmap {{ {} }}", chains.len(), elements.join(", "))
+            let elements: Vec<String> = scheduler
+                .chain_slots(chains)
+                .iter()
+                .enumerate()
+                .map(|(i, chain)| format!("{i} : goto {chain}"))
+                .collect();
+            format!("{} vmap {{ {} }}", draw(elements.len()), elements.join(", "))
         }
         Statement::SendTo(place) => format!("dnat to {place}"),
         Statement::Masquerade => "masquerade fully-random".to_owned(),

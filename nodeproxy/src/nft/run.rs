@@ -22,11 +22,11 @@ pub trait Kernel: Send {
     /// A number that grows with each change of any table by anybody.
     fn generation(&mut self) -> Result<u32, RunError>;
 
-    /// [`Self::apply`] for either layout. The default supports only kube-proxy's.
+    /// [`Self::apply`] for either layout. The default supports only the steps that are an [`Op`].
     fn commit(&mut self, transaction: Transaction<'_>, family: Family) -> Result<usize, RunError> {
         let ops: Option<Vec<Op>> = transaction.0.iter().map(|step| step.op().cloned()).collect();
         let lacks = || RunError::Lacks {
-            feature: "support for the shared layout",
+            feature: "support for the shared layout, schedulers and assigned load balancer addresses",
             source: io::ErrorKind::Unsupported.into(),
         };
         self.apply(&ops.ok_or_else(lacks)?, family)
@@ -188,9 +188,11 @@ fn needs(step: &Step) -> Option<&'static str> {
 fn uses(step: &Step) -> Option<&'static str> {
     match step {
         Step::Op(Op::AddRule { rule, .. }) => rule.statements.iter().find_map(kernel_option),
+        Step::AddScheduledRule { .. } => Some("CONFIG_NFT_NAT, CONFIG_NFT_NUMGEN or CONFIG_NFT_HASH"),
         Step::AddRule { terms, .. } => terms.iter().find_map(|term| match term {
             Term::Plain(statement) => kernel_option(statement),
             Term::FrontendIn(_) => None,
+            Term::RedirectPing => Some("CONFIG_NFT_REDIR"),
             _ => Some("CONFIG_NFT_NAT or CONFIG_NFT_NUMGEN"),
         }),
         _ => None,

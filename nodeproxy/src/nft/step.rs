@@ -3,17 +3,29 @@
 use std::fmt;
 
 use super::{
-    model::{Chain, Key, Op},
+    model::{Chain, Key, Op, Rule, Statement},
     shared::{Entry, SharedSet, Term},
 };
-use crate::names::Name;
+use crate::{names::Name, scheduler::Scheduler};
 
-/// An [`Op`], or an operation that only the shared layout uses.
+/// The chain that redirects echo requests to the node. No [`Statement`] expresses that, so the model has it as an empty chain.
+pub(crate) const PING_CHAIN: &str = "load-balancer/ping";
+
+/// An [`Op`], or an operation that the public model cannot express.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     Op(Op),
     AddSet(SharedSet),
-    AddRule { chain: Name, terms: Vec<Term> },
+    AddRule {
+        chain: Name,
+        terms: Vec<Term>,
+    },
+    /// Like [`Op::AddRule`], for a rule that does not choose its endpoint at random.
+    AddScheduledRule {
+        chain: Name,
+        rule: Rule,
+        scheduler: Scheduler,
+    },
     AddEntry(Key, Entry),
     DeleteEntry(Key, Entry),
 }
@@ -32,9 +44,20 @@ impl Step {
         }
     }
 
-    /// The steps that add the rules of `chain`.
-    pub(crate) fn rules(chain: &Chain) -> impl Iterator<Item = Self> {
-        chain.rules.iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule: rule.clone() }.into())
+    /// The steps that add the rules of `chain`, with `scheduler` in place of each random choice.
+    pub(crate) fn rules(chain: &Chain, scheduler: Scheduler) -> impl Iterator<Item = Self> {
+        let ping = (&*chain.name == PING_CHAIN)
+            .then(|| Self::AddRule { chain: chain.name.clone(), terms: vec![Term::RedirectPing] });
+        ping.into_iter().chain(chain.rules.iter().cloned().map(move |rule| {
+            let chooses =
+                matches!(rule.statements.last(), Some(Statement::SendToOneOf(_) | Statement::GotoOneOf(_)));
+            let chain = chain.name.clone();
+            if chooses && scheduler != Scheduler::Random {
+                Self::AddScheduledRule { chain, rule, scheduler }
+            } else {
+                Op::AddRule { chain, rule }.into()
+            }
+        }))
     }
 
     /// The steps that add `rules` to `chain`.
@@ -66,9 +89,9 @@ impl fmt::Display for Step {
             Self::Op(Op::AddChain(chain)) => ("add chain", &chain.name),
             Self::Op(Op::FlushChain(name)) => ("flush chain", name),
             Self::Op(Op::DeleteChain(name)) => ("delete chain", name),
-            Self::Op(Op::AddRule { chain, .. }) | Self::AddRule { chain, .. } => {
-                ("add a rule to chain", chain)
-            }
+            Self::Op(Op::AddRule { chain, .. })
+            | Self::AddRule { chain, .. }
+            | Self::AddScheduledRule { chain, .. } => ("add a rule to chain", chain),
             Self::Op(Op::AddElement(element)) => ("add an element to", element.container.name()),
             Self::AddEntry(frontend, entry) => ("add an element to", entry.set(*frontend).name()),
             Self::Op(Op::DeleteElement(element)) => ("delete an element of", element.container.name()),

@@ -200,6 +200,8 @@ impl<'a> Tracer<'a> {
                 self.clients.insert((walk.packet.source, id));
                 Flow::Continue(())
             }
+            // A traced packet is never ICMP.
+            Term::RedirectPing => only_if(false),
             Term::OneIn(count) => {
                 // Each miss uses up one of the alternatives.
                 let index = walk.pick % count as usize;

@@ -17,6 +17,8 @@ use crate::nft::shared::{
 
 /// The chain that refuses with an answer.
 pub(super) const REJECT: &str = "reject-chain";
+/// The chain that rejects or drops traffic to a Service port without usable endpoints.
+pub(super) const ENDPOINTS_CHECK: &str = "service-endpoints-check";
 /// An empty chain. Going to it ends the check of source ranges in the shared layout.
 pub(super) const ALLOW: &str = "shared/allow";
 /// The base chains whose rules depend on the layout.
@@ -47,7 +49,7 @@ pub(crate) fn plan_base_in(
             "nodeport-endpoints-check",
             [node_ports(node_port_ips.is_none(), false, view, by_port(Container::NoEndpointNodePorts))],
         ),
-        Chain::new("service-endpoints-check", [by_address(Container::NoEndpointServices)]),
+        Chain::new(ENDPOINTS_CHECK, [by_address(Container::NoEndpointServices)]),
         Chain::new("firewall-check", [by_address(Container::FirewallIps)]),
         Chain {
             comment: Some("helper for @no-endpoint-services / @no-endpoint-nodeports"),
@@ -162,21 +164,21 @@ fn base_chains() -> Vec<Chain> {
             Filter,
             Hook::Input,
             PRIORITY_FILTER,
-            &[(true, "nodeport-endpoints-check"), (true, "service-endpoints-check")],
+            &[(true, "nodeport-endpoints-check"), (true, ENDPOINTS_CHECK)],
         ),
         chain(
             "filter-forward",
             Filter,
             Hook::Forward,
             PRIORITY_FILTER,
-            &[(true, "service-endpoints-check"), (true, "cluster-ips-check")],
+            &[(true, ENDPOINTS_CHECK), (true, "cluster-ips-check")],
         ),
         chain(
             "filter-output",
             Filter,
             Hook::Output,
             PRIORITY_FILTER,
-            &[(true, "service-endpoints-check"), (true, "cluster-ips-check")],
+            &[(true, ENDPOINTS_CHECK), (true, "cluster-ips-check")],
         ),
         chain("nat-prerouting", Nat, Hook::Prerouting, PRIORITY_DSTNAT, &[(false, "services")]),
         chain("nat-output", Nat, Hook::Output, PRIORITY_DSTNAT, &[(false, "services")]),

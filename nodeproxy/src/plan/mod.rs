@@ -6,6 +6,7 @@
 mod base;
 mod endpoints;
 mod layout;
+mod load_balancers;
 mod owners;
 mod service;
 
@@ -15,6 +16,7 @@ pub use base::plan_base;
 pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in};
 pub use endpoints::{Choice, choose, from_outside, of_port};
 pub use layout::{RuleLayout, UnknownLayout};
+pub(crate) use load_balancers::load_balancer_chains;
 pub use owners::Owners;
 pub use service::plan_service;
 pub(crate) use service::plan_service_in;

@@ -17,6 +17,7 @@ use crate::{
         wire::{self, KernelChain, Snapshot, lower_step, raw_element},
     },
     plan::NAT_ENTRY_CHAINS,
+    scheduler::Scheduler,
 };
 
 /// Chains of older kube-proxy versions that nothing needs after a takeover.
@@ -116,7 +117,7 @@ impl Comparison<'_> {
         let leaving = self.planned.capacity.is_none() && self.actual.chains.contains_key(ENTRY_CHAIN);
         for chain in &self.planned.base().chains {
             if deferred == (leaving && NAT_ENTRY_CHAINS.contains(&&*chain.name)) {
-                self.chain(chain, Step::rules(chain).collect(), false, phases);
+                self.chain(chain, Step::rules(chain, Scheduler::Random).collect(), false, phases);
             }
         }
     }
@@ -142,7 +143,7 @@ impl Comparison<'_> {
         for chain in &part.rules.fragment.chains {
             let rules = match part.shared.affinity_chain(&chain.name) {
                 Some(affinity) => Step::shared_rules(&chain.name, affinity.rules()).collect(),
-                None => Step::rules(chain).collect(),
+                None => Step::rules(chain, part.scheduler).collect(),
             };
             self.chain(chain, rules, recreated, &mut phases);
         }

@@ -135,7 +135,9 @@ impl FamilySync {
         if std::mem::take(&mut self.base_changed) {
             let mut change = Change::default();
             self.table.set_base(known.base(&self.table, self.family), &mut change);
-            writer.commit_or_split(&self.table.steps(&change))?;
+            let steps = self.table.steps(&change);
+            writer.commit_or_split(&steps)?;
+            self.track_stale_chains(writer, &steps, &change);
         }
         let (mut change, mut keys) = (Change::default(), Vec::new());
         while change.len() < STEPS
@@ -162,12 +164,7 @@ impl FamilySync {
             for key in keys {
                 self.refused.remove(key);
             }
-            for step in &steps {
-                if let Step::Op(Op::AddChain(chain)) = step {
-                    self.stale.remove(&chain.name);
-                }
-            }
-            self.retire(writer, change.stale());
+            self.track_stale_chains(writer, &steps, &change);
             return Ok(());
         };
         self.table.revert(change);
@@ -214,6 +211,16 @@ impl FamilySync {
             Retry::after(self.stopped, writer.now, LONGEST_TABLE_RETRY)
         });
         writer.report.stopped.get_or_insert(error);
+    }
+
+    /// Notes which chains a committed change uses again, and which it no longer uses.
+    fn track_stale_chains(&mut self, writer: &mut Writer<'_>, steps: &[Step], change: &Change) {
+        for step in steps {
+            if let Step::Op(Op::AddChain(chain)) = step {
+                self.stale.remove(&chain.name);
+            }
+        }
+        self.retire(writer, change.stale());
     }
 
     /// Schedules the deletion of chains that were just flushed. Endpoint chains are deleted now if the kernel allows it.

@@ -10,7 +10,8 @@ use crate::{
         model::Fragment,
         shared::Capacity,
     },
-    plan::{RuleLayout, View, plan_base_in, plan_service_in},
+    plan::{RuleLayout, View, load_balancer_chains, plan_base_in, plan_service_in},
+    scheduler::Scheduler,
     track::Cluster,
 };
 
@@ -49,16 +50,25 @@ impl<'a> Known<'a> {
     }
 
     pub(super) fn base(self, table: &Table, family: Family) -> Fragment {
-        plan_base_in(layout_of(table), self.view(family), &self.cluster.cidrs(family), table.routes_loopback)
+        let mut base = plan_base_in(
+            layout_of(table),
+            self.view(family),
+            &self.cluster.cidrs(family),
+            table.routes_loopback,
+        );
+        base.chains.extend(load_balancer_chains(&self.cluster.assigned_addresses(family)));
+        base
     }
 
     pub(super) fn part(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
         let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
         let (slices, unplaced) = (self.cluster.slices(key), self.cluster.unplaced(key));
-        let (fragment, shared) =
-            plan_service_in(layout_of(table), key, service, slices, &unplaced, self.view(family));
+        let scheduler = self.cluster.scheduler(key);
+        // A counter or a table of hash buckets cannot be shared, so such a Service has its own chains in either layout.
+        let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
+        let (fragment, shared) = plan_service_in(layout, key, service, slices, &unplaced, self.view(family));
         (!fragment.elements.is_empty())
-            .then(|| Part::new(ServiceRules { created: service.created, fragment }, shared))
+            .then(|| Part::new(ServiceRules { created: service.created, fragment }, shared, scheduler))
     }
 }
 

@@ -113,7 +113,9 @@ fn unreachable_first(steps: &[Step]) -> (Vec<Step>, Vec<Step>) {
         }
     }
     steps.iter().cloned().partition(|step| match step {
-        Step::Op(Op::AddRule { chain, .. }) | Step::AddRule { chain, .. } => new_chains.contains(chain),
+        Step::Op(Op::AddRule { chain, .. })
+        | Step::AddRule { chain, .. }
+        | Step::AddScheduledRule { chain, .. } => new_chains.contains(chain),
         Step::Op(Op::AddTable | Op::AddContainer(_) | Op::AddAffinitySet(_) | Op::AddChain(_))
         | Step::AddSet(_) => true,
         _ => false,

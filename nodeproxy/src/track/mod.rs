@@ -23,6 +23,7 @@ pub use slice::{EndpointInfo, SliceInfo, SlicePort};
 use crate::{
     endpoint::ServiceKey,
     objects::{NodeWire, ServiceCidrWire, ServiceWire, SliceWire},
+    scheduler::{SCHEDULER_ANNOTATION, Scheduler},
 };
 
 /// The label that gives a Service to another proxy. It has no effect on a slice.
@@ -81,6 +82,12 @@ pub struct Cluster {
     proxy_name: Option<String>,
     services: HashMap<ServiceKey, ServiceInfo>,
     uids: HashMap<ServiceKey, Box<str>>,
+    /// The scheduler of a Service without a valid annotation.
+    default_scheduler: Scheduler,
+    /// The values of the scheduler annotation, which may be invalid.
+    schedulers: HashMap<ServiceKey, Box<str>>,
+    /// The load balancer addresses that `load-balancer-controller` assigned.
+    assigned: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
     /// Which Service a slice belongs to, by `namespace/name`: a deleted slice may have lost its label.
     owners: HashMap<Arc<str>, ServiceKey>,
@@ -102,6 +109,9 @@ impl Cluster {
             proxy_name: None,
             services: HashMap::new(),
             uids: HashMap::new(),
+            default_scheduler: Scheduler::default(),
+            schedulers: HashMap::new(),
+            assigned: HashMap::new(),
             slices: HashMap::new(),
             owners: HashMap::new(),
             unplaced: HashMap::new(),
@@ -119,6 +129,29 @@ impl Cluster {
     pub fn for_proxy(mut self, name: Option<String>) -> Self {
         self.proxy_name = name;
         self
+    }
+
+    /// The same with another scheduler for the Services that select none.
+    #[must_use]
+    pub const fn with_scheduler(mut self, scheduler: Scheduler) -> Self {
+        self.default_scheduler = scheduler;
+        self
+    }
+
+    pub(crate) fn scheduler_annotation(&self, key: &ServiceKey) -> Option<&str> {
+        self.schedulers.get(key).map(AsRef::as_ref)
+    }
+
+    pub(crate) fn scheduler(&self, key: &ServiceKey) -> Scheduler {
+        self.scheduler_annotation(key).and_then(Scheduler::parse).unwrap_or(self.default_scheduler)
+    }
+
+    /// The addresses that `load-balancer-controller` assigned, in order. The Node's own are left out: it has other uses for them.
+    pub(crate) fn assigned_addresses(&self, family: Family) -> Vec<IpAddr> {
+        let of_node = |ip: &IpAddr| self.node.as_ref().is_some_and(|node| node.addresses.contains(ip));
+        let all = self.assigned.values().flatten().copied();
+        let sorted: BTreeSet<IpAddr> = all.filter(|ip| Family::of(*ip) == family && !of_node(ip)).collect();
+        sorted.into_iter().collect()
     }
 
     pub(crate) fn proxy_name(&self) -> Option<&str> {
@@ -179,16 +212,11 @@ impl Cluster {
                 }
                 let ours = label(&wire.metadata, PROXY_NAME_LABEL) == self.proxy_name.as_deref();
                 let info = ours.then(|| ServiceInfo::read(&wire)).flatten();
-                self.uids.extend(wire.metadata.uid.map(|uid| (key.clone(), uid.into())));
-                if self.put_service(key.clone(), info) {
-                    touched.services.insert(key);
-                }
+                self.put_service(key, info.map(|info| (info, &wire)), &mut touched);
             }
             Seen::Gone(wire) => {
-                if let Some(key) = key_of(&wire.metadata)
-                    && self.put_service(key.clone(), None)
-                {
-                    touched.services.insert(key);
+                if let Some(key) = key_of(&wire.metadata) {
+                    self.put_service(key, None, &mut touched);
                 }
             }
             Seen::ListEnds => {
@@ -196,8 +224,7 @@ impl Cluster {
                 let gone: Vec<_> =
                     self.services.keys().filter(|key| !listed.contains(*key)).cloned().collect();
                 for key in gone {
-                    self.put_service(key.clone(), None);
-                    touched.services.insert(key);
+                    self.put_service(key, None, &mut touched);
                 }
             }
         }
@@ -306,18 +333,20 @@ impl Cluster {
         Touched { base: before != self.cidrs, ..Touched::default() }
     }
 
-    /// Whether it changed.
-    fn put_service(&mut self, key: ServiceKey, info: Option<ServiceInfo>) -> bool {
-        match info {
-            None => {
-                self.uids.remove(&key);
-                self.services.remove(&key).is_some()
-            }
-            Some(info) if self.services.get(&key) == Some(&info) => false,
-            Some(info) => {
-                self.services.insert(key, info);
-                true
-            }
+    fn put_service(
+        &mut self,
+        key: ServiceKey,
+        service: Option<(ServiceInfo, &ServiceWire)>,
+        touched: &mut Touched,
+    ) {
+        let (info, wire) = service.unzip();
+        store(&mut self.uids, &key, wire.and_then(|wire| wire.metadata.uid.as_deref()).map(Into::into));
+        let assigned = info.as_ref().filter(|_| wire.is_some_and(ServiceWire::has_assigned_addresses));
+        touched.base |= store(&mut self.assigned, &key, assigned.map(|info| info.vips.clone()));
+        let scheduler = wire.and_then(|wire| wire.annotation(SCHEDULER_ANNOTATION));
+        let rescheduled = store(&mut self.schedulers, &key, scheduler.map(Into::into));
+        if store(&mut self.services, &key, info) || rescheduled {
+            touched.services.insert(key);
         }
     }
 
@@ -341,6 +370,16 @@ impl Cluster {
         }
         touched.services.insert(owner);
     }
+}
+
+/// Sets or removes a Service's value, and returns whether that changed it.
+fn store<T: PartialEq>(map: &mut HashMap<ServiceKey, T>, key: &ServiceKey, value: Option<T>) -> bool {
+    let changed = map.get(key) != value.as_ref();
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
+    };
+    changed
 }
 
 fn key_of(meta: &kube::core::ObjectMeta) -> Option<ServiceKey> {

@@ -42,7 +42,7 @@ impl<'a> Iptables<'a> {
     }
 
     /// The periodic sync, which must succeed.
-    fn resync(&mut self, scene: &Scene) -> Report {
+    pub(crate) fn resync(&mut self, scene: &Scene) -> Report {
         let report = self.try_resync(scene);
         assert!(report.stopped.is_none() && report.refused.is_empty(), "{report:?}");
         report

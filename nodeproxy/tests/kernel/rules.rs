@@ -13,9 +13,11 @@ use service_nodeproxy::{
 };
 
 use crate::{
+    load_balancers,
     namespace::Namespace,
     proxy::{BOTH, settle, start},
     scene::{full, ready},
+    schedulers,
 };
 
 /// The whole table as `nft` lists it, without handles and in a fixed order of chains.
@@ -37,7 +39,10 @@ fn nft_builds_the_same_table_from_the_rendering_and_from_a_listing(
     #[values(RuleLayout::KubeProxy, RuleLayout::Shared)] layout: RuleLayout,
 ) {
     let [ours, rendered, restored] = std::array::from_fn(|_| Namespace::new());
-    let syncer = start(&ours, layout, &full());
+    let mut scene = full();
+    schedulers::add_all(&mut scene);
+    load_balancers::put(&mut scene, "True");
+    let syncer = start(&ours, layout, &scene);
     for (family, word) in [(Family::V4, "ip"), (Family::V6, "ip6")] {
         let listing = listed(&ours, word);
         rendered.load(&render::table(syncer.table(family).unwrap(), family));

@@ -58,11 +58,10 @@ impl Scene {
         Known { cluster: &self.cluster, node: &self.node, settings: &self.settings }
     }
 
-    /// A Service `demo/NAME`.
+    /// A Service `demo/NAME`. `spec` may also hold its `status` and `annotations`.
     pub(crate) fn service(&mut self, name: &str, spec: &Value) -> Touched {
         let status = spec.get("status").cloned().unwrap_or_else(|| json!({}));
-        let service =
-            json!({"metadata": {"namespace": "demo", "name": name}, "spec": spec, "status": status});
+        let service = json!({"metadata": {"namespace": "demo", "name": name, "annotations": spec["annotations"]}, "spec": spec, "status": status});
         self.store("Service", completed(&service));
         self.cluster.on_service(Seen::Object(serde_json::from_value(service).unwrap()))
     }

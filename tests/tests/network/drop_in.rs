@@ -170,6 +170,74 @@ async fn what_cannot_be_removed_is_reported() {
     assert!(from_client(NODE_PORT).is_some() && !sh("iptables-save").contains("KUBE-SVC"));
 }
 
+/// The test kernel may have no IPVS, so the interface and the chains of that mode are made by hand.
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn mode_ipvs_replaces_what_that_mode_left() {
+    let node = Node::start().await;
+    sh("ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0; ip addr add fd00:96::77/128 dev kube-ipvs0
+        iptables -N KUBE-IPVS-FILTER; iptables -A INPUT -j KUBE-IPVS-FILTER
+        for chain in SERVICES NODE-PORT MARK-MASQ; do iptables -t nat -N KUBE-$chain; done
+        iptables -t nat -A KUBE-SERVICES -j KUBE-NODE-PORT; iptables -t nat -A KUBE-NODE-PORT -j KUBE-MARK-MASQ");
+    node.configure("mode: ipvs\nipvs: {scheduler: lc, strictARP: true}", "");
+    let ours = node.ours("").await;
+    has(&ours.output(), &["removed kube-ipvs0", "ipvsadm --clear", "ipvs.strictARP"]);
+    assert_eq!(ours.output().matches("using round robin").count(), 1);
+    let left = sh("ip addr; iptables-save");
+    assert!(!left.contains("kube-ipvs0") && !left.contains("KUBE-"), "{left}");
+    has(&sh("nft list table ip kube-proxy"), &["numgen inc mod 1"]);
+    assert!([CLUSTER_IP, NODE_PORT, "192.0.2.9:30077"].into_iter().all(|to| from_client(to).is_some()));
+    assert!(connect("127.0.0.1:30077").is_err());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn a_scheduler_that_cannot_be_used_gets_one_event() {
+    let node = Node::start().await;
+    let annotate = async |value: &str| {
+        node.lab
+            .ok(&format!("annotate --overwrite service web service-control-plane.io/scheduler={value}"))
+            .await;
+    };
+    let events = async |reason: &str| {
+        node.lab.ok("get events -o yaml").await.matches(&format!("reason: {reason}")).count()
+    };
+    annotate("fastest").await;
+    let first = node.ours("").await;
+    eventually("the Event", async || (events("InvalidScheduler").await > 0).then_some(())).await;
+    assert!(from_client(NODE_PORT).is_some());
+    node.lab.ok(r#"patch service web -p {"spec":{"externalIPs":["198.51.100.77"]}}"#).await;
+    until("the change is programmed", || from_client("198.51.100.77:80").is_some()).await;
+    annotate("source-hash").await;
+    until("the Service is hashed", || sh("nft list table ip kube-proxy").contains("jhash")).await;
+    assert_eq!(first.output().matches("invalid value \"fastest\"").count(), 1);
+    first.terminate().await.unwrap();
+    // The second proxy stands for another node that finds the same problem.
+    annotate("fastest").await;
+    let second = node.ours("--backend=iptables").await;
+    has(&second.output(), &["invalid value \"fastest\""]);
+    annotate("source-hash").await;
+    eventually("the Event", async || (events("UnsupportedScheduler").await > 0).then_some(())).await;
+    assert_eq!(events("InvalidScheduler").await, 1);
+    assert!(from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn an_assigned_address_refuses_unused_ports() {
+    let node = Node::start().await;
+    let _ours = node.ours("").await;
+    node.lab.ok(r#"patch service web -p {"spec":{"type":"LoadBalancer"}}"#).await;
+    let status = serde_json::json!({"status": {"loadBalancer": {"ingress": [{"ip": "198.51.100.7"}]}, "conditions": [{
+        "type": service_allocators::load_balancer::ASSIGNED_CONDITION, "status": "True", "reason": "Assigned", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
+    node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
+    until("the address works", || from_client("198.51.100.7:80").is_some()).await;
+    // The node's default route leads back to this client.
+    let unused = inside("client", || connect("198.51.100.7:81")).join().unwrap();
+    assert_eq!(unused.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+}
+
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn health_follows_the_node_and_taken_ports_are_retried() {

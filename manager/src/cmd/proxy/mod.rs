@@ -107,7 +107,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
     if !resolved.ignored.is_empty() {
         tracing::warn!(settings = resolved.ignored.join(", "), "these settings have no effect");
     }
-    if let Some(warning) = resolved.warning {
+    for warning in &resolved.warnings {
         tracing::warn!("{warning}");
     }
     match &resolved.action {

@@ -10,6 +10,7 @@ use service_nodeproxy::{
     agent::{Options, Settings},
     config::{Backend, LocalTraffic, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
+    scheduler::Scheduler,
     sysctl::Sysctls,
 };
 
@@ -28,6 +29,7 @@ use crate::{
 const SYNC_PERIOD: Duration = Duration::from_secs(30);
 const IPTABLES: &str = "iptables";
 const NFTABLES: &str = "nftables";
+const IPVS: &str = "ipvs";
 
 /// What the command does.
 #[derive(Debug)]
@@ -54,7 +56,7 @@ pub(super) struct Resolved {
     pub(super) oom_score_adj: i32,
     pub(super) ignored: Vec<String>,
     pub(super) unknown: Vec<String>,
-    pub(super) warning: Option<&'static str>,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) fn resolve(
@@ -81,20 +83,34 @@ pub(super) fn resolve(
     let inherited =
         file.is_some() || flags.iter().any(|flag| flag.name == "master" || flag.name.starts_with(IPTABLES));
     let default = if inherited { IPTABLES } else { options.backend.as_str() };
-    let expected = "iptables or nftables; to replace another mode, add --proxy-mode=nftables";
+    let expected = "iptables, nftables or ipvs; to replace another mode, add --proxy-mode=nftables";
     let mode = fields.read("mode", default, expected, |text| match text {
         "" | IPTABLES => Some(IPTABLES),
         NFTABLES => Some(NFTABLES),
+        IPVS => Some(IPVS),
         _ => None,
     })?;
     // A file with only an `nftables` section was written for this proxy, whatever its mode.
-    let only_nftables = file.is_some_and(|file| file.get(IPTABLES).is_none() && file.get(NFTABLES).is_some());
+    let only_nftables = file.is_some_and(|file| {
+        file.get(IPTABLES).is_none()
+            && file.get(NFTABLES).is_some()
+            && (mode != IPVS || file.get(IPVS).is_none())
+    });
     let section = if only_nftables { NFTABLES } else { mode };
     for ProxyFlag { name, field, value } in of_section {
-        fields.set(format!("{section}{field}"), name, value);
+        let of_iptables = field.starts_with(".masquerade") || name.starts_with(IPTABLES);
+        fields.set(
+            format!("{}{field}", if of_iptables { masquerade_section(section) } else { section }),
+            name,
+            value,
+        );
     }
     options.sysctls = conntrack(&mut fields)?;
     let (node_port_addresses, warning) = frontends(&mut fields, mode, &mut options)?;
+    let mut warnings = Vec::from_iter(warning.map(str::to_owned));
+    if mode == IPVS {
+        warnings.extend(ipvs_scheduler(&mut fields, &mut options)?);
+    }
     let settings = settings(&mut fields, section, node_port_addresses, families)?;
     options.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {
         if text.is_empty() { Some(None) } else { text.parse().ok().map(Some) }
@@ -141,8 +157,32 @@ pub(super) fn resolve(
         oom_score_adj,
         ignored,
         unknown,
-        warning,
+        warnings,
     })
+}
+
+/// The section `ipvs` has no masquerade settings; that mode uses those of `iptables`.
+fn masquerade_section(section: &str) -> &str {
+    if section == IPVS { IPTABLES } else { section }
+}
+
+/// Sets the default scheduler of mode `ipvs`. The warning is about a scheduler that has no equivalent.
+fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<String>, InvalidValue> {
+    let name = fields.read("ipvs.scheduler", "rr", "a name", |text| Some(text.to_owned()))?;
+    let backend = options.backend;
+    let equivalent = match name.as_str() {
+        // kube-proxy gives all endpoints the same weight.
+        "" | "rr" | "wrr" => Some(Scheduler::RoundRobin),
+        "sh" | "mh" if backend == Backend::Nftables => Some(Scheduler::SourceHash),
+        _ => None,
+    };
+    options.scheduler = equivalent.unwrap_or(Scheduler::RoundRobin);
+    Ok(equivalent.is_none().then(|| {
+        format!(
+            "the {} back end has no equivalent of the IPVS scheduler {name:?}; using round robin",
+            backend.as_str()
+        )
+    }))
 }
 
 /// The given flags of [`ProxyArgs`], with the fields that they override.
@@ -228,7 +268,7 @@ fn frontends(
 ) -> Result<(NodePortAddresses, Option<&'static str>), InvalidValue> {
     let [external_ips, localhost_gate] =
         fields.gates([("AllowServiceExternalIPs", true), ("KubeProxyNFTablesLocalhostNodePorts", false)])?;
-    let default = if mode == IPTABLES { "all" } else { "primary" };
+    let default = if mode == NFTABLES { "primary" } else { "all" };
     let ports = fields.read("nodePortAddresses", json!([]), "CIDRs, primary, localhost or all", |text| {
         NodePorts::parse(if text.is_empty() { default } else { text })
     })?;
@@ -270,14 +310,15 @@ fn settings(
         let plain = text.len() < 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
         plain.then(|| Some(text.to_owned()).filter(|name| !name.is_empty()))
     })?;
+    let masquerade = masquerade_section(section);
     let sync_period = fields.duration(&format!("{section}.syncPeriod"), "30s")?;
     Ok(Settings {
         node_name: fields.text("hostnameOverride").unwrap_or_default().to_lowercase(),
         proxy_name,
         families,
         rules: RuleSettings {
-            masquerade_all: fields.boolean(&format!("{section}.masqueradeAll"), false)?,
-            mark: fields.read(&format!("{section}.masqueradeBit"), 14, "a bit from 0 to 31", |text| {
+            masquerade_all: fields.boolean(&format!("{masquerade}.masqueradeAll"), false)?,
+            mark: fields.read(&format!("{masquerade}.masqueradeBit"), 14, "a bit from 0 to 31", |text| {
                 1u32.checked_shl(text.parse().ok()?)
             })?,
             local_traffic: local_traffic(fields)?,

@@ -1,6 +1,9 @@
 use clap::{CommandFactory as _, FromArgMatches as _};
 use rstest::rstest;
-use service_nodeproxy::config::{LocalTraffic, NodePortAddresses};
+use service_nodeproxy::{
+    config::{LocalTraffic, NodePortAddresses},
+    scheduler::Scheduler,
+};
 
 use super::*;
 use crate::args::{Cli, Command};
@@ -121,7 +124,7 @@ fn loopback_is_not_routed_without_need(#[case] flags: &str) {
 #[case("--nodeport-addresses=all --feature-gates=KubeProxyNFTablesLocalhostNodePorts=true", false, false)]
 fn loopback_is_served_or_reported(#[case] flags: &str, #[case] served: bool, #[case] warns: bool) {
     let found = resolved(flags, "").unwrap();
-    assert_eq!((found.options.sysctls.route_localnet, found.warning.is_some()), (served, warns));
+    assert_eq!((found.options.sysctls.route_localnet, !found.warnings.is_empty()), (served, warns));
 }
 
 #[rstest]
@@ -130,6 +133,40 @@ fn loopback_is_served_or_reported(#[case] flags: &str, #[case] served: bool, #[c
 fn a_gate_turns_external_ips_off(#[case] flags: &str, #[case] file: &str) {
     let found = resolved(flags, file).unwrap();
     assert!(found.options.ignore_external_ips && found.ignored.is_empty(), "{found:?}");
+}
+
+#[rstest]
+#[case("--ipvs-scheduler=sh", "", Scheduler::Random, 0)]
+#[case("", "mode: ipvs\nipvs: {scheduler: ''}", Scheduler::RoundRobin, 0)]
+#[case("--proxy-mode=ipvs --ipvs-scheduler=", "", Scheduler::RoundRobin, 0)]
+#[case("--proxy-mode=ipvs --ipvs-scheduler=wrr", "", Scheduler::RoundRobin, 0)]
+#[case("--ipvs-scheduler=sh", "mode: ipvs\nipvs: {scheduler: rr}", Scheduler::SourceHash, 0)]
+#[case("", "mode: ipvs\nipvs: {scheduler: mh}", Scheduler::SourceHash, 0)]
+#[case("", "mode: ipvs\nipvs: {scheduler: lc}", Scheduler::RoundRobin, 1)]
+#[case("--backend=iptables", "mode: ipvs\nipvs: {scheduler: mh}", Scheduler::RoundRobin, 1)]
+fn mode_ipvs_selects_the_default_scheduler(
+    #[case] flags: &str,
+    #[case] file: &str,
+    #[case] scheduler: Scheduler,
+    #[case] warnings: usize,
+) {
+    let found = resolved(flags, file).unwrap();
+    assert_eq!((found.options.scheduler, found.warnings.len()), (scheduler, warnings));
+}
+
+#[test]
+fn mode_ipvs_has_its_own_periods_and_the_masquerade_settings_of_iptables() {
+    let file =
+        "mode: ipvs\niptables: {masqueradeBit: 10, syncPeriod: 5s}\nipvs: {syncPeriod: 7s, strictARP: true}";
+    let flags = "--masquerade-all --ipvs-min-sync-period=2s --iptables-min-sync-period=3s";
+    let Resolved { settings, options, ignored, .. } = resolved(flags, file).unwrap();
+    assert_eq!((settings.rules.mark, settings.rules.masquerade_all), (1 << 10, true));
+    assert_eq!((settings.sync_period.as_secs(), settings.min_sync_period.as_secs()), (7, 2));
+    assert_eq!(
+        (settings.rules.node_port_addresses, options.sysctls.route_localnet),
+        (NodePortAddresses::All, false)
+    );
+    assert_eq!(ignored, ["--iptables-min-sync-period", "iptables.syncPeriod", "ipvs.strictARP"]);
 }
 
 #[test]
@@ -158,7 +195,7 @@ fn settings_without_effect_are_named() {
 }
 
 #[rstest]
-#[case("", "mode: ipvs", "--proxy-mode=nftables")]
+#[case("", "mode: kernelspace", "--proxy-mode=nftables")]
 #[case("", "clusterCIDR: 10.0.0.0", "clusterCIDR")]
 #[case("", "conntrack: 5", "a mapping")]
 #[case("", "iptables: {masqueradeBit: 32}", "iptables.masqueradeBit")]

@@ -98,7 +98,9 @@ impl Agent {
         let observe = move |family, deleted, took| observer.conntrack_cleaned(family, deleted, took);
         let dataplane = Dataplane::open(&settings, &options).await?;
         Ok(Self {
-            cluster: Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone()),
+            cluster: Cluster::new(&settings.node_name)
+                .for_proxy(settings.proxy_name.clone())
+                .with_scheduler(options.scheduler),
             node: NodeView::default(),
             configured: settings.rules.clone(),
             handover: Handover::new(
@@ -377,7 +379,16 @@ impl Agent {
         }
         let backend = Some(self.options.backend);
         let result = match &self.settings.proxy_name {
-            None => migrate::remove_rules(&families, backend, self.settings.rules.mark).await,
+            None => {
+                // The interface has the addresses of both families.
+                let in_use = |family: &Family| {
+                    self.cluster.services().any(|(_, service)| service.cluster_ip(*family).is_some())
+                };
+                if !self.lagging.iter().any(in_use) {
+                    migrate::remove_ipvs_interface();
+                }
+                migrate::remove_rules(&families, backend, self.settings.rules.mark).await
+            }
             Some(name) => {
                 let mut result = migrate::remove_named_rules(&families, name, backend).await;
                 // A named proxy of release 0.1 wrote the main table.
@@ -418,6 +429,7 @@ impl Agent {
             }
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
             self.reporter.pod_ranges(known, &key, &self.settings.families);
+            self.reporter.scheduler(&self.cluster, &key, self.options.backend);
             self.set_health_port(&key, wanted).await;
         }
         self.udp.suspect(self.dataplane.take_removed_fronts());

@@ -17,7 +17,7 @@ use super::{
     shared::{Capacity, Entry, Route, SharedChain, SharedPart},
     step::Step,
 };
-use crate::{endpoint::ServiceKey, names::Name};
+use crate::{endpoint::ServiceKey, names::Name, scheduler::Scheduler};
 
 /// An element's place in a table.
 pub type Slot = (Container, Key);
@@ -90,8 +90,12 @@ impl Change {
         &self.stale
     }
 
-    /// Works out the steps from one part to its next state.
-    fn add_part(&mut self, old: &Fragment, new: &Fragment) {
+    /// Works out the steps from one part to its next state, each with its scheduler.
+    fn add_part(
+        &mut self,
+        (old, previous): (&Fragment, Scheduler),
+        (new, scheduler): (&Fragment, Scheduler),
+    ) {
         let chains: HashMap<&str, &Chain> = old.chains.iter().map(|chain| (&*chain.name, chain)).collect();
         let timeouts: HashMap<&str, u32> = old.affinity.iter().map(|set| (&*set.name, set.timeout)).collect();
         let (mut kept_chains, mut kept_sets) = (0, 0);
@@ -113,13 +117,13 @@ impl Change {
             match chains.get(&*chain.name) {
                 None => {
                     self.chain_adds.push(add_chain(chain));
-                    self.add_rules(chain);
+                    self.rules.extend(Step::rules(chain, scheduler));
                 }
                 Some(before) => {
                     kept_chains += 1;
-                    if before.rules != chain.rules || !remade.is_empty() {
+                    if before.rules != chain.rules || previous != scheduler || !remade.is_empty() {
                         self.flushes.push(Op::FlushChain(chain.name.clone()));
-                        self.add_rules(chain);
+                        self.rules.extend(Step::rules(chain, scheduler));
                     }
                 }
             }
@@ -136,10 +140,6 @@ impl Change {
             let gone = old.affinity.iter().filter(|set| !new.contains(&*set.name));
             self.set_deletes.extend(gone.map(|set| Op::DeleteSet(set.name.clone())));
         }
-    }
-
-    fn add_rules(&mut self, chain: &Chain) {
-        self.rules.extend(Step::rules(chain));
     }
 
     /// Rewrites the affinity chains that changed. The fragment creates and removes them.
@@ -177,7 +177,14 @@ impl Table {
 
     /// All chains.
     pub fn chains(&self) -> impl Iterator<Item = &Chain> {
-        self.base.chains.iter().chain(self.services.values().flat_map(|part| &part.rules.fragment.chains))
+        self.scheduled_chains().map(|(chain, _)| chain)
+    }
+
+    /// All chains, each with the scheduler of its Service.
+    pub(crate) fn scheduled_chains(&self) -> impl Iterator<Item = (&Chain, Scheduler)> {
+        let services = self.services.values().map(|part| (&part.rules.fragment, part.scheduler));
+        (std::iter::once((&self.base, Scheduler::Random)).chain(services))
+            .flat_map(|(fragment, scheduler)| fragment.chains.iter().map(move |chain| (chain, scheduler)))
     }
 
     /// All sets of clients.
@@ -244,7 +251,7 @@ impl Table {
         if self.base == base {
             return;
         }
-        change.add_part(&self.base, &base);
+        change.add_part((&self.base, Scheduler::Random), (&base, Scheduler::Random));
         for element in self.base.elements.iter().chain(&base.elements) {
             change.elements.entry(element.key).or_insert_with(|| self.held(element.key));
         }
@@ -254,7 +261,11 @@ impl Table {
 
     /// Sets the part of a Service, or removes it.
     pub fn set(&mut self, key: &ServiceKey, rules: Option<ServiceRules>, change: &mut Change) {
-        self.update(key, rules.map(|rules| Part::new(rules, SharedPart::default())), change);
+        self.update(
+            key,
+            rules.map(|rules| Part::new(rules, SharedPart::default(), Scheduler::Random)),
+            change,
+        );
     }
 
     /// [`Self::set`] for either layout.
@@ -268,7 +279,7 @@ impl Table {
             return;
         }
         let new = part.as_ref().unwrap_or(&empty);
-        change.add_part(&old.rules.fragment, &new.rules.fragment);
+        change.add_part((&old.rules.fragment, old.scheduler), (&new.rules.fragment, new.scheduler));
         change.add_affinity(&old.shared, &new.shared);
         for key in old.keys().chain(new.keys()) {
             let [before, after] =

@@ -1,8 +1,11 @@
 //! One Service's part of a table.
 
-use crate::nft::{
-    model::{Container, Element, Fragment, Key},
-    shared::SharedPart,
+use crate::{
+    nft::{
+        model::{Container, Element, Fragment, Key},
+        shared::SharedPart,
+    },
+    scheduler::Scheduler,
 };
 
 /// The rules of a Service, and its age.
@@ -19,10 +22,12 @@ pub struct ServiceRules {
 pub(crate) struct Part {
     pub rules: ServiceRules,
     pub shared: SharedPart,
+    /// Replaces the random choices in `rules`.
+    pub scheduler: Scheduler,
 }
 
 impl Part {
-    pub(crate) fn new(mut rules: ServiceRules, mut shared: SharedPart) -> Self {
+    pub(crate) fn new(mut rules: ServiceRules, mut shared: SharedPart, scheduler: Scheduler) -> Self {
         let elements = &mut rules.fragment.elements;
         elements.sort_by_key(|element| (element.key, element.container));
         elements.dedup_by_key(|element| (element.key, element.container));
@@ -31,7 +36,7 @@ impl Part {
         shared.routes.sort_by_key(|route| route.frontend);
         shared.routes.dedup_by_key(|route| route.frontend);
         shared.routes.shrink_to_fit();
-        Self { rules, shared }
+        Self { rules, shared, scheduler }
     }
 
     /// The keys that it claims, possibly repeated.

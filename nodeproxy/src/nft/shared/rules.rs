@@ -31,6 +31,8 @@ pub(crate) enum Term {
     },
     /// Matches one packet in so many, at random.
     OneIn(u32),
+    /// Redirects an ICMP echo request to the node. Both layouts use it.
+    RedirectPing,
 }
 
 /// A chain whose rules use the shared sets.

@@ -15,7 +15,10 @@ use super::{
     elements::{Bytes, Raw, RawVerdict, key_of},
     encode::{datatype, note as note_kind},
     expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT},
-    instructions::{DYNSET_TIMEOUT, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO},
+    instructions::{
+        DYNSET_TIMEOUT, HASH_ATTRIBUTES, HASH_OFFSET, INCREMENTAL, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET,
+        LOOKUP_TO,
+    },
     shared::entry_of,
     snapshot::{KernelRule, KernelSet, Snapshot},
 };
@@ -237,6 +240,11 @@ impl Snapshot {
                 offset: attrs.get_offset().unwrap_or(0),
                 to: u32::from_be(attrs.get_dreg()?),
             },
+            ExprOps::Numgen(attrs)
+                if attrs.get_type()? == INCREMENTAL && attrs.get_offset().unwrap_or(0) == 0 =>
+            {
+                Expr::Counter { below: attrs.get_modulus()?, to: u32::from_be(attrs.get_dreg()?) }
+            }
             ExprOps::Immediate(attrs) if attrs.get_dreg()? == VERDICT => {
                 Expr::Verdict(jump(&attrs.get_data()?.get_verdict()?)?)
             }
@@ -264,6 +272,11 @@ impl Snapshot {
         let string = |of: u16| CStr::from_bytes_until_nul(find_attr(attrs, of)?).ok();
         match kind {
             b"masq" if number(1) == Some(0x10) => Some(Expr::Masquerade),
+            b"redir" if attrs.is_empty() => Some(Expr::Redirect),
+            b"hash" if number(HASH_OFFSET).unwrap_or(0) == 0 => {
+                let [from, to, len, below, seed] = HASH_ATTRIBUTES.map(number);
+                Some(Expr::Hash { from: from?, len: len?, seed: seed?, below: below?, to: to? })
+            }
             b"dynset" if number(3) == Some(1) => {
                 let timeout = find_attr(attrs, DYNSET_TIMEOUT).and_then(|bytes| bytes.try_into().ok());
                 Some(Expr::Update {

@@ -60,15 +60,18 @@ mod tests {
     use service_api::address::Family;
 
     use super::*;
-    use crate::nft::{
-        model::{Rule, Side, Statement},
-        wire::expr::lower,
+    use crate::{
+        nft::{
+            model::{Rule, Side, Statement},
+            wire::expr::lower,
+        },
+        scheduler::Scheduler,
     };
 
     fn of(nets: &[&str]) -> Option<[u8; LENGTH]> {
         let nets: Vec<IpNet> = nets.iter().map(|net| net.parse().unwrap()).collect();
         let statement = Statement::AddressIn { side: Side::Source, negated: false, nets };
-        digest(&lower(&Rule::new([statement]), Family::V4))
+        digest(&lower(&Rule::new([statement]), Family::V4, Scheduler::Random))
     }
 
     #[test]

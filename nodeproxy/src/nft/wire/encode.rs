@@ -19,7 +19,7 @@ use super::elements::{Raw, raw_element};
 use super::expr::{LoweredRule, OwnKey, OwnSet, family_number, lower, lower_terms};
 use super::instructions::{push_expr, push_jump};
 use super::shared::{raw_entry, typeof_note};
-use crate::names::TABLE_COMMENT;
+use crate::{names::TABLE_COMMENT, scheduler::Scheduler};
 
 /// An element list ends once it has this many bytes. An attribute's length has 16 bits, and an element takes less than 1 KiB.
 const LIST_BYTES: usize = 60 << 10;
@@ -91,6 +91,9 @@ pub(crate) fn encode(
             (Step::AddRule { chain, terms }, _) => {
                 add_rule(&mut batch, chain, &lower_terms(terms, family), family);
             }
+            (Step::AddScheduledRule { chain, rule, scheduler }, _) => {
+                add_rule(&mut batch, chain, &lower(rule, family, *scheduler), family);
+            }
             (Step::AddEntry(..) | Step::DeleteEntry(..), _) => {}
         }
     }
@@ -144,7 +147,9 @@ fn add_op(batch: &mut Batch<'_>, op: &Op, family: Family) {
         Op::DeleteChain(name) => batch.add(Kind::DeleteChain, 0, |buffer| {
             PushChainAttrs::new(buffer).push_table_bytes(table).push_name_bytes(name.as_bytes());
         }),
-        Op::AddRule { chain, rule } => add_rule(batch, chain, &lower(rule, family), family),
+        Op::AddRule { chain, rule } => {
+            add_rule(batch, chain, &lower(rule, family, Scheduler::Random), family);
+        }
         Op::AddElement(_) | Op::DeleteElement(_) => {}
     }
 }

@@ -11,7 +11,11 @@ use super::super::{
     step::Step,
 };
 use super::elements::{Bytes, Raw, RawVerdict, address_bytes, index_key, intervals, place_bytes};
-use crate::{endpoint::Place, names::Name};
+use crate::{
+    endpoint::Place,
+    names::Name,
+    scheduler::{SEED, Scheduler},
+};
 
 /// The verdict register, and the first of those for data (`enum nft_registers`).
 pub(crate) const VERDICT: u32 = 0;
@@ -79,6 +83,10 @@ pub(crate) enum Expr {
     Fib { flags: u32, to: u32 },
     /// Loads `offset` plus a random number below `below`.
     Numgen { below: u32, offset: u32, to: u32 },
+    /// Loads the next value of a counter that wraps at `below`.
+    Counter { below: u32, to: u32 },
+    /// Loads a hash of `len` bytes, scaled to be below `below`.
+    Hash { from: u32, len: u32, seed: u32, below: u32, to: u32 },
     /// Looks into a set; into a map if there is a register for what it says.
     Lookup { from: u32, set: SetRef, to: Option<u32>, absent: bool },
     /// Loads a value.
@@ -89,6 +97,8 @@ pub(crate) enum Expr {
     Nat { family: u32, address: u32, port: u32 },
     /// Rewrites the source, with a random port.
     Masquerade,
+    /// Rewrites the destination to an address of this machine.
+    Redirect,
     /// Refuses with "port unreachable".
     Reject { code: u8 },
     /// Puts a value into a set or renews it. With a timeout of zero, the set's own applies.
@@ -129,10 +139,10 @@ pub(crate) struct LoweredRule {
 }
 
 /// A rule of a family in instructions.
-pub(crate) fn lower(rule: &Rule, family: Family) -> LoweredRule {
+pub(crate) fn lower(rule: &Rule, family: Family, scheduler: Scheduler) -> LoweredRule {
     let comment = rule.comment.map(str::to_owned);
     let mut lowering =
-        Lowering { family, rule: LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment } };
+        Lowering { family, scheduler, rule: LoweredRule { exprs: Vec::new(), sets: Vec::new(), comment } };
     for statement in &rule.statements {
         lowering.statement(statement);
     }
@@ -142,7 +152,8 @@ pub(crate) fn lower(rule: &Rule, family: Family) -> LoweredRule {
 /// The rule that a step adds, in instructions.
 pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
     match step {
-        Step::Op(Op::AddRule { rule, .. }) => Some(lower(rule, family)),
+        Step::Op(Op::AddRule { rule, .. }) => Some(lower(rule, family, Scheduler::Random)),
+        Step::AddScheduledRule { rule, scheduler, .. } => Some(lower(rule, family, *scheduler)),
         Step::AddRule { terms, .. } => Some(lower_terms(terms, family)),
         _ => None,
     }
@@ -150,7 +161,7 @@ pub(crate) fn lower_step(step: &Step, family: Family) -> Option<LoweredRule> {
 
 /// A rule of the shared layout in instructions.
 pub(super) fn lower_terms(terms: &[Term], family: Family) -> LoweredRule {
-    let mut lowering = Lowering { family, rule: LoweredRule::default() };
+    let mut lowering = Lowering { family, scheduler: Scheduler::Random, rule: LoweredRule::default() };
     for term in terms {
         lowering.term(term);
     }
@@ -183,6 +194,7 @@ pub(crate) const fn family_number(family: Family) -> u8 {
 
 struct Lowering {
     family: Family,
+    scheduler: Scheduler,
     rule: LoweredRule,
 }
 
@@ -213,6 +225,15 @@ impl Lowering {
             Term::OneIn(below) => {
                 self.push(Expr::Numgen { below, offset: 0, to: REG1 });
                 self.push(Expr::Cmp { from: REG1, differs: false, with: index_key(0) });
+            }
+            Term::RedirectPing => {
+                // The protocol number of ICMP and the type of an echo request (RFC 792; RFC 4443).
+                let (icmp, echo_request) = if self.family == Family::V4 { (1, 8) } else { (58, 128) };
+                self.push(Expr::Meta { key: meta::L4PROTO, to: REG1 });
+                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![icmp] });
+                self.push(Expr::Payload { header: Header::Transport, offset: 0, len: 1, to: REG1 });
+                self.push(Expr::Cmp { from: REG1, differs: false, with: smallvec![echo_request] });
+                self.push(Expr::Redirect);
             }
         }
     }
@@ -300,8 +321,8 @@ impl Lowering {
             }
             Statement::SendToOneOf(places) => self.send_to_one_of(places),
             Statement::GotoOneOf(chains) => {
-                let below = u32::try_from(chains.len()).unwrap_or(u32::MAX);
-                self.push(Expr::Numgen { below, offset: 0, to: REG1 });
+                let chains = self.scheduler.chain_slots(chains);
+                self.draw(chains.len());
                 let elements = (0..).zip(chains).map(|(i, chain)| Raw {
                     key: index_key(i),
                     jump: Some(RawVerdict::Goto(chain.clone())),
@@ -332,9 +353,23 @@ impl Lowering {
         self.push(Expr::Nat { family: family_number(self.family).into(), address: REG1, port });
     }
 
+    /// Loads the number of one of so many slots.
+    fn draw(&mut self, slots: usize) {
+        let below = u32::try_from(slots).unwrap_or(u32::MAX);
+        match self.scheduler {
+            Scheduler::Random => self.push(Expr::Numgen { below, offset: 0, to: REG1 }),
+            Scheduler::RoundRobin => self.push(Expr::Counter { below, to: REG1 }),
+            Scheduler::SourceHash => {
+                let (from, (offset, len)) = (REG1 + 1, address_at(self.family, Side::Source));
+                self.push(Expr::Payload { header: Header::Network, offset, len, to: from });
+                self.push(Expr::Hash { from, len, seed: SEED, below, to: REG1 });
+            }
+        }
+    }
+
     fn send_to_one_of(&mut self, places: &[Place]) {
-        let below = u32::try_from(places.len()).unwrap_or(u32::MAX);
-        self.push(Expr::Numgen { below, offset: 0, to: REG1 });
+        let places = self.scheduler.endpoint_slots(places);
+        self.draw(places.len());
         let elements = (0..).zip(places).map(|(i, place)| Raw {
             key: index_key(i),
             data: Some(place_bytes(*place)),

@@ -23,7 +23,7 @@ fn corpus(family: Family) -> Vec<Step> {
     let rules = [
         Rule::new([Statement::ConnectionIsNew, Statement::Mark(1), Statement::Masquerade]).because("comment"),
         Rule::new([Statement::AddressIsLocal(Side::Source), Statement::Reject]),
-        Rule::new([Statement::SendToOneOf(vec![place; 2])]),
+        Rule::new([Statement::SendToOneOf(vec![place])]),
         Rule::new([Statement::GotoOneOf(vec!["c".into()]), Statement::Goto("c".into())]),
     ];
     let base = Some(Base { kind: BaseKind::Nat, hook: Hook::Output, priority: -100 });
@@ -47,7 +47,7 @@ fn corpus(family: Family) -> Vec<Step> {
     let mut steps =
         Vec::from([Op::AddTable, Op::AddChain(chain.clone()), Op::AddElement(element)].map(Step::Op));
     steps.push(Step::AddSet(SharedSet::Affinity));
-    steps.extend(Step::rules(&chain));
+    steps.extend(Step::rules(&chain, crate::scheduler::Scheduler::SourceHash));
     steps.extend(Step::shared_rules(&chain.name, affinity.rules()));
     steps.extend(Step::entries(key, &[], &route.entries()));
     steps

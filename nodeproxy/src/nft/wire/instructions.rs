@@ -26,7 +26,12 @@ const DYNSET_KEY: u16 = 4;
 pub(super) const DYNSET_TIMEOUT: u16 = 6;
 const UPDATE: u32 = 1;
 const DESTINATION: u32 = 1;
+/// The types of `numgen` (`enum nft_ng_types`).
+pub(super) const INCREMENTAL: u32 = 0;
 const RANDOM: u32 = 1;
+/// The source register, destination register, length, modulus and seed of `hash` (`enum nft_hash_attributes`).
+pub(super) const HASH_ATTRIBUTES: [u16; 5] = [1, 2, 3, 4, 5];
+pub(super) const HASH_OFFSET: u16 = 6;
 const DIFFERS: u32 = 1;
 const DROP: i32 = 0;
 const JUMP: i32 = -3;
@@ -80,6 +85,10 @@ pub(super) fn push_expr<P: Pusher>(
             let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
             attrs.push_type(RANDOM).push_offset(*offset).end_nested()
         }
+        Expr::Counter { below, to } => {
+            let attrs = elem.nested_data_numgen().push_dreg(to.to_be()).push_modulus(*below);
+            attrs.push_type(INCREMENTAL).end_nested()
+        }
         Expr::Immediate { to, value } => {
             let attrs = elem.nested_data_immediate().push_dreg(*to);
             attrs.nested_data().push_value(value).end_nested().end_nested()
@@ -93,7 +102,12 @@ pub(super) fn push_expr<P: Pusher>(
             attrs.push_reg_addr_min(*address).push_reg_proto_min(*port).end_nested()
         }
         Expr::Reject { code } => elem.nested_data_reject().push_type(0).push_icmp_code(*code).end_nested(),
-        Expr::Lookup { .. } | Expr::Masquerade | Expr::Update { .. } | Expr::Unknown(_) => {
+        Expr::Lookup { .. }
+        | Expr::Hash { .. }
+        | Expr::Redirect
+        | Expr::Masquerade
+        | Expr::Update { .. }
+        | Expr::Unknown(_) => {
             return by_hand(elem, expr, own).end_nested();
         }
     }
@@ -119,6 +133,12 @@ fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> Pu
             }
             number(buffer, LOOKUP_FLAGS, if *absent { ABSENT } else { 0 });
         }),
+        Expr::Hash { from, len, seed, below, to } => raw(elem, b"hash", |buffer| {
+            for (kind, value) in HASH_ATTRIBUTES.into_iter().zip([from, to, len, below, seed]) {
+                number(buffer, kind, *value);
+            }
+        }),
+        Expr::Redirect => raw(elem, b"redir", |_| {}),
         Expr::Masquerade => raw(elem, b"masq", |buffer| number(buffer, MASQ_FLAGS, FULLY_RANDOM)),
         Expr::Update { set, from, timeout_ms } => raw(elem, b"dynset", |buffer| {
             string(buffer, DYNSET_SET, set.as_bytes());

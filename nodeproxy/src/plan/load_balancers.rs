@@ -1,0 +1,44 @@
+//! The chains for the addresses that `load-balancer-controller` assigned.
+//!
+//! No interface has these addresses, so the node would route whatever no Service takes back to the network. The chains exist only
+//! while there are such addresses. The slash in their names makes kube-proxy remove them when it takes the table over.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::base::ENDPOINTS_CHECK;
+use crate::nft::{
+    model::{Base, BaseKind, Chain, Hook, PRIORITY_DSTNAT, Rule, Side, Statement},
+    step::PING_CHAIN,
+};
+
+const UNSERVED: &str = "load-balancer/unserved";
+/// A NAT chain of a later priority sees only the new connections that no proxy has translated.
+const PRIORITY: i32 = PRIORITY_DSTNAT + 10;
+
+/// Answers ping and rejects the rest.
+///
+/// Rejecting in the forward hook would be too late: the ICMP redirect that routing sends to a client on the same link uses up the
+/// rate limit for the rejection.
+pub(crate) fn load_balancer_chains(addresses: &[IpAddr]) -> Vec<Chain> {
+    if addresses.is_empty() {
+        return Vec::new();
+    }
+    let entry = |name: &str, hook| {
+        let nets = IpNet::aggregate(&addresses.iter().copied().map(IpNet::from).collect());
+        let assigned = Statement::AddressIn { side: Side::Destination, negated: false, nets };
+        Chain {
+            base: Some(Base { kind: BaseKind::Nat, hook, priority: PRIORITY }),
+            ..Chain::new(name, [Rule::new([assigned, Statement::Goto(UNSERVED.into())])])
+        }
+    };
+    let unserved =
+        [Statement::Jump(PING_CHAIN.into()), Statement::Jump(ENDPOINTS_CHECK.into()), Statement::Reject];
+    vec![
+        Chain::new(PING_CHAIN, []),
+        Chain::new(UNSERVED, unserved.map(|statement| Rule::new([statement]))),
+        entry("load-balancer/prerouting", Hook::Prerouting),
+        entry("load-balancer/output", Hook::Output),
+    ]
+}

@@ -1,0 +1,126 @@
+//! Traffic to load balancer addresses that no Service port takes, from a client on the node's own link.
+
+use std::{
+    io::ErrorKind,
+    net::{IpAddr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+
+use rstest::rstest;
+use rustix::net::{self, AddressFamily, SocketType, ipproto};
+use serde_json::json;
+use service_nodeproxy::{
+    plan::RuleLayout::{self, KubeProxy, Shared},
+    track::Touched,
+};
+
+use crate::{
+    iptables::Iptables,
+    kube_proxy,
+    namespace::Namespace,
+    network::{Network, ask},
+    proxy::{apply, assert_programmed, start, sweep},
+    rules::{listed, normal},
+    scene::{Scene, ready},
+};
+
+const ADDRESSES: [&str; 2] = ["203.0.113.50", "2001:db8:9::50"];
+
+/// Sets a Service with a local endpoint for IPv4 and a remote one for IPv6. `assigned` is the status of the controller's condition.
+pub(crate) fn put(scene: &mut Scene, assigned: &str) -> Touched {
+    let ingress = [ADDRESSES[0], ADDRESSES[1], "203.0.113.51", "203.0.113.60", "192.168.7.1"]
+        .map(|ip| json!({"ip": ip}));
+    let mut touched = scene.service(
+        "pooled",
+        &json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.50", "fd00:96::50"], "externalTrafficPolicy": "Local",
+            "ports": [{"name": "http", "port": 80}], "annotations": {"service-control-plane.io/ip-allocated-from-pool": "lan"},
+            "status": {"loadBalancer": {"ingress": ingress}, "conditions": [{"type": "service-control-plane.io/AddressAssigned",
+                "status": assigned, "reason": "Test", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}),
+    );
+    touched.merge(scene.slice("pooled", "TCP", &json!([ready("10.7.0.2", "one")])));
+    touched.merge(scene.slice("pooled", "TCP", &json!([ready("fd00:70::1:2", "two")])));
+    touched
+}
+
+/// Whether an echo request is answered from the address that it was sent to.
+fn ping(from: &Namespace, ip: IpAddr, wait: Duration) -> bool {
+    from.run("sysctl", &["-qw", "net.ipv4.ping_group_range=0 0"]);
+    let (domain, protocol, request) = if ip.is_ipv4() {
+        (AddressFamily::INET, ipproto::ICMP, 8)
+    } else {
+        (AddressFamily::INET6, ipproto::ICMPV6, 128)
+    };
+    let socket =
+        UdpSocket::from(from.enter(|| net::socket(domain, SocketType::DGRAM, Some(protocol)).unwrap()));
+    socket.set_read_timeout(Some(wait)).unwrap();
+    socket.send_to(&[request, 0, 0, 0, 0, 0, 0, 1], (ip, 0)).unwrap();
+    socket.recv_from(&mut [0; 8]).is_ok_and(|(_, peer)| peer.ip() == ip)
+}
+
+/// A layout of `None` is the iptables back end.
+#[rstest]
+#[ignore = "needs root, ip, nft and iptables"]
+fn an_assigned_address_answers_ping_and_refuses_unused_ports(
+    #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
+) {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let wait = Duration::from_secs(20);
+    // Neither the node's own services nor the address of the Node may be affected.
+    let _of_node = network.node.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
+    put(&mut scene, "True");
+    match layout {
+        Some(layout) => {
+            start(&network.node, layout, &scene);
+            assert_programmed(&network.node, layout, &scene);
+        }
+        None => assert_eq!(Iptables::start(&network.node, &scene).resync(&scene).steps, 0),
+    }
+    for ip in ADDRESSES.map(|ip| ip.parse::<IpAddr>().unwrap()) {
+        for from in [&network.outside, &network.client, &network.node] {
+            assert!(ping(from, ip, wait), "{ip} from {}", from.name());
+            assert_eq!(
+                ask(from, &SocketAddr::new(ip, 22).to_string(), false),
+                "refused",
+                "{ip} from {}",
+                from.name()
+            );
+        }
+        let udp = network.client.enter(|| UdpSocket::bind("[::]:0").unwrap());
+        udp.set_read_timeout(Some(wait)).unwrap();
+        udp.connect((ip, 53)).and_then(|()| udp.send(b"?")).unwrap();
+        assert_eq!(udp.recv(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionRefused, "{ip}");
+    }
+    assert_eq!(ask(&network.outside, "203.0.113.50:80", false), "pod from 203.0.113.9");
+    assert_eq!(ask(&network.outside, "[2001:db8:9::50]:80", true), "nothing", "no local endpoint");
+    network.outside.enter(|| std::net::TcpStream::connect("192.168.7.1:22").unwrap());
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn the_rules_follow_the_condition(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    let ip = ADDRESSES[0].parse().unwrap();
+    put(&mut scene, "False");
+    let mut syncer = start(&network.node, layout, &scene);
+    let before = listed(&network.node, "ip");
+    assert!(!before.contains("load-balancer/") && !ping(&network.outside, ip, Duration::from_millis(300)));
+    for assigned in ["True", "False", "True"] {
+        apply(&mut syncer, &mut scene, |scene| put(scene, assigned));
+    }
+    sweep(&mut syncer);
+    assert!(ping(&network.outside, ip, Duration::from_secs(20)));
+    apply(&mut syncer, &mut scene, |scene| put(scene, "False"));
+    sweep(&mut syncer);
+    assert_eq!(normal(&listed(&network.node, "ip")), normal(&before));
+}
+
+#[test]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn kube_proxy_disables_the_rules_when_it_takes_over() {
+    let (network, mut scene) = (Network::new(), Scene::new());
+    put(&mut scene, "True");
+    start(&network.node, KubeProxy, &scene);
+    drop(kube_proxy::KubeProxy::start(&network, &scene));
+    let listing = listed(&network.node, "ip");
+    assert!(!listing.contains("goto load-balancer/") && !listing.contains("redirect"), "{listing}");
+}

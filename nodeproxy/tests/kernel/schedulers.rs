@@ -1,0 +1,210 @@
+//! Which endpoint a connection reaches under each scheduler.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr, TcpListener},
+    ops::Range,
+    time::Duration,
+};
+
+use rstest::rstest;
+use rustix::net::{self, AddressFamily, SocketType, sockopt};
+use serde_json::json;
+use service_api::address::Family::{self, V4, V6};
+use service_nodeproxy::{
+    plan::RuleLayout::{self, KubeProxy, Shared},
+    scheduler::SCHEDULER_ANNOTATION,
+    track::Touched,
+};
+
+use crate::{
+    iptables::Iptables,
+    kube_proxy,
+    namespace::Namespace,
+    network::Network,
+    proxy::{BOTH, apply, assert_programmed, frontends, start, sweep},
+    rules::{listed, normal},
+    scene::{Scene, ready},
+};
+
+const ENDPOINTS: u8 = 8;
+const CLIENTS: u8 = 9;
+const CLUSTER_IPS: u8 = 96;
+
+fn address(family: Family, network: u8, host: u16) -> IpAddr {
+    let [high, low] = host.to_be_bytes();
+    match family {
+        V4 => [10, network, high, low].into(),
+        V6 => [0xfd00, network.into(), 0, 0, 0, 0, 0, host].into(),
+    }
+}
+
+/// Sets the dual-stack Service `sN`, which has the node port 30000 + N.
+fn put(scene: &mut Scene, n: u16, scheduler: &str, affinity: &str, endpoints: Range<u16>) -> Touched {
+    let name = format!("s{n}");
+    let mut touched = scene.service(
+        &name,
+        &json!({"type": "NodePort", "clusterIPs": BOTH.map(|family| address(family, CLUSTER_IPS, n)),
+            "ports": [{"name": "http", "port": 80, "nodePort": 30_000 + n}], "sessionAffinity": affinity,
+            "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 600}}, "annotations": {SCHEDULER_ANNOTATION: scheduler}}),
+    );
+    for family in BOTH {
+        let endpoints =
+            endpoints.clone().map(|host| ready(&address(family, ENDPOINTS, host).to_string(), "two"));
+        touched.merge(scene.slice_at(&name, "TCP", 9090, &endpoints.collect()));
+    }
+    touched
+}
+
+/// A node with a range of clients on one side and a range of endpoints on the other.
+struct Node {
+    network: Network,
+    endpoints: TcpListener,
+}
+
+impl Node {
+    fn new() -> Self {
+        let network = Network::new();
+        for (namespace, link, range, via) in [
+            (&network.remote, "remote", "10.8.0.0/16", "10.7.1.2"),
+            (&network.remote, "remote", "fd00:8::/64", "fd00:70::1:2"),
+            (&network.outside, "outside", "10.9.0.0/16", "203.0.113.9"),
+            (&network.outside, "outside", "fd00:9::/64", "2001:db8:9::9"),
+        ] {
+            network.node.ip(&["route", "add", range, "via", via, "dev", link]);
+            namespace.ip(&["route", "add", "local", range, "dev", "lo"]);
+        }
+        network.outside.run("sysctl", &["-qw", "net.ipv6.ip_nonlocal_bind=1"]);
+        let endpoints = network.remote.enter(|| TcpListener::bind("[::]:9090").unwrap());
+        Self { network, endpoints }
+    }
+
+    /// The endpoint that each of these clients reaches at its frontend, one after the other.
+    fn reached(&self, connections: impl Iterator<Item = (u16, SocketAddr)> + Send) -> Vec<IpAddr> {
+        let connect = |(client, to): (u16, SocketAddr)| {
+            let domain = if to.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+            let socket = net::socket(domain, SocketType::STREAM, None).unwrap();
+            sockopt::set_socket_timeout(&socket, sockopt::Timeout::Send, Some(Duration::from_secs(20)))
+                .unwrap();
+            net::bind(&socket, &SocketAddr::new(address(Family::of(to.ip()), CLIENTS, client), 0)).unwrap();
+            net::connect(&socket, &to).unwrap();
+            self.endpoints.accept().unwrap().0.local_addr().unwrap().ip().to_canonical()
+        };
+        self.network.outside.enter(|| connections.map(connect).collect())
+    }
+}
+
+fn cluster_ip(family: Family, n: u16) -> SocketAddr {
+    SocketAddr::new(address(family, CLUSTER_IPS, n), 80)
+}
+
+fn node_port(family: Family, n: u16) -> SocketAddr {
+    SocketAddr::new(if family == V4 { "192.168.7.1" } else { "fd00:7::1" }.parse().unwrap(), 30_000 + n)
+}
+
+/// A layout of `None` is the iptables back end.
+#[rstest]
+#[ignore = "needs root, ip, nft and iptables"]
+fn round_robin_is_exact_while_two_services_alternate(
+    #[values(Some(KubeProxy), Some(Shared), None)] layout: Option<RuleLayout>,
+) {
+    let (node, mut scene) = (Node::new(), Scene::new());
+    put(&mut scene, 1, "round-robin", "None", 1..5);
+    put(&mut scene, 2, "round-robin", "None", 11..15);
+    match layout {
+        Some(layout) => drop(start(&node.network.node, layout, &scene)),
+        None => assert_eq!(Iptables::start(&node.network.node, &scene).resync(&scene).steps, 0),
+    }
+    for family in BOTH {
+        let frontends =
+            [cluster_ip(family, 1), cluster_ip(family, 2), node_port(family, 1), node_port(family, 2)];
+        let reached = node.reached((0..200).map(|n| (1, frontends[n % 4])));
+        let wanted: Vec<_> =
+            (0..200).map(|n| address(family, ENDPOINTS, 1 + n % 2 * 10 + n / 2 % 4)).collect();
+        assert_eq!(reached, wanted);
+    }
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn two_nodes_hash_alike_and_a_removal_moves_no_other_client(#[values("None", "ClientIP")] affinity: &str) {
+    let (nodes, mut scene) = ([Node::new(), Node::new()], Scene::new());
+    put(&mut scene, 1, "source-hash", affinity, 1..11);
+    start(&nodes[0].network.node, KubeProxy, &scene);
+    let mut syncer = start(&nodes[1].network.node, Shared, &scene);
+    let reached = |node: &Node, to| node.reached((1..=500).map(|client| (client, to)));
+    let before = BOTH.map(|family| reached(&nodes[0], cluster_ip(family, 1)));
+    for (family, before) in BOTH.into_iter().zip(&before) {
+        assert_eq!(before.iter().collect::<BTreeSet<_>>().len(), 10);
+        assert_eq!(reached(&nodes[1], node_port(family, 1)), *before);
+    }
+    apply(&mut syncer, &mut scene, |scene| put(scene, 1, "source-hash", affinity, 2..11));
+    for (family, before) in BOTH.into_iter().zip(before) {
+        for (old, new) in before.into_iter().zip(reached(&nodes[1], cluster_ip(family, 1))) {
+            assert_eq!(old != new, old == address(family, ENDPOINTS, 1), "from {old} to {new}");
+        }
+    }
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
+    #[values(KubeProxy, Shared)] layout: RuleLayout,
+) {
+    let (node, mut scene) = (Node::new(), Scene::new());
+    put(&mut scene, 1, "round-robin", "ClientIP", 1..5);
+    start(&node.network.node, layout, &scene);
+    let reached =
+        node.reached([1, 1, 2, 1, 3, 2, 4, 5].into_iter().map(|client| (client, cluster_ip(V4, 1))));
+    assert_eq!(reached, [1, 1, 2, 1, 3, 2, 4, 1].map(|host| address(V4, ENDPOINTS, host)));
+}
+
+#[rstest]
+#[ignore = "needs root, ip and nft"]
+fn every_change_of_scheduler_leaves_the_planned_rules(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (namespace, mut scene) = (Namespace::new(), Scene::new());
+    put(&mut scene, 1, "random", "None", 1..4);
+    let mut syncer = start(&namespace, layout, &scene);
+    let plain = normal(&listed(&namespace, "ip"));
+    let states =
+        ["random", "round-robin", "source-hash"].map(|name| [(name, "None"), (name, "ClientIP")]).concat();
+    for pair in states.iter().flat_map(|from| states.iter().map(move |to| [from, to])) {
+        // The first change happens while no proxy runs.
+        put(&mut scene, 1, pair[0].0, pair[0].1, 1..4);
+        syncer = start(&namespace, layout, &scene);
+        apply(&mut syncer, &mut scene, |scene| put(scene, 1, pair[1].0, pair[1].1, 1..4));
+        assert_programmed(&namespace, layout, &scene);
+        let counts: Vec<_> =
+            frontends(&namespace, "s1").iter().map(|frontend| frontend.endpoints.len()).collect();
+        assert_eq!(counts, [3; 4], "{pair:?}");
+    }
+    apply(&mut syncer, &mut scene, |scene| put(scene, 1, "no-such-scheduler", "None", 1..4));
+    sweep(&mut syncer);
+    assert_eq!(normal(&listed(&namespace, "ip")), plain);
+}
+
+#[rstest]
+#[ignore = "needs root, ip, nft and KUBE_PROXY_BINARY"]
+fn kube_proxy_takes_scheduled_services_back(#[values(KubeProxy, Shared)] layout: RuleLayout) {
+    let (node, mut scene) = (Node::new(), Scene::new());
+    put(&mut scene, 1, "round-robin", "None", 1..3);
+    put(&mut scene, 2, "source-hash", "ClientIP", 1..3);
+    start(&node.network.node, layout, &scene);
+    drop(kube_proxy::KubeProxy::start(&node.network, &scene));
+    let listing = listed(&node.network.node, "ip");
+    assert!(!listing.contains("numgen inc") && !listing.contains("jhash"), "{listing}");
+    let endpoints = [1, 2].map(|host| address(V4, ENDPOINTS, host));
+    assert!(
+        node.reached([1, 2].into_iter().map(|n| (1, node_port(V4, n))))
+            .iter()
+            .all(|ip| endpoints.contains(ip))
+    );
+}
+
+/// A Service for each scheduler, with and without affinity.
+pub(crate) fn add_all(scene: &mut Scene) {
+    for (n, scheduler) in [(200, "round-robin"), (202, "source-hash")] {
+        put(scene, n, scheduler, "None", 1..4);
+        put(scene, n + 1, scheduler, "ClientIP", 1..4);
+    }
+}
