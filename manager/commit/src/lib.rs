@@ -1,7 +1,9 @@
-//! The commit that `service-controller-manager --version` names. This crate is internal and has no stable API.
+//! The commit that `service-controller-manager --version` names.
 //!
 //! It is a macro because a build script would recompile the manager's library, and every test, after each commit. The macro
 //! is expanded only in `main.rs`.
+//!
+//! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
 use std::{
     env,

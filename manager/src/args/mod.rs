@@ -31,7 +31,7 @@ pub use duration::{DurationError, GoDuration};
 pub use explain::{ColorMode, ExplainArgs, ExplainFormat, SubjectError};
 pub use lab::{AllocationMode, LabArgs, LabError, LabSettings};
 pub use logs::{LineLevel, LinesFormat, LogsArgs};
-pub(crate) use optional::OptionalFlags;
+pub(crate) use optional::{LoadBalancerFlags, OptionalFlags};
 pub(crate) use place::ConnectionFlags;
 pub use place::PlaceArgs;
 pub(crate) use probe::ProbeArgs;

@@ -67,7 +67,8 @@ pub(super) async fn run(
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
-        Some(lab_network::make(bound.api(), &simulated_nodes, &ranges(&args), &command).await?)
+        let load_balancer = has_load_balancers.then(|| optional.load_balancer.clone());
+        Some(lab_network::make(bound.api(), &simulated_nodes, &ranges(&args), &command, load_balancer).await?)
     } else {
         None
     };

@@ -1,4 +1,4 @@
-//! `lab --network`: the nodes' and pods' namespaces, who gives each node its rules, and the kubelets' way to the pods.
+//! `lab --network`: the nodes' and pods' namespaces, each node's proxy and announcer, and the kubelets' way to the pods.
 
 use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ use service_nodeproxy::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::node_proxy::{self, NodeRules};
+use super::node_proxy::{self, NodeRules, Running};
+use crate::args::LoadBalancerFlags;
 
 /// Ports of a node's proxy, each in its own namespace.
 const HEALTH: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED), 10256);
@@ -38,6 +39,8 @@ pub(super) struct Network {
     local: Local,
     families: Vec<Family>,
     command: Vec<String>,
+    /// The flags of the announcers, if any run.
+    load_balancer: Option<LoadBalancerFlags>,
 }
 
 /// Why there is no network.
@@ -52,11 +55,13 @@ pub enum LabNetworkError {
 }
 
 /// Makes the network of these nodes; whoever gives them their rules is our proxy, or the program of this command line.
+/// With `load_balancer`, each node also runs an announcer.
 pub(super) async fn make(
     api: Arc<Api>,
     nodes: &[SimulatedNode],
     services: &[IpNet],
     command: &[String],
+    load_balancer: Option<LoadBalancerFlags>,
 ) -> Result<Network, LabNetworkError> {
     let place = |node: &SimulatedNode| NodePlace {
         name: node.name.clone(),
@@ -75,7 +80,7 @@ pub(super) async fn make(
         return Err(LabNetworkError::Rules(error));
     }
     let pods = Pods::new(local.clone());
-    Ok(Network { fabric, pods, local, families, command: command.to_vec() })
+    Ok(Network { fabric, pods, local, families, command: command.to_vec(), load_balancer })
 }
 
 impl Network {
@@ -86,6 +91,9 @@ impl Network {
             "This host is {} on the node network and can reach node ports and cluster IPs.",
             machine.join(", ")
         );
+        if self.load_balancer.is_some() {
+            println!("It can also reach LoadBalancer addresses from pools within that network.");
+        }
         let nodes = self.fabric.nodes();
         if let Some(first) = nodes.keys().min().and_then(|name| nodes.get(name)) {
             println!("To open a shell on a node: ip netns exec {} bash", first.name());
@@ -102,7 +110,7 @@ impl Network {
         Arc::new(PodProber(self.pods.clone()))
     }
 
-    /// Runs the proxies and follows the pods, until `shutdown`; then everything that was made is removed.
+    /// Runs the proxies and announcers and follows the pods, until `shutdown`; then everything that was made is removed.
     pub(super) async fn run(
         self,
         api_server: SocketAddr,
@@ -114,8 +122,14 @@ impl Network {
         if let Err(error) = self.publish_configuration() {
             tracing::warn!(%error, "failed to publish the kube-proxy ConfigMap");
         }
-        let mut proxies = Vec::new();
+        let mut running = Vec::new();
         for (node, namespace) in self.fabric.nodes() {
+            if let Some(flags) = &self.load_balancer {
+                match start_announcer(&node, namespace.clone(), flags, client.clone(), shutdown.clone()) {
+                    Ok(announcer) => running.push(announcer),
+                    Err(error) => tracing::error!(node, %error, "the node's announcer failed"),
+                }
+            }
             let rules = NodeRules { settings: self.settings(&node), node: node.clone(), namespace };
             let started = if self.command.is_empty() {
                 rules.start(client.clone(), shutdown.clone())
@@ -123,7 +137,7 @@ impl Network {
                 rules.start_program(&self.command, &kubeconfig, shutdown.clone())
             };
             match started {
-                Ok(proxy) => proxies.push(proxy),
+                Ok(proxy) => running.push(proxy),
                 Err(error) => tracing::error!(node, %error, "the node's proxy failed"),
             }
         }
@@ -132,8 +146,8 @@ impl Network {
             tracing::error!(%error, "failed to set up pod networking");
         }
         shutdown.cancelled().await;
-        for proxy in proxies {
-            proxy.ended().await;
+        for component in running {
+            component.ended().await;
         }
         self.fabric.remove().await;
     }
@@ -166,6 +180,23 @@ impl Network {
             min_sync_period: Duration::ZERO,
         }
     }
+}
+
+fn start_announcer(
+    node: &str,
+    namespace: Namespace,
+    flags: &LoadBalancerFlags,
+    client: Client,
+    shutdown: CancellationToken,
+) -> io::Result<Running> {
+    let mut settings = service_announcer::Settings::new(node);
+    settings.class = flags.class();
+    settings.metallb_namespace = flags.metallb_namespace();
+    Running::thread("announcer", node.to_owned(), namespace, move || async move {
+        // All nodes stop together, so there is no handover to wait for.
+        let announce = service_announcer::run(client, settings, CancellationToken::new());
+        shutdown.run_until_cancelled(announce).await.unwrap_or(Ok(()))
+    })
 }
 
 /// The kubelets' way to the pods.

@@ -8,6 +8,8 @@ use service_lab_apiserver::{http::pods::PodServer, registry::verbs::Api};
 use service_lab_simulator::nodes::{Prober, SimulatedNode};
 use tokio_util::sync::CancellationToken;
 
+use crate::args::LoadBalancerFlags;
+
 /// Has no values on this system.
 pub(super) enum Network {}
 
@@ -21,6 +23,7 @@ pub(super) fn make(
     _: &[SimulatedNode],
     _: &[IpNet],
     _: &[String],
+    _: Option<LoadBalancerFlags>,
 ) -> future::Ready<Result<Network, LabNetworkError>> {
     future::ready(Err(LabNetworkError))
 }

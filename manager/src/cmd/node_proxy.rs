@@ -1,6 +1,6 @@
 //! What gives a node of `lab --network` its rules: our proxy on a thread in the node's namespace, or another program there.
 
-use std::{io, path::Path, process::Stdio, thread, time::Duration};
+use std::{error::Error, io, path::Path, process::Stdio, thread, time::Duration};
 
 use kube::Client;
 use serde_json::json;
@@ -26,13 +26,33 @@ pub(super) struct NodeRules {
 
 /// What runs for one node.
 pub(super) enum Running {
-    /// Our proxy.
+    /// Our proxy or announcer.
     Thread(thread::JoinHandle<()>),
     /// Another program, and what starts it again.
     Program(JoinHandle<()>),
 }
 
 impl Running {
+    /// Runs a component of a node on a thread that is in the node's namespace.
+    pub(super) fn thread<E: Error + 'static, F: Future<Output = Result<(), E>>>(
+        component: &'static str,
+        node: String,
+        namespace: Namespace,
+        run: impl FnOnce() -> F + Send + 'static,
+    ) -> io::Result<Self> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let thread = thread::Builder::new().name(format!("{component} {node}")).spawn(move || {
+            let run = || -> Result<(), Box<dyn Error>> {
+                namespace.enter()?;
+                Ok(runtime.block_on(run())?)
+            };
+            if let Err(error) = run() {
+                tracing::error!(node, %error, "the node's {component} failed");
+            }
+        })?;
+        Ok(Self::Thread(thread))
+    }
+
     /// Waits for its end, which the token brings about.
     pub(super) async fn ended(self) {
         match self {
@@ -49,17 +69,9 @@ impl Running {
 impl NodeRules {
     /// Starts our proxy on a thread that is in the node's namespace.
     pub(super) fn start(self, client: Client, shutdown: CancellationToken) -> io::Result<Running> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let thread = thread::Builder::new().name(format!("proxy {}", self.node)).spawn(move || {
-            let run = || -> Result<(), Box<dyn std::error::Error>> {
-                self.namespace.enter()?;
-                Ok(runtime.block_on(agent::run(client, self.settings, shutdown))?)
-            };
-            if let Err(error) = run() {
-                tracing::error!(node = self.node, %error, "the node's proxy failed");
-            }
-        })?;
-        Ok(Running::Thread(thread))
+        Running::thread("proxy", self.node, self.namespace, move || {
+            agent::run(client, self.settings, shutdown)
+        })
     }
 
     /// Starts a program of kube-proxy's kind in the node's namespace, with `--config` and a file of kube-proxy's configuration; and again

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use service_tests::eventually::eventually;
 use service_tests::kubectl::programs;
 use service_tests::person::{Person as Lab, has};
 use tokio::process::Command;
@@ -20,7 +21,7 @@ spec: {nodeName: k8s-node-1, containers: [{name: c, image: x, ports: [{name: htt
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: two, labels: {app: web}}
+metadata: {name: two, labels: {app: web, pod: two}}
 spec: {nodeName: k8s-node-2, containers: [{name: c, image: x, ports: [{name: http, containerPort: 8080}]}]}
 ---
 apiVersion: v1
@@ -33,6 +34,24 @@ kind: Service
 metadata: {name: web}
 spec: {type: NodePort, clusterIP: 10.96.0.77, selector: {app: web}, ports: [{port: 80, targetPort: http, nodePort: 30077}]}
 ";
+
+/// A pool of the user's own, and a dual-stack Service that only the second node can serve.
+const LOAD_BALANCER: &str = r#"
+apiVersion: service-control-plane.io/v1alpha1
+kind: LoadBalancerPool
+metadata: {name: own}
+spec: {addresses: [192.168.10.100, "fd00:192:168:10::100"], priority: 1}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: outside}
+spec:
+  type: LoadBalancer
+  ipFamilyPolicy: RequireDualStack
+  externalTrafficPolicy: Local
+  selector: {pod: two}
+  ports: [{port: 80, targetPort: http}]
+"#;
 
 /// A program of the machine; what it prints, and its exit code.
 async fn run(program: &str, arguments: &[&str]) -> (String, Option<i32>) {
@@ -82,7 +101,7 @@ async fn prepare() -> std::path::PathBuf {
 #[ignore = "needs root, kubectl, curl and setpriv"]
 async fn services_carry_traffic_and_nothing_is_left_behind() {
     let program = prepare().await;
-    let lab = Lab::start(BINARY, program.clone(), &["--nodes", "2", "--network"]).await;
+    let lab = Lab::start(BINARY, program.clone(), &["--nodes", "2", "--network", "--demo"]).await;
     let id = lab.server.process.id().unwrap();
     lab.ok_with("apply -f -", PODS).await;
     // The machine is no pod: cluster IPs lead to both pods, and pods see a node's address.
@@ -101,6 +120,15 @@ async fn services_carry_traffic_and_nothing_is_left_behind() {
         assert!(Instant::now() < deadline, "the machine's address is never seen");
         curl("http://192.168.10.21:30077/").await;
     }
+    // The demo's last suggestion works, and so does a pool of the user's own.
+    let suggestion = "curl http://192.168.10.200:80/";
+    eventually(suggestion, async || lab.server.process.output().contains(suggestion).then_some(())).await;
+    let answers =
+        async || curl("http://192.168.10.200:80/").await.0.starts_with("hello from hello-").then_some(());
+    eventually("an answer from the demo's load balancer", answers).await;
+    lab.ok_with("apply -f -", LOAD_BALANCER).await;
+    until_answers("http://192.168.10.100/", &["hello from two"]).await;
+    until_answers("http://[fd00:192:168:10::100]/", &["hello from two"]).await;
     // Exit codes and input of a command.
     has(&lab.refused("exec client -- sh -c 'exit 7'", "").await, &["exit code 7"]);
     assert_eq!(lab.ok_with("exec -i client -- cat", "as it came").await, "as it came");
