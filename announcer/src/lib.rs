@@ -20,6 +20,7 @@ mod error;
 mod metrics;
 mod node;
 mod plan;
+mod proxy;
 mod run;
 mod wire;
 

@@ -1,5 +1,6 @@
 //! Starts and stops one announcer.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,13 +38,15 @@ pub struct Settings {
     pub metallb_namespace: Option<String>,
     /// Whether nodes with the label `node.kubernetes.io/exclude-from-external-load-balancers` announce too.
     pub ignore_exclude_label: bool,
+    /// The health check of this node's proxy, which must pass once before this process takes an address.
+    pub proxy_healthz: Option<SocketAddr>,
     /// The timers of the election.
     pub timers: Timers,
     /// Its own metrics.
     pub metrics: AnnouncerMetrics,
     /// The metrics of its watches, requests and work queue.
     pub runtime_metrics: Metrics,
-    /// It is ready once its caches are filled, and stays ready in an API outage.
+    /// It is ready once it has joined the election, and stays ready in an API outage.
     pub readiness: Readiness,
     /// Notified when the client's credentials were reloaded.
     pub renewed: Arc<Notify>,
@@ -61,7 +64,7 @@ impl Settings {
 /// It uses the network namespace of the thread that polls it, so poll it with `block_on` if threads differ in that.
 pub async fn run(client: kube::Client, settings: Settings, shutdown: CancellationToken) -> Result<(), Error> {
     node::check_permission()?;
-    let starting = settings.readiness.wait_for("caches");
+    let starting = settings.readiness.wait_for("election");
     let Some(cluster_id) = shutdown.run_until_cancelled(cluster_id(&client, settings.class.as_deref())).await
     else {
         return Ok(());
@@ -88,9 +91,15 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let cluster = Cluster::add_to(&mut runtime, scope, settings.metrics);
     let follow_cluster = async {
         runtime.caches_filled().await;
-        runtime.spawn(cluster.exchange(inputs.clone(), reports, metrics.watches().health().clone()));
-        tracing::info!("the caches are filled; joined the election");
-        drop(starting);
+        if let Some(address) = settings.proxy_healthz {
+            crate::proxy::until_healthy(address).await;
+        }
+        runtime.spawn(cluster.exchange(
+            inputs.clone(),
+            reports,
+            metrics.watches().health().clone(),
+            starting,
+        ));
         runtime.run(&stop).await
     };
     let leave = async {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use service_client::watch::health::WatchHealth;
 use service_client::watch::stream::Selectors;
 use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::readiness::Pending;
 use service_controllers_runtime::startup::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{MissedTickBehavior, interval};
@@ -50,12 +51,15 @@ impl Cluster {
     }
 
     /// Sends changes to the election, and applies its reports. Call it when the caches are filled.
+    /// `starting` ends when this process has joined the election.
     pub(crate) async fn exchange(
         self,
         inputs: UnboundedSender<Input>,
         mut reports: UnboundedReceiver<Report>,
         health: WatchHealth,
+        starting: Pending,
     ) {
+        let mut starting = Some(starting);
         let changed = Arc::clone(&self.0.lock().changed);
         self.0.lock().warn_of_unknown_node();
         let (mut health_checks, mut was_stale) = (interval(HEALTH_INTERVAL), false);
@@ -69,6 +73,9 @@ impl Cluster {
                 }
                 report = reports.recv() => {
                     let Some(report) = report else { return };
+                    if matches!(report, Report::Membership(now) if now.has_joined) && starting.take().is_some() {
+                        tracing::info!("joined the election");
+                    }
                     self.0.lock().apply(report);
                     None
                 }

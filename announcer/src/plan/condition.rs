@@ -39,16 +39,15 @@ pub(crate) struct Writer<'a> {
 /// The condition, unless another process writes it or an election is in progress.
 pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Option<Verdict> {
     let first = addresses.first()?;
+    let Membership { peers, has_link, is_reporter, .. } = writer.membership;
     let writes = match first.standing {
         Standing::Held { .. } => true,
         Standing::Electing | Standing::HeldBy(_) => false,
-        // A node that hears nobody would not hear the holder either.
-        Standing::Vacant { has_candidate: true }
-            if writer.membership.peers == 0 && writer.is_announced_elsewhere =>
-        {
-            false
+        Standing::Vacant { has_candidate } if first.obstacle.is_none() && writer.is_announced_elsewhere => {
+            // A node that lacks a link, or lacks an interface and hears nobody, would not hear the holder either.
+            is_reporter && (peers > 0 || (has_link && !has_candidate))
         }
-        Standing::Vacant { .. } | Standing::Conflict(_) => writer.membership.is_reporter,
+        Standing::Vacant { .. } | Standing::Conflict(_) => is_reporter,
     };
     if !writes {
         return None;

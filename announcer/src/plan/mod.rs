@@ -5,4 +5,6 @@ pub(crate) mod condition;
 pub(crate) mod election;
 pub(crate) mod interfaces;
 pub(crate) mod model;
+#[cfg(test)]
+mod tests;
 pub(crate) mod timers;

@@ -73,7 +73,7 @@ pub(crate) enum Claim {
 /// The stage of a process's life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Its caches are not filled yet.
+    /// Its caches are not filled yet, or it still listens to the others.
     Starting,
     Running,
     Leaving,
@@ -151,8 +151,12 @@ impl<Link> Standing<Link> {
 /// What one process knows about the others.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Membership {
+    /// Whether it has listened for long enough to take addresses, and is not leaving.
+    pub(crate) has_joined: bool,
     /// The number of other nodes that it hears.
     pub(crate) peers: usize,
+    /// Whether it has a link on which it could hear them.
+    pub(crate) has_link: bool,
     /// Whether it writes the conditions of the Services that have no holder.
     pub(crate) is_reporter: bool,
 }

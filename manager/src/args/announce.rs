@@ -1,6 +1,6 @@
 //! `announce`: answers ARP and NDP for the addresses of LoadBalancer Services.
 
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 use clap::Args;
 use service_api::names::dns_subdomain;
@@ -25,6 +25,9 @@ pub(crate) struct AnnounceArgs {
     /// Also announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers.
     #[arg(long, env = "SCM_IGNORE_EXCLUDE_LB")]
     pub(crate) ignore_exclude_lb: bool,
+    /// Take no address until /healthz of this node's proxy, usually at 127.0.0.1:10256, has succeeded once.
+    #[arg(long, env = "SCM_PROXY_HEALTHZ_ADDRESS", value_name = "IP:PORT")]
+    pub(crate) proxy_healthz_address: Option<SocketAddr>,
     /// Time between the heartbeats of a node that announces an address.
     #[arg(long, env = "SCM_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms")]
     pub(crate) heartbeat_interval: GoDuration,

@@ -33,6 +33,7 @@ pub(crate) async fn run(args: AnnounceArgs) -> Result<(), AnnounceError> {
     settings.class = args.load_balancer.class();
     settings.metallb_namespace = args.load_balancer.metallb_namespace();
     settings.ignore_exclude_label = args.ignore_exclude_lb;
+    settings.proxy_healthz = args.proxy_healthz_address;
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, &mut settings)).await else {
         return Ok(());

@@ -367,6 +367,8 @@ impl Address {
         let head_start = match first {
             Some(first) if first.node == round.own.node => return 0,
             Some(first) if round.has_successor_on(first.node, holder) => round.timers.timeout,
+            // Candidates that have started together hear of each other first.
+            _ if self.last_holder.is_none() => round.timers.interval,
             _ => 0,
         };
         let before = self.candidates.iter().take_while(|candidate| candidate.node != round.own.node);

@@ -96,7 +96,9 @@ impl Election {
 
     /// Sets the links with carrier on which heartbeats are exchanged.
     pub(crate) fn set_links(&mut self, links: &BTreeSet<LinkId>, now: Millis) {
-        self.links.retain(|link, _| links.contains(link));
+        if self.links.extract_if(.., |link, _| !links.contains(link)).count() > 0 {
+            self.changed();
+        }
         if self.links.len() < links.len() {
             self.links = links.iter().map(|link| (*link, self.links.get(link).copied().flatten())).collect();
             self.listens_until = now + self.timers.timeout;
@@ -139,7 +141,6 @@ impl Election {
     pub(crate) fn start(&mut self) {
         if self.stage == Stage::Starting {
             self.stage = Stage::Running;
-            self.send_list_soon();
             self.changed();
         }
     }
@@ -191,11 +192,14 @@ impl Election {
         if heartbeat.wants_reply {
             self.send_list_soon();
         }
-        // While this node heard no other, its neighbours may have learned another holder.
-        let was_alone =
-            heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none();
+        if heartbeat.sender.node != self.own.node && self.peers.connected_since(self.own.node).is_none() {
+            // While this node was alone, its neighbours may have learned another holder. It first asks whether that one remains.
+            self.sender.wants_reply = true;
+            self.send_list_soon();
+            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
+        }
         let news = self.peers.hear(link, heartbeat, now);
-        if news.has_yielded || was_alone {
+        if news.has_yielded {
             self.announce_again(link, now);
         } else if news.is_change {
             self.changed();
@@ -290,9 +294,14 @@ impl Election {
 
         let nodes: BTreeSet<_> = self.peers.running().map(|process| process.node).collect();
         let membership = Membership {
+            has_joined: stage == Stage::Running,
             peers: nodes.iter().filter(|node| **node != self.own.node).count(),
+            has_link: !self.links.is_empty(),
             is_reporter: stage == Stage::Running && self.peers.running().all(|other| other > self.own),
         };
+        if membership.has_joined != self.membership.has_joined {
+            self.send_list_soon();
+        }
         output.membership =
             (std::mem::replace(&mut self.membership, membership) != membership).then_some(membership);
 
@@ -321,7 +330,10 @@ impl Election {
     fn heartbeat(&self, now: Millis) -> Heartbeat {
         Heartbeat {
             sender: self.own,
-            stage: self.stage,
+            stage: match self.stage {
+                Stage::Running if !self.membership.has_joined => Stage::Starting,
+                stage => stage,
+            },
             lifetime: self.pace().1,
             wants_reply: self.sender.wants_reply,
             has_yielded: now < self.sender.yielded_until,

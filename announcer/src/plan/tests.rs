@@ -1,0 +1,125 @@
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use service_allocators::load_balancer::{Advertisement, Labels, Pool};
+
+use super::candidates::{Endpoint, NodeFacts, Obstacle, User, eligible};
+use super::condition::{AddressState, Writer, verdict};
+use super::interfaces::{Allowed, Interface, remember_failed};
+use super::model::{Mac, Membership, NodeId, Standing};
+use super::timers::{Timers, TimersError};
+
+/// The candidates among nodes 0 to 2, each of which has its number as the label `n`.
+fn candidates(
+    services: &[Option<&[(u64, Endpoint)]>],
+    advertisements: &[Advertisement],
+) -> Result<Vec<u64>, Obstacle> {
+    let nodes = [0, 1, 2].map(|number| NodeFacts {
+        id: NodeId(number),
+        labels: [("n".to_owned(), number.to_string())].into(),
+        addresses: Vec::new(),
+        is_excluded: false,
+        is_cordoned: false,
+    });
+    let labels = Labels::new();
+    let users = services.iter().map(|endpoints| User {
+        labels: &labels,
+        local_endpoints: endpoints
+            .map(|all| all.iter().map(|(node, state)| (NodeId(*node), *state)).collect()),
+    });
+    let found = eligible(&users.collect::<Vec<_>>(), advertisements, nodes.iter(), (NodeId(0), 0))?;
+    Ok(found.candidates.iter().map(|candidate| candidate.node.0).collect())
+}
+
+fn advertisements(specs: &[Value]) -> Vec<Advertisement> {
+    let object = |spec: &Value| json!({"metadata": {"name": "lan"}, "spec": spec});
+    let pool = serde_json::from_value(object(&json!({}))).unwrap();
+    let all: Vec<_> = specs.iter().map(|spec| serde_json::from_value(object(spec)).unwrap()).collect();
+    Pool::all([], [&pool], &all).remove(0).advertisements
+}
+
+#[test]
+fn a_local_address_prefers_ready_endpoints_and_serves_most_of_its_services() {
+    use Endpoint::{Ready, Terminating};
+    let of = |services: &[Option<&[(u64, Endpoint)]>]| candidates(services, &[Advertisement::default()]);
+    assert_eq!(of(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1]));
+    assert_eq!(of(&[Some(&[(0, Terminating)])]), Ok(vec![0]));
+    assert_eq!(of(&[Some(&[(0, Ready), (1, Ready)]), Some(&[(1, Terminating), (2, Ready)])]), Ok(vec![1]));
+    assert_eq!(of(&[Some(&[(2, Ready)]), Some(&[])]), Ok(vec![2]));
+    assert_eq!(of(&[Some(&[(7, Ready)])]), Err(Obstacle::NoLocalEndpoint));
+    assert_eq!(of(&[Some(&[]), None]).map(|all| all.len()), Ok(3));
+}
+
+#[test]
+fn advertisements_add_up_and_order_the_nodes_by_preference() {
+    let node = |number: &str| json!({"matchLabels": {"n": number}});
+    let of = |specs: &[Value]| candidates(&[None], &advertisements(specs));
+    for (first, second) in [(1, 2), (2, 1)] {
+        let preferred = json!([{"weight": 5, "preference": node(&first.to_string())}]);
+        let specs =
+            ["1", "2"].map(|one| json!({"nodeSelectors": [node(one)], "preferredNodeSelectors": preferred}));
+        assert_eq!(of(&specs), Ok(vec![first, second]));
+    }
+    assert_eq!(of(&[json!({"nodeSelectors": [node("9")]})]), Err(Obstacle::NoEligibleNode));
+    assert_eq!(of(&[json!({"serviceSelectors": [node("1")]})]), Err(Obstacle::NoAdvertisement));
+}
+
+#[test]
+fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_it_fails() {
+    let interface = |index: u32, subnet: &str, gateways: &[&str]| Interface {
+        index,
+        name: format!("eth{index}"),
+        mac: Mac([2; 6]),
+        has_carrier: true,
+        subnets: vec![subnet.parse().unwrap()],
+        gateways: gateways.iter().map(|gateway| gateway.parse().unwrap()).collect(),
+    };
+    let before = [interface(0, "192.0.2.5/24", &["192.0.2.1"]), interface(1, "fd00::5/64", &[])];
+    let mut all = before.clone();
+    (all[1].has_carrier, all[1].subnets) = (false, Vec::new());
+    remember_failed(&mut all, &before);
+    let chosen = |address: &str, named: &[&str], automatic| {
+        let allowed = Allowed { named: named.iter().map(ToString::to_string).collect(), automatic };
+        allowed.choose(address.parse().unwrap(), &all).iter().map(|one| one.index).collect::<Vec<_>>()
+    };
+    assert_eq!(chosen("fd00::9", &[], true), [1]);
+    assert_eq!(chosen("fd01::9", &[], true), [0]);
+    assert_eq!(chosen("192.0.2.9", &["eth1", "missing"], false), [1]);
+    assert_eq!(chosen("192.0.2.9", &["eth1"], true), [0, 1]);
+    assert!(chosen("192.0.2.5", &[], true).is_empty());
+}
+
+#[test]
+fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
+    let reason = |standings: &[Standing], peers, has_link, is_reporter| {
+        let states = standings.iter().map(|standing| AddressState {
+            address: [10, 0, 0, 1].into(),
+            obstacle: None,
+            standing,
+        });
+        let membership = Membership { has_joined: true, peers, has_link, is_reporter };
+        let writer =
+            Writer { node_name: "n1", membership, is_announced_elsewhere: true, name_of: &|_| Some("n2") };
+        verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
+    };
+    let (held, other) = (Standing::Held { interfaces: Vec::new(), rival: None }, Standing::HeldBy(NodeId(2)));
+    assert_eq!(reason(&[held.clone(), other.clone()], 1, true, false), Some("Announced"));
+    assert_eq!(reason(&[other, held.clone()], 1, true, true), None);
+    assert_eq!(reason(&[held.clone(), Standing::Electing], 1, true, true), None);
+    assert_eq!(reason(&[held, Standing::Conflict(Mac([2; 6]))], 1, true, false), Some("AddressConflict"));
+    let [no_interface, no_node] = [true, false].map(|has_candidate| [Standing::Vacant { has_candidate }]);
+    assert_eq!(reason(&no_interface, 1, true, true), Some("NoInterface"));
+    assert_eq!(reason(&no_interface, 1, true, false), None);
+    assert_eq!(reason(&no_interface, 0, true, true), None);
+    assert_eq!(reason(&no_node, 0, true, true), Some("NoEligibleNode"));
+    assert_eq!(reason(&no_node, 0, false, true), None);
+}
+
+#[test]
+fn timers_that_cannot_work_are_rejected() {
+    let timers =
+        |interval, timeout| Timers::new(Duration::from_millis(interval), Duration::from_millis(timeout));
+    assert_eq!(timers(100, 300), Ok(Timers::default()));
+    assert_eq!(timers(0, 300), Err(TimersError::Interval));
+    assert_eq!([timers(100, 199), timers(100, 60_001)], [Err(TimersError::Timeout); 2]);
+}
