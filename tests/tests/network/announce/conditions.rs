@@ -1,0 +1,188 @@
+//! What the announcers report, and that they write nothing else.
+
+use std::net::UdpSocket;
+use std::time::Duration;
+
+use rstest::rstest;
+use serde_json::json;
+use service_tests::{eventually::eventually, person::has};
+use tokio::time::sleep;
+
+use super::lan::{V4, V6, answering, only_answering, reached};
+use super::site::{POOLS, SERVICES, Server, Site, condition_of, until_metric};
+use crate::node::{inside, sh};
+
+/// Waits until nothing is written for longer than the periods of heartbeats, probes and health checks.
+async fn until_idle(site: &Site) {
+    eventually("the end of the writes", async || {
+        let last = site.proxy.last_write();
+        sleep(Duration::from_secs(4)).await;
+        (site.proxy.last_write() == last).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    site.create_pool(json!({"addresses": ["10.1.0.0/22", "fd00:1::1:0/112"]})).await;
+    for number in 0..1000 {
+        let family = if number % 2 == 0 { "IPv4" } else { "IPv6" };
+        site.create_service(&format!("s{number}"), json!({"spec": {"ipFamilies": [family]}})).await;
+    }
+    site.start_announcers("").await;
+    eventually("a condition on every Service", async || {
+        sleep(Duration::from_secs(1)).await;
+        (site.proxy.last_write().elapsed().as_secs() >= 1).then_some(())?;
+        let list = site.get(SERVICES).await;
+        let announced =
+            list["items"].as_array().unwrap().iter().filter(|one| condition_of(one).starts_with("True"));
+        (announced.count() == 1000).then_some(())
+    })
+    .await;
+    until_idle(&site).await;
+    sh("ip -n client route add 10.1.0.0/22 dev eth0");
+    site.announcers.remove("n1").unwrap().kill().await.unwrap();
+    until_metric("n2", "addresses{state=\"announced\"} 1000").await;
+    for address in ["10.1.1.200", "fd00:1::1:1f0"] {
+        only_answering(address, "n2").await;
+    }
+}
+
+#[rstest]
+#[case::lab(Server::Lab)]
+#[case::kube_apiserver(Server::KubeApiserver)]
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver and network tools"]
+async fn case_14_the_condition_says_why_an_address_is_not_announced(#[case] server: Server) {
+    const METALLB: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
+    let object = |kind, spec| json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": {"name": "lan"}, "spec": spec});
+    let mut site = Site::without_announcers(server, 2).await;
+    site.start_announcers("").await;
+    site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
+    let pool = object("IPAddressPool", json!({"addresses": [format!("{V4}/32")]}));
+    site.send("POST", &format!("{METALLB}/ipaddresspools"), pool).await;
+    site.create_service("web", json!({})).await;
+    site.until_condition("web", "False NoAdvertisement").await;
+    site.until_warning("web", "NoAdvertisement").await;
+    assert!(answering(V4).await.is_empty());
+
+    let advertisement =
+        object("L2Advertisement", json!({"nodeSelectors": [{"matchLabels": {"name": "n2"}}]}));
+    site.send("POST", &format!("{METALLB}/l2advertisements"), advertisement).await;
+    assert_eq!(site.holder("web", V4).await, "n2");
+
+    let labels = json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""});
+    site.patch_node("n2", json!({"metadata": {"labels": labels}})).await;
+    site.until_condition("web", "False NoEligibleNode").await;
+    assert!(answering(V4).await.is_empty());
+    site.announcers.clear();
+    site.start_announcers("--ignore-exclude-lb").await;
+    assert_eq!(site.holder("web", V4).await, "n2");
+
+    // A Service keeps its address without the pool, and loses the condition with its type.
+    site.send("DELETE", &format!("{METALLB}/ipaddresspools/lan"), json!({})).await;
+    until_idle(&site).await;
+    only_answering(V4, "n2").await;
+    let patch = json!({"spec": {"type": "ClusterIP", "allocateLoadBalancerNodePorts": null}});
+    site.send("PATCH", &format!("{SERVICES}/web"), patch).await;
+    until_metric("n2", "addresses{state=\"announced\"} 0").await;
+    eventually("the removal of the condition", async || site.condition("web").await.is_empty().then_some(()))
+        .await;
+    until_idle(&site).await;
+    assert_eq!((site.condition("web").await, answering(V4).await), (String::new(), Vec::new()));
+}
+
+#[rstest]
+#[case::ipv4(V4, "IPv4", 32)]
+#[case::ipv6(V6, "IPv6", 128)]
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_keeps_it(
+    #[case] address: &str,
+    #[case] family: &str,
+    #[case] bits: u8,
+) {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    let other_host = |verb| sh(&format!("ip -n router addr {verb} {address}/{bits} dev eth0"));
+    let mac = sh("ip netns exec router cat /sys/class/net/eth0/address");
+    other_host("add");
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{address}/{bits}")]})).await;
+    site.create_service("web", json!({"spec": {"ipFamilies": [family]}})).await;
+    site.until_condition(
+        "web",
+        &format!("False AddressConflict: {address} is not announced: the host {}", mac.trim()),
+    )
+    .await;
+    site.until_warning("web", "AddressConflict").await;
+    only_answering(address, "router").await;
+
+    other_host("del");
+    let first = site.holder("web", address).await;
+    other_host("add");
+    site.announcers.remove(&first).unwrap().kill().await.unwrap();
+    site.until_condition("web", &format!("but the host {} answers for it too", mac.trim())).await;
+    assert!(site.condition("web").await.starts_with("True Announced"));
+    eventually("two answers", async || (answering(address).await.len() == 2).then_some(())).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is_announced() {
+    let mut site = Site::start(Server::Lab, 2).await;
+    site.holder("web", V4).await;
+    site.control_plane.pop();
+    site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"addresses": ["192.0.2.11-192.0.2.109"]}}))
+        .await;
+    for (name, address) in [("node", "192.0.2.11"), ("outside", "192.0.2.200")] {
+        site.create_service(name, json!({})).await;
+        let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}});
+        site.send("PATCH", &format!("{SERVICES}/{name}/status"), status).await;
+    }
+    site.until_condition(
+        "node",
+        "False AddressConflict: 192.0.2.11 is not announced: it is an address of Node n1",
+    )
+    .await;
+    only_answering("192.0.2.11", "n1").await;
+    assert_eq!(
+        (site.condition("outside").await, answering("192.0.2.200").await),
+        (String::new(), Vec::new())
+    );
+
+    site.send(
+        "PATCH",
+        &format!("{SERVICES}/node/status"),
+        json!({"status": {"loadBalancer": {"ingress": null}}}),
+    )
+    .await;
+    eventually("the removal of the condition", async || {
+        site.condition("node").await.is_empty().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn malformed_heartbeats_are_counted_and_a_missing_capability_is_named() {
+    let site = Site::start(Server::Lab, 1).await;
+    site.holder("web", V4).await;
+    let send = || {
+        let socket = UdpSocket::bind("192.0.2.2:0").unwrap();
+        socket.set_broadcast(true).and(socket.set_ttl(255)).unwrap();
+        for payload in [&b""[..], b"SCA1", &[0xff; 1400]] {
+            socket.send_to(payload, "255.255.255.255:10267").unwrap();
+        }
+    };
+    inside("client", send).join().unwrap();
+    until_metric("n1", "malformed_packets_total 3").await;
+    reached("far", V4, |node| node == "n1").await;
+
+    let powerless =
+        site.spawn("n1", "setpriv --bounding-set=-all --inh-caps=-all", "announce --node-name=n1");
+    let (status, output) = powerless.ended().await.unwrap();
+    assert_eq!(status.code(), Some(1));
+    has(&output, &["cannot open a packet socket", "NET_RAW"]);
+}

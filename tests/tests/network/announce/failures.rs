@@ -1,0 +1,183 @@
+//! Failures of nodes, links and the API server.
+
+use std::time::Duration;
+
+use rstest::rstest;
+use serde_json::json;
+use service_tests::eventually::eventually;
+use tokio::time::sleep;
+
+use super::lan::{V4, V6, answering, build, only_answering, reached};
+use super::site::{POOLS, Server, Site, fetch, until_metric};
+use crate::node::{sh, until};
+
+/// Longer than the failover timeout of the tests, with the turns and probes that follow it.
+const ELECTION: Duration = Duration::from_secs(3);
+
+/// Waits until both addresses of `web` reach a node that `is_wanted`, on the link and through the router.
+async fn reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
+    for (from, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
+        reached(from, address, &is_wanted).await;
+    }
+}
+
+#[rstest]
+#[case::two_nodes(2)]
+#[case::three_nodes(3)]
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_moves_nothing(
+    #[case] nodes: usize,
+) {
+    let site = Site::start(Server::Lab, nodes).await;
+    let first = site.holder("web", V4).await;
+    reached_everywhere(|_| true).await;
+    until_metric(&first, &format!("announced{{address=\"{V4}\",interface=\"eth0\"}} 1")).await;
+
+    sh(&format!("ip link set {first} nomaster"));
+    reached_everywhere(|node| node != first).await;
+    until_metric(&first, "peers 0").await;
+    sleep(ELECTION).await;
+    let second = reached("far", V4, |_| true).await;
+
+    sh(&format!("ip link set {first} master lan"));
+    until_metric(&first, "addresses{state=\"standby\"} 2").await;
+    only_answering(V4, &second).await;
+    assert_eq!(site.holder("web", V4).await, second);
+    reached_everywhere(|node| node != first).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_or_a_pause() {
+    let site = Site::start(Server::Lab, 3).await;
+    site.holder("web", V4).await;
+    sh(
+        "nft 'table bridge block { chain pre { type filter hook prerouting priority 0; udp dport 10267 drop; }; }'",
+    );
+    for node in &site.nodes {
+        until_metric(node, "peers 0").await;
+    }
+    sleep(ELECTION).await;
+    for address in [V4, V6] {
+        only_answering(address, &site.holder("web", address).await).await;
+    }
+    sh("nft delete table bridge block");
+    site.until_all_are_heard().await;
+
+    // The holder and another node still hear each other, so neither side of the partition is isolated.
+    let holder = site.holder("web", V4).await;
+    let others: Vec<_> = site.nodes.iter().filter(|node| **node != holder).collect();
+    sh(&format!(
+        "ip link add island up type bridge; for port in {holder} {}; do ip link set $port master island; done",
+        others[0]
+    ));
+    reached_everywhere(|node| node == others[1]).await;
+    sh(&format!("for port in {holder} {}; do ip link set $port master lan; done", others[0]));
+    site.until_all_are_heard().await;
+    let holder = site.holder("web", V4).await;
+    only_answering(V4, &holder).await;
+    reached("far", V4, |node| node == holder).await;
+
+    site.announcers[&holder].signal("STOP").await.unwrap();
+    let successor = reached("far", V4, |node| node != holder).await;
+    site.announcers[&holder].signal("CONT").await.unwrap();
+    until_metric(&holder, "addresses{state=\"announced\"} 0").await;
+    assert_eq!(site.holder("web", V4).await, successor);
+    reached("far", V4, |node| node == successor).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver and network tools"]
+async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop() {
+    let mut site = Site::start(Server::KubeApiserver, 3).await;
+    let first = site.holder("web", V4).await;
+    reached_everywhere(|_| true).await;
+    let service = site.get("/api/v1/namespaces/default/services/web").await;
+    assert_eq!(service["status"]["conditions"].as_array().unwrap().len(), 2, "{service}");
+
+    site.control_plane.clear();
+    sleep(ELECTION).await;
+    only_answering(V4, &first).await;
+    assert_eq!(fetch(&first, "/readyz").await.trim(), "ok");
+    sh(&format!("ip link set {first} nomaster"));
+    site.announcers.remove(&first).unwrap().kill().await.unwrap();
+    reached_everywhere(|node| node != first).await;
+
+    let second = reached("far", V4, |_| true).await;
+    assert!(site.announcers.remove(&second).unwrap().terminate().await.unwrap().success());
+    reached_everywhere(|node| node != first && node != second).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_09_announcements_resume_after_a_restart_of_the_switch() {
+    let site = Site::start(Server::Lab, 2).await;
+    site.holder("web", V4).await;
+    sh("for port in n1 n2; do ip link set $port down; done; ip link del lan");
+    site.until_condition("web", "False NoInterface").await;
+    // Only an announcement can correct these entries.
+    sh(&format!(
+        "for address in {V4} {V6}; do ip -n router neigh replace $address lladdr 02:00:00:00:00:01 dev eth0 nud reachable; done
+        ip link add lan up type bridge; for port in n1 n2 router client; do ip link set $port master lan up; done"
+    ));
+    reached_everywhere(|_| true).await;
+    site.holder("web", V4).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_13_only_the_matching_interface_answers_and_losing_its_carrier_moves_the_address() {
+    const ADDRESS: &str = "203.0.113.100";
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    // Both interfaces of a node are on one switch, so both get the client's question.
+    build(
+        "for n in 1 2; do plug n$n eth1 lan n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done
+        ip -n client addr add 203.0.113.2/24 dev eth0",
+    );
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{ADDRESS}/32")]})).await;
+    site.create_service("web", json!({})).await;
+    site.until_condition("web", &format!("announces {ADDRESS} on eth1")).await;
+    let first = reached("client", ADDRESS, |_| true).await;
+    only_answering(ADDRESS, &format!("{first}-eth1")).await;
+
+    sh(&format!("ip link set {first}-eth1 down"));
+    let second = reached("client", ADDRESS, |node| node != first).await;
+    only_answering(ADDRESS, &format!("{second}-eth1")).await;
+    sh(&format!("ip link set {second}-eth1 down"));
+    site.until_condition("web", "False NoInterface").await;
+    assert!(answering(ADDRESS).await.is_empty());
+
+    site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"interfaces": ["eth0"]}})).await;
+    site.until_condition("web", &format!("announces {ADDRESS} on eth0")).await;
+    site.holder("web", ADDRESS).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_15_multicast_and_unicast_solicitations_are_answered_under_mld_snooping() {
+    let site = Site::start(Server::Lab, 2).await;
+    sh("ip link set lan type bridge mcast_snooping 1 mcast_query_response_interval 50 mcast_startup_query_interval 100
+        ip link set lan type bridge mcast_querier 1; for port in n1 n2; do bridge link set dev $port mcast_flood off; done");
+    let holder = site.holder("web", V6).await;
+    let is_joined = || sh("bridge mdb show").contains(&format!("port {holder} grp ff02::1:ff00:100"));
+    until("the solicited-node group on the switch", is_joined).await;
+    only_answering(V6, &holder).await;
+
+    // An entry in the state `probe` is confirmed by unicast only.
+    let mac = sh(&format!("ip netns exec {holder} cat /sys/class/net/eth0/address"));
+    eventually("an answer to a unicast solicitation", async || {
+        sh(&format!("ip -n client neigh replace {V6} lladdr {} dev eth0 nud probe", mac.trim()));
+        sleep(Duration::from_millis(200)).await;
+        sh(&format!("ip -n client neigh show {V6}")).contains("REACHABLE").then_some(())
+    })
+    .await;
+
+    sh(&format!("ip netns exec client sh -c 'cd /proc/sys/net/ipv6; echo 1 >conf/eth0/accept_dad; echo 30 >conf/eth0/dad_transmits'
+        ip -n client addr add {V6}/64 dev eth0"));
+    until("a failed duplicate address detection", || sh("ip -n client addr").contains("dadfailed")).await;
+
+    site.send("DELETE", "/api/v1/namespaces/default/services/web", json!({})).await;
+    until("leaving the group", || !sh(&format!("ip -n {holder} maddr")).contains("ff02::1:ff00:100")).await;
+}

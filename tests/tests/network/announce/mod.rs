@@ -1,0 +1,7 @@
+//! `announce` with real packets, next to load-balancer-controller. The numbers are those of the cases from user reports.
+
+mod conditions;
+mod failures;
+mod lan;
+mod moves;
+mod site;

@@ -1,0 +1,117 @@
+//! Planned moves, which must lose no new connection.
+
+use serde_json::{Value, json};
+use service_tests::eventually::eventually;
+
+use super::lan::{Traffic, V4, answering, only_answering, reached, serve};
+use super::site::{SLICES, Server, Site, fetch, until_metric};
+use crate::node::{exchange, inside, until_logged};
+
+/// Sets the endpoints of a Service, each as a node and "ready" or "terminating". They listen on port 8080 of their node.
+async fn set_endpoints(site: &Site, service: &str, endpoints: &[(&str, &str)]) {
+    let endpoint = |(node, state): &(&str, &str)| {
+        let conditions =
+            json!({"ready": *state == "ready", "serving": true, "terminating": *state == "terminating"});
+        json!({"addresses": [format!("192.0.2.1{}", &node[1..])], "nodeName": node, "conditions": conditions})
+    };
+    let slice = json!({
+        "metadata": {"name": service, "labels": {"kubernetes.io/service-name": service}},
+        "addressType": "IPv4",
+        "ports": [{"name": "", "port": 8080}],
+        "endpoints": endpoints.iter().map(endpoint).collect::<Value>(),
+    });
+    let path = format!("{SLICES}/{service}");
+    let (method, path) =
+        if site.get(&path).await["code"] == 404 { ("POST", SLICES) } else { ("PATCH", &*path) };
+    site.send(method, path, slice).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn an_upgrade_moves_nothing_and_a_drain_or_a_stop_loses_no_new_connection() {
+    let mut site = Site::start(Server::Lab, 3).await;
+    let first = site.holder("web", V4).await;
+    let traffic = Traffic::start(V4, 80);
+
+    let mut new = site.announcer(&first, "").await;
+    until_logged(&mut new, "joined the election").await;
+    let old = site.announcers.insert(first.clone(), new).unwrap();
+    assert!(old.terminate().await.unwrap().success());
+    until_metric(&first, "addresses{state=\"announced\"} 2").await;
+
+    site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
+    let second = reached("client", V4, |node| node != first).await;
+    site.patch_node(&first, json!({"spec": {"unschedulable": false}})).await;
+    site.until_condition("web", &format!("node {second} announces {V4}")).await;
+
+    assert!(site.announcers.remove(&second).unwrap().terminate().await.unwrap().success());
+    let third = reached("client", V4, |node| node != second).await;
+    site.until_condition("web", &format!("node {third} announces {V4}")).await;
+    assert_eq!(traffic.finish().await, [first, second, third]);
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    for node in site.nodes.clone() {
+        let mut announcer = site.announcer(&node, "--proxy-healthz-address=127.0.0.1:10256").await;
+        until_logged(&mut announcer, "waiting for this node's proxy").await;
+        assert_eq!(fetch(&node, "/readyz").await, "");
+        site.announcers.insert(node.clone(), announcer);
+        let proxy =
+            site.spawn(&node, "", &format!("proxy --hostname-override={node} --conntrack-max-per-core=0"));
+        site.control_plane.push(Box::new(proxy));
+    }
+    site.until_all_are_heard().await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local", "ports": [{"port": 81}]}}))
+        .await;
+    site.until_condition("web", "False NoLocalEndpoint").await;
+    assert!(answering(V4).await.is_empty());
+
+    serve("n1", 8080);
+    set_endpoints(&site, "web", &[("n1", "ready")]).await;
+    assert_eq!(site.holder("web", V4).await, "n1");
+    let is_served = || inside("client", || exchange(&format!("{V4}:81"), "", 1).is_ok()).join().unwrap();
+    eventually("the proxy's rules", async || is_served().then_some(())).await;
+    let traffic = Traffic::start(V4, 81);
+    // A terminating pod keeps the address until another is ready.
+    set_endpoints(&site, "web", &[("n1", "terminating")]).await;
+    reached("far", V4, |node| node == "n1").await;
+    serve("n2", 8080);
+    set_endpoints(&site, "web", &[("n1", "terminating"), ("n2", "ready")]).await;
+    site.until_condition("web", "node n2").await;
+    set_endpoints(&site, "web", &[("n2", "ready")]).await;
+    reached("client", V4, |node| node == "n2").await;
+    assert_eq!(traffic.finish().await, ["n1", "n2"]);
+    only_answering(V4, "n2").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn case_11_a_shared_address_has_one_holder_while_the_pods_of_one_service_restart() {
+    let mut site = Site::without_announcers(Server::Lab, 3).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    for (name, port) in [("one", 81), ("two", 82)] {
+        let metadata = json!({"annotations": {"metallb.io/allow-shared-ip": "key"}});
+        let spec =
+            json!({"externalTrafficPolicy": "Local", "selector": {"app": "both"}, "ports": [{"port": port}]});
+        set_endpoints(&site, name, &[("n1", "ready"), ("n2", "ready")]).await;
+        site.create_service(name, json!({"metadata": metadata, "spec": spec})).await;
+    }
+    let first = site.holder("one", V4).await;
+    assert_eq!(site.holder("two", V4).await, first);
+
+    set_endpoints(&site, "two", &[]).await;
+    only_answering(V4, &first).await;
+    let other = if first == "n1" { "n2" } else { "n1" };
+    set_endpoints(&site, "two", &[(other, "ready"), ("n3", "ready")]).await;
+    only_answering(V4, other).await;
+    eventually("the same condition on both Services", async || {
+        let expected = format!("True Announced: node {other} announces {V4} on eth0");
+        (site.condition("one").await == expected && site.condition("two").await == expected).then_some(())
+    })
+    .await;
+}
