@@ -6,7 +6,7 @@ use service_tests::guide;
 
 use crate::{
     harness::{Cluster, commands},
-    scrapes,
+    load_balancer, scrapes,
 };
 
 const CREATE_RANGE: &str = "kubectl apply -f - <<END
@@ -15,6 +15,21 @@ kind: NodePortRange
 metadata: {name: lifecycle}
 spec: {firstPort: 32000, lastPort: 32099}
 END";
+const ADD_COMPONENTS: &str = "helm upgrade service-controller-manager charts/service-controller-manager --namespace kube-system \
+    --reuse-values --set 'loadBalancer.enabled=true,endpointHealth.enabled=true,endpointHealth.cidrs={198.51.100.1/32}'";
+/// The nodes' gateway, which answers no pod.
+const CREATE_DEAD_ENDPOINT: &str = r#"kubectl apply -f - <<END
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata:
+  name: database
+  labels: {kubernetes.io/service-name: database}
+  annotations:
+    service-control-plane.io/health-check: '{"tcpSocket": {"port": 5432}, "periodSeconds": 1, "failOpen": false}'
+addressType: IPv4
+ports: [{port: 5432}]
+endpoints: [{addresses: [198.51.100.1]}]
+END"#;
 const CONTROLLERS: &str = "app.kubernetes.io/name=service-controller-manager";
 
 #[test]
@@ -38,14 +53,20 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
 fn the_kind_guide_works_on_a_helm_installation() {
     let cluster = Cluster::start();
     cluster.follow("Start a new cluster");
+    cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
     cluster.await_pool();
     cluster.deploy_web();
     cluster.await_node_port("web");
+    load_balancer::expose(&cluster);
+    cluster.sh(CREATE_DEAD_ENDPOINT);
+    cluster.until("kubectl get endpointslice database -o jsonpath='{..ready}'", "false");
     cluster.sh("kubectl delete -f hack/cluster/web.yaml; kubectl delete servicepool lifecycle");
 
-    guide::follow(&guide::page("kind.md"), |command| cluster.try_sh(command));
+    let page = guide::page("kind.md").replace("busybox:1.37", "busybox:local");
+    guide::follow(&page, |command| cluster.try_sh(command));
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
+    cluster.sh("kubectl -n kube-system rollout status deployments,daemonsets");
     serves_metrics(&cluster);
     scrapes::have_the_series_of_the_alert_tests(&cluster);
     runs_outside_the_cluster(&cluster);
@@ -57,6 +78,7 @@ fn the_kind_guide_works_on_a_helm_installation() {
         cluster.sh("kubectl get servicepool lifecycle -o jsonpath='{.spec.addresses[0]}'"),
         "10.96.200.0/24"
     );
+    cluster.sh("kubectl get loadbalancerpool lan");
 }
 
 fn serves_metrics(cluster: &Cluster) {

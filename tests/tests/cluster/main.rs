@@ -8,6 +8,7 @@
 
 mod harness;
 mod lifecycle;
+mod load_balancer;
 mod migration;
 mod probe;
 mod scrapes;

@@ -1,6 +1,10 @@
-//! A stock kubeadm cluster under traffic: a failed installation, then the guide's three steps there and three back.
+//! A stock kubeadm cluster under traffic: the load balancer alone, a failed installation, then
+//! the guide's three steps there and three back.
 
-use crate::harness::{Cluster, Traffic, commands};
+use crate::{
+    harness::{Cluster, Traffic, commands},
+    load_balancer,
+};
 
 const GUIDE: &str = "on-a-cluster.md";
 const NODES: [&str; 2] = ["n1", "n2"];
@@ -17,11 +21,14 @@ fn traffic_survives_a_failed_installation_the_move_and_the_way_back() {
     cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0"));
     cluster.deploy_web();
     await_every_address(&cluster, "web");
+    load_balancer::works_alone(&cluster);
     let traffic = cluster.start_traffic();
 
     shadows_upstream(&cluster);
     fails_and_rolls_back_in_another_namespace(&cluster);
     moves(&cluster);
+    load_balancer::await_answer(&cluster);
+    cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");
     upgrades(&cluster);
     moves_back(&cluster, &traffic);
 
@@ -142,7 +149,7 @@ fn upgrades(cluster: &Cluster) {
     let generations = "kubectl -n kube-system get daemonsets,deployments,statefulsets -o jsonpath='{..metadata.generation}'";
     let before = cluster.sh(generations);
     for (wrong, expected) in [
-        ("--set proxy.clusterCIDRs={10.244.0.0/99}", "10.244.0.0/99"),
+        ("--set proxy.extraArgs={--cluster-cidr=10.244.0.0/99}", "10.244.0.0/99"),
         (
             "--set image.tag=absent,image.pullPolicy=Never --timeout=6s",
             "service-node-proxy-check-image-and-flags",

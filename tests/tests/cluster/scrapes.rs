@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::harness::Cluster;
+use crate::{harness::Cluster, load_balancer};
 
 const FIXTURE: &str = include_str!("../../fixtures/alerts.yaml");
 
@@ -14,9 +14,10 @@ fn has(scrape: &str, series: &str) -> bool {
     })
 }
 
-/// Needs the ServiceAccount `monitoring/prometheus-k8s` with permission to read metrics.
+/// Needs the ServiceAccount `monitoring/prometheus-k8s` with permission to read metrics, and `load_balancer::expose`.
 pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
-    let fixture: Value = serde_saphyr::from_str(FIXTURE).unwrap();
+    let (address, holder) = (cluster.sh(load_balancer::ADDRESS), load_balancer::holder(cluster));
+    let fixture: Value = serde_saphyr::from_str(&FIXTURE.replace("198.51.100.240", &address)).unwrap();
     let token = cluster.sh("kubectl create token -n monitoring prometheus-k8s");
     let replicas = |selector: &str| {
         let addresses =
@@ -30,8 +31,14 @@ pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
         ("service-ledger-metrics", replicas("app=service-ledger")),
         ("service-webhook-metrics", replicas("app=service-webhook")),
         ("service-node-proxy-metrics", "curl -fsS 127.0.0.1:10266/metrics".to_owned()),
+        ("service-load-balancer-metrics", replicas("app=service-load-balancer")),
+        ("service-endpoint-health-metrics", replicas("app=service-endpoint-health")),
+        (
+            "service-announcer-metrics",
+            format!("curl -fsSk -H 'Authorization: Bearer {token}' https://127.0.0.1:10267/metrics"),
+        ),
     ] {
-        let scrape = cluster.on_node("n1", &script);
+        let scrape = cluster.on_node(&holder, &script);
         let expected = fixture["healthy"][job].as_object().unwrap().keys();
         let missing: Vec<_> = expected.filter(|series| !has(&scrape, series)).collect();
         assert!(missing.is_empty(), "{job} lacks {missing:#?}\n{scrape}");

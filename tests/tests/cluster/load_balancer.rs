@@ -1,0 +1,76 @@
+//! Steps for the load balancer. Requests come from the nodes' network, but from outside the nodes.
+
+use crate::harness::Cluster;
+
+const CREATE_POOL: &str = r"node=$(kubectl get nodes -o jsonpath='{.items[0].status.addresses[0].address}')
+kubectl apply -f - <<END
+apiVersion: service-control-plane.io/v1alpha1
+kind: LoadBalancerPool
+metadata: {name: lan}
+spec: {addresses: [${node%.*}.240/30]}
+END";
+pub(crate) const ADDRESS: &str =
+    "kubectl get service public -o jsonpath='{.status.loadBalancer.ingress[0].ip}'";
+const ANNOUNCED: &str =
+    r#"kubectl get service public -o jsonpath='{.status.conditions[?(@.reason=="Announced")].message}'"#;
+const ANNOUNCERS: &str = "kubectl -n kube-system rollout status daemonset/service-announcer";
+
+/// Creates the pool `lan` and the Service `public` for the Deployment `web`, and waits until it answers.
+pub(crate) fn expose(cluster: &Cluster) {
+    // The controller's init container installs the CRD.
+    cluster.until(CREATE_POOL, "loadbalancerpool");
+    cluster
+        .sh("kubectl expose deployment web --name=public --type=LoadBalancer --port=80 --target-port=8080");
+    await_answer(cluster);
+}
+
+pub(crate) fn await_answer(cluster: &Cluster) {
+    cluster.until(&format!(r#"ip=$({ADDRESS}); curl -fsS --max-time 2 "http://${{ip:?}}/hostname""#), "web-");
+}
+
+/// The node that the condition of `public` names.
+pub(crate) fn holder(cluster: &Cluster) -> String {
+    let names = "kubectl get nodes --no-headers -o custom-columns=:.metadata.name";
+    cluster.until(&format!("{ANNOUNCED} | grep -owFf <({names})"), "").trim().to_owned()
+}
+
+/// Needs the Deployment `web` and no pods without a controller. Leaves the kustomize folder installed.
+pub(crate) fn works_alone(cluster: &Cluster) {
+    let values = include_str!("../../../charts/service-controller-manager/load-balancer-only.yaml");
+    cluster.sh("kubectl label nodes --all node.kubernetes.io/exclude-from-external-load-balancers-");
+    cluster.sh(values[values.find("helm install").unwrap()..].lines().next().unwrap());
+    expose(cluster);
+
+    let holder = holder(cluster);
+    fails_no_connection(
+        cluster,
+        &format!(
+            "kubectl drain {holder} --ignore-daemonsets; kubectl uncordon {holder}; {ANNOUNCERS}
+            kubectl -n kube-system rollout restart daemonset/service-announcer; {ANNOUNCERS}"
+        ),
+    );
+
+    let data = "kubectl get loadbalancerpool/lan service/public -o jsonpath='{..metadata.uid} {..ingress}'";
+    let before = cluster.sh(data);
+    cluster.sh("helm uninstall load-balancer --wait --cascade=foreground");
+    cluster.sh("kubectl apply -k manifests/load-balancer; ip neighbour flush all");
+    await_answer(cluster);
+    assert_eq!(cluster.sh(data), before);
+}
+
+/// Opens connections while `script` runs. Each starts with an ARP request, so the client's cache cannot hide a silent node.
+fn fails_no_connection(cluster: &Cluster, script: &str) {
+    let log = cluster.sh(&format!(
+        r#"ip=$({ADDRESS})
+        until [ -e finished ]; do
+            ip neighbour flush to "$ip"
+            curl -fsS --max-time 5 "http://$ip/hostname" 2>&1 || true
+            sleep 0.1
+        done >requests.log &
+        {{ {script}; }} >&2
+        touch finished; wait; cat requests.log"#
+    ));
+    let (answered, failed): (Vec<&str>, Vec<&str>) = log.lines().partition(|line| line.starts_with("web-"));
+    eprintln!("{} connections succeeded", answered.len());
+    assert!(!answered.is_empty() && failed.is_empty(), "{failed:#?}");
+}
