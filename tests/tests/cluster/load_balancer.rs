@@ -13,6 +13,7 @@ pub(crate) const ADDRESS: &str =
     "kubectl get service public -o jsonpath='{.status.loadBalancer.ingress[0].ip}'";
 const ANNOUNCED: &str =
     r#"kubectl get service public -o jsonpath='{.status.conditions[?(@.reason=="Announced")].message}'"#;
+const NEVER_CONNECTED: &str = "time_connect=0.000000";
 const ANNOUNCERS: &str = "kubectl -n kube-system rollout status daemonset/service-announcer";
 
 /// Creates the pool `lan` and the Service `public` for the Deployment `web`, and waits until it answers.
@@ -42,13 +43,12 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     expose(cluster);
 
     let holder = holder(cluster);
-    fails_no_connection(
-        cluster,
-        &format!(
-            "kubectl drain {holder} --ignore-daemonsets; kubectl uncordon {holder}; {ANNOUNCERS}
-            kubectl -n kube-system rollout restart daemonset/service-announcer; {ANNOUNCERS}"
-        ),
-    );
+    let lost =
+        failures(cluster, &format!("kubectl drain {holder} --ignore-daemonsets; kubectl uncordon {holder}"));
+    // A move resets established connections, and the client has one at a time.
+    assert!(lost.len() <= 1 && !lost.concat().starts_with(NEVER_CONNECTED), "{lost:#?}");
+    let restart = "kubectl -n kube-system rollout restart daemonset/service-announcer";
+    assert_eq!(failures(cluster, &format!("{ANNOUNCERS}; {restart}; {ANNOUNCERS}")), [""; 0]);
 
     let data = "kubectl get loadbalancerpool/lan service/public -o jsonpath='{..metadata.uid} {..ingress}'";
     let before = cluster.sh(data);
@@ -58,19 +58,20 @@ pub(crate) fn works_alone(cluster: &Cluster) {
     assert_eq!(cluster.sh(data), before);
 }
 
-/// Opens connections while `script` runs. Each starts with an ARP request, so the client's cache cannot hide a silent node.
-fn fails_no_connection(cluster: &Cluster, script: &str) {
+/// The requests that fail while `script` runs. Each starts with an ARP request, so the client's cache cannot hide a silent node.
+fn failures(cluster: &Cluster, script: &str) -> Vec<String> {
     let log = cluster.sh(&format!(
-        r#"ip=$({ADDRESS})
+        r#"ip=$({ADDRESS}); rm -f finished
         until [ -e finished ]; do
             ip neighbour flush to "$ip"
-            curl -fsS --max-time 5 "http://$ip/hostname" 2>&1 || true
+            curl -fs --max-time 5 -w '%{{onerror}}time_connect=%{{time_connect}} %{{errormsg}}\n' "http://$ip/hostname" || true
             sleep 0.1
         done >requests.log &
         {{ {script}; }} >&2
         touch finished; wait; cat requests.log"#
     ));
-    let (answered, failed): (Vec<&str>, Vec<&str>) = log.lines().partition(|line| line.starts_with("web-"));
-    eprintln!("{} connections succeeded", answered.len());
-    assert!(!answered.is_empty() && failed.is_empty(), "{failed:#?}");
+    let failed: Vec<String> = log.lines().filter(|line| !line.starts_with("web-")).map(Into::into).collect();
+    eprintln!("{} of {} requests failed", failed.len(), log.lines().count());
+    assert!(failed.len() < log.lines().count(), "{log}");
+    failed
 }

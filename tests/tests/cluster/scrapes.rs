@@ -35,7 +35,7 @@ pub(crate) fn have_the_series_of_the_alert_tests(cluster: &Cluster) {
         ("service-endpoint-health-metrics", replicas("app=service-endpoint-health")),
         (
             "service-announcer-metrics",
-            format!("curl -fsSk -H 'Authorization: Bearer {token}' https://127.0.0.1:10267/metrics"),
+            format!("ip=127.0.0.1\n curl -fsSk -H 'Authorization: Bearer {token}' https://$ip:10267/metrics"),
         ),
     ] {
         let scrape = cluster.on_node(&holder, &script);
