@@ -73,17 +73,20 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
     serve("n1", 8080);
     set_endpoints(&site, "web", &[("n1", "ready")]).await;
     assert_eq!(site.holder("web", V4).await, "n1");
-    let is_served = || inside("client", || exchange(&format!("{V4}:81"), "", 1).is_ok()).join().unwrap();
-    eventually("the proxy's rules", async || is_served().then_some(())).await;
+    let until_served_by = async |node: &str| {
+        let connect = || inside("client", || exchange(&format!("{V4}:81"), "", 1).ok()).join().unwrap();
+        eventually(&format!("a connection to {node}"), async || connect().filter(|name| name == node)).await;
+    };
+    until_served_by("n1").await;
     let traffic = Traffic::start(V4, 81);
     // A terminating pod keeps the address until another is ready.
     set_endpoints(&site, "web", &[("n1", "terminating")]).await;
-    reached("far", V4, |node| node == "n1").await;
+    only_answering(V4, "n1").await;
     serve("n2", 8080);
     set_endpoints(&site, "web", &[("n1", "terminating"), ("n2", "ready")]).await;
     site.until_condition("web", "node n2").await;
     set_endpoints(&site, "web", &[("n2", "ready")]).await;
-    reached("client", V4, |node| node == "n2").await;
+    until_served_by("n2").await;
     assert_eq!(traffic.finish().await, ["n1", "n2"]);
     only_answering(V4, "n2").await;
 }
