@@ -42,7 +42,11 @@ const NOT_ALLOWED: &str = "HealthCheckAddressNotAllowed";
 const LIMITED: &str = "HealthCheckLimited";
 /// Warnings, and the reason and message of the Event that says that they have ended.
 const ENDS: [([&str; 2], &str, &str); 2] = [
-    ([SOME_FAIL, ALL_FAIL], "EndpointsHealthy", "no endpoint fails a health check"),
+    (
+        [SOME_FAIL, ALL_FAIL],
+        "EndpointsHealthy",
+        "the failed endpoints have recovered, or are no longer checked",
+    ),
     ([NOT_ALLOWED, LIMITED], "HealthCheckResumed", "no endpoint is excluded from a health check any more"),
 ];
 

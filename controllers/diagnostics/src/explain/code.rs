@@ -85,7 +85,7 @@ codes! {
     PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
     PoolOverlaps: "Remove the common addresses from the pool.",
     AddressNotAssigned: "Correct the Service's request or the pool. `ranges` lists the pools and their free addresses.",
-    AddressNotAnnounced: "Give an IPAddressPool an L2Advertisement, and run the announcer on a selected node in the address's network.",
+    AddressNotAnnounced: "Remove the cause that is named. An address must be unused on its network, and a node that its pool or L2Advertisement selects must run the announcer there.",
     AddressDisputed: "Correct the Service's request or the pool. The Service keeps its address meanwhile.",
     LoadBalancerPending: "Check the load balancer controller. If the cluster has none, enable load-balancer-controller and create a LoadBalancerPool, or use type NodePort.",
     HeadlessPortMapping: "Connect to the target port, or remove `clusterIP: None`.",

@@ -36,7 +36,8 @@ pub(crate) fn conditions<'a>(
         let text = format!("{used} of {} {family} addresses are used", used.saturating_add(free));
         Some((before.next(used.unsigned_abs(), free.unsigned_abs()), text))
     });
-    let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_default();
+    let empty = || (Level::Full, "the pool has no addresses".to_owned());
+    let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_else(empty);
     let members = services.filter(|service| recorded_pools(service).any(|recorded| recorded == name));
     let violations: Vec<_> = members
         .filter_map(|service| {
