@@ -247,10 +247,8 @@ impl Source {
                 (handlers.begin_list)(known);
                 *list = Some(List { before: (handlers.cached)(known), ..List::default() });
             }),
-            // Resource versions start again, so those of earlier releases mean nothing.
             WatchEvent::Restored => {
                 self.metrics.restored(K::KIND);
-                self.ledger.with(|known| known.releases.forget_versions());
                 list.get_or_insert_default().restored = true;
             }
             WatchEvent::ListEnds => {
@@ -260,11 +258,7 @@ impl Source {
                     for name in (handlers.cached)(known).keys().filter(|name| !listed.contains(name)) {
                         (handlers.remove)(known, name, version);
                     }
-                    // The objects that this list replaced had versions from before the restore.
-                    if restored {
-                        known.releases.forget_releases();
-                    }
-                    known.releases.cursor.advance(K::KIND, version.unwrap_or_default());
+                    known.releases.list_ended(K::KIND, version.unwrap_or_default(), restored);
                 });
                 // Lists are consistent reads, so only a restore of etcd makes one return older objects.
                 if older > 0 {

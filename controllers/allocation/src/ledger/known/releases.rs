@@ -21,13 +21,12 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    /// Moves to the version of a list. Its newest object may be older than an object that was deleted before it, and another
-    /// replica would take that deletion for the end of a claim that is made now.
-    pub(crate) fn advance(&mut self, kind: ObjectKind, version: u64) {
+    /// The version of a kind, if it is one of the two.
+    fn of(&mut self, kind: ObjectKind) -> Option<&mut u64> {
         match kind {
-            ObjectKind::Services => self.services = self.services.max(version),
-            ObjectKind::Addresses => self.addresses = self.addresses.max(version),
-            _ => {}
+            ObjectKind::Services => Some(&mut self.services),
+            ObjectKind::Addresses => Some(&mut self.addresses),
+            _ => None,
         }
     }
 }
@@ -45,15 +44,17 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    /// Resource versions start again from a lower one.
-    pub(crate) fn forget_versions(&mut self) {
-        self.cursor = Cursor::default();
-        self.forget_releases();
-    }
-
-    /// The versions of the recorded releases cannot be compared with new ones.
-    pub(crate) fn forget_releases(&mut self) {
-        self.recent.clear();
+    /// Moves the cursor to the version of a list. Its newest object may be older than an object that was deleted before it, and
+    /// another replica would take that deletion for the end of a claim that is made now.
+    ///
+    /// If a restore has set the versions back, those of earlier releases cannot be compared with new ones. Each watch notices
+    /// that at its own time, so the versions of other kinds stay.
+    pub(crate) fn list_ended(&mut self, kind: ObjectKind, version: u64, is_restored: bool) {
+        let Some(cursor) = self.cursor.of(kind) else { return };
+        *cursor = if is_restored { version } else { version.max(*cursor) };
+        if is_restored {
+            self.recent.clear();
+        }
     }
 
     /// For how much longer the API server might still hold a value that looks free.
@@ -87,5 +88,19 @@ impl Releases {
         let (versions, at) = self.recent.entry(value).or_insert((Cursor::default(), now));
         *at = now;
         versions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watch_that_notices_a_restore_late_leaves_the_other_kinds_alone() {
+        let mut releases = Releases { cursor: Cursor { services: 84, addresses: 83 }, ..Releases::default() };
+        for kind in [ObjectKind::Services, ObjectKind::Addresses, ObjectKind::Pools] {
+            releases.list_ended(kind, 71, true);
+        }
+        assert_eq!(releases.cursor, Cursor { services: 71, addresses: 71 });
     }
 }
