@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) windows: BTreeMap<Window, Instant>,
     /// By process and resource, the revision at which its server stopped, and when that catches up.
     pub(super) lags: BTreeMap<(&'static str, String), (u64, Instant)>,
+    /// The revision of the last restore with a bump. As in etcd, watches from before it have expired.
+    compacted: u64,
     /// Whether admission adds [`ADMITTED`] to new slices and Endpoints.
     pub(super) mutates: bool,
     /// Whether a policy forbids removing that annotation.
@@ -169,6 +171,7 @@ impl Server {
             changed_at: now,
             windows: BTreeMap::new(),
             lags: BTreeMap::new(),
+            compacted: 0,
             mutates: false,
             protects: false,
             fail_once: None,
@@ -331,6 +334,7 @@ impl State {
     /// revision continues above the discarded ones.
     pub(super) fn restore(&mut self, snapshot: u64, bump: bool, mut invariants: Box<dyn Invariants>) {
         let revision = if bump { self.history.revision() + 10 } else { snapshot };
+        self.compacted = if bump { revision } else { 0 };
         self.history = self.history.restored(snapshot, revision);
         self.objects = Objects::default();
         for change in &self.history.changes {
@@ -405,7 +409,9 @@ impl State {
         } else if call.is_watch() {
             let expired =
                 connection.watches.lock().get(&call.resource).is_some_and(CancellationToken::is_cancelled);
-            if expired && version <= Some(self.history.revision()) {
+            // A process may watch a resource twice, and one relist must not revive the other watch.
+            let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
+            if compacted || (expired && version <= Some(self.history.revision())) {
                 let event = json!({"type": "ERROR", "object": status(410, "Expired")});
                 return Some(("410".to_owned(), Some(Response::new(format!("{event}\n").into()))));
             }
