@@ -349,7 +349,9 @@ fn every_published_crate_is_self_contained() {
             "{name} needs a link to LICENSE"
         );
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
-        for key in ["description", "license", "readme"] {
+        // Only the documented libraries have a readme. The repository's own has links that a package lacks.
+        let readme = ["api", "allocators"].contains(name).then_some("readme");
+        for key in ["description", "license"].into_iter().chain(readme) {
             assert!(manifest.lines().any(|line| line.starts_with(key)), "{name} has no {key}");
         }
         let (sources, mut included) = (folder.join("src"), Vec::new());
