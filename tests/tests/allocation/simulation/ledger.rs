@@ -283,20 +283,13 @@ impl Invariants for Owners {
         let incomplete = objects.all("services").filter(|(_, service)| {
             allocations(service).len() < if service["spec"]["type"] == "NodePort" { 2 } else { 1 }
         });
-        // A Service may need a value whose release is in another key's backoff. Its own time starts when that is released.
-        let awaits_release = |waiting: &String| {
-            let mut entries = ["ipaddresses", "nodeports"].into_iter().flat_map(|resource| {
-                objects.all(resource).map(move |(name, entry)| ((resource, name.clone()), parent(entry)))
-            });
-            entries.any(|(allocation, parent)| {
-                let owner = objects.get("services", &parent);
-                parent != *waiting && owner.is_none_or(|owner| !allocations(owner).contains(&allocation))
-            })
-        };
         incomplete
-            .filter(|(key, _)| !awaits_release(key))
             .map(|(key, service)| format!("{key} ({}) lacks an allocation", service["metadata"]["uid"]))
             .collect()
+    }
+
+    fn keys_depend_on_each_other(&self) -> bool {
+        true
     }
 
     fn describe(&self, resource: &str, object: &Value) -> String {

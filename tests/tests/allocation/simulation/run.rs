@@ -281,10 +281,12 @@ impl Run {
                 self.finalize();
                 self.update_pending();
             }
+            let shares_backoff = self.server.state().invariants.as_ref().unwrap().keys_depend_on_each_other();
             for (work, since) in &self.pending.0 {
                 // Work that a fault has held up may be in backoff. `since` is up to a second late.
                 let was_held_up = *since <= self.disturbed_until + Duration::from_secs(1);
-                let deadline = if was_held_up { self.disturbed_until + BACKOFF } else { *since } + STARVED;
+                let backoff_end = (was_held_up || shares_backoff).then(|| self.disturbed_until + BACKOFF);
+                let deadline = backoff_end.map_or(*since, |end| end.max(*since)) + STARVED;
                 assert!(Instant::now() < deadline, "a key starves: for {:?}, {work}", since.elapsed());
             }
         }

@@ -37,6 +37,10 @@ pub(super) trait Invariants: Send {
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String>;
     /// Describes the work that the controllers have yet to do. A description changes when they make progress on it.
     fn pending(&self, objects: &Objects) -> BTreeSet<String>;
+    /// Whether work may have to wait for another key, such as one that releases the last value of a pool.
+    fn keys_depend_on_each_other(&self) -> bool {
+        false
+    }
     /// Summarizes an object for the trace.
     fn describe(&self, resource: &str, object: &Value) -> String;
 }
