@@ -3,6 +3,7 @@
 #
 # Usage: hack/release.sh [OUTPUT_DIRECTORY]    (default: target/archive)
 # SCM_BINARY names a prebuilt binary; otherwise the dist profile is built.
+# SCM_IMAGE names the published image, without a tag. The archive's chart and kustomizations then install it.
 set -euo pipefail
 
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -29,6 +30,11 @@ ln -s "$program" "$tree/bin/kubectl_complete-svcplane"
 "$binary" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 "$binary" man --dir "$tree/share/man/man1" >/dev/null
 cp -RL "$root"/{manifests,charts,docs,README.md,CHANGELOG.md,LICENSE} "$tree"
+if [ -n "${SCM_IMAGE:-}" ]; then
+    find "$tree"/{manifests,charts} \( -name kustomization.yaml -o -name values.yaml \) -type f \
+        -exec sed -i.original -E "s#^( *(newName|repository): )$program\$#\\1$SCM_IMAGE#" {} +
+    find "$tree" -name '*.original' -delete
+fi
 (cd "$tree" && find . -type f -exec "${sha256[@]}" {} + | sort -k 2) >"$staging/SHA256SUMS"
 mv "$staging/SHA256SUMS" "$tree"
 

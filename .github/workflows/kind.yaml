@@ -17,13 +17,14 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
       SCM_TEST_KIND_CLUSTER: service-controllers
+      SCM_TEST_KEEP_IMAGE: "1"
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - uses: helm/kind-action@v1
         with: {version: v0.31.0, install_only: true}
-      - run: rustup toolchain install
+      - uses: ./.github/actions/rust
       - run: hack/kind-up.sh all
       - name: Follow the guide
         run: |
@@ -33,5 +34,5 @@ jobs:
       - if: failure()
         run: kind export logs kind-logs --name "$SCM_TEST_KIND_CLUSTER"
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with: {name: kind-logs, path: kind-logs}

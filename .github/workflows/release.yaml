@@ -18,8 +18,7 @@ jobs:
 
   publish:
     needs: [test, kind]
-    # The archive needs at least the glibc of the machine that builds it, so this is the oldest runner.
-    runs-on: ubuntu-22.04
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     permissions:
       contents: write
@@ -27,8 +26,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: azure/setup-helm@v4
-      - run: rustup toolchain install
+      - uses: azure/setup-helm@v5
       - name: Check that the tag names this version
         run: |
           version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -39,10 +37,12 @@ jobs:
           } >>"$GITHUB_ENV"
       - name: Build the archive, the image and the chart
         run: |
-          hack/release.sh dist
           docker build --build-arg "SCM_COMMIT=${GITHUB_SHA:0:12}" --tag "$IMAGE:$VERSION" .
-          yq --inplace '.image.repository = strenv(IMAGE)' charts/service-controller-manager/values.yaml
-          helm package charts/service-controller-manager --destination dist
+          # The image's binary is built on Debian 12, so it needs an older glibc than one built on this runner.
+          docker cp "$(docker create "$IMAGE:$VERSION"):/service-controller-manager" "$RUNNER_TEMP"
+          SCM_BINARY=$RUNNER_TEMP/service-controller-manager SCM_IMAGE=$IMAGE hack/release.sh dist
+          tar -xzf dist/*.tar.gz -C "$RUNNER_TEMP" --strip-components 1
+          helm package "$RUNNER_TEMP/charts/service-controller-manager" --destination dist
       - name: Publish
         env:
           GH_TOKEN: ${{ github.token }}

@@ -22,12 +22,14 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - uses: actions/setup-node@v5
         with: {node-version: 20}
-      - run: rustup toolchain install
+      - uses: ./.github/actions/rust
       # The runners have cgroup v2, on which the stage "cluster" cannot run. kind.yaml covers part of it.
       - run: sudo --preserve-env env "PATH=$PATH" .ci/run ignored any-server
+      - name: Let the cache read what root has built
+        run: sudo chown -R "$USER" target ~/.cargo
 
   minimum-rust:
     runs-on: ubuntu-24.04
@@ -47,7 +49,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false, fetch-depth: 0}
-      - run: rustup toolchain install
+      - uses: ./.github/actions/rust
       - run: hack/check-public-api.py
 
   advisories:
@@ -56,8 +58,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
-      - run: rustup toolchain install
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: ./.github/actions/rust
       - run: |
           exports=$(hack/install-tools.sh linters)
           eval "$exports"

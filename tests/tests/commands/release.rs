@@ -9,18 +9,22 @@ use service_tests::{
 use tokio::process::Command;
 
 #[tokio::test]
-#[ignore = "needs kubectl, tar and sha256sum"]
+#[ignore = "needs kubectl, Helm, tar and sha256sum"]
 async fn the_unpacked_archive_verifies_and_runs_the_demo() {
-    require::programs(&["kubectl", "tar", "sha256sum"]);
+    require::programs(&["kubectl", "helm", "tar", "sha256sum"]);
     let dir = tempfile::tempdir().unwrap();
     let script = r#"archive=$("$0" .); sha256sum --check "$archive.sha256"; tar -xzf "$archive" --strip-components 1
         sha256sum --check --quiet SHA256SUMS
         ls share/man/man1/service-controller-manager-check.1 share/zsh/site-functions/_service-controller-manager
-        kubectl kustomize manifests; PATH=$PWD/bin:$PATH kubectl svcplane check --help"#;
+        for kustomization in $(find manifests -name kustomization.yaml); do kubectl kustomize "${kustomization%/*}"; done >rendered
+        helm template charts/service-controller-manager >>rendered
+        test "$(sed -nE 's/^[ -]*image: "?([^:]*):.*/\1/p' rendered | sort -u)" = "$SCM_IMAGE"
+        PATH=$PWD/bin:$PATH kubectl svcplane check --help"#;
     let output = Command::new("bash")
         .args(["-ec", script])
         .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../hack/release.sh"))
         .env("SCM_BINARY", env!("CARGO_BIN_EXE_control-plane-under-test"))
+        .env("SCM_IMAGE", "example.com/published")
         .current_dir(&dir)
         .output()
         .await
