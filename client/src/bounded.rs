@@ -1,6 +1,4 @@
-//! A client whose requests end: a server that falls silent holds up nobody for ever.
-//!
-//! Owns the time limits of requests that are made through kube's `Api`. It tries nothing again.
+//! Time limits for requests other than watches, and `Retry-After` for the callers of kube's `Api`. Nothing is retried here.
 
 use std::time::Duration;
 
@@ -11,15 +9,18 @@ use kube::client::Body;
 use tokio::time::timeout;
 use tower::{BoxError, service_fn};
 
-/// A request that takes longer has failed.
-const REQUEST: Duration = Duration::from_secs(30);
+use crate::status::with_delay_in_status;
 
-/// The server did not answer in time. Whether it did what it was asked for is not known.
+/// The time limit of a request. kube-apiserver may queue a write for 15 s, and then allows it 34 s for admission and storage.
+pub const REQUEST: Duration = Duration::from_secs(50);
+
+/// The server did not respond in time. It may have carried out the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timed out after {0:?}")]
 struct Overdue(Duration);
 
-/// The same client, in which a request has 30 s to be answered whole. It is not for watches: [`Guard`](crate::watch::guard::Guard) ends those.
+/// Wraps a client so that each response must be complete within [`REQUEST`]. Watches need a
+/// [`Guard`](crate::watch::guard::Guard) instead.
 #[must_use]
 pub fn bounded(client: &kube::Client) -> kube::Client {
     bounded_by(client, REQUEST)
@@ -32,15 +33,18 @@ pub fn bounded_by(client: &kube::Client, limit: Duration) -> kube::Client {
     let service = service_fn(move |request: Request<Body>| {
         let inner = inner.clone();
         async move {
-            let exchange = async {
-                let (parts, body) = inner.send(request).await?.into_parts();
-                let body: Bytes = body.collect().await?.to_bytes();
-                Ok::<_, BoxError>(Response::from_parts(parts, Full::new(body)))
-            };
-            timeout(limit, exchange).await.map_err(|_| Overdue(limit))?
+            let response = timeout(limit, exchange(&inner, request)).await.map_err(|_| Overdue(limit))??;
+            Ok::<_, BoxError>(response.map(Full::new))
         }
     });
     kube::Client::new(service, client.default_namespace())
+}
+
+/// Sends a request and reads its whole response. The `Status` of an error includes the delay from `Retry-After`.
+pub async fn exchange(client: &kube::Client, request: Request<Body>) -> Result<Response<Bytes>, kube::Error> {
+    let (parts, body) = client.send(request).await?.into_parts();
+    let body = body.collect().await?.to_bytes();
+    Ok(with_delay_in_status(Response::from_parts(parts, body)))
 }
 
 #[cfg(test)]
@@ -56,7 +60,26 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers nothing, or begins to answer and falls silent.
+    #[rstest::rstest]
+    #[case::priority_and_fairness("Too many requests, please try again later.\n")]
+    #[case::a_status(
+        r#"{"kind":"Status","code":429,"message":"Too many requests, please try again later."}"#
+    )]
+    #[tokio::test]
+    async fn the_error_of_a_typed_request_has_the_delay(#[case] body: &'static str) {
+        let service = service_fn(move |_: Request<Body>| {
+            let response = Response::builder().status(429).header("retry-after", "3");
+            std::future::ready(response.body(Body::from(body.as_bytes().to_vec())))
+        });
+        let api: Api<Service> = Api::namespaced(bounded(&kube::Client::new(service, "default")), "default");
+        let expected = crate::api::RequestError::Busy {
+            message: "Too many requests, please try again later.".into(),
+            after: Some(Duration::from_secs(3)),
+        };
+        assert_eq!(crate::status::request_error_of(&api.get("web").await.unwrap_err()), expected);
+    }
+
+    /// A server that never responds, or never completes its response.
     fn silent(begins: bool) -> Api<Service> {
         let service = service_fn(move |_: Request<Body>| async move {
             if !begins {

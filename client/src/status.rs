@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, Response, StatusCode, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1;
 use serde::Deserialize;
 
@@ -13,15 +13,15 @@ use crate::leadership::NotLeading;
 use crate::objects::messages;
 use crate::protobuf::{DecodeError, Envelope, decode};
 
-/// Of an answer to a write only the metadata is read, and a large object is not worth sending back
-/// (API concepts, "alternate representations of resources").
+/// Requests only the metadata of the stored object in the response to a write (API concepts, "alternate representations of
+/// resources").
 pub const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
 /// Like [`METADATA`], preferring protobuf.
 pub const PROTOBUF_METADATA: &str = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,\
     application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
-/// A server that asks for a longer wait is not believed: nobody would look at what it was about for as long.
+/// The longest `Retry-After` that is honoured.
 const LONGEST_WAIT: Duration = Duration::from_mins(5);
 
 /// The part of a `Status` that says what went wrong.
@@ -46,9 +46,30 @@ struct StatusCause {
     reason: String,
 }
 
-/// When the server wants to be asked again, if it says so in seconds.
+/// The value of `Retry-After`, if it is a number of seconds.
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}
+
+/// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. kube's errors have no headers, and API Priority and Fairness
+/// sends the delay nowhere else.
+pub(crate) fn with_delay_in_status(mut response: Response<Bytes>) -> Response<Bytes> {
+    let code = response.status();
+    if code.is_success() {
+        return response;
+    }
+    if let RequestError::Busy { message, after: Some(after) } =
+        request_error(code, retry_after(response.headers()), response.body())
+    {
+        let status = serde_json::json!({
+            "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(),
+            "reason": code.canonical_reason().unwrap_or_default().replace(' ', ""),
+            "message": message, "details": {"retryAfterSeconds": after.as_secs()},
+        });
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+        *response.body_mut() = status.to_string().into();
+    }
+    response
 }
 
 /// The JSON form of a protobuf `Status`.
@@ -84,7 +105,7 @@ pub fn request_error(code: StatusCode, after: Option<Duration>, body: &[u8]) -> 
     }
 }
 
-/// What an error of kube's own calls means.
+/// Classifies an error of kube's client.
 pub fn request_error_of(error: &kube::Error) -> RequestError {
     match error {
         kube::Error::Api(status) => {
@@ -92,6 +113,9 @@ pub fn request_error_of(error: &kube::Error) -> RequestError {
             request_error(code, None, &serde_json::to_vec(status).unwrap_or_default())
         }
         kube::Error::Service(error) if error.is::<NotLeading>() => RequestError::NotLeading(NotLeading),
+        kube::Error::Service(cause) if let Some(error) = cause.downcast_ref::<RequestError>() => {
+            error.clone()
+        }
         kube::Error::SerdeError(error) => RequestError::Unknown(format!("invalid response: {error}")),
         error => RequestError::Unreachable(with_causes(error)),
     }

@@ -153,7 +153,7 @@ impl Place {
 /// Connects a long-running component: by the given file, `KUBECONFIG`, or the pod's service account.
 ///
 /// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
-/// In a pod, an unreachable server is only logged, and the component's watches wait for it.
+/// An unreachable server is only logged, and the component's watches wait for it.
 /// The client does not retry: a create that is sent twice may be applied twice.
 pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     connect_with(place, watched, ContentType::default()).await
@@ -166,11 +166,10 @@ pub async fn connect_with(
     content_type: ContentType,
 ) -> Result<Client, ClusterError> {
     let source = Source { content_type, ..place.into().source(false) };
-    let is_pod = source.files.is_empty() && source.address.is_none();
     let (client, url) = build(source, watched).await?;
     match reach(&client, &url).await {
-        // The node's Service proxy may not run yet. A restart would only add the kubelet's backoff to the wait.
-        Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) if is_pod => {
+        // The server, or the node's Service proxy, may not run yet. A restart would only add the kubelet's backoff to the wait.
+        Err(error @ (ClusterError::Unreachable { .. } | ClusterError::Silent { .. })) => {
             tracing::warn!(%error, "waiting for the API server");
         }
         reached => reached?,

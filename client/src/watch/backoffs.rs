@@ -41,6 +41,16 @@ impl Backoffs {
         }
     }
 
+    /// Whether several attempts in a row had an error response.
+    pub(super) fn keeps_being_rejected(&self) -> bool {
+        self.rejected.is_stuck()
+    }
+
+    /// Whether several attempts in a row had no response.
+    pub(super) fn is_outage(&self) -> bool {
+        self.unreachable.is_stuck()
+    }
+
     /// The wait after `error`. `listing` is true if it is the error of a list.
     pub(super) fn after(&mut self, kind: ObjectKind, error: &WatchError, listing: bool) -> Duration {
         if error.is_not_served(kind) {

@@ -11,6 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 /// of another whose requests keep failing.
 const SILENCE: Duration = Duration::from_secs(5);
 
+/// For this long after an outage, a 403 is not taken for a missing permission: kube-apiserver denies requests until it has loaded
+/// the RBAC rules.
+pub const SERVER_START: Duration = Duration::from_secs(10);
+
 /// How often an unreachable server is probed.
 const PROBE: Duration = Duration::from_secs(2);
 

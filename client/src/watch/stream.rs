@@ -10,12 +10,12 @@ use kube::core::{ClusterResourceScope, Status};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, runtime};
 use serde::Deserialize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::backoffs::{Backoffs, RELIST};
 use super::bypass::{Batch, Item};
 use super::guard::{Guard, WATCH, state::Phase};
-use super::outage::Outage;
+use super::outage::{Outage, SERVER_START};
 use super::request::unreadable;
 use crate::api::{RequestError, WatchError};
 use crate::error::{in_a_line, with_causes};
@@ -127,6 +127,8 @@ struct Follower<O> {
     held: Option<Event<O>>,
     /// The version of the event that the consumer is processing.
     delivered: Option<String>,
+    /// The last failed attempt of an outage.
+    last_outage: Option<Instant>,
 }
 
 impl<O: Followed> Follower<O> {
@@ -140,6 +142,7 @@ impl<O: Followed> Follower<O> {
             backoffs: Backoffs::default(),
             held: None,
             delivered: None,
+            last_outage: None,
         }
     }
 
@@ -197,23 +200,39 @@ impl<O: Followed> Follower<O> {
 
     /// Reports an error, prepares the next attempt and waits for it.
     async fn back_off(&mut self, error: watcher::Error, outage: &Outage) {
-        let (guard, kind) = (&self.guard, self.guard.kind());
+        let guard = &self.guard;
+        let kind = guard.kind();
         self.backoffs.progress(guard.take_progress());
-        let listing = matches!(error, watcher::Error::InitialListFailed(_));
+        // As in client-go, repeated lists keep the cache nearly current while the server serves only those.
+        let only_lists = std::mem::take(&mut guard.state.lock().only_lists);
+        let falls_back = only_lists && self.backoffs.keeps_being_rejected();
+        let listing = falls_back || matches!(error, watcher::Error::InitialListFailed(_));
         // One object may be at fault, and quoting isolates it.
         let retry_quoted = is_undecodable(&error) && guard.quote_objects();
-        let error = classify(error);
+        let is_starting = self.last_outage.is_some_and(|at| at.elapsed() < SERVER_START);
+        let error = match classify(error) {
+            WatchError::Refused(RequestError::Rejected { code: 403, .. }) if is_starting => {
+                let message = "it denies the request, as it does while it starts".to_owned();
+                RequestError::Busy { message, after: None }.into()
+            }
+            error => error,
+        };
         if matches!(error, WatchError::Unreadable(_)) {
             guard.cut();
         }
         // A kind that returns is a new collection.
-        if matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind) {
+        let must_list =
+            matches!(error, WatchError::Expired(_) | WatchError::Back { .. }) || error.is_not_served(kind);
+        if must_list || falls_back {
             self.watcher = None;
         }
         let wait = if retry_quoted { Duration::ZERO } else { self.backoffs.after(kind, &error, listing) };
         guard.observer().failed(kind, &error, wait);
         match error {
             WatchError::Refused(RequestError::Unreachable(_)) => {
+                if self.backoffs.is_outage() {
+                    self.last_outage = Some(Instant::now());
+                }
                 outage.unanswered();
                 outage.wait(wait).await;
             }

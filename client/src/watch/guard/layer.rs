@@ -123,9 +123,14 @@ impl Guard {
         }
         let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
         let accept = self.accept(if metadata_only { METADATA } else { get.accept });
-        let response = request::open(get.client, &get.uri(), &accept)
-            .await
-            .inspect_err(|_| self.state.lock().phase = Phase::Interrupted)?;
+        let response = request::open(get.client, &get.uri(), &accept).await.inspect_err(|error| {
+            let mut state = self.state.lock();
+            state.phase = Phase::Interrupted;
+            state.only_lists = matches!(
+                error,
+                WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
+            );
+        })?;
         self.responded();
         self.state.lock().open_watch(version);
         Ok(body::events(response, Arc::clone(self)))

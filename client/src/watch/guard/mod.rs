@@ -14,7 +14,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::state::{Phase, State};
+use self::state::{HEALTHY_AFTER, Phase, State};
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 
@@ -86,6 +86,12 @@ impl Guard {
     pub fn resource_version(&self) -> Option<u64> {
         let state = self.state.lock();
         if matches!(state.phase, Phase::Listing) { None } else { state.version.parse().ok() }
+    }
+
+    /// Whether the watch has been open for a while. A restore of the API server would have closed it.
+    #[must_use]
+    pub fn is_steady(&self) -> bool {
+        matches!(&self.state.lock().phase, Phase::Watching { opened, .. } if opened.elapsed() > HEALTHY_AFTER)
     }
 
     /// Whether the server's last response to a list request was protobuf.

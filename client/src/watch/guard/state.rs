@@ -57,6 +57,8 @@ pub(crate) struct State {
     pub(super) responded: bool,
     /// A watch has been healthy since the last error.
     pub(super) healthy: bool,
+    /// The server served a list, and then denied or failed the watch.
+    pub(crate) only_lists: bool,
     pub(crate) format: Format,
     /// The protobuf objects behind the placeholder that the watcher is reading.
     pub(crate) batch: Batch,
