@@ -447,7 +447,9 @@ async fn an_outage_of_an_hour_is_told_now_and_then_and_over_at_once_when_it_is()
     run.server.away.store(false, Ordering::Relaxed);
     let lines = run.lines_of(5).await;
     let [line] = &lines[..] else { panic!("{lines:?}") };
-    assert!(line.contains("can be reached again") && line.contains("lasted=360"), "{line}");
+    // The first failure follows the cut after a random backoff of about 50 ms.
+    let lasted_an_hour = line.contains("lasted=360") || line.contains("lasted=3599.9s");
+    assert!(line.contains("can be reached again") && lasted_an_hour, "{line}");
     let again = run.server.watches.load(Ordering::Relaxed) - watches;
     assert_eq!(again, KINDS, "all watches are open again");
 }
@@ -471,30 +473,59 @@ async fn an_upgrade_starts_the_cidr_controller_once_both_kinds_are_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_with_a_stale_cache_does_not_lead() {
+async fn a_standby_with_a_stale_cache_takes_only_a_lease_that_stays_free() {
     let run = Running::start(Server { refuses_leases: true.into(), ..Server::default() }, Some(candidate()));
     run.lines_of(5).await;
     run.server.failing.lock().push(("/pods", 500));
     run.server.cut.notify_waiters();
     run.server.refuses_leases.store(false, Ordering::Relaxed);
-    assert_eq!(count(&run.lines_of(100).await, "leading"), 0);
-    run.server.failing.lock().clear();
-    assert_eq!(count(&run.lines_of(12).await, "leading"), 1);
+    assert_eq!(count(&run.lines_of(4).await, "leading"), 0, "another replica gets two attempts");
+    assert_eq!(count(&run.lines_of(4).await, "leading"), 1);
+}
+
+#[rstest::rstest]
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_a_stale_cache_keeps_leading(#[values(403, 429, 500)] code: u16) {
+    let run = Running::start(Server { has_lease: true.into(), ..Server::default() }, Some(candidate()));
+    run.lines_of(5).await;
+    run.server.failing.lock().push(("/pods", code));
+    run.server.cut.notify_waiters();
+    let lines = run.lines_of(200).await;
+    assert!(!run.ended.is_finished());
+    assert_eq!(count(&lines, r#"watch="pods" affects="endpointslice-controller""#), 1, "{lines:#?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_stale_cache_steps_down_unless_it_is_throttled() {
-    let mut run = Running::start(Server { has_lease: true.into(), ..Server::default() }, Some(candidate()));
+async fn a_kind_that_cannot_be_listed_holds_up_only_its_readers() {
+    let server = Server { failing: vec![("/ipaddresses", 403)].into(), ..Server::default() };
+    let run = Running::start_with(server, Some(candidate()), &[Controller::Cidrs]);
+    let lines = run.lines_of(20).await;
+    assert_eq!(count(&lines, "wrote slices"), 1, "{lines:#?}");
+    assert_eq!(count(&lines, r#"watch="ipaddresses" affects="service-cidr-controller""#), 1, "{lines:#?}");
+    assert_eq!(count(&lines, "wrote service CIDR"), 0, "{lines:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_starts_is_not_blamed_on_rbac() {
+    let run = Running::start(Server::default(), None);
     run.lines_of(5).await;
-    run.server.failing.lock().push(("/pods", 429));
+    run.server.away.store(true, Ordering::Relaxed);
     run.server.cut.notify_waiters();
-    run.lines_of(100).await;
-    assert!(!run.ended.is_finished());
-    *run.server.failing.lock() = vec![("/pods", 403)];
-    run.lines_of(50).await;
-    assert!(run.ended.is_finished());
-    let error = (&mut run.ended).await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("stale cache: cannot list or watch pods"), "{error}");
+    run.lines_of(20).await;
+    run.server.failing.lock().push(("/pods", 403));
+    run.server.away.store(false, Ordering::Relaxed);
+    assert_eq!(count(&run.lines_of(5).await, "code 403"), 0);
+    assert_eq!(count(&run.lines_of(30).await, "code 403"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_gets_one_event_when_the_server_keeps_failing_its_writes() {
+    let failing = vec![("/n/endpointslices", 429)].into();
+    let run = Running::start(Server { failing, ..Server::default() }, None);
+    run.lines_of(2).await;
+    assert_eq!(run.server.events.load(Ordering::Relaxed), 0);
+    run.lines_of(200).await;
+    assert_eq!(run.server.events.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -81,9 +81,10 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     });
     match parsed.map_err(|error| error.format(&mut command)) {
         Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
-        Ok((args::Action::Announce(args), _)) => {
-            run_to_completion(async { Box::pin(cmd::announce::run(*args)).await.map(|()| true) }, FAILED)
-        }
+        Ok((args::Action::Announce(args), flags)) => run_to_completion(
+            async { Box::pin(cmd::announce::run(*args, &flags.levels)).await.map(|()| true) },
+            FAILED,
+        ),
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
         Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
         Ok((args::Action::InstallCrds(args), _)) => {

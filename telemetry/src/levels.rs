@@ -1,15 +1,15 @@
-//! How much is logged: one level for all, and one for each controller that has one of its own. Pure.
+//! The log level of the process, and the levels of single controllers. Pure.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use service_controllers::controller::Controller;
+use service_controllers::controller::{Controller, ControllerId};
 
 /// The caller of a failed request logs it with more context than the client and TLS libraries do.
 /// kube-runtime's span around each reconcile would repeat the object's name in front of every line.
-const TOLD_ELSEWHERE: &str =
+const LOGGED_BY_CALLER: &str =
     "kube_client::client=off,rustls_platform_verifier=off,kube_runtime::controller=warn";
-/// What is ours.
+/// The prefixes of our own log targets.
 const OURS: [&str; 8] = [
     "service_announcer",
     "service_client",
@@ -21,18 +21,22 @@ const OURS: [&str; 8] = [
     "service_controller_manager",
 ];
 
-/// All controllers that write lines of their own.
-fn controllers() -> impl Iterator<Item = Controller> {
-    Controller::ALL.into_iter().chain(Controller::OF_THE_LEDGER)
-}
-
-/// A controller by the name that `--controllers` has for it.
+/// An original controller, by its name in `--controllers`.
 ///
 /// # Errors
-/// The names that there are, if there is none of that name.
+/// If there is none of that name.
 pub fn controller(name: &str) -> Result<Controller, UnknownController> {
-    controllers().find(|controller| controller.name() == name).ok_or_else(|| {
-        let names: Vec<&str> = controllers().map(Controller::name).collect();
+    find(ControllerId::all().filter_map(ControllerId::original), name)
+}
+
+/// The controller of this name among `known`.
+pub(crate) fn find<C: Into<ControllerId> + Copy>(
+    known: impl Iterator<Item = C> + Clone,
+    name: &str,
+) -> Result<C, UnknownController> {
+    let name_of = |controller: C| controller.into().name();
+    known.clone().find(|controller| name_of(*controller) == name).ok_or_else(|| {
+        let names: Vec<&str> = known.map(name_of).collect();
         UnknownController { name: name.to_owned(), known: names.join(", ") }
     })
 }
@@ -45,19 +49,38 @@ pub struct UnknownController {
     known: String,
 }
 
-/// The level of a controller, as `endpoints-controller=4`.
+/// The level of any controller, written as `endpoints-controller=4`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Level {
+    pub(crate) controller: ControllerId,
+    pub(crate) level: u8,
+}
+
+impl Level {
+    /// `level` has the meaning of `--v`.
+    #[must_use]
+    pub const fn new(controller: ControllerId, level: u8) -> Self {
+        Self { controller, level }
+    }
+
+    pub(crate) fn original(self) -> Option<ControllerLevel> {
+        Some(ControllerLevel { controller: self.controller.original()?, level: self.level })
+    }
+}
+
+/// The [`Level`] of an original controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControllerLevel {
-    /// Whose.
+    /// The controller.
     pub controller: Controller,
-    /// What `--v` takes.
+    /// Its level, with the meaning of `--v`.
     pub level: u8,
 }
 
-/// A text that is no level of a controller.
+/// An invalid level of a controller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ControllerLevelError {
-    /// It has no `=`, or no number behind it.
+    /// It has no `=`, or no number after it.
     #[error("expected CONTROLLER=LEVEL, such as endpointslice-controller=4")]
     Form,
     /// There is no such controller.
@@ -65,33 +88,60 @@ pub enum ControllerLevelError {
     Unknown(#[from] UnknownController),
 }
 
+fn split(text: &str) -> Result<(&str, u8), ControllerLevelError> {
+    let (name, level) = text.split_once('=').ok_or(ControllerLevelError::Form)?;
+    Ok((name, level.parse().map_err(|_| ControllerLevelError::Form)?))
+}
+
+impl FromStr for Level {
+    type Err = ControllerLevelError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (name, level) = split(text)?;
+        Ok(Self { controller: find(ControllerId::all(), name)?, level })
+    }
+}
+
 impl FromStr for ControllerLevel {
     type Err = ControllerLevelError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (name, level) = text.split_once('=').ok_or(ControllerLevelError::Form)?;
-        let level = level.parse().map_err(|_| ControllerLevelError::Form)?;
+        let (name, level) = split(text)?;
         Ok(Self { controller: controller(name)?, level })
     }
 }
 
-/// How much is logged.
+/// The level of the process, and those of the original controllers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// What `--v` takes.
+    /// The value of `--v`.
     pub all: u8,
-    /// Of those that have one of their own.
+    /// The controllers that have their own level.
     pub of: BTreeMap<Controller, u8>,
 }
 
 impl Levels {
-    /// As a filter of `tracing-subscriber`; with `quiet` only problems, unless a level was asked for.
+    /// The filter for `tracing-subscriber`. With `quiet`, level 0 logs only problems.
     #[must_use]
     pub fn filter(&self, quiet: bool) -> String {
+        let of = self.of.iter().map(|(controller, level)| ((*controller).into(), *level)).collect();
+        AllLevels { all: self.all, of }.filter(quiet)
+    }
+}
+
+/// [`Levels`] for all controllers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AllLevels {
+    pub(crate) all: u8,
+    pub(crate) of: BTreeMap<ControllerId, u8>,
+}
+
+impl AllLevels {
+    pub(crate) fn filter(&self, quiet: bool) -> String {
         let mut filter = general(self.all, quiet);
         if !self.of.is_empty() {
-            // The target of one may begin as that of another: each is named.
-            for controller in controllers() {
+            // One target can be a prefix of another, so each is named.
+            for controller in ControllerId::all() {
                 let level =
                     self.of.get(&controller).map_or_else(|| ours(self.all, quiet), |own| ours(*own, false));
                 filter.extend([",", controller.names().target, "=", level]);
@@ -101,7 +151,7 @@ impl Levels {
     }
 }
 
-/// The level of what is ours.
+/// The level of our own targets.
 const fn ours(verbosity: u8, quiet: bool) -> &'static str {
     match verbosity {
         0 if quiet => "warn",
@@ -111,18 +161,18 @@ const fn ours(verbosity: u8, quiet: bool) -> &'static str {
     }
 }
 
-/// Levels for a verbosity: ours as asked, those below us a step quieter.
+/// The filter for a verbosity. Libraries are one step quieter than our own code.
 fn general(verbosity: u8, quiet: bool) -> String {
     let below = match verbosity {
         0..=3 => "warn",
         4..=5 => "info",
-        // What HTTP and TLS do with their frames is for those who ask for all.
+        // HTTP and TLS frames are logged only at the highest levels.
         6..=7 => "debug,h2=info,hyper=info,hyper_util=info,rustls=info,tower=info",
         _ => return "trace".to_owned(),
     };
     let own: String = OURS.iter().flat_map(|root| [",", root, "=", ours(verbosity, quiet)]).collect();
-    let told = if verbosity < 6 { format!(",{TOLD_ELSEWHERE}") } else { String::new() };
-    format!("{below}{told}{own}")
+    let silenced = if verbosity < 6 { format!(",{LOGGED_BY_CALLER}") } else { String::new() };
+    format!("{below}{silenced}{own}")
 }
 
 #[cfg(test)]
@@ -144,10 +194,10 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_request_is_told_once_unless_all_is_wanted() {
-        for (all, told_twice) in [(0, false), (5, false), (6, true)] {
+    fn a_failed_request_is_logged_once_below_level_six() {
+        for (all, logged_twice) in [(0, false), (5, false), (6, true)] {
             let filter = Levels { all, of: BTreeMap::new() }.filter(false);
-            assert_eq!(!filter.contains(TOLD_ELSEWHERE), told_twice, "{filter}");
+            assert_eq!(!filter.contains(LOGGED_BY_CALLER), logged_twice, "{filter}");
         }
     }
 

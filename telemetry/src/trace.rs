@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use service_controllers::controller::Controller;
+use service_controllers::controller::{Controller, ControllerId};
 use service_page::Reconciles;
 use tracing_subscriber::{
     EnvFilter, Layer as _, Registry,
@@ -16,7 +16,7 @@ use tracing_subscriber::{
 };
 
 use crate::args::{LogFormat, LoggingArgs};
-use crate::levels::Levels;
+use crate::levels::{AllLevels, Level, Levels};
 use crate::lines;
 use crate::logfmt::Logfmt;
 use crate::text_fields::TextFields;
@@ -27,10 +27,10 @@ const FILTER_VARIABLE: &str = "SCM_LOG";
 /// A log that cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TraceError {
-    /// A filter nobody understands.
+    /// The filter is invalid.
     #[error("{FILTER_VARIABLE}: {0}")]
     Filter(#[from] ParseError),
-    /// Somebody else did.
+    /// It has been set up already.
     #[error("logging is already initialised")]
     Twice,
 }
@@ -42,7 +42,7 @@ pub struct Verbosity(Option<Arc<Inner>>);
 #[derive(Debug)]
 struct Inner {
     handle: Handle<EnvFilter, Registry>,
-    levels: Mutex<Levels>,
+    levels: Mutex<AllLevels>,
 }
 
 /// A verbosity that cannot be changed.
@@ -57,13 +57,21 @@ pub enum VerbosityError {
 }
 
 impl Verbosity {
-    /// Changes it to what `--v` takes. Controllers with a level of their own keep it.
+    /// Sets the level of the process, as `--v` does. Controllers with a level of their own keep it.
     pub fn set(&self, verbosity: u8) -> Result<(), VerbosityError> {
         self.change(|levels| levels.all = verbosity)
     }
 
-    /// Gives a controller a level of its own, or takes it back.
+    /// Gives a controller a level of its own, or removes it.
     pub fn set_for(&self, controller: Controller, level: Option<u8>) -> Result<(), VerbosityError> {
+        self.set_level(controller.into(), level)
+    }
+
+    pub(crate) fn set_level(
+        &self,
+        controller: ControllerId,
+        level: Option<u8>,
+    ) -> Result<(), VerbosityError> {
         self.change(|levels| match level {
             Some(level) => {
                 levels.of.insert(controller, level);
@@ -74,13 +82,19 @@ impl Verbosity {
         })
     }
 
-    /// What it is.
+    /// The current levels.
     #[must_use]
     pub fn levels(&self) -> Levels {
+        let AllLevels { all, of } = self.all_levels();
+        let of = of.into_iter().filter_map(|(controller, level)| Some((controller.original()?, level)));
+        Levels { all, of: of.collect() }
+    }
+
+    pub(crate) fn all_levels(&self) -> AllLevels {
         self.0.as_ref().map(|inner| inner.levels.lock().clone()).unwrap_or_default()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Levels)) -> Result<(), VerbosityError> {
+    fn change(&self, change: impl FnOnce(&mut AllLevels)) -> Result<(), VerbosityError> {
         let inner = self.0.as_ref().ok_or(VerbosityError::NoLog)?;
         let mut levels = inner.levels.lock();
         let mut changed = levels.clone();
@@ -91,11 +105,22 @@ impl Verbosity {
     }
 }
 
-/// Sends the log to standard error; with `quiet` only problems, unless a verbosity was asked for. The page gets the lines
-/// about reconciles whatever else is logged.
+/// Sends the log to standard error; with `quiet`, level 0 logs only problems. The web UI gets the lines
+/// about reconciles at any level.
 pub fn start(logging: &LoggingArgs, quiet: bool, page: Option<&Reconciles>) -> Result<Verbosity, TraceError> {
-    let of = logging.vmodule.iter().map(|own| (own.controller, own.level)).collect();
-    let levels = Levels { all: logging.verbosity, of };
+    start_with(logging, &[], quiet, page)
+}
+
+/// Like [`start`], with the levels of more controllers than `logging` can hold.
+pub fn start_with(
+    logging: &LoggingArgs,
+    more: &[Level],
+    quiet: bool,
+    page: Option<&Reconciles>,
+) -> Result<Verbosity, TraceError> {
+    let original = logging.vmodule.iter().map(|own| (own.controller.into(), own.level));
+    let of = original.chain(more.iter().map(|own| (own.controller, own.level))).collect();
+    let levels = AllLevels { all: logging.verbosity, of };
     let filter = match std::env::var(FILTER_VARIABLE) {
         Ok(text) => EnvFilter::try_new(text)?,
         Err(_) => EnvFilter::try_new(levels.filter(quiet))?,

@@ -1,6 +1,4 @@
 //! Replaces the recorded response by ours in the steps of a case that differ on purpose.
-//!
-//! `controllers/tests/recorded` includes this file too, so it uses nothing else of this crate.
 
 use std::collections::BTreeMap;
 

@@ -32,6 +32,7 @@ struct Counted {
     writes: Writes,
     last: Instant,
     asked: BTreeSet<Asked>,
+    lists: usize,
 }
 
 /// A running proxy; dropping it ends it.
@@ -52,6 +53,7 @@ impl Proxy {
             writes: Writes::new(),
             last: Instant::now(),
             asked: BTreeSet::new(),
+            lists: 0,
         }));
         let task = tokio::spawn(serve(listener, target, Arc::clone(&counted)));
         Ok(Self { address, counted, task })
@@ -70,6 +72,11 @@ impl Proxy {
     /// All that was asked for since the start.
     pub fn asked(&self) -> BTreeSet<Asked> {
         lock(&self.counted).asked.clone()
+    }
+
+    /// The number of list requests since the start.
+    pub fn lists(&self) -> usize {
+        lock(&self.counted).lists
     }
 
     /// The writes since the last call.
@@ -123,7 +130,11 @@ struct Relay {
 impl Relay {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let write = counted_write(&request);
-        lock(&self.counted).asked.extend(Asked::of(request.method(), request.uri()));
+        if let Some(asked) = Asked::of(request.method(), request.uri()) {
+            let mut counted = lock(&self.counted);
+            counted.lists += usize::from(asked.verb == "list");
+            counted.asked.insert(asked);
+        }
         match self.forward(request).await {
             Ok(response) => {
                 if let Some((resource, verb)) = write

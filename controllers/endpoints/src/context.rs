@@ -80,8 +80,14 @@ impl Context {
     }
 }
 
-/// Whether the objects must be read again after a write failed with this error. Only an overloaded server has certainly
-/// stored nothing and has not shown that our copy is wrong.
-pub(crate) fn requires_read(error: &RequestError) -> bool {
-    !matches!(error, RequestError::Busy { .. })
+/// Whether the objects must be read again after a write failed with this error.
+///
+/// A server that is overloaded or denies the request has stored nothing. A `lone_update` with an unknown result can be repeated,
+/// because its resource version makes it conflict if it was stored.
+pub(crate) fn requires_read(error: &RequestError, lone_update: bool) -> bool {
+    match error {
+        RequestError::Busy { .. } | RequestError::Rejected { code: 401 | 403, .. } => false,
+        error if error.is_uncertain() => !lone_update,
+        _ => true,
+    }
 }

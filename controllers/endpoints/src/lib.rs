@@ -14,6 +14,7 @@
 
 mod compat;
 mod confirm;
+mod contested;
 mod context;
 pub mod differences;
 pub mod endpoints;
@@ -21,6 +22,7 @@ pub mod endpointslice;
 pub mod mirroring;
 mod overlay;
 mod reconcilers;
+mod repairs;
 pub mod requests;
 mod slices;
 mod start;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
 use service_client::objects::{EndpointPodWire, Lenient, ObjectKind, Read, Watched};
 use service_client::text::Text;
 use service_client::watch::stream::WatchEvent;
@@ -42,9 +43,6 @@ impl EndpointControllers {
             max_per_slice,
             max_per_subset,
         });
-        runtime.add_controller(Controller::Slices, SliceController(Arc::clone(&context)));
-        runtime.add_controller(Controller::Endpoints, EndpointsController(Arc::clone(&context)));
-        runtime.add_controller(Controller::Mirrors, MirrorController(Arc::clone(&context)));
 
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
@@ -60,6 +58,7 @@ impl EndpointControllers {
             this.watch(runtime, State::apply_endpoints);
         }
         if slices || endpoints {
+            this.context.state.lock().lacks_nodes = true;
             this.watch(runtime, |state, node| {
                 state.apply_node(&node);
                 false
@@ -69,26 +68,43 @@ impl EndpointControllers {
                 false
             });
         }
+
+        let context = || Arc::clone(&this.context);
+        let reads = this.watches_of(&[Services, Slices, Nodes, Pods]);
+        runtime.add_controller_reading(Controller::Slices, SliceController(context()), reads);
+        let reads = this.watches_of(&[Services, Endpoints, Pods]);
+        runtime.add_controller_reading(Controller::Endpoints, EndpointsController(context()), reads);
+        let reads = this.watches_of(&[Services, Endpoints, Slices]);
+        runtime.add_controller_reading(Controller::Mirrors, MirrorController(context()), reads);
         this
+    }
+
+    fn watches_of(&self, kinds: &[ObjectKind]) -> Vec<Watch> {
+        self.watches.iter().filter(|watch| kinds.contains(&watch.kind())).cloned().collect()
     }
 
     /// Starts the watch of a kind. `apply` returns whether the object shows that the API server was restored.
     fn watch<K: Watched>(&mut self, runtime: &mut Runtime, apply: fn(&mut State, K) -> bool) {
-        let (context, metrics, kind) =
-            (Arc::clone(&self.context), runtime.metrics().watches().clone(), K::KIND);
+        let context = Arc::clone(&self.context);
+        let metrics = runtime.metrics().watches().clone();
+        let kind = K::KIND;
         let watch = runtime.watch(kind);
         // Pods are listed last, so that they are at least as recent as the slices that were planned from them.
-        let after = if kind == ObjectKind::Pods { &self.watches[..] } else { &[] };
+        let after = if kind == Pods { self.watches_of(&[Slices, Endpoints]) } else { Vec::new() };
         context.takeover.add_watch(watch.clone());
-        let (mut has_listed, mut is_restored) = (false, false);
-        runtime.follow(watch.clone(), after, move |event: WatchEvent<Lenient<K>>| {
+        let mut has_listed = false;
+        let mut awaits_page = false;
+        let mut is_restored = false;
+        runtime.follow(watch.clone(), &after, move |event: WatchEvent<Lenient<K>>| {
+            if !matches!(event, WatchEvent::ListBegins) && std::mem::take(&mut awaits_page) {
+                context.takeover.list_arrived(kind, has_listed);
+            }
             context.update(|state| {
                 match event {
                     WatchEvent::ListBegins => {
                         state.index.list_begins(kind);
-                        if has_listed {
-                            context.takeover.begin();
-                        }
+                        context.takeover.list_requested(kind);
+                        awaits_page = true;
                     }
                     WatchEvent::Seen(object) => match object.read {
                         Read::Whole(object) => is_restored |= apply(state, *object),
@@ -109,7 +125,7 @@ impl EndpointControllers {
                         has_listed = true;
                         context.takeover.listed(kind);
                         state.list_ends(kind);
-                        if kind == ObjectKind::Endpoints {
+                        if kind == Endpoints {
                             state.enqueue_leftover_endpoints();
                         }
                         if std::mem::take(&mut is_restored) {

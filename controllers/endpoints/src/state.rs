@@ -1,4 +1,4 @@
-//! What the three controllers know: the cache, and what each remembers about each Service. Pure.
+//! What the three controllers know: the cache, and what each remembers about each Service. It does no I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::endpointslice::events::ServiceEvents;
 use crate::overlay::{Observed, Overlay};
+use crate::repairs::Repairs;
 use crate::trigger_times::{TriggerTimes, sooner};
 
 /// Everything behind the controllers' one lock.
@@ -27,6 +28,8 @@ pub(crate) struct State {
     pub(crate) keys: HashMap<Key, KeyState>,
     /// The controllers that run. A standby has none, and only keeps its cache current.
     pub(crate) running: BTreeSet<Controller>,
+    /// Whether Nodes are watched, but have not been listed yet.
+    pub(crate) lacks_nodes: bool,
     /// Reconciles to request when the lock is released.
     pub(crate) work: Vec<WorkItem>,
 }
@@ -47,6 +50,7 @@ pub(crate) struct KeyState {
     pub(crate) is_orphaned: bool,
     /// Whether only a relist says so. The Service may then be missing from a cache that has yet to be relisted.
     pub(crate) is_orphaned_unconfirmed: bool,
+    pub(crate) repairs: Repairs,
     /// When to merge slices.
     pub(crate) repack_at: Option<Instant>,
     pub(crate) slice_events: ServiceEvents,
@@ -57,6 +61,11 @@ pub(crate) struct KeyState {
 impl State {
     pub(crate) fn of(&mut self, key: &Key) -> &mut KeyState {
         self.keys.entry(key.clone()).or_default()
+    }
+
+    /// Whether a Node exists, or might. The Endpoints controller runs even if Nodes cannot be listed.
+    pub(crate) fn may_have_node(&self, name: &Text) -> bool {
+        self.lacks_nodes || self.index.nodes.contains_key(name)
     }
 
     /// Requests a reconcile that covers all pods, if the controller runs.
@@ -131,6 +140,9 @@ impl State {
                 Event::EndpointsChanged
             }));
         }
+        if let Some(state) = self.keys.get_mut(key) {
+            state.repairs.changed_by_others(Instant::now());
+        }
     }
 
     /// The slices of a key, with our own writes applied.
@@ -172,7 +184,9 @@ impl State {
     /// The last plan of a key was stored completely.
     pub(crate) fn synced(&mut self, key: &Key) {
         let state = self.of(key);
-        (state.is_synced, state.trigger_time) = (true, None);
+        state.is_synced = true;
+        state.trigger_time = None;
+        state.repairs.synced();
         self.forget_if_unused(key);
     }
 

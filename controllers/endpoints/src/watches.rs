@@ -6,7 +6,7 @@ use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire,
 };
 use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{self, Service, Slice, SliceKeeper, TargetPort};
+use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceKeeper, TargetPort};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
@@ -46,11 +46,21 @@ impl State {
                 if self.running.contains(&controller) {
                     let key = Key::new(controller, namespace, service);
                     self.of(&key).pod_changed(name);
-                    let item = |urgency| WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
-                    self.work.extend(urgency.map(item));
+                    let Some(urgency) = urgency else { continue };
+                    let is_ready = effect == Effect::In && change.new.as_ref().is_some_and(|pod| pod.ready);
+                    let mut item = WorkItem::new(key, urgency, Event::of_pod(change)).about(Some(name));
+                    item.is_first_endpoint = is_ready && !self.has_ready_endpoint(&item.key);
+                    self.work.push(item);
                 }
             }
         }
+    }
+
+    fn has_ready_endpoint(&self, key: &Key) -> bool {
+        if key.controller == Controller::Endpoints {
+            return self.index.endpoints(&key.namespace, &key.name).is_some_and(|object| object.ready > 0);
+        }
+        cached_slices(&self.index, key).iter().any(|slice| slice.endpoints.iter().any(Endpoint::is_ready))
     }
 
     pub(crate) fn apply_node(&mut self, node: &NodeWire) {
@@ -225,6 +235,7 @@ impl State {
             }
             _ => {}
         }
+        self.index.close_if_empty(&namespace);
     }
 
     /// A list is complete, and replaces both the cache and our record of our own writes.
@@ -232,6 +243,14 @@ impl State {
         for (namespace, name) in self.index.list_ends(kind) {
             let (namespace, name) = (namespace.to_string(), name.to_string());
             self.delete(kind, &IdentityWire { name, namespace, ..IdentityWire::default() });
+        }
+        // The Endpoints controller has so far assumed that every Node exists.
+        if kind == ObjectKind::Nodes && std::mem::take(&mut self.lacks_nodes) {
+            let keys: Vec<Key> =
+                self.keys.keys().filter(|key| key.controller == Controller::Endpoints).cloned().collect();
+            for key in keys {
+                self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged));
+            }
         }
         let needs_read = |state: &mut KeyState| match kind {
             ObjectKind::Slices => state.slices.relisted(),

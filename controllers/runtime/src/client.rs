@@ -1,41 +1,27 @@
-//! The controllers' requests to the API server: the encoding, the rate limit, timeouts, and no write without the Lease.
+//! The controllers' client for the API server. It chooses the encoding, and sends everything through the request layer.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{HeaderValue, Method, Request, StatusCode, header};
-use http_body_util::BodyExt;
+use http::{HeaderValue, Method, Request, header};
 use kube::client::Body;
-use parking_lot::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use service_client::protobuf::{ContentType, PROTOBUF_REJECTED};
 use service_client::status::PROTOBUF_METADATA;
-use tokio::time::Instant;
 
 use crate::api::{Answer, ApiServer, Reply, ReplyMeta, RequestError, Resource, Verb, Write};
-use crate::concurrency::ConcurrencyLimit;
-use crate::deadline::Deadlines;
-use crate::error::with_causes;
 use crate::keys;
-use crate::leadership::{Leadership, NotLeading};
+use crate::leadership::Leadership;
 use crate::objects::partial;
 use crate::objects::{EndpointsWire, MetaWire, SliceWire};
-use crate::report::look;
 use crate::report::metrics::RequestMetrics;
+use crate::requests::RequestLayer;
 
 pub use service_client::status::{METADATA, request_error, request_error_of, retry_after};
-
-/// A request that takes longer has failed.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Which trace and span a request belongs to (W3C Trace Context).
-const TRACEPARENT: &str = "traceparent";
 
 const JSON: HeaderValue = HeaderValue::from_static(ContentType::Json.as_str());
 const ACCEPT_METADATA: HeaderValue = HeaderValue::from_static(PROTOBUF_METADATA);
@@ -48,12 +34,7 @@ pub struct WritesWithheld;
 
 /// An API server reached through kube's client.
 pub struct KubeApi {
-    client: kube::Client,
-    limit: Option<RateLimit>,
-    concurrency: ConcurrencyLimit,
-    deadlines: Deadlines,
-    leadership: Leadership,
-    metrics: RequestMetrics,
+    requests: RequestLayer,
     /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
     /// Whether the server or a gateway has rejected a protobuf body all the same.
@@ -69,30 +50,25 @@ impl std::fmt::Debug for KubeApi {
 }
 
 impl KubeApi {
-    /// An API server asked at most `qps` times a second, with bursts of `burst`; without limit if
-    /// `qps` is not positive. Writes are sent only while `leadership` permits them.
+    /// A client that sends at most `qps` requests a second, with bursts of `burst`, or any number if `qps` is not positive.
+    /// It sends writes only while `leadership` permits them.
     #[must_use]
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
-        let limit = (qps > 0.0).then(|| RateLimit::new(qps, burst));
-        let (concurrency, metrics) = (ConcurrencyLimit::new(), RequestMetrics::default());
         let withheld = Arc::<AtomicBool>::default();
+        let client = noticing_shadow_mode(client, Arc::clone(&withheld));
         Self {
-            client: noticing_shadow_mode(client, Arc::clone(&withheld)),
-            withheld,
-            limit,
-            concurrency,
-            deadlines: Deadlines::default(),
-            leadership,
-            metrics,
+            requests: RequestLayer::new(client, qps, burst, leadership),
             offers_protobuf: false.into(),
             rejects_protobuf: false.into(),
+            withheld,
         }
     }
 
-    /// The same, counted.
+    /// Records the waits for the rate limit in `metrics`.
     #[must_use]
-    pub fn counted(self, metrics: RequestMetrics) -> Self {
-        Self { metrics, ..self }
+    pub fn counted(mut self, metrics: RequestMetrics) -> Self {
+        self.requests.metrics = metrics;
+        self
     }
 
     /// Sends protobuf from the first write on, for a server that has already responded in it.
@@ -103,13 +79,18 @@ impl KubeApi {
     /// The client, for watches. It is neither limited nor fenced.
     #[must_use]
     pub const fn client(&self) -> &kube::Client {
-        &self.client
+        &self.requests.client
     }
 
-    /// A client for kube's `Api`, whose requests time out and whose writes need the Lease.
+    /// A client for kube's `Api`. Its requests share the rate limit and the time limit, and its writes need the Lease.
     #[must_use]
     pub fn fenced_client(&self) -> kube::Client {
-        self.leadership.fence(&service_client::bounded::bounded(&self.client))
+        let requests = Arc::new(self.requests.clone());
+        let service = tower::service_fn(move |request| {
+            let requests = Arc::clone(&requests);
+            async move { requests.send(request).await.map(|response| response.map(Body::from)) }
+        });
+        kube::Client::new(service, self.client().default_namespace())
     }
 
     /// Whether the process runs in shadow mode.
@@ -172,9 +153,6 @@ impl KubeApi {
     }
 
     async fn send(&self, method: Method, path: String, kind: &'static str, body: Bytes) -> Answer<Bytes> {
-        if let Some(limit) = &self.limit {
-            self.metrics.limited(&method, limit.wait().await);
-        }
         let accept = if method == Method::POST || method == Method::PUT { ACCEPT_METADATA } else { JSON };
         let mut request = Request::builder()
             .method(method)
@@ -184,36 +162,14 @@ impl KubeApi {
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, HeaderValue::from_static(kind));
         }
-        if let Some(parent) = look::traceparent() {
-            request = request.header(TRACEPARENT, parent);
-        }
         let request = request
             .body(Body::from(body))
             .map_err(|e| RequestError::Rejected { code: 0, message: e.to_string() })?;
-        let mut permit = self.concurrency.acquire().await;
-        let is_read = request.method() == Method::GET;
-        // Each future that took it by value would hold and copy its several kilobytes.
-        let exchange = pin!(self.exchange(request));
-        let exchange = self.deadlines.within(TIMEOUT, exchange);
-        let answer = if is_read {
-            exchange.await
-        } else {
-            // The last moment before it goes: what it waited for until here may have taken long.
-            self.leadership.check()?;
-            tokio::select! {
-                biased;
-                () = self.leadership.lost() => return Err(NotLeading.into()),
-                answer = exchange => answer,
-            }
-        };
-        let (status, after, body) =
-            answer.ok_or_else(|| RequestError::Unreachable(format!("timed out after {TIMEOUT:?}")))??;
-        if status == StatusCode::TOO_MANY_REQUESTS {
-            permit.refused();
-        } else {
-            permit.taken();
+        let response = self.requests.send(request).await?;
+        if !response.status().is_success() {
+            return Err(request_error(response.status(), None, response.body()));
         }
-        if status.is_success() { Ok(body) } else { Err(request_error(status, after, &body)) }
+        Ok(response.into_body())
     }
 
     async fn read<T: DeserializeOwned>(&self, path: String) -> Answer<T> {
@@ -229,16 +185,6 @@ impl KubeApi {
         let path = Resource::Slices.path(Some(namespace));
         let list: List = self.read(format!("{path}?{selector}")).await?;
         Ok(list.items)
-    }
-
-    async fn exchange(&self, request: Request<Body>) -> Answer<(StatusCode, Option<Duration>, Bytes)> {
-        let response =
-            self.client.send(request).await.map_err(|e| RequestError::Unreachable(with_causes(&e)))?;
-        let status = response.status();
-        let after = retry_after(response.headers());
-        let body =
-            response.into_body().collect().await.map_err(|e| RequestError::Unreachable(with_causes(&e)))?;
-        Ok((status, after, body.to_bytes()))
     }
 }
 
@@ -302,7 +248,7 @@ impl ApiServer for KubeApi {
     }
 
     fn slice<'a>(&'a self, namespace: &'a str, name: &'a str) -> BoxFuture<'a, Answer<Option<SliceWire>>> {
-        // The right to list slices is there anyhow, that to get one is not.
+        // The role allows `list`, but not `get`.
         let selector = format!("fieldSelector=metadata.name%3D{name}");
         async move { Ok(self.slices(namespace, &selector).await?.into_iter().next()) }.boxed()
     }
@@ -316,46 +262,19 @@ impl ApiServer for KubeApi {
     }
 }
 
-/// A token bucket: bursts are let through, the average is kept.
-#[derive(Debug)]
-struct RateLimit {
-    qps: f64,
-    burst: f64,
-    state: Mutex<(f64, Instant)>,
-}
-
-impl RateLimit {
-    fn new(qps: f64, burst: u32) -> Self {
-        let burst = f64::from(burst.max(1));
-        Self { qps, burst, state: Mutex::new((burst, Instant::now())) }
-    }
-
-    /// Waits for a token; gives for how long.
-    async fn wait(&self) -> Duration {
-        let wait = self.take(Instant::now());
-        if !wait.is_zero() {
-            tokio::time::sleep(wait).await;
-        }
-        wait
-    }
-
-    /// Takes a token, in advance if there is none; gives how long to wait for it.
-    fn take(&self, now: Instant) -> Duration {
-        let mut state = self.state.lock();
-        let (tokens, last) = *state;
-        let tokens =
-            (tokens + now.saturating_duration_since(last).as_secs_f64() * self.qps).min(self.burst) - 1.0;
-        *state = (tokens, now);
-        if tokens >= 0.0 { Duration::ZERO } else { Duration::from_secs_f64(-tokens / self.qps) }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use std::time::Duration;
+
+    use http::StatusCode;
+    use parking_lot::Mutex;
+    use tokio::time::Instant;
+
     use super::*;
-    use crate::leadership::Moment;
+    use crate::leadership::{Moment, NotLeading};
+    use crate::report::look;
 
     fn update() -> Write {
         Write {
@@ -368,22 +287,13 @@ mod tests {
         }
     }
 
-    #[test]
-    fn bursts_pass_and_the_rest_waits_its_turn() {
-        let limit = RateLimit::new(10.0, 3);
-        let now = Instant::now();
-        let waits: Vec<u128> = (0..5).map(|_| limit.take(now).as_millis()).collect();
-        assert_eq!(waits, [0, 0, 0, 100, 200]);
-        assert_eq!(limit.take(now + Duration::from_secs(9)), Duration::ZERO);
-    }
-
     #[tokio::test]
-    async fn a_request_of_a_look_that_is_traced_names_its_span() {
+    async fn a_request_of_a_traced_reconcile_names_its_span() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let service = {
             let seen = Arc::clone(&seen);
             tower::service_fn(move |request: Request<Body>| {
-                let parent = request.headers().get(TRACEPARENT).map(|v| v.to_str().unwrap().to_owned());
+                let parent = request.headers().get("traceparent").map(|v| v.to_str().unwrap().to_owned());
                 seen.lock().push(parent);
                 let answer = br#"{"metadata":{"name":"s","uid":"u","resourceVersion":"7"}}"#;
                 async move { Ok::<_, std::convert::Infallible>(http::Response::new(Body::from(answer.to_vec()))) }
@@ -503,7 +413,7 @@ mod tests {
         assert_eq!(answers.iter().filter(|answer| answer.is_ok()).count(), 10, "one each second");
         assert!(answers[10..].iter().all(|answer| *answer == Err(NOT_LEADING)), "{answers:?}");
         assert_eq!(sent.load(Ordering::Relaxed), 10);
-        assert!(api.endpoints("n", "s").await.is_ok(), "whoever stands by reads");
+        assert!(api.endpoints("n", "s").await.is_ok(), "a standby may read");
         leadership.begin(Moment::now(), Duration::from_secs(10));
         assert!(api.write(&update).await.is_ok());
     }
@@ -520,52 +430,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_server_with_few_seats_has_little_to_refuse() {
-        const SEATS: usize = 3;
-        let (seated, refused) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let counted = Arc::clone(&refused);
-        let service = tower::service_fn(move |_: Request<Body>| {
-            let (seated, refused) = (Arc::clone(&seated), Arc::clone(&counted));
-            async move {
-                let full = seated.fetch_add(1, Ordering::Relaxed) >= SEATS;
-                let wait = if full { Duration::from_micros(100) } else { Duration::from_millis(3) };
-                tokio::time::sleep(wait).await;
-                seated.fetch_sub(1, Ordering::Relaxed);
-                let (code, body) = if full {
-                    refused.fetch_add(1, Ordering::Relaxed);
-                    (429, "Too many requests, please try again later.\n")
-                } else {
-                    (200, r#"{"metadata":{"uid":"u","resourceVersion":"7"}}"#)
-                };
-                Ok::<_, std::convert::Infallible>(
-                    http::Response::builder()
-                        .status(code)
-                        .body(Body::from(body.as_bytes().to_vec()))
-                        .unwrap(),
-                )
-            }
-        });
-        let api = Arc::new(KubeApi::new(
-            kube::Client::new(service, "default"),
-            0.0,
-            0,
-            Leadership::without_election(),
-        ));
-        let writes = Arc::new(AtomicUsize::new(0));
-        // As the workers do: whoever is refused leaves its key for later and takes the next.
-        let workers = (0..16).map(|_| {
-            let (api, writes) = (Arc::clone(&api), Arc::clone(&writes));
-            tokio::spawn(async move {
-                while writes.load(Ordering::Relaxed) < 500 {
-                    if api.write(&update()).await.is_ok() {
-                        writes.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-            })
-        });
-        futures::future::join_all(workers).await;
-        let refused = refused.load(Ordering::Relaxed);
-        assert!(refused < 50, "{refused} requests were refused for 500 that were taken");
+    async fn typed_requests_share_the_rate_limit_and_need_the_lease() {
+        let leadership = Leadership::follower();
+        let sent = Arc::new(AtomicUsize::new(0));
+        let api = KubeApi::new(counting(&sent, true), 1.0, 1, leadership.clone());
+        let typed = api.fenced_client();
+        let patch = || typed.send(Request::patch("/").body(Body::empty()).unwrap());
+        assert_eq!(request_error_of(&patch().await.unwrap_err()), NOT_LEADING);
+        leadership.begin(Moment::now(), Duration::from_mins(1));
+        let begun = Instant::now();
+        for _ in 0..3 {
+            patch().await.unwrap();
+            api.write(&update()).await.unwrap();
+        }
+        assert_eq!((sent.load(Ordering::Relaxed), begun.elapsed().as_secs()), (6, 6));
     }
 
     #[test]

@@ -1,6 +1,4 @@
-//! The controllers there are, by all the names they go by, and the keys they look at.
-//!
-//! Owns that table; what a controller does is decided in its own module.
+//! The identity of each controller, from which its flag, metrics, log target and Events take their names, and its keys.
 
 use std::fmt;
 
@@ -8,7 +6,7 @@ pub use service_client::watch::cache::ObjectName;
 
 use crate::text::Text;
 
-/// A controller of the set.
+/// A controller of the first release. [`ControllerId`] covers all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Controller {
     /// endpointslice-controller
@@ -34,24 +32,24 @@ pub enum Controller {
 /// The names of a controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Names {
-    /// In `--controllers`, in the log and in metrics of the work queue.
+    /// Its name in `--controllers`, in the log and in the metrics of its work queue.
     pub flag: &'static str,
-    /// In front of its own metrics.
+    /// The prefix of its own metrics.
     pub metrics: &'static str,
-    /// In its Events, as upstream's controller signs them.
+    /// The source of its Events, which is upstream's if upstream has the controller.
     pub component: &'static str,
-    /// The target of its lines in the log.
+    /// Its log target.
     pub target: &'static str,
 }
 
 impl Controller {
-    /// Those that share one index.
+    /// The controllers that kube-controller-manager also has.
     pub const ALL: [Self; 4] = [Self::Slices, Self::Endpoints, Self::Mirrors, Self::Cidrs];
-    /// Those that share the ledger of addresses and ports.
+    /// The controllers that share the ledger of addresses and ports.
     pub const OF_THE_LEDGER: [Self; 5] =
         [Self::Allocation, Self::Addresses, Self::NodePorts, Self::PortRanges, Self::Pools];
 
-    /// How many there are in all.
+    /// The number of variants.
     pub const COUNT: usize = Self::ALL.len() + Self::OF_THE_LEDGER.len();
 
     /// Its names.
@@ -115,7 +113,7 @@ impl Controller {
         }
     }
 
-    /// The name upstream knows it by.
+    /// Its name in `--controllers`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.names().flag
@@ -145,25 +143,46 @@ impl From<Controller> for ControllerId {
 }
 
 impl ControllerId {
+    /// Every controller.
+    pub fn all() -> impl Iterator<Item = Self> + Clone {
+        let original = Controller::ALL.into_iter().chain(Controller::OF_THE_LEDGER).map(Self::Original);
+        original.chain([Self::LoadBalancer, Self::LoadBalancerPool, Self::EndpointHealth, Self::Announcer])
+    }
+
+    /// Its names.
+    #[must_use]
+    pub const fn names(self) -> Names {
+        let (flag, metrics, target) = match self {
+            Self::Original(controller) => return controller.names(),
+            Self::LoadBalancer => {
+                ("load-balancer-controller", "load_balancer_controller", "service_controllers::load_balancer")
+            }
+            Self::LoadBalancerPool => (
+                "load-balancer-pool-controller",
+                "load_balancer_pool_controller",
+                "service_controllers::load_balancer_pool",
+            ),
+            Self::EndpointHealth => (
+                "endpoint-health-controller",
+                "endpoint_health_controller",
+                "service_controllers::endpoint_health",
+            ),
+            Self::Announcer => {
+                ("load-balancer-announcer", "load_balancer_announcer", "service_controllers::announcer")
+            }
+        };
+        Names { flag, metrics, component: flag, target }
+    }
+
     /// The name in the log and in the metrics of its work queue.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Original(controller) => controller.name(),
-            Self::LoadBalancer => "load-balancer-controller",
-            Self::LoadBalancerPool => "load-balancer-pool-controller",
-            Self::Announcer => "load-balancer-announcer",
-            Self::EndpointHealth => "endpoint-health-controller",
-        }
+        self.names().flag
     }
 
-    /// The source of its Events.
-    pub(crate) const fn component(self) -> &'static str {
-        if let Self::Original(controller) = self { controller.names().component } else { self.name() }
-    }
-
-    /// The released name, if it has one.
-    pub(crate) const fn original(self) -> Option<Controller> {
+    /// The same controller as a [`Controller`], if the first release had it.
+    #[must_use]
+    pub const fn original(self) -> Option<Controller> {
         if let Self::Original(controller) = self { Some(controller) } else { None }
     }
 }
@@ -174,10 +193,10 @@ impl From<Key> for ObjectName {
     }
 }
 
-/// What a controller is asked to look at: a Service, or what bears its name.
+/// What a controller reconciles: a Service, or the object with this name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
-    /// Who looks.
+    /// The controller.
     pub controller: Controller,
     /// Namespace; empty for cluster-scoped kinds.
     pub namespace: Text,

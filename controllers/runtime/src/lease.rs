@@ -1,8 +1,10 @@
-//! Leader election by a Lease, so that of several replicas one works. `decide` is pure; `Election` talks to the API server.
+//! Leader election with a Lease. `decide` and `next` are pure; `Election` sends the requests.
 //!
-//! A replica never trusts another's clock: it watches when *it* saw the lease change, as client-go does. Its own term is
-//! counted from the moment at which it sent the request that took or renewed the lease, which nobody can have seen
-//! sooner, and ends at the renew deadline. The rest of the lease's duration is for requests under way then.
+//! As in client-go, a replica never trusts another's clock: it measures the time since *it* saw the Lease change. The leader may
+//! write until the renew deadline, counted from the moment at which it sent its last successful update of the Lease. The rest of
+//! the Lease's duration is for the writes that are in flight then.
+//!
+//! A leader never gives up a Lease that it can renew, because a fault of its watches may affect every replica.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use service_client::{bounded::bounded_by, watch::health::WatchHealth};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::api::{RequestError, WatchError};
+use crate::api::{Answer, RequestError};
 use crate::client::request_error_of;
 use crate::leadership::{Leadership, Moment};
 use crate::readiness::{LEASE_CHECK, Pending, Readiness};
@@ -25,60 +27,52 @@ use crate::report::cause::Cause;
 use crate::report::failures::Subject;
 use crate::report::log::{About, Failure, FailureLog};
 
-/// An answer that is under way when the end is asked for is awaited for so long.
+/// How long a shutdown waits for a request in flight. An attempt that had less time than this is not reported as failed.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
-/// A pause that lasts longer by this than it should says that the process did not run.
+/// A wait that ends this much too late shows that the process did not run.
 const STALL: Duration = Duration::from_secs(1);
+/// For this many retry periods, a replica with incomplete or stale caches leaves a free Lease to the others.
+const DEFERRED_PERIODS: u32 = 2;
 
-/// A leader steps down when a watch keeps failing for this long although the Lease can be renewed.
-const STALE_LEADER: Duration = Duration::from_secs(30);
-
-/// Who takes part in which election, and how patient it is.
+/// The Lease, the identity of this replica, and the timing of the election.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     /// Namespace of the Lease.
     pub namespace: String,
     /// Name of the Lease.
     pub name: String,
-    /// This replica, unlike every other.
+    /// The unique name of this replica.
     pub identity: String,
-    /// How long a lease holds without being renewed.
+    /// How long the Lease is valid after a renewal.
     pub duration: Duration,
-    /// How long the leader tries to renew before it stops working.
+    /// How long the leader may write after a renewal.
     pub renew_deadline: Duration,
-    /// How long to wait between two tries.
+    /// The time between two attempts.
     pub retry_period: Duration,
 }
 
-/// What was last seen of the lease, and when this replica saw it change.
-#[derive(Debug, Clone, PartialEq)]
-struct Seen {
-    spec: LeaseSpec,
-    at: Instant,
-}
-
-/// What to do about a lease.
+/// What to do with a Lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Decision {
-    /// It is ours: write a new renew time.
+    /// This replica holds it.
     Renew,
-    /// It is nobody's, or has run out: write our name.
+    /// It has no holder, or has expired.
     Take,
-    /// Somebody else works.
+    /// Another replica holds it.
     Wait,
 }
 
-fn decide(spec: &LeaseSpec, seen_for: Duration, candidate: &Candidate) -> Decision {
+fn decide(spec: &LeaseSpec, unchanged_for: Duration, candidate: &Candidate) -> Decision {
     let holder = spec.holder_identity.as_deref().unwrap_or_default();
     if holder == candidate.identity {
         return Decision::Renew;
     }
     let seconds = spec.lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-    let holds = seconds.map_or(candidate.duration, Duration::from_secs);
-    if holder.is_empty() || seen_for >= holds { Decision::Take } else { Decision::Wait }
+    let duration = seconds.map_or(candidate.duration, Duration::from_secs);
+    if holder.is_empty() || unchanged_for >= duration { Decision::Take } else { Decision::Wait }
 }
 
-/// The lease after a decision.
+/// The Lease after this replica has taken or renewed it.
 fn next(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed: bool) -> LeaseSpec {
     let now = MicroTime(now);
     let acquired = spec.and_then(|spec| spec.acquire_time.clone()).filter(|_| renewed);
@@ -91,32 +85,36 @@ fn next(spec: Option<&LeaseSpec>, candidate: &Candidate, now: Timestamp, renewed
         ),
         acquire_time: Some(acquired.unwrap_or_else(|| now.clone())),
         renew_time: Some(now),
-        // As client-go counts: an orderly handover is one too.
+        // client-go counts an orderly handover too.
         lease_transitions: Some(transitions.saturating_add(i32::from(spec.is_some() && !renewed))),
         ..LeaseSpec::default()
     }
 }
 
-/// Taking part in an election.
+/// This replica's part in an election.
 #[derive(Debug)]
 pub struct Election {
     api: Api<Lease>,
     candidate: Candidate,
     leadership: Leadership,
-    seen: Option<Seen>,
-    /// Why the last try came to nothing, if it did.
-    failed: Option<String>,
+    /// The Lease as it was last read, and since when it has been so.
+    seen: Option<(LeaseSpec, Instant)>,
+    /// The Lease as this replica last stored it.
+    stored: Option<Lease>,
+    /// Since when this replica has left a free Lease to the others.
+    deferring_since: Option<Instant>,
+    /// The error of the last attempt.
+    error: Option<RequestError>,
     failures: Arc<FailureLog>,
     watches: WatchHealth,
-    /// Since when every renewal has succeeded and found a failing watch.
-    stale_since: Option<Instant>,
+    caches_filled: Option<CancellationToken>,
     readiness: Readiness,
     /// Keeps the process unready until it has read the Lease, and whenever it is forbidden to.
     unready: Option<Pending>,
 }
 
 impl Election {
-    /// A replica that has not tried yet, and who is told whether it leads.
+    /// An election whose results are recorded in `leadership`.
     #[must_use]
     #[allow(clippy::needless_pass_by_value)] // a released signature
     pub fn new(
@@ -127,27 +125,32 @@ impl Election {
     ) -> Self {
         // One request on a dead connection must not use up the term.
         let limit = (candidate.renew_deadline / 2).max(LAST_ATTEMPT);
-        let api = Api::namespaced(bounded_by(&client, limit), &candidate.namespace);
-        let watches = WatchHealth::default();
-        let (readiness, unready) = (Readiness::default(), None);
         Self {
-            api,
+            api: Api::namespaced(bounded_by(&client, limit), &candidate.namespace),
             candidate,
             leadership,
             seen: None,
-            failed: None,
+            stored: None,
+            deferring_since: None,
+            error: None,
             failures,
-            watches,
-            stale_since: None,
-            readiness,
-            unready,
+            watches: WatchHealth::default(),
+            caches_filled: None,
+            readiness: Readiness::default(),
+            unready: None,
         }
     }
 
-    /// Makes this replica leave the Lease to others while one of `watches` is stale.
+    /// While one of `watches` is failing, this replica takes only a Lease that no other replica takes.
     #[must_use]
     pub fn requiring_fresh(self, watches: WatchHealth) -> Self {
         Self { watches, ..self }
+    }
+
+    /// The same applies until `filled` is cancelled.
+    #[must_use]
+    pub fn requiring_filled(self, filled: CancellationToken) -> Self {
+        Self { caches_filled: Some(filled), ..self }
     }
 
     /// Makes the process ready only while it is allowed to use the Lease. Otherwise it could never lead.
@@ -156,68 +159,39 @@ impl Election {
         Self { readiness: readiness.clone(), unready: Some(readiness.wait_for(LEASE_CHECK)), ..self }
     }
 
-    /// The reason to step down, if a watch has been failing for too long. Throttling and relists do not count: another
-    /// replica would only add load.
-    fn stale_too_long(&mut self) -> Option<String> {
-        let failure = self.watches.failures().into_iter().find(|failure| {
-            failure.stale
-                && !matches!(
-                    failure.error,
-                    WatchError::Refused(RequestError::Busy { .. })
-                        | WatchError::Expired(_)
-                        | WatchError::Back { .. }
-                )
-        });
-        let Some(failure) = failure.filter(|_| self.failed.is_none()) else {
-            self.stale_since = None;
-            return None;
-        };
-        (self.stale_since.get_or_insert_with(Instant::now).elapsed() >= STALE_LEADER)
-            .then(|| format!("stepped down after {STALE_LEADER:?} with a stale cache: {failure}"))
-    }
-
-    /// Waits until this replica leads; `false` if it is to end before that.
+    /// Waits until this replica leads. Returns `false` if `shutdown` comes first.
     pub async fn win(&mut self, shutdown: &CancellationToken) -> bool {
-        let mut leader = None;
+        let mut logged_leader = None;
         loop {
-            let within = self.candidate.renew_deadline;
-            let tried = tokio::select! {
-                () = overdue(shutdown) => return false,
-                tried = timeout(within, self.attempt()) => tried,
-            };
-            match self.told("take", within, tried) {
+            match self.attempt("take", self.candidate.renew_deadline, shutdown).await {
                 Some(Attempt::Leads(sent)) => {
                     self.leadership.begin(sent, self.candidate.renew_deadline);
-                    tracing::info!(
-                        lease = self.candidate.name,
-                        identity = self.candidate.identity,
-                        "leading"
-                    );
+                    let Candidate { name, identity, .. } = &self.candidate;
+                    tracing::info!(lease = name, identity, "leading");
                     // The Lease was just read over a live connection; the watches may be on an older one.
                     self.watches.reopen_all();
                     return true;
                 }
-                Some(Attempt::AnotherLeads) => self.tell_leader(&mut leader),
-                Some(Attempt::Overtaken | Attempt::Stale) | None => {}
+                Some(Attempt::AnotherLeads) => self.log_leader(&mut logged_leader),
+                Some(Attempt::Undecided) | None => {}
             }
-            tokio::select! {
-                () = shutdown.cancelled() => return false,
-                () = sleep(self.candidate.retry_period) => {}
+            if shutdown.run_until_cancelled(sleep(self.candidate.retry_period)).await.is_none() {
+                return false;
             }
         }
     }
 
-    /// Says which leader this replica stands by for, once for each leader.
-    fn tell_leader(&self, told: &mut Option<String>) {
-        let leader = self.seen.as_ref().and_then(|seen| seen.spec.holder_identity.clone());
-        if *told != leader {
+    /// Logs each leader once.
+    fn log_leader(&self, logged: &mut Option<String>) {
+        let leader = self.seen.as_ref().and_then(|(spec, _)| spec.holder_identity.clone());
+        if *logged != leader {
             let lease = &*self.candidate.name;
             tracing::info!(lease, leader = leader.as_deref(), "standing by: another replica leads");
-            *told = leader;
+            *logged = leader;
         }
     }
 
-    /// Renews until the lease is lost; returns then, or after giving the lease up when told to end.
+    /// Renews the Lease until it is lost, or releases it at `shutdown`.
     pub async fn hold(&mut self, shutdown: &CancellationToken) -> TermEnd {
         let end = self.renew(shutdown).await;
         self.leadership.end();
@@ -228,116 +202,156 @@ impl Election {
     }
 
     async fn renew(&mut self, shutdown: &CancellationToken) -> TermEnd {
-        let mut last_attempt = Duration::ZERO;
+        let Candidate { renew_deadline, retry_period, .. } = self.candidate;
+        // client-go's deadline begins with the first attempt after a renewal. Writes stop sooner, and resume if an attempt succeeds.
+        let patience = renew_deadline + retry_period;
+        let mut renewed = Moment::now();
+        let mut pause = retry_period;
         loop {
-            let pause = Moment::now();
-            tokio::select! {
-                () = shutdown.cancelled() => return TermEnd::Released,
-                () = sleep(self.candidate.retry_period.saturating_sub(last_attempt)) => {}
+            let asleep = Moment::now();
+            if shutdown.run_until_cancelled(sleep(pause)).await.is_none() {
+                return TermEnd::Released;
             }
-            let Some(left) = self.leadership.left().filter(|left| !left.is_zero()) else {
-                return self.overdue(pause.elapsed());
+            let left = patience.saturating_sub(renewed.elapsed());
+            if left.is_zero() {
+                return self.overdue(asleep.elapsed().saturating_sub(pause));
+            }
+            let started = Moment::now();
+            let attempt = self.attempt("renew", left, shutdown).await;
+            if attempt.is_none() && started.elapsed() > left + STALL {
+                return self.overdue(started.elapsed());
+            }
+            let interval = match (attempt, &self.error) {
+                (Some(Attempt::Leads(sent)), _) => {
+                    self.leadership.begin(sent, renew_deadline);
+                    renewed = Moment::now();
+                    retry_period
+                }
+                (Some(Attempt::AnotherLeads), _) => return TermEnd::Taken,
+                // A longer delay would cost the Lease.
+                (None, Some(RequestError::Busy { after: Some(after), .. })) => {
+                    (*after).clamp(retry_period / 2, retry_period)
+                }
+                _ => retry_period / 2,
             };
-            let asked = Moment::now();
-            let tried = tokio::select! {
-                tried = timeout(left, self.attempt()) => tried,
-                () = overdue(shutdown) => continue,
-            };
-            last_attempt = asked.elapsed();
-            if !matches!(tried, Ok(Ok(_))) && last_attempt > left + STALL {
-                // Nobody waited for the answer: the server is not to blame.
-                self.failed = None;
-                return self.overdue(pause.elapsed());
-            }
-            match self.told("renew", left, tried) {
-                Some(Attempt::Leads(sent)) => self.leadership.begin(sent, self.candidate.renew_deadline),
-                Some(Attempt::AnotherLeads) => return TermEnd::Taken,
-                // If somebody wrote in between, perhaps a label, the next try sees whose the lease is.
-                Some(Attempt::Overtaken | Attempt::Stale) | None => {}
-            }
-            if let Some(why) = self.stale_too_long() {
-                return TermEnd::Overdue(why);
-            }
-            if self.leadership.check().is_err() {
-                return self.overdue(pause.elapsed());
-            }
+            pause =
+                interval.saturating_sub(started.elapsed()).min(patience.saturating_sub(renewed.elapsed()));
         }
     }
 
-    /// The term is over; from the last pause to here so much time has gone.
-    fn overdue(&self, gone: Duration) -> TermEnd {
-        let Candidate { renew_deadline, retry_period, .. } = &self.candidate;
-        TermEnd::Overdue(match &self.failed {
-            Some(failed) => format!("it was not renewed within {renew_deadline:?}: {failed}"),
-            None if gone > *retry_period + STALL => format!(
-                "it was not renewed within {renew_deadline:?}: this process did not run for {gone:.1?} (stopped, suspended or starved of CPU)"
-            ),
-            None => {
-                format!("it was not renewed within {renew_deadline:?}: every update conflicted")
+    /// The Lease was not renewed, and the last wait ended `late`.
+    fn overdue(&self, late: Duration) -> TermEnd {
+        let cause = match &self.error {
+            _ if late > STALL => {
+                format!("this process did not run for {late:.1?} (stopped, suspended or starved of CPU)")
             }
-        })
+            Some(error) => error.to_string(),
+            None => "no update was stored in time".to_owned(),
+        };
+        TermEnd::Overdue(format!("it was not renewed within {:?}: {cause}", self.candidate.renew_deadline))
     }
 
-    /// Tells what became of a try that had so much time; gives it if there was an answer.
-    fn told(&mut self, verb: &'static str, within: Duration, tried: Tried) -> Option<Attempt> {
+    /// Tries once to take or renew the Lease, and reports a failure. A shutdown waits a moment, because a Lease that the request
+    /// takes has to be released.
+    async fn attempt(
+        &mut self,
+        verb: &'static str,
+        limit: Duration,
+        shutdown: &CancellationToken,
+    ) -> Option<Attempt> {
+        let abandoned = async {
+            shutdown.cancelled().await;
+            sleep(LAST_ATTEMPT).await;
+        };
+        let result = tokio::select! {
+            () = abandoned => return None,
+            result = timeout(limit, self.take_or_renew()) => result,
+        };
         let subject = Subject::Lease(self.candidate.name.as_str().into());
-        let error = match tried {
+        let error = match result {
             Ok(Ok(attempt)) => {
-                (self.failed, self.unready) = (None, None);
+                self.error = None;
+                self.unready = None;
                 self.failures.works(&subject);
                 return Some(attempt);
             }
-            Ok(Err(error)) => request_error_of(&error),
-            // It had no fair chance, and what comes of it is told.
-            Err(_) if within < LAST_ATTEMPT => return None,
-            Err(_) => RequestError::Unreachable(format!("timed out after {within:.1?}")),
+            Ok(Err(error)) => error,
+            Err(_) if limit < LAST_ATTEMPT => return None,
+            Err(_) => RequestError::Unreachable(format!("timed out after {limit:.1?}")),
         };
         if matches!(error, RequestError::Rejected { code: 403, .. }) {
             self.unready.get_or_insert_with(|| self.readiness.wait_for(LEASE_CHECK));
         }
-        self.failed = Some(error.to_string());
         let about = About { verb: Some(verb), ..About::default() };
         let failure = Failure { about, cause: &Cause::of(&error), why: &error };
         self.failures.failed(&subject, &[failure], Some(self.candidate.retry_period));
+        self.error = Some(error);
         None
     }
 
-    /// One try to take or to renew the lease.
-    async fn attempt(&mut self) -> Result<Attempt, kube::Error> {
-        let lease = self.api.get_opt(&self.candidate.name).await?;
-        let stale = self.watches.failures().iter().any(|failure| failure.stale);
-        let Some(lease) = lease else {
-            if stale && self.leadership.check().is_err() {
-                return Ok(Attempt::Stale);
+    async fn take_or_renew(&mut self) -> Answer<Attempt> {
+        // As in client-go, the leader reads the Lease only after a conflict.
+        if let Some(stored) = self.stored.clone()
+            && let attempt @ Attempt::Leads(_) = self.store(Some(stored), true).await?
+        {
+            return Ok(attempt);
+        }
+        let lease = self.api.get_opt(&self.candidate.name).await.map_err(|error| request_error_of(&error))?;
+        let spec = lease.as_ref().and_then(|lease| lease.spec.clone()).unwrap_or_default();
+        self.seen.take_if(|(seen, _)| *seen != spec);
+        let (spec, since) = self.seen.get_or_insert_with(|| (spec, Instant::now()));
+        match decide(spec, since.elapsed(), &self.candidate) {
+            Decision::Wait => {
+                self.deferring_since = None;
+                Ok(Attempt::AnotherLeads)
             }
-            let spec = next(None, &self.candidate, Timestamp::now(), false);
-            let lease = Lease { metadata: self.metadata(), spec: Some(spec) };
-            let sent = Moment::now();
-            return written(self.api.create(&PostParams::default(), &lease).await, sent);
-        };
-        let spec = lease.spec.clone().unwrap_or_default();
-        if self.seen.as_ref().is_none_or(|seen| seen.spec != spec) {
-            self.seen = Some(Seen { spec: spec.clone(), at: Instant::now() });
+            Decision::Take if self.defers() => Ok(Attempt::Undecided),
+            decision => self.store(lease, decision == Decision::Renew).await,
         }
-        let seen_for = self.seen.as_ref().map(|seen| seen.at.elapsed()).unwrap_or_default();
-        let decision = decide(&spec, seen_for, &self.candidate);
-        if decision == Decision::Wait {
-            return Ok(Attempt::AnotherLeads);
-        }
-        if decision == Decision::Take && stale {
-            return Ok(Attempt::Stale);
-        }
-        let renewed = decision == Decision::Renew;
-        // The version in the metadata makes this fail when another replica was faster.
-        let lease =
-            Lease { spec: Some(next(Some(&spec), &self.candidate, Timestamp::now(), renewed)), ..lease };
-        let sent = Moment::now();
-        written(self.api.replace(&self.candidate.name, &PostParams::default(), &lease).await, sent)
     }
 
-    /// Makes room for another replica at once.
+    /// Whether to leave a free Lease to a replica with better caches for now.
+    fn defers(&mut self) -> bool {
+        let is_filling = self.caches_filled.as_ref().is_some_and(|filled| !filled.is_cancelled());
+        let is_impaired = is_filling || !self.watches.failures().is_empty();
+        let since = self.deferring_since.get_or_insert_with(Instant::now);
+        let is_standby = self.leadership.check().is_err();
+        is_impaired && is_standby && since.elapsed() < self.candidate.retry_period * DEFERRED_PERIODS
+    }
+
+    /// Creates the Lease, or replaces `old` unless its resource version is out of date.
+    async fn store(&mut self, old: Option<Lease>, renews: bool) -> Answer<Attempt> {
+        let Candidate { name, namespace, .. } = &self.candidate;
+        let old_spec = old.as_ref().and_then(|old| old.spec.as_ref());
+        let spec = Some(next(old_spec, &self.candidate, Timestamp::now(), renews));
+        let sent = Moment::now();
+        let response = if let Some(old) = old {
+            self.api.replace(name, &PostParams::default(), &Lease { spec, ..old }).await
+        } else {
+            let metadata = ObjectMeta {
+                name: Some(name.clone()),
+                namespace: Some(namespace.clone()),
+                ..ObjectMeta::default()
+            };
+            self.api.create(&PostParams::default(), &Lease { metadata, spec }).await
+        };
+        match response.map_err(|error| request_error_of(&error)) {
+            Ok(stored) => {
+                self.stored = Some(stored);
+                Ok(Attempt::Leads(sent))
+            }
+            Err(RequestError::Conflict(_) | RequestError::Exists(_)) => {
+                self.stored = None;
+                Ok(Attempt::Undecided)
+            }
+            Err(RequestError::NotFound(_)) if self.stored.take().is_some() => Ok(Attempt::Undecided),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Lets another replica take over immediately.
     async fn release(&self) {
-        let released = async {
+        let release = async {
             let mut lease = self.api.get(&self.candidate.name).await?;
             if let Some(spec) = &mut lease.spec
                 && spec.holder_identity.as_deref() == Some(self.candidate.identity.as_str())
@@ -348,71 +362,35 @@ impl Election {
             }
             Ok::<_, kube::Error>(())
         };
-        match timeout(self.candidate.retry_period, released).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                let why = request_error_of(&error).to_string();
-                tracing::warn!(
-                    why,
-                    "cannot release the lease; another replica can take it when it has expired"
-                );
-            }
-            Err(_) => tracing::warn!(
-                why = "timed out",
-                "cannot release the lease; another replica can take it when it has expired"
-            ),
-        }
-    }
-
-    fn metadata(&self) -> ObjectMeta {
-        ObjectMeta {
-            name: Some(self.candidate.name.clone()),
-            namespace: Some(self.candidate.namespace.clone()),
-            ..ObjectMeta::default()
-        }
+        let why = match timeout(self.candidate.retry_period, release).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => request_error_of(&error).to_string(),
+            Err(_) => "timed out".to_owned(),
+        };
+        tracing::warn!(why, "cannot release the lease; another replica can take it when it has expired");
     }
 }
 
-/// What a try came to, if it came to something in time.
-type Tried = Result<Result<Attempt, kube::Error>, tokio::time::error::Elapsed>;
-
-/// What a try came to.
+/// The result of an attempt whose requests had responses.
 #[derive(Debug, Clone, Copy)]
 enum Attempt {
-    /// This replica leads, by a request that was sent then.
+    /// This replica leads, by a request that was sent at this moment.
     Leads(Moment),
-    /// Another replica does.
+    /// Another replica leads.
     AnotherLeads,
-    /// The lease was written in between; by whom is not known.
-    Overtaken,
-    /// The lease is free, but this replica's caches are stale.
-    Stale,
+    /// The update conflicted, or this replica left a free Lease to the others.
+    Undecided,
 }
 
-/// How holding a lease ended.
+/// How a term ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TermEnd {
-    /// Another replica has it.
+    /// Another replica has the Lease.
     Taken,
-    /// It was not renewed in time, for a reason that is given, and another replica may have it soon.
+    /// The Lease was not renewed in time, for this reason.
     Overdue(String),
-    /// Given up because the process ends.
+    /// The process is shutting down.
     Released,
-}
-
-/// Another's faster write is no error.
-fn written<T>(result: Result<T, kube::Error>, sent: Moment) -> Result<Attempt, kube::Error> {
-    match result {
-        Ok(_) => Ok(Attempt::Leads(sent)),
-        Err(kube::Error::Api(status)) if status.code == 409 => Ok(Attempt::Overtaken),
-        Err(error) => Err(error),
-    }
-}
-
-/// Done a while after the end is asked for: what an attempt took would be held after the end.
-async fn overdue(shutdown: &CancellationToken) {
-    shutdown.cancelled().await;
-    sleep(LAST_ATTEMPT).await;
 }
 
 #[cfg(test)]

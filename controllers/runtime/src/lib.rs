@@ -10,15 +10,15 @@
 pub mod cache;
 pub mod client;
 mod compat;
-mod concurrency;
 pub mod controller;
 pub mod index;
 pub mod lease;
 pub mod readiness;
 pub mod reconcile;
 pub mod report;
+mod requests;
 pub mod startup;
 pub mod subsets;
 pub mod verdict;
 
-use service_client::{api, deadline, error, keys, leadership, objects, text};
+use service_client::{api, keys, leadership, objects, text};

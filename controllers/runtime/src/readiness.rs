@@ -1,4 +1,4 @@
-//! Whether the process is ready: a set of named checks, and what of it is still pending.
+//! Whether the process is ready: a set of named checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const STALE_AFTER: Duration = Duration::from_secs(5);
 /// The name of the check that this replica can use its Lease.
 pub(crate) const LEASE_CHECK: &str = "lease";
 
-/// The checks; shared by everyone who reports or asks.
+/// The checks. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
     checks: Arc<Mutex<BTreeMap<String, State>>>,
@@ -26,16 +26,16 @@ enum State {
     Done,
 }
 
-/// Something the process waits for; dropping it says that it is there.
+/// A check that fails until this is dropped.
 #[derive(Debug)]
-#[must_use = "dropping it at once makes the process ready"]
+#[must_use = "dropping it immediately makes the process ready"]
 pub struct Pending {
     name: String,
     readiness: Readiness,
 }
 
 impl Readiness {
-    /// Adds something to wait for. If there are several of a name, the first that is there counts.
+    /// Adds a failing check. If several have one name, it passes when the first is dropped.
     pub fn wait_for(&self, name: impl Into<String>) -> Pending {
         let name = name.into();
         self.checks.lock().insert(name.clone(), State::Pending);
@@ -55,7 +55,7 @@ impl Readiness {
         (!kinds.is_empty()).then(|| kinds.into_iter().collect::<Vec<_>>().join(", "))
     }
 
-    /// What is still pending.
+    /// The names of the failing checks.
     pub fn pending(&self) -> Vec<String> {
         let checks = self.checks.lock();
         checks

@@ -1,14 +1,16 @@
 //! Starts and stops a set of controllers: their watches, their work queues and the sender of their Events.
 //!
-//! The watches run on every replica, so a standby's caches are warm. The controllers run only on the leader.
+//! The watches run on every replica, so a standby's caches are warm. The controllers run only on the leader, and each starts when
+//! the kinds that it reads have been listed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use service_client::api::{RequestError, WatchError};
 use service_client::objects::{Lenient, ObjectKind, Watched};
@@ -34,6 +36,9 @@ use crate::report::reconcile::Told;
 /// How long a shutdown waits for writes in flight. The next leader sees their results.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
+/// How long a watch waits for the lists that should precede it. A kind that cannot be listed must not hold up the others.
+const LIST_ORDER: Duration = Duration::from_millis(500);
+
 type Start = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A set of controllers. Dropping it stops all of its tasks.
@@ -42,16 +47,18 @@ pub struct Runtime {
     readiness: Readiness,
     shutdown: CancellationToken,
     tasks: JoinSet<()>,
-    first_lists: Vec<CancellationToken>,
-    controllers: Vec<Start>,
+    queues: BTreeMap<ControllerId, Arc<WorkQueue>>,
+    watches: Vec<Watch>,
+    /// Each controller, and the watches that it reads.
+    controllers: Vec<(Start, Vec<Watch>)>,
 }
 
-/// What the tasks of a set share.
+/// What the tasks of a set and of its siblings share.
 #[derive(Debug)]
 struct Shared {
     reports: Reports,
     outage: Outage,
-    queues: Mutex<BTreeMap<ControllerId, Arc<WorkQueue>>>,
+    queues: Mutex<Vec<Arc<WorkQueue>>>,
 }
 
 /// The watch of one kind.
@@ -69,6 +76,8 @@ struct WatchStatus {
     listed: CancellationToken,
     readiness: Mutex<Option<Pending>>,
     has_objects: AtomicBool,
+    /// The names of the controllers that read it.
+    readers: Mutex<BTreeSet<&'static str>>,
 }
 
 impl Runtime {
@@ -84,14 +93,36 @@ impl Runtime {
     ) -> Self {
         let api = Arc::new(api.counted(metrics.requests().clone()));
         let (events, send_events) = Reporter::new(api.clone(), Arc::clone(failures));
-        let (metrics, listeners, failures) = (metrics.clone(), listeners.clone(), Arc::clone(failures));
-        let reports = Reports { api, metrics, listeners, failures, events };
+        let reports = Reports {
+            api,
+            metrics: metrics.clone(),
+            listeners: listeners.clone(),
+            failures: Arc::clone(failures),
+            events,
+        };
         let shared = Arc::new(Shared { reports, outage: Outage::default(), queues: Mutex::default() });
-        let mut tasks = JoinSet::new();
-        tasks.spawn(send_events);
-        tasks.spawn(Arc::clone(&shared).probe_during_outages());
-        let (readiness, shutdown) = (readiness.clone(), shutdown.clone());
-        Self { shared, readiness, shutdown, tasks, first_lists: Vec::new(), controllers: Vec::new() }
+        let mut runtime = Self::empty(&shared, readiness, shutdown);
+        runtime.spawn(send_events);
+        runtime.spawn(shared.probe_during_outages());
+        runtime
+    }
+
+    /// Another set with its own watches and queues. It shares this set's client, rate limit and reports, and must not outlive it.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self::empty(&self.shared, &self.readiness, &self.shutdown)
+    }
+
+    fn empty(shared: &Arc<Shared>, readiness: &Readiness, shutdown: &CancellationToken) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            readiness: readiness.clone(),
+            shutdown: shutdown.clone(),
+            tasks: JoinSet::new(),
+            queues: BTreeMap::new(),
+            watches: Vec::new(),
+            controllers: Vec::new(),
+        }
     }
 
     /// The API server.
@@ -118,7 +149,7 @@ impl Runtime {
             loop {
                 renewed.notified().await;
                 shared.outage.renewed();
-                shared.queues.lock().values().for_each(|queue| queue.server_returned());
+                shared.queues.lock().iter().for_each(|queue| queue.server_returned());
             }
         });
     }
@@ -131,27 +162,41 @@ impl Runtime {
         batch: Duration,
     ) -> Arc<WorkQueue> {
         let queue = Arc::new(WorkQueue::new(controller.into(), concurrency, batch));
-        self.shared.queues.lock().insert(queue.controller, Arc::clone(&queue));
+        let measured = Arc::downgrade(&queue);
+        self.metrics().attach_queue(queue.controller, Box::new(move || Some(measured.upgrade()?.depth())));
+        self.shared.queues.lock().push(Arc::clone(&queue));
+        self.queues.insert(queue.controller, Arc::clone(&queue));
         queue
     }
 
     /// The work queues of the original controllers. A controller without one is disabled.
     #[must_use]
     pub fn queues(&self) -> BTreeMap<Controller, Arc<WorkQueue>> {
-        let queues = self.shared.queues.lock();
-        queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
+        self.queues.iter().filter_map(|(id, queue)| Some((id.original()?, Arc::clone(queue)))).collect()
     }
 
-    /// Adds one of the original controllers to those that [`run`](Self::run) starts, unless it is disabled.
+    /// Adds one of the original controllers to those that [`run`](Self::run) starts, unless it is disabled. It reads all watches
+    /// that have been declared so far.
     pub fn add_controller(&mut self, controller: Controller, reconciler: impl Reconciler) {
+        self.add_controller_reading(controller, reconciler, self.watches.clone());
+    }
+
+    /// Like [`add_controller`](Self::add_controller), for a controller that reads only some of the watches.
+    pub fn add_controller_reading(
+        &mut self,
+        controller: Controller,
+        reconciler: impl Reconciler,
+        watches: Vec<Watch>,
+    ) {
         if let Some(queue) = self.queues().remove(&controller) {
-            self.add(queue, move |object| Key::new(controller, &object.namespace, &object.name), reconciler);
+            let key_of = move |object: &ObjectName| Key::new(controller, &object.namespace, &object.name);
+            self.add(queue, key_of, reconciler, watches);
         }
     }
 
-    /// Adds the reconciler of a queue to those that [`run`](Self::run) starts.
+    /// Adds the reconciler of a queue to those that [`run`](Self::run) starts. It reads all watches that have been declared so far.
     pub fn add_reconciler(&mut self, queue: Arc<WorkQueue>, reconciler: impl Reconciler<ObjectName>) {
-        self.add(queue, ObjectName::clone, reconciler);
+        self.add(queue, ObjectName::clone, reconciler, self.watches.clone());
     }
 
     fn add<K: Send + Sync + 'static>(
@@ -159,10 +204,14 @@ impl Runtime {
         queue: Arc<WorkQueue>,
         key_of: impl Fn(&ObjectName) -> K + Send + Sync + 'static,
         reconciler: impl Reconciler<K>,
+        watches: Vec<Watch>,
     ) {
+        for watch in &watches {
+            watch.status.readers.lock().insert(queue.controller.name());
+        }
         let reports = self.shared.reports.clone();
-        self.controllers
-            .push(Box::new(|stop| reconcile::run(queue, key_of, reconciler, reports, stop).boxed()));
+        let start = Box::new(|stop| reconcile::run(queue, key_of, reconciler, reports, stop).boxed());
+        self.controllers.push((start, watches));
     }
 
     /// Sends patches while this replica leads.
@@ -174,16 +223,18 @@ impl Runtime {
     /// Declares a watch. The process is not ready before its first list is complete.
     pub fn watch(&mut self, kind: ObjectKind) -> Watch {
         let status = self.watch_status(kind.resource());
-        Watch { guard: self.metrics().watches().health().guard(kind, status.clone(), None), status }
+        let watch =
+            Watch { guard: self.metrics().watches().health().guard(kind, status.clone(), None), status };
+        self.watches.push(watch.clone());
+        watch
     }
 
-    fn watch_status(&mut self, resource: &'static str) -> Arc<WatchStatus> {
-        let listed = CancellationToken::new();
-        self.first_lists.push(listed.clone());
+    fn watch_status(&self, resource: &'static str) -> Arc<WatchStatus> {
         Arc::new(WatchStatus {
             resource,
             shared: Arc::clone(&self.shared),
-            listed,
+            listed: CancellationToken::new(),
+            readers: Mutex::default(),
             readiness: Mutex::new(Some(self.readiness.wait_for(resource))),
             has_objects: AtomicBool::new(false),
         })
@@ -201,14 +252,16 @@ impl Runtime {
             None => self.watch(K::KIND),
             Some(custom) => {
                 let status = self.watch_status(custom.plural);
-                Watch { guard: Guard::new(K::KIND, status.clone(), None), status }
+                let watch = Watch { guard: Guard::new(K::KIND, status.clone(), None), status };
+                self.watches.push(watch.clone());
+                watch
             }
         };
         let state = Arc::clone(state);
         self.follow_selected(watch, &[], selectors, move |event| handle(&mut state.lock(), event));
     }
 
-    /// Starts a watch when the first lists of `after` are complete, and passes its events to `handle`.
+    /// Starts a watch when the first lists of `after` are complete or overdue, and passes its events to `handle`.
     pub fn follow<O: Followed>(
         &mut self,
         watch: Watch,
@@ -225,11 +278,10 @@ impl Runtime {
         selectors: Selectors,
         mut handle: impl FnMut(WatchEvent<O>) + Send + 'static,
     ) {
-        let (after, shutdown) = (after.to_vec(), self.shutdown.clone());
+        let earlier_lists = all_listed(after.to_vec());
+        let shutdown = self.shutdown.clone();
         self.spawn(async move {
-            for earlier in after {
-                earlier.status.listed.cancelled().await;
-            }
+            let _ = tokio::time::timeout(LIST_ORDER, earlier_lists).await;
             let Watch { guard, status } = &watch;
             let Shared { reports, outage, .. } = &*status.shared;
             let handle = |event| match event {
@@ -258,17 +310,35 @@ impl Runtime {
 
     /// Waits for the first list of every watch.
     pub async fn caches_filled(&self) {
-        for listed in &self.first_lists {
-            listed.cancelled().await;
-        }
+        self.first_lists().await;
     }
 
-    /// Runs the controllers until `stop`.
+    /// Like [`caches_filled`](Self::caches_filled), without borrowing the set.
+    pub fn first_lists(&self) -> impl Future<Output = ()> + use<> {
+        all_listed(self.watches.clone())
+    }
+
+    /// Waits until at least one controller has the lists that it needs. Never returns if there is no controller.
+    pub fn can_run(&self) -> impl Future<Output = ()> + use<> {
+        let controllers: FuturesUnordered<_> =
+            self.controllers.iter().map(|(_, watches)| all_listed(watches.clone())).collect();
+        controllers.chain(stream::pending()).into_future().map(drop)
+    }
+
+    /// Runs the controllers until `stop`. Each starts when the kinds that it reads have been listed.
     ///
     /// # Errors
     /// If a controller panics.
     pub async fn run(&mut self, stop: &CancellationToken) -> Result<(), JoinError> {
-        let mut running: JoinSet<()> = self.controllers.drain(..).map(|start| start(stop.clone())).collect();
+        let mut running = JoinSet::new();
+        for (start, watches) in self.controllers.drain(..) {
+            let stop = stop.clone();
+            running.spawn(async move {
+                if stop.run_until_cancelled(all_listed(watches)).await.is_some() {
+                    start(stop).await;
+                }
+            });
+        }
         let stopped = async {
             while let Some(result) = running.join_next().await {
                 result?;
@@ -283,6 +353,12 @@ impl Runtime {
                 Ok(())
             }
         }
+    }
+}
+
+async fn all_listed(watches: Vec<Watch>) {
+    for watch in watches {
+        watch.status.listed.cancelled().await;
     }
 }
 
@@ -305,7 +381,7 @@ impl Shared {
     fn server_responded(&self) {
         self.reports.failures.answered();
         if self.outage.answered() {
-            self.queues.lock().values().for_each(|queue| queue.server_returned());
+            self.queues.lock().iter().for_each(|queue| queue.server_returned());
         }
     }
 }
@@ -323,6 +399,12 @@ impl Watch {
         self.guard.resource_version()
     }
 
+    /// Whether the watch has been open for a while. A restore of the API server would have closed it.
+    #[must_use]
+    pub fn is_steady(&self) -> bool {
+        self.guard.is_steady()
+    }
+
     /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, which differs from none.
     #[must_use]
     pub fn has_objects(&self) -> bool {
@@ -337,6 +419,12 @@ impl std::fmt::Debug for Watch {
 }
 
 impl WatchStatus {
+    /// This watch in the failure log.
+    fn origin(&self) -> Origin {
+        let readers: Vec<&str> = self.readers.lock().iter().copied().collect();
+        Origin::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
+    }
+
     fn finish_first_list(&self) {
         drop(self.readiness.lock().take());
         self.listed.cancel();
@@ -353,7 +441,7 @@ impl Observer for WatchStatus {
     }
 
     fn works(&self, _: ObjectKind) {
-        self.shared.reports.failures.record_success(&Origin::Watch(self.resource));
+        self.shared.reports.failures.record_success(&self.origin());
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
@@ -368,7 +456,7 @@ impl Observer for WatchStatus {
         // The list that follows a restore reports it, once for all kinds.
         if !matches!(error, WatchError::Back { .. }) {
             let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-            failures.record_failure(&Origin::Watch(self.resource), &[failure], Some(again));
+            failures.record_failure(&self.origin(), &[failure], Some(again));
         }
     }
 }

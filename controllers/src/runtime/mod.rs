@@ -1,14 +1,18 @@
-//! Starts the endpoint controllers and the ServiceCIDR controller, and runs them while this replica leads.
+//! Starts the controllers of a process on one runtime, and runs them while this replica leads.
 
 mod settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::{BoxFuture, FutureExt as _, join_all, select_all, try_join_all};
 use service_client::error::Error;
 use service_client::leadership::Leadership;
-use service_controllers_allocation::servicecidr;
+use service_controllers_allocation::allocation::{self, LedgerControllers};
+use service_controllers_allocation::{load_balancer, servicecidr};
 use service_controllers_endpoints::EndpointControllers;
+use service_controllers_health as health;
 use service_controllers_runtime::client::KubeApi;
 use service_controllers_runtime::controller::Controller;
 use service_controllers_runtime::index::oddities::Oddities;
@@ -17,12 +21,131 @@ use service_controllers_runtime::lease::{Candidate, Election, TermEnd};
 use service_controllers_runtime::reconcile::WorkQueue;
 use service_controllers_runtime::report::metrics::Measured;
 use service_controllers_runtime::startup::Runtime;
-use tokio::time::Instant;
+use tokio::task::JoinError;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 pub use self::settings::Settings;
 
-/// Runs the controllers until `shutdown`, as the leader if the settings ask for an election.
+/// Once one controller can run, the election waits this long for the caches of the others.
+const OTHER_CACHES: Duration = Duration::from_secs(1);
+
+/// The controllers of a process. They share one client, rate limit and election, and each waits only for the kinds that it reads.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ControllerSet {
+    /// What all controllers share, and the settings of the endpoint controllers and the ServiceCIDR controller.
+    pub settings: Settings,
+    /// The controllers of the ledger. They use the client, the election and the listeners of `settings`.
+    pub ledger: Option<allocation::Settings>,
+    /// load-balancer-controller
+    pub load_balancer: Option<load_balancer::Settings>,
+    /// endpoint-health-controller
+    pub health: Option<health::Settings>,
+}
+
+impl ControllerSet {
+    /// The controllers that `settings` enables.
+    #[must_use]
+    pub const fn new(settings: Settings) -> Self {
+        Self { settings, ledger: None, load_balancer: None, health: None }
+    }
+
+    /// Runs the controllers until `shutdown`, as the leader if the settings ask for an election.
+    ///
+    /// # Errors
+    /// If the Lease was lost, or a controller panicked.
+    pub async fn run(self, client: kube::Client, shutdown: CancellationToken) -> Result<(), Error> {
+        let Self { settings, ledger, load_balancer, health } = self;
+        settings.readiness.require_fresh(settings.metrics.watches().health().clone());
+        let (leadership, election) = election(&client, &settings);
+        let mut endpoints = runtime(client, &settings, leadership, &shutdown);
+        let mut cidrs = endpoints.sibling();
+        let caches = add_upstream_controllers(&mut endpoints, &mut cidrs, &settings);
+        let ledger = ledger.map(|ledger| LedgerControllers::watch(endpoints.sibling(), ledger, &shutdown));
+        let mut groups = Groups { runtimes: vec![cidrs], ledger, endpoints };
+        groups.endpoints.spawn(report_filled(groups.first_lists(), &caches, &settings));
+        let stop = shutdown.child_token();
+
+        let Some((candidate, mut election)) = election else {
+            groups.add_optional(load_balancer, health);
+            return Ok(groups.run(&stop).await?);
+        };
+        let can_lead =
+            settings.ready.run_until_cancelled(groups.one_can_run().then(|()| sleep(OTHER_CACHES)));
+        if shutdown.run_until_cancelled(can_lead).await.is_none() {
+            return Ok(());
+        }
+        let joined = Instant::now();
+        if !election.win(&shutdown).await {
+            return Ok(());
+        }
+        // If the first attempt won the Lease, no other replica has written since the lists.
+        if joined.elapsed() >= candidate.retry_period {
+            caches.endpoints.take_over();
+        }
+        groups.add_optional(load_balancer, health);
+        lead(groups.run(&stop), &stop, candidate, election).await
+    }
+}
+
+/// The controllers of a process, grouped by the watches that they share.
+struct Groups {
+    /// The other groups are its siblings.
+    endpoints: Runtime,
+    runtimes: Vec<Runtime>,
+    ledger: Option<LedgerControllers>,
+}
+
+impl Groups {
+    /// Waits until every kind has been listed.
+    fn first_lists(&self) -> BoxFuture<'static, ()> {
+        let runtimes = self.runtimes.iter().chain([&self.endpoints]);
+        let mut lists: Vec<_> = runtimes.map(|runtime| runtime.first_lists().boxed()).collect();
+        lists.extend(self.ledger.as_ref().map(|ledger| ledger.cache_filled().boxed()));
+        join_all(lists).map(drop).boxed()
+    }
+
+    /// Waits until some controller has the lists that it needs.
+    fn one_can_run(&self) -> BoxFuture<'static, ()> {
+        let runtimes = self.runtimes.iter().chain([&self.endpoints]);
+        let mut groups: Vec<_> = runtimes.map(|runtime| runtime.can_run().boxed()).collect();
+        groups.extend(self.ledger.as_ref().map(|ledger| ledger.cache_filled().boxed()));
+        select_all(groups).map(drop).boxed()
+    }
+
+    /// These start their watches only on the leader, so their first lists contain every write of the previous leader.
+    fn add_optional(
+        &mut self,
+        load_balancer: Option<load_balancer::Settings>,
+        health: Option<health::Settings>,
+    ) {
+        if let Some(settings) = load_balancer {
+            let mut runtime = self.endpoints.sibling();
+            load_balancer::add_to(&mut runtime, settings);
+            self.runtimes.push(runtime);
+        }
+        if let Some(settings) = health {
+            let mut runtime = self.endpoints.sibling();
+            health::add_to(&mut runtime, settings);
+            self.runtimes.push(runtime);
+        }
+    }
+
+    async fn run(mut self, stop: &CancellationToken) -> Result<(), JoinError> {
+        let mut running = vec![self.endpoints.run(stop).boxed()];
+        for runtime in &mut self.runtimes {
+            running.push(runtime.run(stop).boxed());
+        }
+        if let Some(ledger) = self.ledger {
+            running.push(ledger.run(stop).boxed());
+        }
+        try_join_all(running).await?;
+        Ok(())
+    }
+}
+
+/// Runs the controllers that `settings` enables; see [`ControllerSet::run`].
 ///
 /// # Errors
 /// If the Lease was lost, or a controller panicked.
@@ -31,53 +154,7 @@ pub async fn start(
     settings: Settings,
     shutdown: CancellationToken,
 ) -> Result<(), Error> {
-    let Settings { metrics, told, failures, readiness, .. } = &settings;
-    let health = metrics.watches().health();
-    readiness.require_fresh(health.clone());
-    let mut leadership = Leadership::without_election();
-    let election = settings.leader_election.as_ref().map(|candidate| {
-        leadership = settings.leadership.of_an_election();
-        metrics.elect(&candidate.name, leadership.clone());
-        let election =
-            Election::new(client.clone(), candidate.clone(), leadership.clone(), Arc::clone(failures));
-        (candidate, election.requiring_fresh(health.clone()).reporting_to(readiness))
-    });
-
-    let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership);
-    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
-    runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
-    for controller in &settings.controllers {
-        runtime.add_queue(*controller, settings.concurrency(*controller), settings.batch(*controller));
-    }
-    let (max_per_slice, max_per_subset) =
-        (settings.max_endpoints_per_slice, settings.mirroring_max_endpoints_per_subset);
-    let endpoints = EndpointControllers::add_to(&mut runtime, max_per_slice, max_per_subset);
-    servicecidr::add_to(&mut runtime, settings.service_cidr_grace);
-    let controllers = Arc::new(Controllers { endpoints, queues: runtime.queues() });
-    metrics.attach(Arc::<Controllers>::downgrade(&controllers));
-
-    if shutdown.run_until_cancelled(runtime.caches_filled()).await.is_none() {
-        return Ok(());
-    }
-    if !settings.controllers.is_empty() {
-        let Sizes { nodes, pods, services, .. } = controllers.sizes();
-        tracing::info!(
-            sizes = format!("Services: {services}, pods: {pods}, nodes: {nodes}"),
-            "caches are filled"
-        );
-    }
-    settings.ready.cancel();
-
-    let Some((candidate, mut election)) = election else { return Ok(runtime.run(&shutdown).await?) };
-    let filled = Instant::now();
-    if !election.win(&shutdown).await {
-        return Ok(());
-    }
-    // If the first attempt won the Lease, no other replica has written since the lists.
-    if filled.elapsed() >= candidate.retry_period {
-        controllers.endpoints.take_over();
-    }
-    lead(&mut runtime, candidate, election, &shutdown).await
+    Box::pin(ControllerSet::new(settings).run(client, shutdown)).await
 }
 
 /// Runs the controllers that `add` adds until `shutdown`, next to those of [`start`] and under its election.
@@ -92,30 +169,97 @@ pub async fn start_on_leader(
     shutdown: CancellationToken,
     add: impl FnOnce(&mut Runtime),
 ) -> Result<(), Error> {
-    let Settings { leadership, metrics, told, failures, readiness, .. } = &settings;
-    if shutdown.run_until_cancelled(leadership.gained()).await.is_none() {
+    if shutdown.run_until_cancelled(settings.leadership.gained()).await.is_none() {
         return Ok(());
     }
-    let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
-    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
-    runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
+    let mut runtime = runtime(client, &settings, settings.leadership.clone(), &shutdown);
     add(&mut runtime);
-    if shutdown.run_until_cancelled(runtime.caches_filled()).await.is_some() {
-        runtime.run(&shutdown).await?;
-    }
-    Ok(())
+    Ok(runtime.run(&shutdown).await?)
 }
 
-/// Runs the controllers while the Lease is renewed. At `shutdown`, the Lease is released after the last write.
+fn runtime(
+    client: kube::Client,
+    settings: &Settings,
+    leadership: Leadership,
+    shutdown: &CancellationToken,
+) -> Runtime {
+    let Settings { metrics, told, failures, readiness, .. } = settings;
+    let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership);
+    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, shutdown);
+    runtime.retry_on_new_credentials(Arc::clone(&settings.renewed));
+    runtime
+}
+
+fn election<'a>(
+    client: &kube::Client,
+    settings: &'a Settings,
+) -> (Leadership, Option<(&'a Candidate, Election)>) {
+    let Some(candidate) = &settings.leader_election else { return (Leadership::without_election(), None) };
+    let leadership = settings.leadership.of_an_election();
+    settings.metrics.elect(&candidate.name, leadership.clone());
+    let election =
+        Election::new(client.clone(), candidate.clone(), leadership.clone(), Arc::clone(&settings.failures))
+            .requiring_fresh(settings.metrics.watches().health().clone())
+            .requiring_filled(settings.ready.clone())
+            .reporting_to(&settings.readiness);
+    (leadership, Some((candidate, election)))
+}
+
+/// Adds the controllers that kube-controller-manager also has.
+fn add_upstream_controllers(
+    endpoints: &mut Runtime,
+    cidrs: &mut Runtime,
+    settings: &Settings,
+) -> Arc<Controllers> {
+    let mut queues = BTreeMap::new();
+    for &controller in &settings.controllers {
+        let runtime = if controller == Controller::Cidrs { &mut *cidrs } else { &mut *endpoints };
+        let queue =
+            runtime.add_queue(controller, settings.concurrency(controller), settings.batch(controller));
+        queues.insert(controller, queue);
+    }
+    servicecidr::add_to(cidrs, settings.service_cidr_grace);
+    let endpoints = EndpointControllers::add_to(
+        endpoints,
+        settings.max_endpoints_per_slice,
+        settings.mirroring_max_endpoints_per_subset,
+    );
+    let controllers = Arc::new(Controllers { endpoints, queues });
+    settings.metrics.attach(Arc::<Controllers>::downgrade(&controllers));
+    controllers
+}
+
+/// Cancels [`Settings::ready`] when all `lists` are complete.
+fn report_filled(
+    lists: BoxFuture<'static, ()>,
+    caches: &Arc<Controllers>,
+    settings: &Settings,
+) -> impl Future<Output = ()> + use<> {
+    let caches = Arc::clone(caches);
+    let ready = settings.ready.clone();
+    async move {
+        lists.await;
+        if !caches.queues.is_empty() {
+            let Sizes { nodes, pods, services, .. } = caches.sizes();
+            tracing::info!(
+                sizes = format!("Services: {services}, pods: {pods}, nodes: {nodes}"),
+                "caches are filled"
+            );
+        }
+        ready.cancel();
+    }
+}
+
+/// Does `work` while the Lease is renewed. At `stop`, the Lease is released after the last write.
 async fn lead(
-    runtime: &mut Runtime,
+    work: impl Future<Output = Result<(), JoinError>>,
+    stop: &CancellationToken,
     candidate: &Candidate,
     mut election: Election,
-    shutdown: &CancellationToken,
 ) -> Result<(), Error> {
-    let (stop, stopped) = (shutdown.child_token(), CancellationToken::new());
+    let stopped = CancellationToken::new();
     let working = async {
-        let result = runtime.run(&stop).await;
+        let result = work.await;
         stopped.cancel();
         result
     };

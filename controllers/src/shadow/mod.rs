@@ -182,7 +182,9 @@ impl Differences {
 
     /// Ends a difference if plan and object agree, and restarts it if they now differ only in other fields.
     fn compare(&self, write: &Withheld, live: &Value) {
-        let fields: BTreeSet<String> = describe::changed_fields(write, Some(live)).into_iter().collect();
+        let mut timeless = write.clone();
+        remove_transition_times(&mut timeless.body);
+        let fields: BTreeSet<String> = describe::changed_fields(&timeless, Some(live)).into_iter().collect();
         let mut all = self.all.lock();
         if fields.is_empty() {
             all.remove(&subject(write));
@@ -258,6 +260,14 @@ impl Differences {
             }
         });
         Client::new(service, client.default_namespace())
+    }
+}
+
+/// Each plan gives a new condition the current time, which would make it look like another difference.
+fn remove_transition_times(body: &mut Value) {
+    let conditions = body.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for condition in conditions.into_iter().flatten().filter_map(Value::as_object_mut) {
+        condition.remove("lastTransitionTime");
     }
 }
 

@@ -1,21 +1,16 @@
-//! Controllers beside upstream's: what these left behind is what was recorded, ours plan on it and their writes are withheld.
-//!
-//! Owns the writing of recorded objects into the store, in upstream's place. What the differences are called is the
-//! crate's to say.
+//! Replays a case with the objects that upstream's controllers wrote, and names each write that ours would make.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use service_controllers::api::Verb;
 use service_controllers::controller::Controller;
 use service_controllers::differences::{Around, Difference, Named, name};
+use service_controllers::shadow::Withheld;
 
-use crate::common::Limits;
-use crate::matcher::{Bindings, fill_text};
-use crate::replay::Replay;
+use crate::replay::{Bindings, Replay, fill_text};
 use crate::store::{Store, split};
 
-/// What would be written beside upstream's controllers.
+/// A write that shadow mode reports.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) step: usize,
@@ -23,18 +18,10 @@ pub(crate) struct Found {
     pub(crate) named: Named,
 }
 
-/// A write that was withheld.
-#[derive(Debug)]
-pub(crate) struct Withheld {
-    pub(crate) verb: Verb,
-    pub(crate) path: String,
-    pub(crate) body: Value,
-}
-
-/// How many states were looked at, and what was found.
-pub(crate) fn beside(case: &Value, limits: Limits) -> Result<(usize, Vec<Found>), String> {
-    let mut replay = Replay::of(case, limits);
-    let (mut looked, mut found) = (0, Vec::new());
+/// Returns the number of states that were compared, and the differences in them.
+pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String> {
+    let mut replay = Replay::of(case);
+    let (mut states, mut found) = (0, Vec::new());
     let mut works =
         case["steps"].as_array().unwrap().iter().find_map(|s| s["controllers"].as_str()) != Some("start");
     for (i, step) in case["steps"].as_array().unwrap().iter().enumerate() {
@@ -52,7 +39,7 @@ pub(crate) fn beside(case: &Value, limits: Limits) -> Result<(usize, Vec<Found>)
         lists.sort_by_key(|list| list["path"].as_str().unwrap().ends_with("endpointslices"));
         if lists.iter().any(|list| list["groups"].is_array()) {
             // Which endpoint was in which slice is not recorded.
-            return Ok((looked, found));
+            return Ok((states, found));
         }
         for list in &lists {
             as_recorded(&mut replay, list);
@@ -60,19 +47,19 @@ pub(crate) fn beside(case: &Value, limits: Limits) -> Result<(usize, Vec<Found>)
         if !works || lists.is_empty() || !covers(&replay, &lists) {
             continue;
         }
-        looked += 1;
-        for write in replay.withheld() {
+        states += 1;
+        for write in replay.withheld().await {
             let named = named(&replay, &write);
             found.push(Found { step: i, write: format!("{write:?}"), named });
         }
     }
-    Ok((looked, found))
+    Ok((states, found))
 }
 
 /// Whether the lists say what each of the controllers keeps.
 fn covers(replay: &Replay, lists: &[Value]) -> bool {
     let listed = |plural: &str| lists.iter().any(|list| split(list["path"].as_str().unwrap()).0 == plural);
-    replay.limits.enabled.iter().all(|controller| match controller {
+    replay.enabled.iter().all(|controller| match controller {
         Controller::Endpoints => listed("endpoints"),
         _ => listed("endpointslices"),
     })
@@ -177,30 +164,13 @@ fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
 /// The row of the page of differences that explains a write.
 fn named(replay: &Replay, write: &Withheld) -> Named {
     let (plural, namespace, name_of, ..) = split(&write.path);
-    let method = match write.verb {
-        Verb::Create => "POST",
-        Verb::Update => "PUT",
-        Verb::Delete => "DELETE",
-        Verb::Merge => "PATCH",
-    };
+    let method = write.method.as_str();
     let live = replay.store.get(&plural, &namespace, &name_of).cloned();
     let mut around = Around::new();
     loop {
         let difference = Difference { method, path: &write.path, body: &write.body, live: live.as_ref() };
         let Named::Read(path) = name(&difference, &around) else { return name(&difference, &around) };
-        let (plural, namespace, name, ..) = split(&path);
-        let found = match path.split_once("labelSelector=") {
-            Some((_, selector)) => {
-                let pairs: Vec<(&str, &str)> =
-                    selector.split("%2C").filter_map(|pair| pair.split_once("%3D")).collect();
-                let mut items = replay.store.list(&plural, &namespace);
-                items.retain(|item| {
-                    pairs.iter().all(|(key, value)| item["metadata"]["labels"][key] == *value)
-                });
-                Some(json!({"items": items}))
-            }
-            None => replay.store.get(&plural, &namespace, &name).cloned(),
-        };
+        let found = replay.store.read(&path);
         around.insert(path, found);
     }
 }

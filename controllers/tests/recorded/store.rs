@@ -4,22 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-/// A change of the store, as a watch shows it.
-#[derive(Clone, Debug)]
-pub(crate) struct Event {
-    pub(crate) plural: String,
-    pub(crate) gone: bool,
-    pub(crate) object: Value,
-}
-
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
     objects: BTreeMap<(String, String, String), Value>,
     version: u64,
     uids: u64,
     clock: i64,
     pub(crate) cidrs: Vec<String>,
-    pub(crate) events: Vec<Event>,
 }
 
 /// Plural, namespace, name and subresource of a path.
@@ -43,8 +34,19 @@ impl Store {
         self.version.to_string()
     }
 
-    fn emit(&mut self, plural: &str, gone: bool, object: &Value) {
-        self.events.push(Event { plural: plural.to_owned(), gone, object: object.clone() });
+    /// The response to a GET: an object, or a list that a label selector may restrict.
+    pub(crate) fn read(&self, path: &str) -> Option<Value> {
+        let (plural, namespace, name, _, query) = split(path);
+        if !name.is_empty() {
+            return self.get(&plural, &namespace, &name).cloned();
+        }
+        let selector = query.split('&').find_map(|pair| pair.strip_prefix("labelSelector="));
+        let selector = selector.unwrap_or_default().replace("%2F", "/");
+        let mut items = self.list(&plural, &namespace);
+        for (key, value) in selector.split("%2C").filter_map(|pair| pair.split_once("%3D")) {
+            items.retain(|item| item["metadata"]["labels"][key] == value);
+        }
+        Some(json!({"metadata": {"resourceVersion": self.version.max(1).to_string()}, "items": items}))
     }
 
     pub(crate) fn list(&self, plural: &str, namespace: &str) -> Vec<Value> {
@@ -97,7 +99,6 @@ impl Store {
     }
 
     fn put(&mut self, plural: &str, namespace: &str, name: &str, object: Value) {
-        self.emit(plural, false, &object);
         self.objects.insert((plural.to_owned(), namespace.to_owned(), name.to_owned()), object);
     }
 
@@ -149,7 +150,6 @@ impl Store {
             && new["metadata"]["deletionGracePeriodSeconds"] == 0
         {
             self.objects.remove(&(plural.to_owned(), namespace.to_owned(), name.to_owned()));
-            self.emit(plural, true, &new);
         } else {
             self.put(plural, namespace, name, new.clone());
         }
@@ -170,7 +170,6 @@ impl Store {
             return 200;
         }
         self.objects.remove(&(plural.to_owned(), namespace.to_owned(), name.to_owned()));
-        self.emit(plural, true, &object);
         if plural == "services" {
             self.delete("endpoints", namespace, name, "");
         }

@@ -192,6 +192,16 @@ async fn a_list_after_an_outage_is_not_put_off() {
     assert!(begun.elapsed().as_secs() < 17, "{:?}", begun.elapsed());
 }
 
+#[rstest::rstest]
+#[tokio::test(start_paused = true)]
+async fn lists_replace_a_watch_that_keeps_being_rejected(#[values(403, 500)] code: u16) {
+    let mut answers = vec![(200, EMPTY)];
+    answers.extend([(code, ""); 5]);
+    answers.extend([(200, LATER), (code, ""), (200, LATER)]);
+    let heard = taken(&Script::new(&answers), ObjectKind::Pods).await;
+    assert_eq!(heard.iter().filter(|word| *word == "end").count(), 3, "{heard:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_list_that_expires_between_its_pages_starts_anew() {
     let script = Script::new(&[

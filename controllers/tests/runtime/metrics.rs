@@ -18,6 +18,10 @@ use service_controllers::report::metrics::{Measured, Metrics, Planned, SyncResul
 /// Name, type and labels, as upstream has them (Kubernetes 1.36) where it has them.
 const SERIES: &str = "
 ip_address_audit_controller_sync_duration_seconds histogram
+endpoint_health_controller_sync_duration_seconds histogram
+load_balancer_announcer_sync_duration_seconds histogram
+load_balancer_controller_sync_duration_seconds histogram
+load_balancer_pool_controller_sync_duration_seconds histogram
 node_port_audit_controller_sync_duration_seconds histogram
 node_port_range_controller_sync_duration_seconds histogram
 service_allocation_controller_sync_duration_seconds histogram
@@ -63,6 +67,7 @@ service_controller_event_to_slice_seconds histogram
 service_controller_pod_change_to_slice_seconds histogram
 service_controller_pods_left_out gauge reason
 service_controller_rejected_reconciles_total counter name
+service_controller_repeated_repairs_total counter name
 service_controller_slice_writes_per_endpoint_change histogram
 service_controller_unreadable_objects_total counter kind
 service_controller_watch_errors_total counter kind

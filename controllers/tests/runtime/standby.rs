@@ -50,10 +50,7 @@ impl Server {
         if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
             return None;
         }
-        // A list of one object asks only for the server's resource version.
-        if !request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "limit=1")) {
-            *self.lists.lock() += 1;
-        }
+        *self.lists.lock() += 1;
         let items = match path.rsplit('/').next() {
             Some("services") => SERVICE,
             Some("endpointslices") => self.slices,
@@ -108,11 +105,12 @@ async fn take_over(slices: &'static str) -> (Vec<String>, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_takes_over_without_a_list() {
+async fn a_standby_reads_only_to_confirm_a_write() {
     assert_eq!(take_over(SLICE).await, (Vec::new(), 0), "all is right");
     let (writes, lists) = take_over("").await;
     assert_eq!(
         (writes.as_slice(), lists),
-        (["POST /apis/discovery.k8s.io/v1/namespaces/n/endpointslices".to_owned()].as_slice(), 0)
+        (["POST /apis/discovery.k8s.io/v1/namespaces/n/endpointslices".to_owned()].as_slice(), 3),
+        "one list each confirms the Service, its pods and its slices"
     );
 }

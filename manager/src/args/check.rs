@@ -161,6 +161,8 @@ pub(crate) struct AddedFlags {
     pub(crate) optional: super::OptionalFlags,
     pub(crate) webhook: super::WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
+    /// All of `--vmodule`, of which the released struct holds only the original controllers.
+    pub(crate) levels: Vec<crate::levels::Level>,
 }
 
 impl AddedFlags {
@@ -171,7 +173,7 @@ impl AddedFlags {
             "run" => super::OptionalFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
             "lab" => super::OptionalFlags::augment_args(subcommand),
             "webhook" => super::WebhookFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
-            "diff" => output::add_flag(subcommand),
+            "diff" => super::OptionalFlags::augment_args(output::add_flag(subcommand)),
             "logs" => output::add_yaml::<LinesFormat>(subcommand),
             "ranges" => output::add_yaml::<OutputFormat>(subcommand),
             _ => subcommand,
@@ -189,8 +191,12 @@ impl AddedFlags {
             Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
             _ => {}
         }
-        if let Some(("run" | "lab", matches)) = matches.subcommand() {
+        if let Some(("run" | "lab" | "diff", matches)) = matches.subcommand() {
             flags.optional = super::OptionalFlags::from_arg_matches(matches)?;
+        }
+        if let Some((_, matches)) = matches.subcommand() {
+            flags.levels =
+                matches.try_get_many("vmodule").ok().flatten().into_iter().flatten().copied().collect();
         }
         if let Some(matches) = matches.subcommand_matches("webhook") {
             flags.webhook = super::WebhookFlags::read(matches)?;

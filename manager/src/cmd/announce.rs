@@ -27,7 +27,7 @@ pub(crate) enum AnnounceError {
 }
 
 /// Runs until a signal comes and the addresses are handed over.
-pub(crate) async fn run(args: AnnounceArgs) -> Result<(), AnnounceError> {
+pub(crate) async fn run(args: AnnounceArgs, levels: &[crate::levels::Level]) -> Result<(), AnnounceError> {
     let mut settings = Settings::new(&args.node_name);
     settings.timers = Timers::new(args.heartbeat_interval.0, args.failover_timeout.0)?;
     settings.class = args.load_balancer.class();
@@ -35,7 +35,8 @@ pub(crate) async fn run(args: AnnounceArgs) -> Result<(), AnnounceError> {
     settings.ignore_exclude_label = args.ignore_exclude_lb;
     settings.proxy_healthz = args.proxy_healthz_address;
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, &mut settings)).await else {
+    let Some(client) = shutdown.run_until_cancelled(connect_and_serve(args, levels, &mut settings)).await
+    else {
         return Ok(());
     };
     Ok(service_announcer::run(client?, settings, shutdown).await?)
@@ -44,9 +45,10 @@ pub(crate) async fn run(args: AnnounceArgs) -> Result<(), AnnounceError> {
 /// Connects to the API server, and serves the secure port until the process ends.
 async fn connect_and_serve(
     args: AnnounceArgs,
+    levels: &[crate::levels::Level],
     settings: &mut Settings,
 ) -> Result<kube::Client, CommandError> {
-    let verbosity = trace::start(&args.logging, false, None)?;
+    let verbosity = trace::start_with(&args.logging, levels, false, None)?;
     let certificate = super::run::certificate(&args.serving)?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));

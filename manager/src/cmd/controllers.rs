@@ -1,18 +1,16 @@
-//! From flags to the settings of the controllers.
+//! From flags to the set of controllers that `run`, `lab` and `diff` start.
 
 use std::sync::Arc;
 
-use kube::Client;
 use prometheus_client::registry::Registry;
 use service_allocators::{NodePortRange, PortSharing};
 use service_controllers::controller::{self, ControllerId};
-use service_controllers::runtime::{self, Settings};
-use service_controllers::{allocation, error::Error, health, load_balancer};
-use tokio_util::sync::CancellationToken;
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers::{allocation, health, load_balancer};
 
 use crate::args::{Controller, ControllerSelection, OptionalFlags, RepairMode, SyncArgs};
 
-/// The settings that flags of both commands give.
+/// The settings from the flags that all three commands have.
 pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Settings {
     Settings {
         controllers: selection.enabled().filter_map(in_set).collect(),
@@ -31,7 +29,7 @@ pub(super) fn settings(sync: &SyncArgs, selection: &ControllerSelection) -> Sett
     }
 }
 
-/// The controller of the set, if it is one.
+/// The controller, if kube-controller-manager has it too.
 const fn in_set(controller: Controller) -> Option<controller::Controller> {
     match controller {
         Controller::EndpointSlice => Some(controller::Controller::Slices),
@@ -62,31 +60,31 @@ const fn of_the_ledger(controller: Controller) -> Option<controller::Controller>
     }
 }
 
-/// The settings of the controllers of the ledger, beside those of the others.
+/// The settings of the ledger's controllers, which share the metrics, the limits and the election of `shared`.
 pub(super) fn ledger_settings(
     selection: &ControllerSelection,
     node_ports: NodePortRange,
     sharing: PortSharing,
-    beside: &Settings,
+    shared: &Settings,
 ) -> allocation::Settings {
     allocation::Settings {
         controllers: selection.enabled().filter_map(of_the_ledger).collect(),
         node_ports,
         sharing,
-        leadership: beside.leadership.clone(),
-        kube_api_qps: beside.kube_api_qps,
-        kube_api_burst: beside.kube_api_burst,
-        metrics: beside.metrics.clone(),
-        readiness: beside.readiness.clone(),
+        leadership: shared.leadership.clone(),
+        kube_api_qps: shared.kube_api_qps,
+        kube_api_burst: shared.kube_api_burst,
+        metrics: shared.metrics.clone(),
+        readiness: shared.readiness.clone(),
         repair: allocation::Repair::default(),
         protect: false,
         gauges: allocation::Gauges::default(),
-        told: beside.told.clone(),
-        failures: Arc::clone(&beside.failures),
+        told: shared.told.clone(),
+        failures: Arc::clone(&shared.failures),
     }
 }
 
-/// What the audits do, by the flag.
+/// What the audits do about their findings.
 pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
     match mode {
         RepairMode::Off => allocation::Repair::Off,
@@ -95,74 +93,36 @@ pub(super) const fn repair(mode: RepairMode) -> allocation::Repair {
     }
 }
 
-/// Runs the controllers of the ledger, if any is to run.
-pub(super) async fn start_ledger(
-    client: Client,
-    settings: allocation::Settings,
-    shutdown: CancellationToken,
-) {
-    if !settings.controllers.is_empty() {
-        allocation::start(client, settings, shutdown).await;
-    }
+/// All enabled controllers. `is_enabled` selects those that only [`ControllerId`] names.
+pub(super) fn set(
+    settings: Settings,
+    ledger: allocation::Settings,
+    is_enabled: impl Fn(ControllerId) -> bool,
+    flags: &OptionalFlags,
+    registry: &mut Registry,
+) -> ControllerSet {
+    let mut set = ControllerSet::new(settings);
+    set.ledger = Some(ledger).filter(|ledger| !ledger.controllers.is_empty());
+    set.load_balancer = is_enabled(ControllerId::LoadBalancer).then(|| {
+        let mut settings = load_balancer::Settings::default();
+        settings.class = flags.load_balancer.class();
+        settings.metallb_namespace = flags.load_balancer.metallb_namespace();
+        settings.metrics = load_balancer::LoadBalancerMetrics::register(registry);
+        settings
+    });
+    set.health = is_enabled(ControllerId::EndpointHealth).then(|| {
+        let mut settings = health::Settings::default();
+        settings.cidrs = flags.health_check_cidrs();
+        if settings.cidrs.is_empty() {
+            tracing::warn!("--health-check-cidrs is empty, so endpoint-health-controller probes no address");
+        }
+        settings.metrics = health::HealthMetrics::register(registry);
+        settings
+    });
+    set
 }
 
-/// The settings of the optional controllers that are enabled.
-#[derive(Debug)]
-pub(super) struct Optional {
-    load_balancer: Option<load_balancer::Settings>,
-    health: Option<health::Settings>,
-}
-
-impl Optional {
-    pub(super) fn new(
-        is_enabled: impl Fn(ControllerId) -> bool,
-        flags: &OptionalFlags,
-        registry: &mut Registry,
-    ) -> Self {
-        let load_balancer = is_enabled(ControllerId::LoadBalancer).then(|| {
-            let mut settings = load_balancer::Settings::default();
-            settings.class = flags.load_balancer.class();
-            settings.metallb_namespace = flags.load_balancer.metallb_namespace();
-            settings.metrics = load_balancer::LoadBalancerMetrics::register(registry);
-            settings
-        });
-        let health = is_enabled(ControllerId::EndpointHealth).then(|| {
-            let mut settings = health::Settings::default();
-            settings.cidrs = flags.health_check_cidrs();
-            if settings.cidrs.is_empty() {
-                tracing::warn!(
-                    "--health-check-cidrs is empty, so endpoint-health-controller probes no address"
-                );
-            }
-            settings.metrics = health::HealthMetrics::register(registry);
-            settings
-        });
-        Self { load_balancer, health }
-    }
-
-    /// Runs them until `shutdown`. Each has its own watches, so one that cannot start does not hold up the other.
-    pub(super) async fn run(
-        self,
-        client: Client,
-        settings: Settings,
-        shutdown: CancellationToken,
-    ) -> Result<(), Error> {
-        let load_balancer = async {
-            let Some(own) = self.load_balancer else { return Ok(()) };
-            let add = |runtime: &mut _| load_balancer::add_to(runtime, own);
-            runtime::start_on_leader(client.clone(), settings.clone(), shutdown.clone(), add).await
-        };
-        let health = async {
-            let Some(own) = self.health else { return Ok(()) };
-            let add = |runtime: &mut _| health::add_to(runtime, own);
-            runtime::start_on_leader(client.clone(), settings.clone(), shutdown.clone(), add).await
-        };
-        let result = tokio::try_join!(load_balancer, health);
-        result.map(|_| ()).inspect_err(|_| shutdown.cancel())
-    }
-}
-
-/// Warns of controllers that kube-controller-manager knows and nobody runs here.
+/// Warns about controllers that only kube-controller-manager has.
 pub(super) fn warn_of_others(selection: &ControllerSelection) {
     for name in selection.not_ours() {
         tracing::warn!(
@@ -172,7 +132,7 @@ pub(super) fn warn_of_others(selection: &ControllerSelection) {
     }
 }
 
-/// Warns of controllers that belong to the lab's API server and are asked for by name elsewhere.
+/// Warns about controllers that are named, but are part of the lab's API server.
 pub(super) fn warn_of_lab_only(selection: &ControllerSelection) {
     let of_the_lab =
         [Controller::GarbageCollector, Controller::Namespace, Controller::ServiceAccount, Controller::RootCa];

@@ -13,10 +13,7 @@ use ipnet::IpNet;
 use kube::{Api, Client, api::PostParams};
 use prometheus_client::registry::Registry;
 use service_api::{address::Family, crds};
-use service_controllers::{
-    controller::{self, ControllerId},
-    runtime,
-};
+use service_controllers::controller::{self, ControllerId};
 use service_lab_apiserver::{
     bootstrap::RangeOrigin,
     http::auth::Token,
@@ -199,28 +196,9 @@ fn work(
     let (ports, sharing) = (args.service_node_port_range, args.node_port_sharing.into());
     let mut of_ledger = controllers::ledger_settings(&args.controllers.selection, ports, sharing, &settings);
     of_ledger.controllers.extend(of_the_lab(args));
-    let optional = controllers::Optional::new(|id| is_enabled(args, id), optional, &mut Registry::default());
-    let optional = optional.run(client.clone(), settings.clone(), shutdown.clone());
-    async move {
-        let end = shutdown.clone();
-        let with_ledger = async {
-            controllers::start_ledger(client.clone(), of_ledger, end).await;
-            std::future::pending::<()>().await;
-        };
-        let with_index = async {
-            if settings.controllers.is_empty() {
-                shutdown.cancelled().await;
-                return Ok(());
-            }
-            runtime::start(client.clone(), settings, shutdown.clone()).await
-        };
-        // What is under way in the ledger may be cut at any point: whoever comes next goes on from there.
-        tokio::select! {
-            () = with_ledger => Ok(()),
-            Err(error) = optional => Err(error),
-            ended = with_index => ended,
-        }
-    }
+    let set =
+        controllers::set(settings, of_ledger, |id| is_enabled(args, id), optional, &mut Registry::default());
+    Box::pin(set.run(client, shutdown))
 }
 
 /// The controllers of the ledger that `*` stands for in the lab, which has all their kinds; and the one that allocates,

@@ -147,13 +147,13 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
     match command {
         Command::Lab(args) => {
             let reconciles = Reconciles::default();
-            trace::start(&args.logging, args.demo, Some(&reconciles))?;
+            trace::start_with(&args.logging, &flags.levels, args.demo, Some(&reconciles))?;
             lab::run(args, &flags.optional, reconciles).await
         }
         Command::Proxy(args) => proxy::run(args, &flags.proxy).await,
         Command::Run(args) => {
             let reconciles = args.page.then(Reconciles::default);
-            let verbosity = trace::start(&args.logging, false, reconciles.as_ref())?;
+            let verbosity = trace::start_with(&args.logging, &flags.levels, false, reconciles.as_ref())?;
             run::run(args, flags.connection, &flags.optional, verbosity, reconciles).await
         }
         Command::Webhook(args) => {
@@ -161,8 +161,8 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
             webhook::run(args, flags.webhook, flags.connection, verbosity).await
         }
         Command::Diff(args) => {
-            trace::start(&args.logging, true, None)?;
-            shadow::diff(args, flags.output.unwrap_or(ExplainFormat::Text)).await
+            trace::start_with(&args.logging, &flags.levels, true, None)?;
+            shadow::diff(args, &flags.optional, flags.output.unwrap_or(ExplainFormat::Text)).await
         }
         Command::Explain(args) => {
             trace::start(&args.logging, true, None)?;

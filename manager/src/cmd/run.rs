@@ -13,7 +13,6 @@ use service_controllers::{
         metrics::Metrics,
         reconcile::{Listener, Told},
     },
-    runtime,
 };
 use service_page::{Page, Reconciles};
 
@@ -55,8 +54,6 @@ pub(super) async fn run(
         settings.metrics.watches().health().expect_missing_kinds();
     }
     let gauges = Gauges::register(&mut registry);
-    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let optional = controllers::Optional::new(is_named, optional, &mut registry);
     let watched =
         Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
     let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
@@ -79,6 +76,8 @@ pub(super) async fn run(
     of_ledger.repair = controllers::repair(args.ledger.repair);
     of_ledger.protect = args.ledger.protect_addresses;
     of_ledger.gauges = gauges;
+    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
+    let set = controllers::set(settings.clone(), of_ledger, is_named, optional, &mut registry);
     let shadow = args.shadow.then(|| Differences::register(&mut registry));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let page = reconciles.map(|reconciles| {
@@ -128,15 +127,8 @@ pub(super) async fn run(
         }
         None => client,
     };
-    let ledger = tokio::spawn(controllers::start_ledger(client.clone(), of_ledger, shutdown.clone()));
-    let optional = tokio::spawn(optional.run(client.clone(), settings.clone(), shutdown.clone()));
-    let stopped = runtime::start(client, settings, shutdown.clone()).await;
+    let stopped = Box::pin(set.run(client, shutdown.clone())).await;
     shutdown.cancel();
-    let stopped =
-        stopped.and(optional.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
-    if let Err(error) = ledger.await {
-        std::panic::resume_unwind(error.into_panic());
-    }
     if let Err(error) = serving.await {
         std::panic::resume_unwind(error.into_panic());
     }

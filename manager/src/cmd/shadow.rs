@@ -7,13 +7,13 @@ use kube::Client;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
 use service_allocators::PortSharing;
-use service_controllers::{differences, runtime};
+use service_controllers::differences;
 use tokio::time::{Instant, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{CommandError, controllers};
 use crate::{
-    args::{DiffArgs, ExplainFormat},
+    args::{DiffArgs, ExplainFormat, OptionalFlags},
     cluster::{self, Watched},
     output::{printed, to_stdout},
     progress::Progress,
@@ -21,13 +21,13 @@ use crate::{
     shutdown,
 };
 
-/// How often it is looked for differences that have lasted.
-const LOOK: Duration = Duration::from_secs(1);
-/// How long plans have at first, beside the grace period.
+/// How often lasting differences are logged.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for the first plans, in addition to the grace period.
 const FIRST_PLANS: Duration = Duration::from_secs(3);
-/// How often it is looked whether everything was listed.
+/// How often `diff` checks its progress.
 const LISTED: Duration = Duration::from_millis(100);
-/// A row of the page of differences needs no more reads than these to be recognised.
+/// The largest number of reads that it takes to recognize a row of `docs/differences.md`.
 const MOST_READS: usize = 16;
 
 /// Logs each difference that has lasted, once, until `shutdown`.
@@ -37,11 +37,11 @@ pub(super) async fn tell(
     grace: Duration,
     shutdown: CancellationToken,
 ) {
-    let mut looks = interval(LOOK);
+    let mut ticks = interval(REPORT_INTERVAL);
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            _ = looks.tick() => {}
+            _ = ticks.tick() => {}
         }
         differences.verify(&client, grace).await;
         for write in differences.lasting(grace, Instant::now()) {
@@ -94,8 +94,14 @@ async fn observe(differences: &Differences, client: &Client, grace: Duration) {
     differences.verify(client, grace).await;
 }
 
-/// Prints what the controllers would write to a cluster; with anything to print that is an error.
-pub(super) async fn diff(args: DiffArgs, format: ExplainFormat) -> Result<(), CommandError> {
+/// Prints what the controllers would write to a cluster; any difference is an error.
+pub(super) async fn diff(
+    args: DiffArgs,
+    optional: &OptionalFlags,
+    format: ExplainFormat,
+) -> Result<(), CommandError> {
+    controllers::warn_of_others(&args.controllers.selection);
+    controllers::warn_of_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
     let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
     let watched =
@@ -110,12 +116,15 @@ pub(super) async fn diff(args: DiffArgs, format: ExplainFormat) -> Result<(), Co
         PortSharing::default(),
         &settings,
     );
-    let (ready, listed, grace) = (settings.ready.clone(), settings.readiness.clone(), args.shadow_grace.0);
+    let ready = settings.ready.clone();
+    let listed = settings.readiness.clone();
+    let grace = args.shadow_grace.0;
     let watches = settings.metrics.watches().health().clone();
     let work = shutdown.child_token();
-    let ledger = tokio::spawn(controllers::start_ledger(shadow.clone(), of_ledger, work.clone()));
-    let running = tokio::spawn(runtime::start(shadow, settings, work.clone()));
-    let looked = async {
+    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
+    let set = controllers::set(settings, of_ledger, is_named, optional, &mut Registry::default());
+    let running = tokio::spawn(set.run(shadow, work.clone()));
+    let compared = async {
         let progress = Progress::new("resource types left to list");
         ready.cancelled().await;
         loop {
@@ -131,7 +140,7 @@ pub(super) async fn diff(args: DiffArgs, format: ExplainFormat) -> Result<(), Co
     };
     tokio::pin!(running);
     tokio::select! {
-        () = looked => {}
+        () = compared => {}
         () = shutdown.cancelled() => return Err(CommandError::NotCompared),
         failure = watches.gives_up(std::time::Duration::from_secs(30)) => {
             let source = Box::new(kube::Error::Service(failure.into()));
@@ -146,9 +155,6 @@ pub(super) async fn diff(args: DiffArgs, format: ExplainFormat) -> Result<(), Co
         lasting.retain(|write| write.is_in(namespace));
     }
     work.cancel();
-    if let Err(error) = ledger.await {
-        std::panic::resume_unwind(error.into_panic());
-    }
     let progress = Progress::new("differences described");
     let (mut text, mut described) = (String::new(), Vec::new());
     for write in &lasting {

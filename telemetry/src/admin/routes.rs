@@ -21,7 +21,7 @@ use service_controllers::{
 use tower::ServiceExt as _;
 
 use super::access::Access;
-use crate::levels::{Levels, controller};
+use crate::levels::{AllLevels, find};
 use crate::trace::{Verbosity, VerbosityError};
 
 /// What the port shows, and to whom.
@@ -112,7 +112,7 @@ async fn verbosity(State(shown): State<Shown>, body: String) -> Result<String, S
 
 /// The level of all, and those of controllers that have one of their own.
 async fn levels(State(shown): State<Shown>) -> Json<Value> {
-    let Levels { all, of } = shown.verbosity.levels();
+    let AllLevels { all, of } = shown.verbosity.all_levels();
     let of: Value =
         of.into_iter().map(|(controller, level)| (controller.name(), Value::from(level))).collect();
     Json(json!({"v": all, "controllers": of}))
@@ -136,8 +136,9 @@ async fn no_own_level(State(shown): State<Shown>, Path(name): Path<String>) -> R
 }
 
 fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), Said> {
-    let controller = controller(name).map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
-    shown.verbosity.set_for(controller, level).map_err(failed)?;
+    let controller = find(service_controllers::controller::ControllerId::all(), name)
+        .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
+    shown.verbosity.set_level(controller, level).map_err(failed)?;
     tracing::info!(level, controller = controller.name(), "verbosity changed");
     Ok(())
 }

@@ -1,19 +1,30 @@
 //! What is logged and how.
 
-use clap::{Args, ValueEnum};
+use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
-use crate::levels::ControllerLevel;
+use crate::levels::{ControllerLevel, Level};
 
 /// Flags about the log.
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(next_help_heading = "Logging")]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggingArgs {
+    /// `-v`
+    pub verbosity: u8,
+    /// The entries of `--vmodule` that name original controllers. The argument `vmodule` has all of them, as [`Level`]s.
+    pub vmodule: Vec<ControllerLevel>,
+    /// `--log-format`
+    pub log_format: LogFormat,
+}
+
+/// Flags about the log.
+#[derive(Args)]
+#[command(next_help_heading = "Logging")]
+struct Declared {
     /// Log verbosity: 0 logs changes and problems, 4 adds decisions, 6 adds every request.
     #[arg(short, long = "v", env = "SCM_V", value_name = "LEVEL", default_value_t = 0)]
-    pub verbosity: u8,
+    verbosity: u8,
     /// Per-controller log levels, overriding `-v`.
     #[arg(long, env = "SCM_VMODULE", value_name = "CONTROLLER=LEVEL[,...]", value_delimiter = ',')]
-    pub vmodule: Vec<ControllerLevel>,
+    vmodule: Vec<Level>,
     /// Log format.
     #[arg(
         long,
@@ -22,7 +33,29 @@ pub struct LoggingArgs {
         value_name = "FORMAT",
         default_value = "text"
     )]
-    pub log_format: LogFormat,
+    log_format: LogFormat,
+}
+
+impl Args for LoggingArgs {
+    fn augment_args(command: Command) -> Command {
+        Declared::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Declared::augment_args_for_update(command)
+    }
+}
+
+impl FromArgMatches for LoggingArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let Declared { verbosity, vmodule, log_format } = Declared::from_arg_matches(matches)?;
+        Ok(Self { verbosity, vmodule: vmodule.into_iter().filter_map(Level::original).collect(), log_format })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
 }
 
 /// Log format.

@@ -1,6 +1,6 @@
-//! The trace of a reconcile: from the first event to the last answer, with a span for each part and each write.
+//! The trace of a reconcile: from the first event to the last response, with a span for each part and each write.
 //!
-//! The trace has the number that the line of the log and the Events have.
+//! The trace ID is the reconcile ID, which the log line and the Events have too.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
@@ -9,11 +9,11 @@ use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, Tr
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 use service_controllers::report::look::{LookId, Times, WRITES};
-use service_controllers::report::reconcile::{Listener, Reconcile, Written};
+use service_controllers::report::reconcile::{Listener, Reconcile, Report, Written};
 
 use super::{Spans, TracingConfig};
 
-/// Makes traces of reconciles, of as many as are to be kept.
+/// Makes traces of the sampled reconciles.
 #[derive(Debug)]
 pub struct Reconciles {
     config: TracingConfig,
@@ -22,7 +22,7 @@ pub struct Reconciles {
 }
 
 impl Reconciles {
-    /// Those that go this way.
+    /// A listener that exports to `spans`.
     #[must_use]
     pub fn new(config: TracingConfig, spans: Spans) -> Self {
         let scope =
@@ -37,14 +37,18 @@ impl Listener for Reconciles {
     }
 
     fn reconciled(&self, reconcile: &Reconcile<'_>) {
+        reconcile.as_report(|report| self.reported(report));
+    }
+
+    fn reported(&self, reconcile: &Report<'_>) {
         for span in spans(reconcile, SystemTime::now(), &self.scope) {
             self.spans.send(span);
         }
     }
 }
 
-/// The spans of a reconcile that has ended now; the first is that of the whole.
-fn spans(reconcile: &Reconcile<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
+/// The spans of a reconcile that has ended now; the first is the root.
+fn spans(reconcile: &Report<'_>, now: SystemTime, scope: &InstrumentationScope) -> Vec<SpanData> {
     let Times { gathering, queued, planning, writing } = reconcile.times;
     let of = Trace { id: reconcile.id, scope };
     // From the first event on, times are offsets.
@@ -54,12 +58,12 @@ fn spans(reconcile: &Reconcile<'_>, now: SystemTime, scope: &InstrumentationScop
     if reconcile.failed > 0 {
         whole.status = Status::error(format!("{} writes failed", reconcile.failed));
     }
-    let looked = gathering + queued;
+    let planning_began = gathering + queued;
     let parts = [
         ("gather", Duration::ZERO, gathering),
         ("queue", gathering, queued),
-        ("plan", looked, planning),
-        ("write", looked + planning, writing),
+        ("plan", planning_began, planning),
+        ("write", planning_began + planning, writing),
     ];
     let mut spans = vec![whole];
     for (name, offset, took) in parts.into_iter().filter(|(.., took)| !took.is_zero()) {
@@ -72,10 +76,10 @@ fn spans(reconcile: &Reconcile<'_>, now: SystemTime, scope: &InstrumentationScop
             Vec::new(),
         ));
     }
-    for written in &reconcile.written {
+    for written in reconcile.written {
         let name = format!("{} {}", written.verb.name(), written.resource.plural());
-        // The place that the request named to the server.
-        let (sent, number) = (looked + written.sent, WRITES + written.place);
+        // The span that the request's `traceparent` named.
+        let (sent, number) = (planning_began + written.sent, WRITES + written.place);
         let times = (at(sent), at(sent + written.took));
         spans.push(of.span(number, name.into(), times, SpanKind::Client, about_write(reconcile, written)));
     }
@@ -89,7 +93,7 @@ struct Trace<'a> {
 }
 
 impl Trace<'_> {
-    /// The span of this number, which all but the first stand below.
+    /// The span with this number. Span 0 is the parent of the others.
     fn span(
         &self,
         number: u64,
@@ -120,10 +124,10 @@ impl Trace<'_> {
     }
 }
 
-fn about(reconcile: &Reconcile<'_>) -> Vec<KeyValue> {
-    let key = reconcile.key;
+fn about(reconcile: &Report<'_>) -> Vec<KeyValue> {
+    let key = reconcile.object;
     let mut about = vec![
-        KeyValue::new("controller", key.controller.name()),
+        KeyValue::new("controller", reconcile.controller.name()),
         KeyValue::new("name", key.name.to_string()),
         KeyValue::new("trigger", reconcile.trigger.to_string()),
         KeyValue::new("decision", reconcile.decision()),
@@ -136,10 +140,10 @@ fn about(reconcile: &Reconcile<'_>) -> Vec<KeyValue> {
     about
 }
 
-fn about_write(reconcile: &Reconcile<'_>, written: &Written) -> Vec<KeyValue> {
+fn about_write(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> {
     let mut about = vec![KeyValue::new("name", written.name.clone())];
-    if !reconcile.key.namespace.is_empty() {
-        about.push(KeyValue::new("k8s.namespace.name", reconcile.key.namespace.to_string()));
+    if !reconcile.object.namespace.is_empty() {
+        about.push(KeyValue::new("k8s.namespace.name", reconcile.object.namespace.to_string()));
     }
     let versions = [("version.before", written.before), ("version.after", written.after)];
     let versions = versions.into_iter().filter_map(|(name, version)| Some((name, version?)));
@@ -185,7 +189,7 @@ mod tests {
             times: Times { gathering: ms(20), queued: ms(1), planning: ms(2), writing: ms(5) },
         };
         let now = SystemTime::UNIX_EPOCH + ms(1000);
-        let spans = spans(&reconcile, now, &InstrumentationScope::default());
+        let spans = reconcile.as_report(|report| spans(report, now, &InstrumentationScope::default()));
         let since = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let seen: Vec<_> =
             spans.iter().map(|span| (&*span.name, since(span.start_time), since(span.end_time))).collect();

@@ -56,6 +56,21 @@ async fn a_difference_that_lasts_is_told_and_nothing_is_written() {
     beside.stop().await.unwrap();
 }
 
+#[tokio::test]
+async fn diff_runs_an_optional_controller() {
+    let server = ApiServer::start(BINARY).await.unwrap();
+    let web = service("web", &json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
+    server.send("POST", SERVICES, &web).await.unwrap();
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
+    let mut command = Command::new(BINARY);
+    command.args(["diff", "--controllers=load-balancer-controller", "--shadow-grace=1s"]);
+    let output = command.env("KUBECONFIG", kubeconfig.path()).output().await.unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("services/web/status"), "{output:?}");
+    server.stop().await.unwrap();
+}
+
 /// The Service of a create is known only from the body of the request, whichever encoding the lists have.
 #[tokio::test]
 async fn each_missing_slice_is_reported_with_its_service() {

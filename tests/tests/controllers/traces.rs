@@ -117,6 +117,39 @@ async fn a_reconcile_is_a_trace_with_the_number_of_its_line() {
 }
 
 #[tokio::test]
+async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
+    const NAME: &str = "load-balancer-controller";
+    let (endpoint, mut received) = collector().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("tracing.yaml");
+    let kind = "apiVersion: apiserver.config.k8s.io/v1\nkind: TracingConfiguration\n";
+    std::fs::write(&file, format!("{kind}endpoint: {endpoint}\nsamplingRatePerMillion: 1000000\n")).unwrap();
+    let flags = [
+        "--leader-elect=false",
+        "--authorization-always-allow-paths=/metrics,/readyz,/debug/levels",
+        &format!("--controllers={NAME}"),
+        &format!("--vmodule={NAME}=4"),
+        &format!("--tracing-config-file={}", file.display()),
+    ];
+    let web = service("web", &json!({"type": "LoadBalancer", "ports": [{"port": 80}]}));
+    let beside = Beside::start(BINARY, Account::Admin, &[(SERVICES, web)], &flags).await.unwrap();
+    beside.until_logged(&["wrote load balancer status"]).await.unwrap();
+    let (_, metrics) = beside.ask_controllers("/metrics", None).await.unwrap();
+    for series in [
+        r#"load_balancer_controller_syncs{result="success"}"#,
+        r#"load_balancer_controller_changes{operation="patch"}"#,
+        r#"workqueue_depth{name="load-balancer-controller"}"#,
+        r#"rest_client_rate_limiter_duration_seconds_count{verb="PATCH""#,
+    ] {
+        assert!(metrics.contains(series), "{series} is not in {metrics}");
+    }
+    let (_, levels) = beside.ask_controllers("/debug/levels", None).await.unwrap();
+    assert_eq!(serde_json::from_str::<Value>(&levels).unwrap()["controllers"], json!({NAME: 4}));
+    beside.stop().await.unwrap();
+    assert!(format!("{:?}", spans(&mut received)).contains(NAME));
+}
+
+#[tokio::test]
 async fn nothing_is_traced_at_a_rate_of_none() {
     assert_eq!(trace(0).await.1.len(), 0);
 }

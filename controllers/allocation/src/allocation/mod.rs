@@ -22,4 +22,4 @@ pub use audit::reconcile::Repair;
 pub use gauges::Gauges;
 pub(crate) use ranges::plan::{Said, with_condition};
 pub(crate) use ranges::pools::{level_in, level_named};
-pub use run::{Settings, start};
+pub use run::{LedgerControllers, Settings, start};

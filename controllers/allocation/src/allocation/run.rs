@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use kube::Client;
 use parking_lot::Mutex;
 use service_allocators::{NodePortRange, PortSharing};
@@ -15,6 +16,7 @@ use service_controllers_runtime::report::log::FailureLog;
 use service_controllers_runtime::report::metrics::Metrics;
 use service_controllers_runtime::report::reconcile::Told;
 use service_controllers_runtime::startup::Runtime;
+use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 
 use super::audit::policy::PolicyAudit;
@@ -40,9 +42,9 @@ pub struct Settings {
     pub sharing: PortSharing,
     /// Whether this process may write.
     pub leadership: Leadership,
-    /// `--kube-api-qps`, for Events.
+    /// `--kube-api-qps`
     pub kube_api_qps: f64,
-    /// `--kube-api-burst`, for Events.
+    /// `--kube-api-burst`
     pub kube_api_burst: u32,
     /// The metrics of the process.
     pub metrics: Metrics,
@@ -60,43 +62,80 @@ pub struct Settings {
     pub failures: Arc<FailureLog>,
 }
 
-/// Runs the controllers of the ledger until `shutdown`.
+/// Runs the controllers of the ledger on a runtime of their own, until `shutdown`.
 pub async fn start(client: Client, settings: Settings, shutdown: CancellationToken) {
-    let Settings { controllers, leadership, metrics, told, failures, readiness, .. } = &settings;
+    let Settings { metrics, told, failures, readiness, .. } = &settings;
+    let leadership = settings.leadership.clone();
     let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
-    let mut runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
-    for controller in controllers {
-        runtime.add_queue(*controller, CONCURRENCY, Duration::ZERO);
-    }
-    let queues = Queues(runtime.queues());
-    let listener = queues.clone();
-    // A standby needs no changes, because each controller starts from the whole ledger.
-    let ledger =
-        Ledger::new(settings.node_ports, settings.sharing, move |changes| listener.ledger_changed(&changes))
-            .silent();
-    if controllers.contains(&Controller::Allocation) {
-        ledger.with(|known| known.set_mode(Mode::Allocate));
-    }
-    let (client, watches) = (runtime.api().client(), metrics.watches().clone());
-    let (lists, watch) =
-        feed(client, &ledger, Wanted { pools: true }, watches, Arc::clone(failures), shutdown.clone());
-    runtime.spawn(watch);
-
-    let unready = readiness.wait_for("ledger");
-    let leading = async {
-        lists.complete.cancelled().await;
-        drop(unready);
-        leadership.gained().await;
-    };
-    if shutdown.run_until_cancelled(leading).await.is_none() {
-        return;
-    }
-    add_controllers(&mut runtime, &settings, &ledger, &queues);
-    ledger.tell();
-    if let Err(error) = runtime.run(&shutdown).await
+    let runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
+    let controllers = LedgerControllers::watch(runtime, settings, &shutdown);
+    if shutdown.run_until_cancelled(leadership.gained()).await.is_some()
+        && let Err(error) = controllers.run(&shutdown).await
         && let Ok(panic) = error.try_into_panic()
     {
         std::panic::resume_unwind(panic);
+    }
+}
+
+/// The ledger with its watches, and the controllers that run on it when this replica leads.
+#[derive(Debug)]
+pub struct LedgerControllers {
+    runtime: Runtime,
+    settings: Settings,
+    ledger: Ledger,
+    queues: Queues,
+    filled: CancellationToken,
+}
+
+impl LedgerControllers {
+    /// Starts the ledger's watches on `runtime`, which has no other controllers.
+    #[must_use]
+    pub fn watch(mut runtime: Runtime, settings: Settings, shutdown: &CancellationToken) -> Self {
+        for controller in &settings.controllers {
+            runtime.add_queue(*controller, CONCURRENCY, Duration::ZERO);
+        }
+        let queues = Queues(runtime.queues());
+        let listener = queues.clone();
+        // A standby needs no changes, because each controller starts from the whole ledger.
+        let ledger = Ledger::new(settings.node_ports, settings.sharing, move |changes| {
+            listener.ledger_changed(&changes);
+        })
+        .silent();
+        if settings.controllers.contains(&Controller::Allocation) {
+            ledger.with(|known| known.set_mode(Mode::Allocate));
+        }
+        let metrics = settings.metrics.watches().clone();
+        let failures = Arc::clone(&settings.failures);
+        let (lists, watch) = feed(
+            runtime.api().client(),
+            &ledger,
+            Wanted { pools: true },
+            metrics,
+            failures,
+            shutdown.clone(),
+        );
+        runtime.spawn(watch);
+        let unready = settings.readiness.wait_for("ledger");
+        runtime.spawn(lists.complete.clone().cancelled_owned().map(|()| drop(unready)));
+        Self { runtime, settings, ledger, queues, filled: lists.complete }
+    }
+
+    /// Waits for the ledger's first lists.
+    pub fn cache_filled(&self) -> impl Future<Output = ()> + use<> {
+        self.filled.clone().cancelled_owned()
+    }
+
+    /// Runs the controllers from the first lists until `stop`.
+    ///
+    /// # Errors
+    /// If a controller panics.
+    pub async fn run(mut self, stop: &CancellationToken) -> Result<(), JoinError> {
+        if stop.run_until_cancelled(self.cache_filled()).await.is_none() {
+            return Ok(());
+        }
+        add_controllers(&mut self.runtime, &self.settings, &self.ledger, &self.queues);
+        self.ledger.tell();
+        self.runtime.run(stop).await
     }
 }
 

@@ -36,6 +36,12 @@ enum Job {
     Delete(EndpointsObject),
 }
 
+impl Job {
+    fn changes_traffic(&self) -> bool {
+        !matches!(self, Self::Put { old: Some(old), new, .. } if old.digest == new.digest)
+    }
+}
+
 impl Reconciler for EndpointsController {
     /// Also enqueues Endpoints without a Service. As upstream, the start takes them for leftovers.
     fn enqueue_all(&self) {
@@ -52,11 +58,14 @@ impl Reconciler for EndpointsController {
         self.refresh(attempt).await?;
         self.confirm_orphan(attempt).await?;
         let mut job = self.plan(attempt);
-        if job.is_some() && context.takeover.is_unconfirmed(attempt.key()) {
+        if job.is_some() && context.is_unconfirmed(attempt.key()) {
             context.confirm_inputs(attempt).await?;
             job = self.plan(attempt);
         }
         if let Some(job) = job {
+            if let Some(delay) = context.delay_of_repair(attempt, || job.changes_traffic()).await {
+                return Ok(Some(delay));
+            }
             self.write(attempt, &job).await?;
         }
         context.state.lock().synced(attempt.key());
@@ -103,7 +112,7 @@ impl EndpointsController {
         let key @ Key { namespace, name, .. } = attempt.key();
         let state = &mut *self.0.state.lock();
         let old = state.endpoints(key);
-        let State { index, keys, .. } = state;
+        let State { index, keys, lacks_nodes, .. } = state;
         let state = keys.entry(key.clone()).or_default();
         let Some(service) = index.service(namespace, name) else {
             state.is_orphaned &=
@@ -121,7 +130,7 @@ impl EndpointsController {
         attempt.hold_back(pause(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
         let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
-            index.nodes.contains_key(node)
+            *lacks_nodes || index.nodes.contains_key(node)
         });
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
         Some(Job::Put { old, new, desired })
@@ -158,9 +167,7 @@ impl EndpointsController {
         self.0.update(|state| {
             let result = record(state, key, job, response);
             state.end_requests(key);
-            if let (Err(error @ RequestError::Rejected { .. }), Some(service)) =
-                (&result, state.index.service(namespace, name))
-            {
+            if let (Err(error), Some(service)) = (&result, state.index.service(namespace, name)) {
                 let message = format!("Failed to update endpoint {namespace}/{name}: {error}");
                 attempt.emit_on_failure(Note::on(service, key.controller, "FailedToUpdateEndpoint", message));
             }
@@ -187,7 +194,7 @@ fn record(state: &mut State, key: &Key, job: &Job, response: Answer<MetaWire>) -
             state.is_orphaned = false;
         }
         (_, Err(error)) => {
-            if requires_read(&error) {
+            if requires_read(&error, matches!(job, Job::Put { old: Some(_), .. })) {
                 state.of(key).endpoints.invalidate();
             }
             return Err(error);

@@ -20,6 +20,7 @@ use crate::endpointslice::plan::repack::repack;
 use crate::endpointslice::plan::{self, SlicePlan};
 use crate::mirroring;
 use crate::requests::slices::SliceWrite;
+use crate::slices::changes_traffic;
 use crate::state::State;
 
 /// Slices that could be fewer are merged when their Service has had no write for this long.
@@ -52,9 +53,14 @@ impl Reconciler for SliceController {
         let Self(context) = self;
         context.refresh_slices(attempt).await?;
         let mut job = self.plan(attempt);
-        if !job.writes.is_empty() && context.takeover.is_unconfirmed(attempt.key()) {
+        if !job.writes.is_empty() && context.is_unconfirmed(attempt.key()) {
             context.confirm_inputs(attempt).await?;
             job = self.plan(attempt);
+        }
+        if !job.writes.is_empty()
+            && let Some(delay) = context.delay_of_repair(attempt, || changes_traffic(&job.writes)).await
+        {
+            return Ok(Some(delay));
         }
         let event = match &job.lost_selector {
             Some(service) if !context.api.is_shadow() => Some(self.require_mirror(attempt, service).await?),

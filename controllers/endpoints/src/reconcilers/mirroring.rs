@@ -13,6 +13,7 @@ use service_controllers_runtime::report::note::Note;
 
 use crate::context::Context;
 use crate::mirroring::plan::{self, MirrorPlan};
+use crate::slices::changes_traffic;
 
 pub(crate) struct MirrorController(pub(crate) Arc<Context>);
 
@@ -43,10 +44,15 @@ impl Reconciler for MirrorController {
         context.refresh_slices(attempt).await?;
         let mut source = self.source(attempt).await?;
         let mut plan = self.plan(attempt, &source);
-        if !plan.writes.is_empty() && context.takeover.is_unconfirmed(attempt.key()) {
+        if !plan.writes.is_empty() && context.is_unconfirmed(attempt.key()) {
             context.confirm_inputs(attempt).await?;
             source = self.source(attempt).await?;
             plan = self.plan(attempt, &source);
+        }
+        if !plan.writes.is_empty()
+            && let Some(delay) = context.delay_of_repair(attempt, || changes_traffic(&plan.writes)).await
+        {
+            return Ok(Some(delay));
         }
         if matches!(source, Source::Pods) && !plan.writes.is_empty() && !context.api.is_shadow() {
             self.require_slices_from_pods(attempt).await?;

@@ -3,6 +3,8 @@
 mod order;
 mod summary;
 
+pub(crate) use order::changes_traffic;
+
 use std::sync::Arc;
 
 use futures::{FutureExt as _, StreamExt as _, stream};
@@ -17,8 +19,8 @@ use crate::context::{Context, requires_read};
 use crate::requests::slices::{SliceWrite, request_as};
 use crate::state::keeper;
 
-/// How many writes of one Service are in flight at a time.
-const CONCURRENT_WRITES: usize = 32;
+/// How many writes of one Service are in flight at a time. Each holds a seat of the API server while admission runs.
+const CONCURRENT_WRITES: usize = 4;
 
 impl Context {
     /// Reads the slices that a controller manages for the reconciled Service from the API server.
@@ -77,10 +79,12 @@ impl Context {
         attempt.metrics().planned(key.controller, planned, writes.len());
         attempt.metrics().wrote_for(planned.changes(), writes.len());
         self.state.lock().of(key).slices.begin();
-        let (mut stored, mut result) = (Vec::new(), Ok(()));
+        let lone_update = matches!(writes[..], [SliceWrite::Update { .. }]);
+        let mut stored = Vec::new();
+        let mut result = Ok(());
         for stage in order::stages(writes) {
             let requests: Vec<_> =
-                stage.iter().map(|write| self.write_slice(attempt, write).boxed()).collect();
+                stage.iter().map(|write| self.write_slice(attempt, write, lone_update).boxed()).collect();
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
             for (write, response) in stage.into_iter().zip(responses) {
                 match response {
@@ -96,7 +100,7 @@ impl Context {
         if attempt.is_reported() {
             summary::report(attempt, &self.state.lock().index, &stored, capacity);
         }
-        if let Err(error @ RequestError::Rejected { .. }) = &result
+        if let Err(error) = &result
             && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)
         {
             let message =
@@ -112,7 +116,7 @@ impl Context {
     }
 
     /// Sends one write, and records the response in the overlay.
-    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite) -> Answer<()> {
+    async fn write_slice(&self, attempt: &Attempt, write: &SliceWrite, lone_update: bool) -> Answer<()> {
         let key = attempt.key();
         let (verb, old, new) = match write {
             SliceWrite::Create(new) => (Verb::Create, None, Some(new)),
@@ -150,7 +154,7 @@ impl Context {
             }
             (SliceWrite::Create(_), Err(RequestError::NamespaceTerminating)) => {}
             (_, Err(error)) => {
-                if requires_read(&error) {
+                if requires_read(&error, lone_update) {
                     state.of(key).slices.invalidate();
                 }
                 return Err(error);

@@ -35,6 +35,26 @@ pub(super) fn stages(writes: Vec<SliceWrite>) -> [Vec<SliceWrite>; 3] {
     stages
 }
 
+/// Whether the writes change where traffic goes, rather than only metadata or the distribution of endpoints over slices.
+pub(crate) fn changes_traffic(writes: &[SliceWrite]) -> bool {
+    let mut before = HashSet::default();
+    let mut after = HashSet::default();
+    for write in writes {
+        let (old, new) = match write {
+            SliceWrite::Create(new) => (None, Some(new)),
+            SliceWrite::Update { old, new } => (Some(&**old), Some(new)),
+            SliceWrite::Delete(old) => (Some(&**old), None),
+        };
+        for (targets, slice) in [(&mut before, old), (&mut after, new)] {
+            let Some(slice) = slice else { continue };
+            let endpoints = slice.endpoints.iter();
+            targets
+                .extend(endpoints.map(|endpoint| (&endpoint.addresses, endpoint.is_ready(), &slice.ports)));
+        }
+    }
+    before != after
+}
+
 fn addresses(slice: &Slice) -> HashSet<Address> {
     slice.endpoints.iter().flat_map(|endpoint| endpoint.addresses.iter().cloned()).collect()
 }

@@ -23,6 +23,7 @@ use crate::context::{Context, Encode, Server};
 use crate::reconcilers::endpoints::EndpointsController;
 use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
+use crate::repairs::Repairs;
 use crate::takeover::Takeover;
 
 /// What a controller process has sent and enqueued.
@@ -97,6 +98,11 @@ impl Sim {
         self.outbox.work.lock().drain(..).map(|item| (item.key, item.urgency)).collect()
     }
 
+    /// Whether each queued item gives its Service a first ready endpoint.
+    pub(crate) fn first_endpoints(&self) -> Vec<bool> {
+        self.outbox.work.lock().iter().map(|item| item.is_first_endpoint).collect()
+    }
+
     /// Reconciles until the queues are empty. Returns the number of stored writes.
     pub(crate) fn settle(&mut self) -> usize {
         let before: usize = self.writes.values().sum();
@@ -126,6 +132,10 @@ impl Sim {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt =
             METRICS.with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Told::default()));
+        // No time passes in these tests, so a series of edits by hand would look like another controller.
+        if let Some(state) = self.context.state.lock().keys.get_mut(key) {
+            state.repairs = Repairs::default();
+        }
         let context = Arc::clone(&self.context);
         let mut reconcile = Box::pin(async {
             match key.controller {

@@ -47,3 +47,26 @@ fn what_is_written_of_a_terminating_pod_is_seen_at_once() {
     let third = Some("2031-01-01T00:00:03Z".to_owned());
     assert_eq!(triggers(&sim, "web"), [third.clone(), third]);
 }
+
+#[test]
+fn only_a_first_ready_endpoint_is_as_urgent_as_a_removal() {
+    let mut sim = served();
+    for name in ["p1", "p2"] {
+        sim.set_ready(name, false);
+    }
+    sim.settle();
+    for (name, is_first) in [("p1", true), ("p2", false)] {
+        sim.set_ready(name, true);
+        assert_eq!(sim.first_endpoints(), [is_first; 2]);
+        sim.settle();
+    }
+}
+
+#[test]
+fn an_empty_namespace_is_dropped() {
+    let mut sim = Sim::new(100);
+    sim.pod(super::server::pod("p", "web", "10.0.0.1"));
+    assert_eq!(sim.context.state.lock().index.namespaces.len(), 1);
+    sim.remove_pod("p");
+    assert!(sim.context.state.lock().index.namespaces.is_empty());
+}

@@ -1,24 +1,22 @@
-//! What a pod's change means to a Service that selects it.
-//!
-//! Pure: two states of a pod in, the effect on its endpoint out.
+//! How a change of a pod affects a Service that selects it. Pure.
 
 use std::sync::Arc;
 
 use super::pods::PodChange;
 use crate::cache::Pod;
 
-/// What a pod's change means to a Service that selects it.
+/// How a change of a pod affects a Service that selects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
+    /// Not at all.
     None,
-    /// Only the times of its readiness changed.
+    /// Only the transition time of its Ready condition changed. That needs no reconcile.
     Times,
-    /// No endpoint changes, but the Service is looked at: that takes note of times.
+    /// No endpoint changes, but the Service is reconciled to update its trigger time.
     Look,
-    /// Its endpoint comes, becomes ready, or changes otherwise.
+    /// Its endpoint is added, becomes ready, or changes in another way.
     In,
-    /// An endpoint that could be used goes, is not ready any more, or terminates.
+    /// A usable endpoint is removed, becomes unready, or starts to terminate.
     Out,
 }
 
@@ -56,14 +54,14 @@ impl Effect {
         match (pod.is_listed(), pod.ready) {
             (false, _) => Self::Look,
             (true, true) => Self::Out,
-            // Nobody sends anything there: it can go with the next write.
+            // It gets no traffic, so its removal is not urgent.
             (true, false) => Self::In,
         }
     }
 
     fn between(old: &Pod, new: &Pod) -> Self {
         let moved = old.terminating != new.terminating || old.ips != new.ips;
-        // Whatever is written of a terminating pod counts as a change of it.
+        // Every update of a terminating pod counts as a change.
         let times = if new.terminating { Self::Look } else { Self::Times };
         if !old.is_listed() && !new.is_listed() {
             return if moved || old.ready != new.ready { Self::Look } else { times };
@@ -111,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_an_endpoint_out_is_told_from_what_brings_one_in() {
+    fn removals_differ_from_additions() {
         let (ready, unready, unlisted) = (pod(true, true), pod(false, true), pod(false, false));
         let terminating = Pod { terminating: true, ..ready.clone() };
         let unready_terminating = Pod { terminating: true, ..unready.clone() };

@@ -1,7 +1,6 @@
-//! All that is known of the cluster: caches of small structs, and the look-ups that plans are made from.
+//! The endpoint controllers' cache: small structs, and the indexes from which plans are made. Pure.
 //!
-//! Events come in one at a time. Each gives what it changed as a fact (of which Services, to what effect); what follows
-//! from it is for the controllers to say, of which nothing is known here. Does no I/O and looks at no clock.
+//! Applying an event returns what changed and which Services that affects. The controllers decide what follows.
 
 pub mod addresses;
 pub mod effect;
@@ -32,7 +31,7 @@ pub use crate::compat::events;
 use crate::objects::{NodeWire, PodWire, ServiceWire};
 use crate::text::{Labels, Text};
 
-/// What is known of one namespace.
+/// The cached objects of one namespace.
 #[derive(Debug, Default)]
 pub struct Namespace {
     /// Pods and selectors.
@@ -43,17 +42,17 @@ pub struct Namespace {
     pub slices: HashMap<Text, SliceSet>,
     /// Mirrored slices, by Service.
     pub mirrors: HashMap<Text, SliceSet>,
-    /// Who keeps a slice, and for which Service.
+    /// The controller and the Service of each slice.
     pub(crate) homes: HashMap<Text, Home>,
     /// `Endpoints` by name.
     pub endpoints: HashMap<Text, EndpointsObject>,
 }
 
-/// Who keeps a slice, and for which Service.
+/// The controller that manages a slice, and the name of its Service.
 pub type Home = (SliceKeeper, Text);
 
 impl Namespace {
-    /// The slices that are kept for a Service.
+    /// The slices that a controller manages for a Service.
     pub fn set(&mut self, keeper: SliceKeeper, service: &Text) -> &mut SliceSet {
         match keeper {
             SliceKeeper::Slices => self.slices.entry(Arc::clone(service)).or_insert_with(SliceSet::indexed),
@@ -61,7 +60,7 @@ impl Namespace {
         }
     }
 
-    /// The slices that are kept for a Service, in no order.
+    /// The slices that a controller manages for a Service, in no order.
     #[must_use]
     pub fn slices_of(&self, keeper: SliceKeeper, service: &str) -> &[Arc<crate::cache::Slice>] {
         let sets = match keeper {
@@ -72,7 +71,7 @@ impl Namespace {
     }
 }
 
-/// What a Service was and is.
+/// A change of a Service.
 #[derive(Debug)]
 pub struct ServiceChange {
     /// Its namespace.
@@ -85,22 +84,22 @@ pub struct ServiceChange {
     pub new: Option<Arc<Service>>,
 }
 
-/// What became of a node.
+/// A change of a node.
 #[derive(Debug, Default)]
 pub struct NodeChange {
     /// Its name.
     pub name: Text,
-    /// Services with a pod on a node that came, went or changed its zone: namespace and name.
+    /// Services with a pod on a node that was added, deleted or changed its zone: namespace and name.
     pub services: Vec<(Text, Text)>,
     /// Whether the node is gone.
     pub gone: bool,
     /// Whether nothing but the zone changed of a node that was there.
     pub moved: bool,
-    /// Services whose zones' shares of the CPU are not what they were: namespace and name.
+    /// Services whose zones' shares of the CPU changed: namespace and name.
     pub shares: Vec<(Text, Text)>,
 }
 
-/// What became of a pod, and in which namespace.
+/// A change of a pod, with its name.
 #[derive(Debug)]
 pub struct PodFact {
     /// Namespace.
@@ -122,7 +121,7 @@ pub struct Index {
     zoneless: usize,
     /// Addresses allocated for Services, and for which.
     pub addresses: BTreeMap<IpAddr, Parent>,
-    /// The zones' shares of the cluster's CPU; kept up while some Service asks for them.
+    /// The zones' shares of the cluster's CPU; maintained only while a Service uses them.
     pub topology: Topology,
     /// Strings, labels and ports that objects share.
     pub shared: Interners,
@@ -139,7 +138,7 @@ impl Index {
         (self.shared.texts.text(namespace), self.shared.texts.text(name))
     }
 
-    /// A namespace, if anything is known of it.
+    /// A namespace, if it has cached objects.
     #[must_use]
     pub fn namespace(&self, name: &str) -> Option<&Namespace> {
         self.namespaces.get(name)
@@ -165,7 +164,20 @@ impl Index {
         (namespace, space)
     }
 
-    /// A node as it is now.
+    /// Drops the cache of a namespace that has no objects left.
+    pub fn close_if_empty(&mut self, namespace: &str) {
+        let is_empty = |space: &Namespace| {
+            space.services.is_empty()
+                && space.homes.is_empty()
+                && space.endpoints.is_empty()
+                && space.pods.names().next().is_none()
+        };
+        if self.namespaces.get(namespace).is_some_and(is_empty) {
+            self.namespaces.remove(namespace);
+        }
+    }
+
+    /// Stores a node.
     pub fn apply_node(&mut self, wire: &NodeWire) -> NodeChange {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.nodes.see("", &name);
@@ -183,7 +195,7 @@ impl Index {
         NodeChange { name, services, gone: false, moved, shares: self.shares_changed() }
     }
 
-    /// A node that is gone.
+    /// Removes a node.
     pub fn delete_node(&mut self, name: &str) -> NodeChange {
         let Some((name, old)) = self.nodes.remove_entry(name) else { return NodeChange::default() };
         self.zoneless -= usize::from(old.zone.is_none());
@@ -207,7 +219,7 @@ impl Index {
         found
     }
 
-    /// Puts the shares right; gives whom it concerns if they are not what they were.
+    /// Updates the zones' shares. Returns the Services that use them if they changed.
     fn shares_changed(&mut self) -> Vec<(Text, Text)> {
         if self.topology_services.is_empty() {
             return Vec::new();
@@ -220,7 +232,7 @@ impl Index {
         self.topology_services.iter().cloned().collect()
     }
 
-    /// A Service as it is now.
+    /// Stores a Service.
     pub fn apply_service(&mut self, wire: &ServiceWire) -> ServiceChange {
         let new = Arc::new(Service::read(wire, &mut self.shared));
         let name = Arc::clone(&new.name);
@@ -238,7 +250,7 @@ impl Index {
         ServiceChange { namespace, name, old, new: Some(new) }
     }
 
-    /// A Service that is gone; nothing if it was not known.
+    /// Removes a Service. Returns `None` if it was not cached.
     pub fn delete_service(&mut self, namespace: &str, name: &str) -> Option<ServiceChange> {
         let (namespace, space) = self.open_namespace(namespace);
         let (name, old) = space.services.remove_entry(name)?;
@@ -247,7 +259,7 @@ impl Index {
         Some(ServiceChange { namespace, name, old: Some(old), new: None })
     }
 
-    /// A pod as it is now; nothing if that changes nothing that an endpoint depends on.
+    /// Stores a pod. Returns `None` if no field changed that an endpoint depends on.
     pub fn apply_pod(&mut self, wire: &PodWire) -> Option<PodFact> {
         let known = self.namespaces.get_key_value(wire.metadata.namespace.as_str());
         let known = known.and_then(|(namespace, space)| {
@@ -278,7 +290,7 @@ impl Index {
         Some(PodFact { namespace, name, change })
     }
 
-    /// A pod that is gone.
+    /// Removes a pod.
     pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodFact {
         let name = self.shared.texts.text(name);
         let (namespace, space) = self.open_namespace(namespace);

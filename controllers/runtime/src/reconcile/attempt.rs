@@ -20,6 +20,9 @@ use crate::report::reconcile::{Decision, Report, Told, Written};
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
+/// How often a reconcile is retried after 429 or a server error before its object gets an Event.
+const RETRIES_BEFORE_EVENT: u32 = 8;
+
 /// A reconcile in progress.
 #[derive(Debug)]
 pub struct Attempt<K = Key> {
@@ -204,7 +207,7 @@ impl<K> Attempt<K> {
         self.record.lock().object_events.push(event);
     }
 
-    /// Emits an Event if this reconcile fails for a cause that has not been reported recently.
+    /// Emits an Event if this reconcile is rejected for a cause that has not been reported recently, or if the server keeps failing it.
     pub fn emit_on_failure(&self, event: Note) {
         self.record.lock().failure_event = Some(event);
     }
@@ -253,9 +256,7 @@ impl<K> Attempt<K> {
         let response = self.look.trace(WRITES + place, Box::pin(request)).await;
         match &response {
             Ok(stored) => {
-                if let Some(controller) = self.controller.original() {
-                    self.metrics.wrote(controller, verb);
-                }
+                self.metrics.write_stored(self.controller, verb);
                 let (name, took) = (name.to_owned(), self.look.begun.elapsed().saturating_sub(sent));
                 let mut written =
                     Written { verb, resource, name, before, after: None, endpoints: None, place, sent, took };
@@ -341,7 +342,13 @@ impl<K> Attempt<K> {
         let failure = Failure { about, cause: &Cause::of(error), why: error };
         let is_new =
             log.record_failure(&Origin::Key(self.controller, self.object.clone()), &[failure], Some(backoff));
-        if let Some(event) = record.failure_event.take().filter(|_| is_new) {
+        let needs_event = match error {
+            RequestError::Rejected { .. } => is_new,
+            // Events would add to the load of a server that is overloaded for a moment.
+            RequestError::Busy { .. } | RequestError::Unknown(_) => self.retries == RETRIES_BEFORE_EVENT,
+            _ => false,
+        };
+        if let Some(event) = record.failure_event.take().filter(|_| needs_event) {
             events.send(event, Some(self.look.id));
         }
     }

@@ -1,6 +1,7 @@
 //! Decides which due key of a controller is reconciled next. Pure.
 //!
-//! * Keys that remove an endpoint go first, but every fourth permit goes to another key, so that none starves.
+//! * Keys that remove an endpoint, and keys that give a Service its first ready endpoint, go first and take turns. After three
+//!   turns each, another key gets one, so that none starves.
 //! * Namespaces take turns, and the keys of one namespace keep their order.
 //! * A namespace that already holds a permit cannot take the last one, so slow writes in one namespace delay no other.
 
@@ -11,12 +12,27 @@ use service_client::text::Text;
 
 use crate::controller::ObjectName;
 
-/// How many removals in a row may overtake another key.
-const REMOVALS_IN_A_ROW: usize = 3;
-
-/// The place of a waiting key in the order of arrival.
+/// Which line a key waits in. Of several events, the lowest variant counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket(u64);
+pub(super) enum Priority {
+    Removal,
+    FirstEndpoint,
+    #[default]
+    Other,
+}
+
+/// The order in which the lines get permits. An empty line is skipped.
+const TURNS: [Priority; 7] = {
+    use Priority::{FirstEndpoint, Other, Removal};
+    [Removal, FirstEndpoint, Removal, FirstEndpoint, Removal, FirstEndpoint, Other]
+};
+
+/// The line of a waiting key, and its place in the order of arrival.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Ticket {
+    pub(super) priority: Priority,
+    number: u64,
+}
 
 /// The permits of one controller, and the keys that wait for one.
 #[derive(Debug)]
@@ -24,10 +40,11 @@ pub(super) struct Limiter {
     free: usize,
     /// The permits in use, by namespace.
     held: HashMap<Text, usize>,
-    removals: Line,
-    others: Line,
-    removals_in_a_row: usize,
-    last_ticket: Ticket,
+    /// The waiting keys, by [`Priority`].
+    lines: [Line; 3],
+    /// The position in [`TURNS`].
+    turn: usize,
+    arrivals: u64,
 }
 
 /// Waiting keys of one priority.
@@ -35,7 +52,7 @@ pub(super) struct Limiter {
 struct Line {
     /// The namespaces of `keys`, in the order of their turns.
     turns: VecDeque<Text>,
-    keys: HashMap<Text, BTreeMap<Ticket, ObjectName>>,
+    keys: HashMap<Text, BTreeMap<u64, ObjectName>>,
 }
 
 impl Limiter {
@@ -43,42 +60,41 @@ impl Limiter {
         Self {
             free: permits.max(1),
             held: HashMap::default(),
-            removals: Line::default(),
-            others: Line::default(),
-            removals_in_a_row: 0,
-            last_ticket: Ticket::default(),
+            lines: Default::default(),
+            turn: 0,
+            arrivals: 0,
         }
     }
 
     /// Adds a key that waits for a permit.
-    pub(super) fn push(&mut self, key: ObjectName, is_removal: bool) -> Ticket {
-        self.last_ticket.0 += 1;
-        let line = if is_removal { &mut self.removals } else { &mut self.others };
-        line.push(key, self.last_ticket);
-        self.last_ticket
+    pub(super) fn push(&mut self, key: ObjectName, priority: Priority) -> Ticket {
+        self.arrivals += 1;
+        self.lines[priority as usize].push(key, self.arrivals);
+        Ticket { priority, number: self.arrivals }
     }
 
-    /// Turns a waiting key into a removal.
-    pub(super) fn promote(&mut self, key: &ObjectName, ticket: Ticket) {
-        if let Some(key) = self.others.keys.get_mut(&key.namespace).and_then(|keys| keys.remove(&ticket)) {
-            self.removals.push(key, ticket);
+    /// Removes a waiting key.
+    pub(super) fn remove(&mut self, key: &ObjectName, ticket: Ticket) {
+        if let Some(keys) = self.lines[ticket.priority as usize].keys.get_mut(&key.namespace) {
+            keys.remove(&ticket.number);
         }
     }
 
     /// Gives a permit to the next key, if one is free.
     pub(super) fn grant(&mut self) -> Option<ObjectName> {
-        let (free, held) = (self.free, &self.held);
-        if free == 0 {
+        let Self { free, held, lines, turn, .. } = self;
+        if *free == 0 {
             return None;
         }
-        let may_run = |namespace: &Text| free > 1 || namespace.is_empty() || !held.contains_key(namespace);
-        let overtaken =
-            (self.removals_in_a_row >= REMOVALS_IN_A_ROW).then(|| self.others.pop(may_run)).flatten();
-        let removal = overtaken.is_none().then(|| self.removals.pop(may_run)).flatten();
-        let is_removal = removal.is_some();
-        let key = overtaken.or(removal).or_else(|| self.others.pop(may_run))?;
-        let overtakes = is_removal && !self.others.turns.is_empty();
-        self.removals_in_a_row = if overtakes { self.removals_in_a_row + 1 } else { 0 };
+        let may_run = |namespace: &Text| *free > 1 || namespace.is_empty() || !held.contains_key(namespace);
+        let mut turns = (*turn..*turn + TURNS.len()).map(|turn| turn % TURNS.len());
+        let (served, key) = turns.find_map(|turn| Some((turn, lines[TURNS[turn] as usize].pop(may_run)?)))?;
+        // A turn counts only if it was taken from another line.
+        let is_contended = lines
+            .iter()
+            .enumerate()
+            .any(|(line, keys)| line != TURNS[served] as usize && !keys.turns.is_empty());
+        self.turn = if is_contended { served + 1 } else { 0 };
         self.free -= 1;
         *self.held.entry(key.namespace.clone()).or_default() += 1;
         Some(key)
@@ -95,12 +111,12 @@ impl Limiter {
 }
 
 impl Line {
-    fn push(&mut self, key: ObjectName, ticket: Ticket) {
+    fn push(&mut self, key: ObjectName, arrival: u64) {
         let keys = self.keys.entry(key.namespace.clone()).or_insert_with(|| {
             self.turns.push_back(key.namespace.clone());
             BTreeMap::new()
         });
-        keys.insert(ticket, key);
+        keys.insert(arrival, key);
     }
 
     /// Removes the oldest key of the first namespace that may run, and moves that namespace to the back.
@@ -114,7 +130,7 @@ impl Line {
             } else {
                 self.turns.push_back(namespace);
             }
-            // A namespace has no key left if all of them were promoted.
+            // A namespace has no key left if all of them were removed.
             if let Some((_, key)) = oldest {
                 return Some(key);
             }
@@ -130,11 +146,16 @@ mod tests {
         ObjectName::new(&name[..1], name)
     }
 
-    /// Pushes keys whose first letter is their namespace. Those that end in `!` are removals.
+    /// Pushes keys whose first letter is their namespace. Those that end in `!` are removals, and `+` marks a first endpoint.
     fn limiter(permits: usize, names: &str) -> Limiter {
         let mut limiter = Limiter::new(permits);
         for name in names.split(' ') {
-            limiter.push(key(name), name.ends_with('!'));
+            let priority = match name.chars().last() {
+                Some('!') => Priority::Removal,
+                Some('+') => Priority::FirstEndpoint,
+                _ => Priority::Other,
+            };
+            limiter.push(key(name), priority);
         }
         limiter
     }
@@ -145,9 +166,7 @@ mod tests {
             limiter.release(&key);
             names.push(key.name.to_string());
         }
-        assert!(
-            limiter.held.is_empty() && limiter.others.keys.is_empty() && limiter.removals.keys.is_empty()
-        );
+        assert!(limiter.held.is_empty() && limiter.lines.iter().all(|line| line.keys.is_empty()));
         names.join(" ")
     }
 
@@ -155,6 +174,7 @@ mod tests {
     #[case::namespaces_take_turns("a1 a2 a3 b1 c1 b2", "a1 b1 c1 a2 b2 a3")]
     #[case::removals_go_first("a1 a2 a3! b1!", "a3! b1! a1 a2")]
     #[case::no_key_starves("a1 a2 b1! b2! b3! b4! b5!", "b1! b2! b3! a1 b4! b5! a2")]
+    #[case::first_endpoints_alternate_with_removals("a1 a2+ a3+ a4! a5! a6!", "a4! a2+ a5! a3+ a6! a1")]
     fn keys_are_served_fairly(#[case] pushed: &str, #[case] served: &str) {
         assert_eq!(order(&mut limiter(1, pushed)), served);
     }
@@ -162,8 +182,9 @@ mod tests {
     #[test]
     fn a_promoted_key_overtakes_the_backlog() {
         let mut limiter = limiter(1, "a1 a2");
-        let ticket = limiter.push(key("b1"), false);
-        limiter.promote(&key("b1"), ticket);
+        let ticket = limiter.push(key("b1"), Priority::Other);
+        limiter.remove(&key("b1"), ticket);
+        limiter.push(key("b1"), Priority::Removal);
         assert_eq!(order(&mut limiter), "b1 a1 a2");
     }
 
@@ -171,7 +192,7 @@ mod tests {
     fn one_namespace_leaves_a_permit_for_the_others() {
         let mut limiter = limiter(3, "a1! a2! a3! a4");
         assert_eq!(std::iter::from_fn(|| limiter.grant()).count(), 2);
-        limiter.push(key("b1"), false);
+        limiter.push(key("b1"), Priority::Other);
         assert_eq!([limiter.grant(), limiter.grant()], [Some(key("b1")), None]);
     }
 }

@@ -1,13 +1,11 @@
-//! When a Service is written: what takes an endpoint out goes at once, what brings endpoints in is gathered.
+//! Spaces the writes of one Service. Pure.
 //!
-//! Each write of a slice goes to every node of the cluster, so writes are what a roll-out costs. The rule, for each key:
+//! Every write of a slice reaches every node, so writes are what a rollout costs. For each key:
 //!
-//! * what takes an endpoint out is written at once, but not within [`BURST`] of the last write;
-//! * what brings endpoints in is written at once too if nothing was written of late, and otherwise [`STEP`] after the
-//!   last write for each write of the last second, at most [`STEPS`] of them;
-//! * whatever is written takes along all that waits.
-//!
-//! Pure: times come in, times go out.
+//! * A removal is written immediately, but at least [`BURST`] after the last write.
+//! * An addition is written immediately if the key was idle. Otherwise it waits for one [`STEP`] for each write of the last
+//!   second, up to [`STEPS`] of them.
+//! * Each write includes all pending changes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,34 +17,34 @@ use tokio::time::Instant;
 pub use crate::compat::pacing::Pacing;
 use crate::controller::ObjectName;
 
-/// What takes endpoints out is gathered for so long after a write.
+/// Removals are batched for this long after a write.
 pub const BURST: Duration = Duration::from_millis(20);
-/// What brings endpoints in waits for so long after a write, for each write of the last second.
+/// Additions wait for this long after a write, for each write of the last second.
 pub const STEP: Duration = Duration::from_micros(62_500);
-/// At most so many of these.
+/// The largest number of steps.
 pub const STEPS: usize = 4;
-/// Writes count for so long.
+/// How long a write delays later ones.
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// How urgent a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// At once: the Service itself changed, or what its nodes say.
+    /// Immediately: the Service or one of its Nodes changed.
     Now,
-    /// An endpoint that could be used is not to be used any more.
+    /// A removal: a usable endpoint must no longer get traffic.
     Out,
-    /// Endpoints come, or become ready, or change otherwise.
+    /// An addition, or any other change of an endpoint.
     In,
-    /// When no further such call comes: somebody writes slices, or an owner may be gone.
+    /// Debounced: another client is editing the objects, or their owner may have been deleted.
     Settle,
 }
 
-/// What was written of one key of late.
+/// The recent writes of one key.
 #[derive(Clone, Copy, Debug, Default)]
 struct Recent {
     /// The last writes, the latest first.
     writes: [Option<Instant>; STEPS],
-    /// It is left alone until then.
+    /// The key is not reconciled before this time.
     rests_until: Option<Instant>,
 }
 
@@ -57,7 +55,7 @@ impl Recent {
     }
 }
 
-/// What was written of all keys of late.
+/// The recent writes of all keys.
 #[derive(Debug, Default)]
 pub(crate) struct WriteHistory {
     recent: HashMap<ObjectName, Recent>,
@@ -66,7 +64,7 @@ pub(crate) struct WriteHistory {
 }
 
 impl WriteHistory {
-    /// When a key that is called for now is due.
+    /// When a key that is enqueued at `now` is due.
     #[must_use]
     pub(crate) fn due(&self, key: &ObjectName, urgency: Urgency, now: Instant) -> Instant {
         let Some(recent) = self.recent.get(key) else { return now };
@@ -75,21 +73,22 @@ impl WriteHistory {
             Urgency::Now | Urgency::Settle => now,
             Urgency::Out => last + BURST,
             Urgency::In => {
-                let of_late = recent.writes.iter().flatten().filter(|at| now.duration_since(**at) < WINDOW);
-                last + STEP * u32::try_from(of_late.count()).unwrap_or_default()
+                let recent_writes =
+                    recent.writes.iter().flatten().filter(|at| now.duration_since(**at) < WINDOW);
+                last + STEP * u32::try_from(recent_writes.count()).unwrap_or_default()
             }
         };
         self.rested(key, due.max(now))
     }
 
-    /// A time, or when the key has rested if that is later.
+    /// The later of `at` and the end of the key's pause.
     #[must_use]
     pub(crate) fn rested(&self, key: &ObjectName, at: Instant) -> Instant {
         let until = self.recent.get(key).and_then(|recent| recent.rests_until);
         until.map_or(at, |until| until.max(at))
     }
 
-    /// So many writes of a key are sent.
+    /// Records that writes of a key were sent.
     pub(crate) fn wrote(&mut self, key: &ObjectName, writes: usize, now: Instant) {
         self.forget(now);
         let recent = self.recent.entry(key.clone()).or_default();
@@ -100,14 +99,14 @@ impl WriteHistory {
         self.order.push_back((now + WINDOW, key.clone()));
     }
 
-    /// A key is left alone for a while.
+    /// Pauses a key.
     pub(crate) fn rest(&mut self, key: &ObjectName, rest: Duration, now: Instant) {
         self.forget(now);
         self.recent.entry(key.clone()).or_default().rests_until = Some(now + rest);
         self.order.push_back((now + rest.max(WINDOW), key.clone()));
     }
 
-    /// Forgets what counts no longer.
+    /// Drops the keys that are no longer delayed.
     fn forget(&mut self, now: Instant) {
         while let Some((_, key)) = self.order.pop_front_if(|(at, _)| *at <= now) {
             if self.recent.get(&key).is_some_and(|recent| recent.is_over(now)) {
@@ -129,7 +128,7 @@ mod tests {
         ObjectName::new("ns", "a")
     }
 
-    /// Writes whenever something is due; gives how often, and the longest wait.
+    /// Writes whenever something is due; returns the number of writes and the longest wait.
     fn play(events: &[(u64, Urgency)]) -> (usize, Duration) {
         let (mut pacing, begun) = (WriteHistory::default(), Instant::now());
         let (mut due, mut since): (Option<Instant>, Option<Instant>) = (None, None);
@@ -158,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_of_what_goes_are_gathered_for_no_longer_than_20_ms() {
+    fn removals_are_batched_for_no_longer_than_20_ms() {
         let burst: Vec<_> = (0..100).map(|at| (at, Urgency::Out)).collect();
         let (writes, longest) = play(&burst);
         assert!(writes <= 6, "{writes} writes in 100 ms");
@@ -185,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_rests_whatever_calls_for_it() {
+    fn a_pause_applies_to_every_urgency() {
         let (mut pacing, now) = (WriteHistory::default(), Instant::now());
         pacing.rest(&key(), ms(300), now);
         for urgency in [Urgency::Now, Urgency::Out, Urgency::In] {

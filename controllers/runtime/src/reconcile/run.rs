@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::attempt::Attempt;
 use super::queue::{StoredKey, WorkQueue, name_of};
-use super::schedule::{Turn, Work};
+use super::schedule::{Turn, Waits, Work};
 use crate::client::KubeApi;
 use crate::controller::{Key, ObjectName};
 use crate::report::events::{REPEAT_WARNINGS, Reporter};
@@ -81,6 +81,7 @@ struct Context<R, K> {
     queue: Arc<WorkQueue>,
     reconciler: R,
     reports: Reports,
+    stop: CancellationToken,
 }
 
 /// Runs a controller until `stop`, and then waits for the reconciles that have begun.
@@ -93,7 +94,8 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
 ) {
     let (store, triggers) = queue.open();
     reconciler.enqueue_all();
-    let context = Arc::new(Context { key_of: Box::new(key_of), queue, reconciler, reports });
+    let context =
+        Arc::new(Context { key_of: Box::new(key_of), queue, reconciler, reports, stop: stop.clone() });
     let reconciles = Controller::for_stream(stream::empty(), store)
         .reconcile_on(triggers)
         .graceful_shutdown_on(stop.cancelled_owned())
@@ -140,13 +142,13 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         drop(running);
         attempt.report(events);
 
-        let backoff = self.queue.update(|schedule, now| {
+        let Waits { backoff, pause } = self.queue.update(|schedule, now| {
             attempt.pace(&mut schedule.pacing, now);
             match &outcome {
                 Ok(again) => {
                     let again = again.iter().copied().chain(attempt.needs_recheck().then_some(RECHECK)).min();
                     schedule.succeeded(key, again, now);
-                    Duration::ZERO
+                    Waits::default()
                 }
                 Err(Error::Request(error)) => schedule.failed(key, work, Some(error), now),
                 Err(Error::Postponed) => schedule.failed(key, work, None, now),
@@ -173,8 +175,9 @@ impl<R: Reconciler<K>, K> Context<R, K> {
                 SyncResult::Success
             }
         };
-        if let Some(controller) = controller.original() {
-            metrics.synced(controller, result, attempt.started().elapsed().as_secs_f64());
+        metrics.reconcile_ended(controller, result, attempt.started().elapsed().as_secs_f64());
+        if result == SyncResult::Error && !pause.is_zero() {
+            self.stop.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! kube's `Controller` wakes each key. A key that is not due yet is requeued. A due key without a permit waits in the
 //! limiter, not in a task, because kube's runner polls all of its tasks whenever one of them finishes.
+//!
+//! Two pauses bound the load on a failing server, whatever the number of keys. A key keeps its permit during a `Retry-After`, as
+//! client-go's workers sleep. Other retries have a few permits of their own, and keep them for a moment if they fail again.
 
 use std::time::Duration;
 
@@ -11,7 +14,7 @@ use service_client::backoff::Backoff;
 use service_client::text::Text;
 use tokio::time::Instant;
 
-use super::limiter::{Limiter, Ticket};
+use super::limiter::{Limiter, Priority, Ticket};
 use super::pacing::{Urgency, WriteHistory};
 use crate::controller::{Key, ObjectName};
 use crate::report::look::Times;
@@ -23,6 +26,13 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 const LONGEST_DEBOUNCE: Duration = Duration::from_secs(1);
 /// The longest backoff of a postponed reconcile. An event usually ends the wait sooner.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(5);
+
+/// The longest backoff after a server error. A rejection rarely ends by itself, and backs off for longer.
+const LONGEST_SERVER_BACKOFF: Duration = Duration::from_secs(8);
+/// How many retries of a controller run at a time.
+const RETRY_PERMITS: usize = 4;
+/// How long a failed retry keeps its permit. That allows ten failed retries a second, as upstream's work queues do.
+const RETRY_PAUSE: Duration = Duration::from_millis(400);
 
 /// A request to reconcile a key.
 #[derive(Clone, Debug)]
@@ -38,13 +48,15 @@ pub struct WorkItem<K = Key> {
     pub object: Option<Text>,
     /// What changed in that object.
     pub detail: Option<Text>,
+    /// Whether it gives a Service its first ready endpoint, which is as urgent as a removal.
+    pub is_first_endpoint: bool,
 }
 
 impl<K> WorkItem<K> {
     /// A request because of an event of the key's own object.
     #[must_use]
     pub const fn new(key: K, urgency: Urgency, event: Event) -> Self {
-        Self { key, urgency, event, object: None, detail: None }
+        Self { key, urgency, event, object: None, detail: None, is_first_endpoint: false }
     }
 
     /// Names the object that the event is about.
@@ -58,7 +70,8 @@ impl<K> WorkItem<K> {
 #[derive(Debug)]
 pub(super) struct Schedule {
     entries: HashMap<ObjectName, Entry>,
-    limiter: Limiter,
+    /// The permits, by [`Lane`].
+    limiters: [Limiter; 2],
     pub(super) pacing: WriteHistory,
     /// `--…-batch-period`: how long changes of pods wait.
     batch: Duration,
@@ -74,11 +87,14 @@ struct Entry {
     /// The events since the last reconcile began.
     events: Option<Events>,
     trigger: Trigger,
-    is_removal: bool,
+    priority: Priority,
+    lane: Lane,
     /// When the last reconcile asked for the next one.
     retry_at: Option<Instant>,
     /// Whether the end of an outage, or new credentials, end that wait.
     awaits_server: bool,
+    /// Whether that retry counts against the budget of retries.
+    is_budgeted: bool,
     backoff: Backoff,
     retries: u32,
 }
@@ -90,6 +106,14 @@ enum Phase {
     Waiting(Ticket),
     Granted,
     Running,
+}
+
+/// Which permits a key uses. It changes only while the key holds none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Lane {
+    #[default]
+    Events,
+    Retries,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -116,14 +140,23 @@ pub(super) struct Work {
     pub(super) trigger: Trigger,
     pub(super) waited: Times,
     pub(super) retries: u32,
-    is_removal: bool,
+    priority: Priority,
+}
+
+/// The waits after a failed reconcile.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Waits {
+    /// The time until the retry.
+    pub(super) backoff: Duration,
+    /// How long the key keeps its permit.
+    pub(super) pause: Duration,
 }
 
 impl Schedule {
     pub(super) fn new(concurrency: usize, batch: Duration) -> Self {
         Self {
             entries: HashMap::default(),
-            limiter: Limiter::new(concurrency),
+            limiters: [concurrency, concurrency.min(RETRY_PERMITS)].map(Limiter::new),
             pacing: WriteHistory::default(),
             batch,
             added: 0,
@@ -132,7 +165,7 @@ impl Schedule {
     }
 
     pub(super) fn enqueue(&mut self, item: WorkItem<impl Into<ObjectName>>, now: Instant) {
-        let WorkItem { key, urgency, event, object, detail } = item;
+        let WorkItem { key, urgency, event, object, detail, is_first_endpoint } = item;
         let key = key.into();
         self.added += 1;
         let entry = self.entries.entry(key.clone()).or_default();
@@ -140,12 +173,21 @@ impl Schedule {
         entry.trigger.describe(detail);
         let is_sooner = entry.events.is_none_or(|events| urgency < events.urgency);
         let events = entry.events.get_or_insert(Events { urgency, first: now, last: now });
-        (events.urgency, events.last) = (events.urgency.min(urgency), now);
-        let is_removal = urgency == Urgency::Out || event == Event::NodeDeleted;
-        entry.is_removal |= is_removal;
+        events.urgency = events.urgency.min(urgency);
+        events.last = now;
+        if urgency == Urgency::Out || event == Event::NodeDeleted {
+            entry.priority = Priority::Removal;
+        } else if is_first_endpoint {
+            entry.priority = entry.priority.min(Priority::FirstEndpoint);
+        }
         match entry.phase {
             Phase::Scheduled if is_sooner => self.wakeups.push(key),
-            Phase::Waiting(ticket) if is_removal => self.limiter.promote(&key, ticket),
+            Phase::Waiting(ticket) if entry.priority < ticket.priority || entry.lane == Lane::Retries => {
+                self.limiters[entry.lane as usize].remove(&key, ticket);
+                entry.lane = Lane::Events;
+                entry.phase = Phase::Waiting(self.limiters[entry.lane as usize].push(key, entry.priority));
+                self.grant_permits();
+            }
             _ => {}
         }
     }
@@ -169,15 +211,19 @@ impl Schedule {
             if due > now {
                 return Turn::Later(due - now);
             }
-            entry.phase = Phase::Waiting(self.limiter.push(key.clone(), entry.is_removal));
+            entry.lane =
+                if entry.is_budgeted && entry.events.is_none() { Lane::Retries } else { Lane::Events };
+            entry.phase =
+                Phase::Waiting(self.limiters[entry.lane as usize].push(key.clone(), entry.priority));
             self.grant_permits();
             self.wakeups.retain(|granted| granted != key);
         }
         let Some(entry) = self.entries.get_mut(key).filter(|entry| entry.phase == Phase::Granted) else {
             return Turn::Wait;
         };
-        let running = Entry { phase: Phase::Running, backoff: entry.backoff, ..Entry::default() };
-        let Entry { events, trigger, is_removal, retries, .. } = std::mem::replace(entry, running);
+        let running =
+            Entry { phase: Phase::Running, lane: entry.lane, backoff: entry.backoff, ..Entry::default() };
+        let Entry { events, trigger, priority, retries, .. } = std::mem::replace(entry, running);
         let first = events.map_or(due, |events| events.first);
         let due = due.min(now);
         Turn::Run(Work {
@@ -188,12 +234,12 @@ impl Schedule {
                 ..Times::default()
             },
             retries,
-            is_removal,
+            priority,
         })
     }
 
     fn grant_permits(&mut self) {
-        while let Some(key) = self.limiter.grant() {
+        while let Some(key) = self.limiters.iter_mut().find_map(Limiter::grant) {
             if let Some(entry) = self.entries.get_mut(&key) {
                 entry.phase = Phase::Granted;
             }
@@ -209,33 +255,43 @@ impl Schedule {
         }
     }
 
-    /// A reconcile failed, or was postponed if there is no error. Returns the backoff. The retry keeps its priority.
+    /// A reconcile failed, or was postponed if there is no error. The retry keeps its priority.
     pub(super) fn failed(
         &mut self,
         key: &ObjectName,
         work: Work,
         error: Option<&RequestError>,
         now: Instant,
-    ) -> Duration {
+    ) -> Waits {
         let entry = self.entries.entry(key.clone()).or_default();
         let backoff = match error {
+            Some(error @ (RequestError::Busy { .. } | RequestError::Unknown(_))) => {
+                entry.backoff.after_at_most(error, LONGEST_SERVER_BACKOFF)
+            }
             Some(error) => entry.backoff.after(error),
             None => entry.backoff.after_at_most(&RequestError::Unknown(String::new()), LONGEST_POSTPONEMENT),
         };
+        let has_retry_after = matches!(error, Some(RequestError::Busy { after: Some(_), .. }));
         entry.retry_at = Some(now + backoff);
         entry.retries = work.retries.saturating_add(1);
-        entry.is_removal |= work.is_removal;
+        entry.priority = entry.priority.min(work.priority);
+        entry.is_budgeted = error.is_some() && !has_retry_after;
         entry.awaits_server =
             matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
         entry.trigger.again(work.trigger);
-        backoff
+        let pause = match entry.lane {
+            _ if has_retry_after => backoff,
+            Lane::Retries if entry.is_budgeted => RETRY_PAUSE,
+            Lane::Retries | Lane::Events => Duration::ZERO,
+        };
+        Waits { backoff, pause }
     }
 
     /// Returns the permit of a key. The result is the time until the key is due again, or `None` if it is forgotten.
     pub(super) fn finish(&mut self, key: &ObjectName, now: Instant) -> Option<Duration> {
-        self.limiter.release(key);
-        self.grant_permits();
         let mut entry = self.entries.remove(key)?;
+        self.limiters[entry.lane as usize].release(key);
+        self.grant_permits();
         let due = self.due(key, &entry)?;
         entry.phase = Phase::Scheduled;
         self.entries.insert(key.clone(), entry);
@@ -245,9 +301,9 @@ impl Schedule {
     /// Ends the backoffs that began because the API server was unreachable or rejected the credentials.
     pub(super) fn server_returned(&mut self, now: Instant) {
         for (key, entry) in &mut self.entries {
-            if std::mem::take(&mut entry.awaits_server) && entry.phase == Phase::Scheduled {
+            if std::mem::take(&mut entry.awaits_server) {
                 entry.retry_at = Some(now);
-                self.wakeups.push(key.clone());
+                self.wakeups.extend((entry.phase == Phase::Scheduled).then(|| key.clone()));
             }
         }
     }

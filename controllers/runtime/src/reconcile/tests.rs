@@ -26,6 +26,8 @@ struct Script {
     latency: Duration,
     /// Each of these keys fails once, with its error.
     failures: Mutex<Vec<(&'static str, RequestError)>>,
+    /// While this is set, every write fails with it.
+    outage: Mutex<Option<RequestError>>,
     /// The name and the start of each reconcile.
     log: Mutex<Vec<(String, Instant)>>,
 }
@@ -38,6 +40,7 @@ impl Reconciler for Script {
         self.log.lock().push((name.clone(), Instant::now()));
         let request = async {
             sleep(self.latency).await;
+            self.outage.lock().clone().map_or(Ok(()), Err)?;
             let mut failures = self.failures.lock();
             failures.iter().position(|(key, _)| *key == name).map_or(Ok(()), |at| Err(failures.remove(at).1))
         };
@@ -146,10 +149,40 @@ async fn the_end_of_an_outage_ends_only_the_backoffs_that_it_caused() {
     while running.times("unreachable").len() < 8 {
         sleep(ms(10)).await;
     }
-    sleep(ms(10)).await;
+    // The failed retry keeps its permit for a moment. Its backoff is about six seconds.
+    sleep(ms(500)).await;
     running.queue.server_returned();
     sleep(ms(10)).await;
     assert_eq!([running.times("unreachable").len(), running.times("busy").len()], [9, 1]);
+}
+
+#[rstest::rstest]
+#[case::retry_after(RequestError::Busy { message: String::new(), after: Some(ms(1000)) }, 0)]
+#[case::server_errors(RequestError::Unknown(String::new()), 300)]
+#[tokio::test(start_paused = true)]
+async fn failing_keys_share_a_budget_and_recover_at_full_speed(
+    #[case] error: RequestError,
+    #[case] first_attempts: usize,
+) {
+    let running = Running::start(8, Duration::ZERO, Script { outage: Some(error).into(), ..slow(1) }).await;
+    (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Out));
+    sleep(ms(20_000)).await;
+    let failed = running.script.log.lock().len();
+    assert!((100..=200).contains(&(failed - first_attempts)), "{failed} attempts in 20 s");
+    *running.script.outage.lock() = None;
+    sleep(ms(2000)).await;
+    assert_eq!(running.script.log.lock().len() - failed, 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_does_not_wait_behind_retries() {
+    let outage = Some(RequestError::Unknown(String::new())).into();
+    let running = Running::start(8, Duration::ZERO, Script { outage, ..slow(1) }).await;
+    (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Now));
+    sleep(ms(1000)).await;
+    running.enqueue("299", Urgency::Out);
+    sleep(ms(5)).await;
+    assert_eq!(running.times("299").last(), Some(&1000));
 }
 
 #[rstest::rstest]

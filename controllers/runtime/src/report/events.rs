@@ -1,14 +1,10 @@
-//! Events on the objects a person would look at (core/v1, as kubectl describe shows them).
-//!
-//! Owns their form and the way to the server; what is told, and that a state is told once, is
-//! decided where the state is known.
+//! Sends Events (core/v1, which `kubectl describe` shows). The controllers decide what to emit, and how often.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
-use service_client::backoff::Backoff;
 use tokio::sync::mpsc;
 
 use super::cause::Cause;
@@ -21,16 +17,18 @@ use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
 use crate::controller::ControllerId;
 use crate::keys;
 
-/// So many Events may wait; more are dropped and counted.
+/// How many Events may be queued. More are dropped and counted.
 const WAITING: usize = 1000;
 /// How often a warning that still applies is emitted again. By default an API server keeps an Event for an hour.
 pub const REPEAT_WARNINGS: Duration = Duration::from_mins(30);
 /// Attempts per Event, as in client-go.
 const ATTEMPTS: u32 = 12;
+/// The longest time between those attempts, as in client-go.
+const RETRY: Duration = Duration::from_secs(10);
 /// Bytes of an object's name that fit into an Event's name before the timestamp.
 const NAME_PREFIX: usize = 230;
 
-/// The way to the server.
+/// Queues Events for the API server.
 #[derive(Clone, Debug)]
 pub struct Reporter {
     notes: mpsc::Sender<(ControllerId, ObjectEvent, Option<LookId>)>,
@@ -38,7 +36,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// A reporter, and the task that sends what it is told until all reporters are gone. Transient failures are retried;
+    /// A reporter, and the task that sends its Events until all reporters are gone. Transient failures are retried;
     /// `failures` logs all of them.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
         let (notes, mut waiting) = mpsc::channel::<(ControllerId, ObjectEvent, _)>(WAITING);
@@ -51,12 +49,12 @@ impl Reporter {
         (Self { notes, dropped: Arc::default() }, task)
     }
 
-    /// Tells `note`, in the log too; without waiting, and without a promise.
+    /// Queues an Event, and logs it if it is a warning. Delivery is not guaranteed.
     pub fn tell(&self, note: Note) {
         self.tell_of(note, None);
     }
 
-    /// The same, of what the look with this number led to.
+    /// Like [`tell`](Self::tell), with the ID of the reconcile that caused it.
     pub fn tell_of(&self, note: Note, look: Option<LookId>) {
         self.emit(note.controller.into(), note.into(), look);
     }
@@ -86,7 +84,7 @@ impl Reporter {
         self.enqueue(controller, note, look);
     }
 
-    /// Tells `note`, of which the log says more already; without waiting, and without a promise.
+    /// Queues an Event without logging it.
     pub fn send(&self, note: Note, look: Option<LookId>) {
         self.enqueue(note.controller.into(), note.into(), look);
     }
@@ -94,7 +92,7 @@ impl Reporter {
     fn enqueue(&self, controller: ControllerId, note: ObjectEvent, look: Option<LookId>) {
         if self.notes.try_send((controller, note, look)).is_err() {
             let dropped = self.dropped.fetch_add(1, Ordering::Relaxed) + 1;
-            // The more there are, the less the next one says.
+            // Logged ever more rarely.
             if dropped.is_power_of_two() {
                 tracing::warn!(dropped, "Event queue is full; dropping Events");
             }
@@ -104,7 +102,6 @@ impl Reporter {
 
 /// Creates an Event, retrying while the server is unreachable or overloaded.
 async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reason: &str) {
-    let mut backoff = Backoff::default();
     for attempt in 1..=ATTEMPTS {
         let error = match api.write(write).await {
             // The name is fixed, so an attempt whose response was lost leaves no duplicate.
@@ -113,7 +110,7 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
         };
         let cause = Cause::of(&error);
         let transient = cause.is_silence() || matches!(cause, Cause::Unwell(_) | Cause::Unauthorized);
-        let again = (transient && attempt < ATTEMPTS).then(|| backoff.after(&error));
+        let again = (transient && attempt < ATTEMPTS).then(|| RETRY.mul_f64(rand::random_range(0.5..1.0)));
         let about = About { verb: Some(write.verb.name()), object: Some("events"), trigger: Some(reason) };
         failures.failed(&Subject::Events, &[Failure { about, cause: &cause, why: &error }], again);
         let Some(again) = again else { return };
@@ -130,7 +127,7 @@ fn event_name(object: &str, now: jiff::Timestamp) -> String {
     labels.chain([time.as_str()]).collect::<Vec<_>>().join(".")
 }
 
-/// The request that writes a note as an Event at a time.
+/// The request that creates an Event at the time `now`.
 #[must_use]
 pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
     request(note.controller.into(), &note.clone().into(), look, now)
@@ -142,7 +139,7 @@ fn request(
     look: Option<LookId>,
     now: jiff::Timestamp,
 ) -> Write {
-    let component = controller.component();
+    let component = controller.names().component;
     let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
     let time = jiff::Timestamp::from_second(now.as_second()).unwrap_or(now).to_string();
     let mut involved = json!({

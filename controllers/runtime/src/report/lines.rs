@@ -1,8 +1,8 @@
-//! Lines of the log that are a controller's: each has the target of that controller, so that its level can be set by itself.
+//! Log lines with the target of their controller, so that each controller can have its own level.
 
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
-/// The fields that name the object of a line, by what a controller works for.
+/// The log fields that name the reconciled object.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Named<'a> {
     /// The name of the namespace.
@@ -44,7 +44,7 @@ pub(crate) fn pool(controller: ControllerId, object: &ObjectName) -> Option<&str
     (controller == ControllerId::LoadBalancerPool).then_some(&*object.name)
 }
 
-/// Writes a line about what a controller does: the controller, the level, fields, message.
+/// Logs a line of a controller. The arguments are the controller, the level, fields and the message.
 #[macro_export]
 macro_rules! line_of {
     ($controller:expr, $level:ident, $($line:tt)*) => {
@@ -52,7 +52,7 @@ macro_rules! line_of {
     };
 }
 
-/// Whether somebody takes lines of a controller at a level.
+/// Whether a controller's lines of a level are logged.
 #[macro_export]
 macro_rules! enabled_of {
     ($controller:expr, $level:ident) => {
@@ -64,7 +64,7 @@ macro_rules! enabled_of {
     };
 }
 
-/// A span about what a controller does: the controller, the level, the name, fields.
+/// Creates a span of a controller. The arguments are the controller, the level, the name and fields.
 #[macro_export]
 macro_rules! span_of {
     ($controller:expr, $level:ident, $($span:tt)*) => {
@@ -72,7 +72,7 @@ macro_rules! span_of {
     };
 }
 
-/// Calls a macro with the target of a controller, which has to be known when this is compiled.
+/// Calls a macro with the target of a controller, which must be a constant.
 #[macro_export]
 macro_rules! for_target {
     ($controller:expr, $($called:ident)::+ !, ($($rest:tt)*)) => {{
@@ -88,7 +88,10 @@ macro_rules! for_target {
             Id::Original(Of::NodePorts) => $($called)::+!(target: Of::NodePorts.names().target, $($rest)*),
             Id::Original(Of::PortRanges) => $($called)::+!(target: Of::PortRanges.names().target, $($rest)*),
             Id::Original(Of::Pools) => $($called)::+!(target: Of::Pools.names().target, $($rest)*),
-            _ => $($called)::+!(target: "service_controllers", $($rest)*),
+            Id::LoadBalancer => $($called)::+!(target: Id::LoadBalancer.names().target, $($rest)*),
+            Id::LoadBalancerPool => $($called)::+!(target: Id::LoadBalancerPool.names().target, $($rest)*),
+            Id::EndpointHealth => $($called)::+!(target: Id::EndpointHealth.names().target, $($rest)*),
+            _ => $($called)::+!(target: Id::Announcer.names().target, $($rest)*),
         }
     }};
 }

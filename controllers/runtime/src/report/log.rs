@@ -1,7 +1,6 @@
-//! The lines of the log about failures: one for each event, with who, what, why and when it is tried
-//! again.
+//! The log lines about failures: what failed, why, and when it is retried.
 //!
-//! Owns their form; what is said at all is decided in `failures`, and which words in `cause`.
+//! `failures` decides which failures are logged, and `cause` has the messages.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -10,43 +9,42 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::cause::Cause;
-use super::failures::{Failures, Origin, Over, Say, Span, Subject};
+use super::failures::{Failures, Line, Origin, Over, Span, Subject};
 use super::lines::{self, Named, line_of};
 
-/// What is said where the trouble is over because nobody needs any more what failed.
+/// The message for an incident that ends without a successful request.
 const MOOT: &str = "the failed request is no longer needed";
 
 /// What a failed request was about; what does not apply is left out of the line.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct About<'a> {
-    /// What called for it.
+    /// What triggered it.
     pub trigger: Option<&'a str>,
-    /// What was asked for: a verb of the API.
+    /// The API verb.
     pub verb: Option<&'static str>,
-    /// Of what: resource and, where it is known, name.
+    /// The resource, and the name if it is known.
     pub object: Option<&'a str>,
 }
 
 /// One failed request.
 #[derive(Clone, Copy, Debug)]
 pub struct Failure<'a, E> {
-    /// What was asked for.
+    /// The request.
     pub about: About<'a>,
     /// The kind of cause.
     pub cause: &'a Cause,
-    /// What the server said, or what became of the connection.
+    /// The server's message, or the error of the connection.
     pub why: &'a E,
 }
 
-/// The log of all failures of one process: controllers of several sets share one, so that what all of them have is told once.
+/// The log of failures. All controllers of a process share one, so that an outage is logged once.
 #[derive(Debug, Default)]
 pub struct FailureLog {
     failures: Mutex<Failures>,
 }
 
 impl FailureLog {
-    /// Requests of a subject have failed and are sent `again` after a while, if they are. Gives whether
-    /// the subject has a trouble that it did not have before.
+    /// Records failed requests, and the time until they are sent `again`. Returns whether the cause is new to the subject.
     pub fn failed<E: Display>(
         &self,
         subject: &Subject,
@@ -63,15 +61,15 @@ impl FailureLog {
         again: Option<Duration>,
     ) -> bool {
         let causes: Vec<Cause> = failures.iter().map(|failure| failure.cause.clone()).collect();
-        let told = self.failures.lock().failed(subject, &causes, Instant::now());
-        told.over.iter().for_each(end);
-        for (failure, say) in failures.iter().zip(told.say) {
-            line(subject, failure, say, again);
+        let report = self.failures.lock().failed(subject, &causes, Instant::now());
+        report.over.iter().for_each(end);
+        for (failure, kind) in failures.iter().zip(report.lines) {
+            line(subject, failure, kind, again);
         }
-        told.news
+        report.news
     }
 
-    /// A request of a subject was carried out, and nothing is left to try again.
+    /// A request of a subject succeeded, and nothing is left to retry.
     pub fn works(&self, subject: &Subject) {
         self.record_success(&subject.into());
     }
@@ -81,7 +79,7 @@ impl FailureLog {
         over.iter().for_each(end);
     }
 
-    /// The server has answered.
+    /// The server has responded.
     pub fn answered(&self) {
         let over = self.failures.lock().answered(Instant::now());
         over.iter().for_each(end);
@@ -98,15 +96,16 @@ impl FailureLog {
     }
 }
 
-/// Writes a line about a subject: the level, the subject, more fields, the message.
-macro_rules! told {
+/// Logs a line about a subject. The arguments are the level, the subject, more fields and the message.
+macro_rules! log_about {
     ($level:ident, $subject:expr, [$($more:tt)*], $words:expr) => {{
         let (kind, lease, key) = match $subject {
-            Some(Origin::Watch(kind) | Origin::LedgerWatch(kind)) => (Some(*kind), None, None),
+            Some(Origin::Watch(kind, _)) => (Some(*kind), None, None),
             Some(Origin::Lease(name)) => (None, Some(&**name), None),
             Some(Origin::Key(controller, object)) => (None, None, Some((*controller, object))),
             Some(Origin::Events) | None => (None, None, None),
         };
+        let affects = if let Some(Origin::Watch(_, readers)) = $subject { readers.as_deref() } else { None };
         let named = key.map(|(controller, object)| Named::of_object(controller, object)).unwrap_or_default();
         match key {
             Some((controller, object)) => line_of!(
@@ -123,18 +122,18 @@ macro_rules! told {
                 "{}",
                 $words
             ),
-            None => tracing::$level!(watch = kind, lease, $($more)* "{}", $words),
+            None => tracing::$level!(watch = kind, affects, lease, $($more)* "{}", $words),
         }
     }};
 }
 
-fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, say: Say, again: Option<Duration>) {
+fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, kind: Line, again: Option<Duration>) {
     let Failure { about, cause, why } = failure;
     let again = again.map(rounded).map(tracing::field::debug);
-    let span = if let Say::Lasts(span) = say { Some(span) } else { None };
-    macro_rules! told_at {
+    let span = if let Line::Lasts(span) = kind { Some(span) } else { None };
+    macro_rules! log_at {
         ($level:ident) => {
-            told!(
+            log_about!(
                 $level,
                 Some(subject),
                 [
@@ -152,16 +151,16 @@ fn line<E: Display>(subject: &Origin, failure: &Failure<'_, E>, say: Say, again:
             )
         };
     }
-    match say {
-        Say::Quiet => told_at!(debug),
-        Say::Begins if cause.is_usual() => told_at!(info),
-        Say::Begins | Say::Lasts(_) => told_at!(warn),
+    match kind {
+        Line::Quiet => log_at!(debug),
+        Line::Begins if cause.is_usual() => log_at!(info),
+        Line::Begins | Line::Lasts(_) => log_at!(warn),
     }
 }
 
 fn end(over: &Over) {
     let Over { subject, carried_out, cause, span: Span { lasted, tries, affected } } = over;
-    told!(
+    log_about!(
         info,
         subject.as_ref(),
         [lacked = cause.lacks(), lasted = ?rounded(*lasted), tries, affected,],
@@ -169,7 +168,7 @@ fn end(over: &Over) {
     );
 }
 
-/// A time as people read it: milliseconds, from one second on tenths.
+/// Rounds to milliseconds, or to tenths from one second on.
 fn rounded(time: Duration) -> Duration {
     let milliseconds = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Duration::from_millis(if milliseconds < 1000 { milliseconds } else { milliseconds / 100 * 100 })
@@ -181,9 +180,9 @@ mod tests {
 
     #[test]
     fn times_are_short() {
-        let said = |micros| format!("{:?}", rounded(Duration::from_micros(micros)));
-        assert_eq!(said(49_137), "49ms");
-        assert_eq!(said(15_427_508), "15.4s");
-        assert_eq!(said(300_000_123), "300s");
+        let text = |micros| format!("{:?}", rounded(Duration::from_micros(micros)));
+        assert_eq!(text(49_137), "49ms");
+        assert_eq!(text(15_427_508), "15.4s");
+        assert_eq!(text(300_000_123), "300s");
     }
 }

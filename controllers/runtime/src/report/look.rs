@@ -1,7 +1,7 @@
-//! One look at a key: its number, and how long its parts took.
+//! The ID of a reconcile, and how long its parts took. The released names call a reconcile a "look".
 //!
-//! The number stands in the line of the log, in the Events that the look led to, and it is the number of its trace: requests
-//! of a look whose trace is kept say so to the server (W3C Trace Context), so that the server's spans stand below ours.
+//! The ID appears in the log line and in the Events of the reconcile, and is the ID of its trace. The requests of a traced
+//! reconcile carry it in `traceparent` (W3C Trace Context), so the API server's spans become children of ours.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -11,21 +11,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The number of a look; no two of one process are the same, and they are spread evenly.
+/// A reconcile ID. The IDs of a process are unique and uniformly distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct LookId(NonZeroU64);
 
 impl LookId {
-    /// The number.
+    /// The ID as a number.
     #[must_use]
     pub const fn number(self) -> u64 {
         self.0.get()
     }
 
-    /// The number of a span of its trace: 0 is that of the whole, [`WRITES`] and those that follow are those of its writes.
+    /// The ID of a span of its trace. The root has place 0, and the writes have the places from [`WRITES`] on.
     #[must_use]
     pub const fn span(self, place: u64) -> u64 {
-        // No span has the number 0.
+        // 0 is not a valid span ID.
         match self.0.get().wrapping_add(place) {
             0 => u64::MAX,
             number => number,
@@ -33,15 +33,15 @@ impl LookId {
     }
 }
 
-/// The place of the span of a look's first write; those before are the parts of the look.
+/// The place of the first write's span. The places before it are the phases of the reconcile.
 pub const WRITES: u64 = 16;
 
 tokio::task_local! {
-    /// The span that is being worked on, where its trace is kept.
+    /// The current span, if the reconcile is traced.
     static SPAN: (LookId, u64);
 }
 
-/// What a request that is made now says of the trace that it belongs to, if it does: the value of `traceparent`.
+/// The `traceparent` header for a request of the current task, if its reconcile is traced.
 #[must_use]
 pub(crate) fn traceparent() -> Option<String> {
     let (look, place) = SPAN.try_with(|span| *span).ok()?;
@@ -55,71 +55,71 @@ impl fmt::Display for LookId {
     }
 }
 
-/// Gives looks their numbers.
+/// Generates reconcile IDs.
 #[derive(Clone, Debug)]
 pub struct LookIds(Arc<AtomicU64>);
 
 impl Default for LookIds {
-    /// Begins anywhere.
+    /// Starts at a random value.
     fn default() -> Self {
         Self(Arc::new(AtomicU64::new(rand::random())))
     }
 }
 
 impl LookIds {
-    /// The next number (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
+    /// The next ID (Steele, Lea, Flood, "Fast splittable pseudorandom number generators", 2014).
     #[must_use]
     pub fn next(&self) -> LookId {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut bits = self.0.fetch_add(STEP, Ordering::Relaxed);
         bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        // None of them is 0 but one, which takes the place of another that nobody will see.
+        // One of the 2^64 values is 0, which is not a valid trace ID.
         LookId(NonZeroU64::new(bits ^ (bits >> 31)).unwrap_or(NonZeroU64::MIN))
     }
 }
 
-/// A look that is under way.
+/// A running reconcile.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
-    /// Its number.
+    /// Its ID.
     pub id: LookId,
-    /// Whether somebody keeps its trace.
+    /// Whether it is traced.
     pub traced: bool,
     /// When it began.
     pub begun: Instant,
-    /// How long it took until it was decided what to write.
+    /// How long planning took.
     pub planning: Duration,
 }
 
 impl Look {
-    /// Does work of the look, whose requests belong to the span of this place.
+    /// Runs `work`, whose requests belong to the span at this place.
     pub async fn trace<F: Future>(&self, place: u64, work: F) -> F::Output {
         if self.traced { SPAN.scope((self.id, place), work).await } else { work.await }
     }
 
-    /// The same, now that it is decided what to write.
+    /// Records that planning has ended.
     #[must_use]
     pub fn decided(self) -> Self {
         Self { planning: self.begun.elapsed(), ..self }
     }
 }
 
-/// How long the parts of a look took.
+/// How long the phases of a reconcile took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
     /// From the first event until the key was due.
     pub gathering: Duration,
-    /// From then until it was looked at.
+    /// From then until the reconcile began.
     pub queued: Duration,
-    /// From then until it was decided what to write.
+    /// From then until the writes were planned.
     pub planning: Duration,
-    /// From then until the last answer.
+    /// From then until the last response.
     pub writing: Duration,
 }
 
 impl Times {
-    /// From the first event to the last answer.
+    /// From the first event to the last response.
     #[must_use]
     pub fn total(&self) -> Duration {
         self.gathering + self.queued + self.planning + self.writing
@@ -147,20 +147,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn requests_of_a_look_that_is_traced_say_so() {
+    async fn requests_of_a_traced_reconcile_name_their_span() {
         let id = LookId(NonZeroU64::new(0x00c0_ffee).unwrap());
         let look = |traced| Look { id, traced, begun: Instant::now(), planning: Duration::ZERO };
-        let said = |look: Look, place| async move { look.trace(place, async { traceparent() }).await };
-        assert_eq!(said(look(false), 0).await, None);
+        let header = |look: Look, place| async move { look.trace(place, async { traceparent() }).await };
+        assert_eq!(header(look(false), 0).await, None);
         let whole = "00-00000000000000000000000000c0ffee-0000000000c0ffee-01";
-        assert_eq!(said(look(true), 0).await.as_deref(), Some(whole));
+        assert_eq!(header(look(true), 0).await.as_deref(), Some(whole));
         let write = "00-00000000000000000000000000c0ffee-0000000000c0fffe-01";
-        assert_eq!(said(look(true), WRITES).await.as_deref(), Some(write));
+        assert_eq!(header(look(true), WRITES).await.as_deref(), Some(write));
         assert_eq!(traceparent(), None);
     }
 
     #[test]
-    fn no_span_has_the_number_of_none() {
+    fn no_span_id_is_zero() {
         let last = LookId(NonZeroU64::MAX);
         assert!((0..100).all(|place| last.span(place) != 0));
     }

@@ -1,4 +1,4 @@
-//! What people and dashboards get to see: the log of failures, Events and metrics.
+//! The log, Events and metrics of the controllers.
 
 pub use service_client::cause;
 

@@ -1,10 +1,10 @@
-//! What a person should be told on an object, before it is written as an Event.
+//! Events, before they are sent.
 
 use crate::cache::Service;
 use crate::controller::Controller;
 use crate::text::{Text, Uid};
 
-/// Something a person should be told on an object.
+/// An Event of an original controller.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Note {
     /// Kind of the object.
@@ -23,7 +23,7 @@ pub struct Note {
     pub reason: &'static str,
     /// What happened, with numbers.
     pub message: String,
-    /// Who tells it.
+    /// The controller that emits it.
     pub controller: Controller,
 }
 

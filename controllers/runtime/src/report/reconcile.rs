@@ -1,7 +1,6 @@
-//! The line of the log about a reconcile that changed something: one, however many writes it took.
+//! The report of a reconcile that wrote something: one log line, however many writes it took, and a call of each listener.
 //!
-//! Whoever else wants to know (a trace, a page) is told the same. Words are made only if somebody hears them; writes that
-//! failed have lines of their own (`log`).
+//! The description is built only if it is logged or a listener wants it. Failed writes are logged by `log`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,14 +16,14 @@ use super::words;
 pub use super::written::Written;
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
-/// What was decided.
+/// What a reconcile decided.
 #[derive(Clone, Copy, Debug)]
 pub enum Decision<'a> {
-    /// This.
+    /// A description.
     Words(&'a str),
-    /// Slices change, of at most so many endpoints.
+    /// Changes of slices, and the capacity of a slice.
     Slices(Planned, usize),
-    /// An `Endpoints` object has so many addresses that are ready, and so many that are not.
+    /// The numbers of ready and unready addresses in an `Endpoints` object.
     Addresses(usize, usize),
 }
 
@@ -38,39 +37,47 @@ impl Decision<'_> {
     }
 }
 
-/// A reconcile that changed something, or tried to.
+/// A reconcile of an original controller that changed something, or tried to.
 #[derive(Clone, Debug)]
 pub struct Reconcile<'a> {
-    /// Its number.
+    /// The reconcile ID.
     pub id: LookId,
     /// What was reconciled, and by which controller.
     pub key: &'a Key,
-    /// What called for it.
+    /// What triggered it.
     pub trigger: &'a Trigger,
     /// What was decided.
     pub decision: Decision<'a>,
-    /// The writes that were carried out.
+    /// The writes that were stored.
     pub written: Vec<Written>,
-    /// How many writes were not carried out.
+    /// How many writes failed.
     pub failed: usize,
     /// How long its parts took.
     pub times: Times,
 }
 
 impl Reconcile<'_> {
+    /// Calls `receive` with this reconcile as a [`Report`].
+    pub fn as_report<T>(&self, receive: impl FnOnce(&Report<'_>) -> T) -> T {
+        let Self { id, key, trigger, decision, ref written, failed, times } = *self;
+        let controller = key.controller.into();
+        let object = &key.clone().into();
+        receive(&Report { id, controller, object, trigger, decision, left: None, written, failed, times })
+    }
+
     /// The decision in words, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
     #[must_use]
     pub fn decision(&self) -> String {
         self.decision.describe(&self.written)
     }
 
-    /// The names of what was written, as far as they are few; with their kinds where there are several.
+    /// The names of the first few written objects, with their kinds if the controller writes several.
     #[must_use]
     pub fn objects(&self) -> String {
         objects(self.key.controller.into(), &self.written)
     }
 
-    /// The versions of what was written, before and after, in the same order.
+    /// Their resource versions before and after, in the same order.
     #[must_use]
     pub fn versions(&self) -> String {
         words::few(self.written.iter().map(words::versions))
@@ -78,32 +85,47 @@ impl Reconcile<'_> {
 }
 
 fn objects(controller: ControllerId, written: &[Written]) -> String {
-    words::few(written.iter().map(|written| match said(controller).1 {
+    words::few(written.iter().map(|written| match subject_of(controller).1 {
         Objects::OfSeveralKinds => format!("{}/{}", written.resource.plural(), written.name),
         _ => written.name.clone(),
     }))
 }
 
 /// A [`Reconcile`] of any controller.
-pub(crate) struct Report<'a> {
-    pub(crate) id: LookId,
-    pub(crate) controller: ControllerId,
-    pub(crate) object: &'a ObjectName,
-    pub(crate) trigger: &'a Trigger,
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Report<'a> {
+    /// The reconcile ID.
+    pub id: LookId,
+    /// The controller.
+    pub controller: ControllerId,
+    /// What was reconciled.
+    pub object: &'a ObjectName,
+    /// What triggered it.
+    pub trigger: &'a Trigger,
     pub(crate) decision: Decision<'a>,
     /// The pods that left service.
     pub(crate) left: Option<&'a str>,
-    pub(crate) written: &'a [Written],
-    pub(crate) failed: usize,
-    pub(crate) times: Times,
+    /// The writes that were stored.
+    pub written: &'a [Written],
+    /// How many writes failed.
+    pub failed: usize,
+    /// How long its parts took.
+    pub times: Times,
 }
 
 impl Report<'_> {
+    /// The decision in words.
+    #[must_use]
+    pub fn decision(&self) -> String {
+        self.decision.describe(self.written)
+    }
+
     fn log(&self) {
         let (controller, named) = (self.controller, Named::of_object(self.controller, self.object));
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
-        let (what, objects_are) = said(controller);
+        let (what, objects_are) = subject_of(controller);
         line_of!(
             controller,
             info,
@@ -115,7 +137,7 @@ impl Report<'_> {
             servicepool = named.servicepool,
             pool = lines::pool(controller, self.object),
             trigger = self.trigger.to_string(),
-            decision = self.decision.describe(self.written),
+            decision = self.decision(),
             left = self.left,
             writes = self.written.len(),
             failed,
@@ -132,17 +154,17 @@ impl Report<'_> {
     }
 }
 
-/// Which field has the names of what was written.
+/// The log field that names the written objects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Objects {
     Slices,
     OfSeveralKinds,
-    /// None: they bear the name of the key.
+    /// None, because they have the name of the key.
     Key,
 }
 
-/// What a controller writes, as its line says it.
-const fn said(controller: ControllerId) -> (&'static str, Objects) {
+/// How a controller's log line describes its writes.
+const fn subject_of(controller: ControllerId) -> (&'static str, Objects) {
     let controller = match controller {
         ControllerId::Original(controller) => controller,
         ControllerId::LoadBalancer => return ("load balancer status", Objects::Key),
@@ -162,16 +184,33 @@ const fn said(controller: ControllerId) -> (&'static str, Objects) {
     }
 }
 
-/// Whoever wants to know of reconciles beside the log. Called in the middle of the work: it must not wait.
+/// Receives reconciles, as the exporter of traces does. It is called during the reconcile, so it must not block.
 pub trait Listener: Send + Sync + fmt::Debug {
-    /// Whether it wants to hear of the look with this number.
+    /// Whether it wants the reconcile with this ID.
     fn wants(&self, id: LookId) -> bool;
 
-    /// A reconcile that changed something, or tried to, has ended.
+    /// A reconcile of an original controller has changed something, or tried to.
     fn reconciled(&self, reconcile: &Reconcile<'_>);
+
+    /// The same for any controller. By default, it passes those of the original controllers to [`reconciled`](Self::reconciled).
+    fn reported(&self, report: &Report<'_>) {
+        let Report { id, controller, object, trigger, decision, written, failed, times, .. } = *report;
+        if let Some(controller) = controller.original() {
+            let key = &Key::new(controller, &object.namespace, &object.name);
+            self.reconciled(&Reconcile {
+                id,
+                key,
+                trigger,
+                decision,
+                written: written.to_vec(),
+                failed,
+                times,
+            });
+        }
+    }
 }
 
-/// Numbers looks, and tells what they wrote.
+/// Assigns reconcile IDs, and passes reports to the log and the listeners.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
     ids: LookIds,
@@ -179,13 +218,13 @@ pub struct Told {
 }
 
 impl Told {
-    /// Tells these, and the log.
+    /// Reports to these listeners, in addition to the log.
     #[must_use]
     pub fn new(listeners: impl IntoIterator<Item = Arc<dyn Listener>>) -> Self {
         Self { ids: LookIds::default(), listeners: listeners.into_iter().collect() }
     }
 
-    /// A look begins.
+    /// Begins a reconcile.
     #[must_use]
     pub fn begin(&self) -> Look {
         let id = self.ids.next();
@@ -193,7 +232,7 @@ impl Told {
         Look { id, traced, begun: Instant::now(), planning: Duration::ZERO }
     }
 
-    /// Whether anybody hears of what the look with this number wrote.
+    /// Whether the log or a listener wants the report of this reconcile.
     pub fn is_heard(&self, controller: Controller, id: LookId) -> bool {
         self.is_reported(controller.into(), id)
     }
@@ -202,35 +241,20 @@ impl Told {
         enabled_of!(controller, INFO) || self.listeners.iter().any(|listener| listener.wants(id))
     }
 
-    /// Tells of the look with this number what it wrote, if anybody hears it; `reconcile` is made only then.
+    /// Builds the report of a reconcile and passes it on, if the log or a listener wants it.
     pub fn tell<'a>(&self, controller: Controller, id: LookId, reconcile: impl FnOnce() -> Reconcile<'a>) {
         if self.is_heard(controller, id) {
-            let Reconcile { id, key, trigger, decision, written, failed, times } = reconcile();
-            let (controller, object, written) = (controller.into(), &key.clone().into(), &written);
-            self.report(&Report {
-                id,
-                controller,
-                object,
-                trigger,
-                decision,
-                left: None,
-                written,
-                failed,
-                times,
-            });
+            reconcile().as_report(|report| self.report(report));
         }
     }
 
-    /// Logs a reconcile and passes it to the listeners. Their released interface can name only the original controllers.
+    /// Logs a reconcile and passes it to the listeners.
     pub(crate) fn report(&self, report: &Report<'_>) {
-        let Report { id, controller, object, trigger, decision, written, failed, times, .. } = *report;
-        if !written.is_empty() && enabled_of!(controller, INFO) {
+        if !report.written.is_empty() && enabled_of!(report.controller, INFO) {
             report.log();
         }
-        let Some(controller) = controller.original() else { return };
-        for listener in self.listeners.iter().filter(|listener| listener.wants(id)) {
-            let (key, written) = (&Key::new(controller, &object.namespace, &object.name), written.to_vec());
-            listener.reconciled(&Reconcile { id, key, trigger, decision, written, failed, times });
+        for listener in self.listeners.iter().filter(|listener| listener.wants(report.id)) {
+            listener.reported(report);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! What calls for a look at a key: the first event since the last look, and how many came after it.
+//! Why a key is reconciled: the first event since its last reconcile, and how many followed.
 //!
-//! Noting one costs a comparison and a count; words are made of it only where they are told. Knows no state.
+//! Recording an event is cheap. The description is built only when it is logged.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,73 +10,73 @@ use crate::index::pods::PodChange;
 use crate::index::{NodeChange, ServiceChange};
 use crate::text::Text;
 
-/// An event that calls for a look, by what it says.
+/// An event that triggers a reconcile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// The controller begins to work.
+    /// The controller starts.
     Start,
-    /// The API server was put back to an earlier state.
+    /// The API server was restored from a backup.
     Restored,
-    /// Nothing happened for a while: the slices are packed.
+    /// The Service has been idle, so its slices are merged.
     Packing,
-    /// A Service came.
+    /// A Service was added.
     ServiceAdded,
     /// A Service changed.
     ServiceChanged,
-    /// A Service is gone.
+    /// A Service was deleted.
     ServiceDeleted,
-    /// A pod came.
+    /// A pod was added.
     PodAdded,
-    /// A pod changed otherwise than below.
+    /// A pod changed in another way than the variants below.
     PodChanged,
-    /// A pod is gone.
+    /// A pod was deleted.
     PodDeleted,
     /// A pod is ready now.
     PodReady,
     /// A pod is not ready any more.
     PodNotReady,
-    /// A pod ends.
+    /// A pod is terminating.
     PodTerminating,
-    /// A node came, or changed its zone.
+    /// A node was added, or changed its zone.
     NodeChanged,
-    /// A node is gone.
+    /// A node was deleted.
     NodeDeleted,
-    /// The zones' shares of the CPU are others.
+    /// The zones' shares of the CPU changed.
     ZoneShares,
-    /// Somebody else changed a slice.
+    /// Another client changed a slice.
     SliceChanged,
-    /// Somebody else deleted a slice.
+    /// Another client deleted a slice.
     SliceDeleted,
-    /// Somebody else changed an `Endpoints` object, or made it.
+    /// Another client created or changed an `Endpoints` object.
     EndpointsChanged,
-    /// Somebody else deleted an `Endpoints` object.
+    /// Another client deleted an `Endpoints` object.
     EndpointsDeleted,
-    /// The addresses of a range came, went or changed, or the range did.
+    /// A ServiceCIDR or one of its addresses changed.
     RangeChanged,
-    /// An IPAddress came.
+    /// An IPAddress was added.
     AddressAdded,
     /// An IPAddress changed.
     AddressChanged,
-    /// An IPAddress is gone.
+    /// An IPAddress was deleted.
     AddressDeleted,
-    /// A NodePort came.
+    /// A NodePort was added.
     NodePortAdded,
     /// A NodePort changed.
     NodePortChanged,
-    /// A NodePort is gone.
+    /// A NodePort was deleted.
     NodePortDeleted,
-    /// A value that somebody may wait for came free.
+    /// An address or a port was released, for which a Service may be waiting.
     CameFree,
     /// A ServiceCIDR, a NodePortRange or a ServicePool changed.
     RangesOrPools,
-    /// Values were taken or given back.
+    /// Addresses or ports were allocated or released.
     Fill,
-    /// The time that the last look named has come.
+    /// The last reconcile asked for another at this time.
     Time,
 }
 
 impl Event {
-    /// What became of a Service.
+    /// The event for a change of a Service.
     #[must_use]
     pub const fn of_service(change: &ServiceChange) -> Self {
         match (&change.old, &change.new) {
@@ -86,19 +86,19 @@ impl Event {
         }
     }
 
-    /// What became of a node.
+    /// The event for a change of a node.
     #[must_use]
     pub const fn of_node(change: &NodeChange) -> Self {
         if change.gone { Self::NodeDeleted } else { Self::NodeChanged }
     }
 
-    /// What became of an `Endpoints` object.
+    /// The event for a change of an `Endpoints` object.
     #[must_use]
     pub const fn of_endpoints(change: &EndpointsChange) -> Self {
         if change.gone { Self::EndpointsDeleted } else { Self::EndpointsChanged }
     }
 
-    /// What became of a pod.
+    /// The event for a change of a pod.
     #[must_use]
     pub fn of_pod(change: &PodChange) -> Self {
         match (&change.old, &change.new) {
@@ -125,7 +125,7 @@ impl Event {
         )
     }
 
-    /// The kind of the object, if it is about one, and what became of it.
+    /// The kind of the object, if it is about one, and what happened to it.
     const fn words(self) -> (&'static str, &'static str) {
         match self {
             Self::Start => ("", "start of the controller"),
@@ -162,11 +162,11 @@ impl Event {
     }
 }
 
-/// What calls for a look.
+/// The events that led to a reconcile.
 #[derive(Clone, Debug, Default)]
 pub struct Trigger {
     first: Option<(Event, Option<Text>)>,
-    /// How many more events came.
+    /// How many events followed the first.
     more: u32,
     retry: bool,
     /// What changed in the Service, such as its selector.
@@ -174,13 +174,13 @@ pub struct Trigger {
 }
 
 impl Trigger {
-    /// That of an event without an object.
+    /// The trigger for an event that names no object.
     #[must_use]
     pub const fn of(event: Event) -> Self {
         Self { first: Some((event, None)), more: 0, retry: false, detail: None }
     }
 
-    /// An event came, of the object of this name.
+    /// Records an event of the object with this name.
     pub fn note(&mut self, event: Event, name: Option<&Text>) {
         match self.first {
             None => self.first = Some((event, name.map(Arc::clone))),
@@ -193,7 +193,7 @@ impl Trigger {
         self.detail = detail.or(self.detail.take());
     }
 
-    /// What this one called for failed: it calls for it again, beside what came meanwhile.
+    /// Makes this the trigger of a retry: that of the `failed` reconcile, and the events since then.
     pub fn again(&mut self, failed: Self) {
         let meanwhile = self.more + u32::from(self.first.is_some());
         let detail = self.detail.take().or(failed.detail);
@@ -201,7 +201,7 @@ impl Trigger {
             Self { first: failed.first, more: failed.more.saturating_add(meanwhile), retry: true, detail };
     }
 
-    /// The event that came first.
+    /// The first event.
     #[must_use]
     pub fn event(&self) -> Option<Event> {
         self.first.as_ref().map(|(event, _)| *event)
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_calls_for_a_look_again() {
+    fn a_retry_keeps_its_first_event() {
         let (mut failed, mut meanwhile) = (Trigger::of(Event::ServiceChanged), Trigger::default());
         failed.note(Event::PodReady, Some(&"web-1".into()));
         meanwhile.note(Event::PodDeleted, Some(&"web-2".into()));

@@ -14,7 +14,7 @@ use service_controllers::controller::Controller;
 pub(crate) use table::ProxyFlag;
 
 use super::{GoDuration, LoggingArgs};
-use crate::levels::ControllerLevel;
+use crate::levels::Level;
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
 pub(crate) const METRICS_PORT: u16 = 10249;
@@ -37,7 +37,7 @@ fn cidr(text: &str) -> Result<IpNet, ipnet::AddrParseError> {
 
 /// kube-proxy's `--vmodule` names Go files. Any value is accepted, and only its presence is used.
 fn any_vmodule(arg: Arg) -> Arg {
-    let given = ControllerLevel { controller: Controller::ALL[0], level: 0 };
+    let given = Level::new(Controller::ALL[0].into(), 0);
     arg.value_name("LIST").help("Has no effect").value_parser(move |_: &str| Ok::<_, String>(given))
 }
 

@@ -25,21 +25,23 @@ const FIRST: &str = "10.1.0.1";
 const SECOND: &str = "10.1.0.2";
 
 /// How the webhook responds to a create or an update of a slice or an Endpoints object.
-enum Verdict {
+pub(super) enum Verdict {
     Allow,
     Delay,
+    Hold(Duration),
     Deny(u16),
     Patch(Value),
 }
 
 /// Starts a webhook, and then the controllers with two workers for slices.
-async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static) -> Beside {
+pub(super) async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static) -> Beside {
     let review = move |Json(review): Json<Value>| async move {
         let request = &review["request"];
         let mut response = json!({"uid": request["uid"], "allowed": true});
         match if request["dryRun"] == true { Verdict::Deny(418) } else { decide(request) } {
             Verdict::Allow => {}
             Verdict::Delay => sleep(Duration::from_millis(300)).await,
+            Verdict::Hold(time) => sleep(time).await,
             Verdict::Deny(code) => {
                 (response["allowed"], response["status"]) =
                     (false.into(), json!({"code": code, "message": "denied"}));
@@ -87,7 +89,7 @@ async fn register(server: &ApiServer, client: &Value) {
     eventually("a call of the webhook", is_called).await;
 }
 
-fn is_slice(request: &Value, operation: &str) -> bool {
+pub(super) fn is_slice(request: &Value, operation: &str) -> bool {
     request["resource"]["resource"] == "endpointslices" && request["operation"] == operation
 }
 

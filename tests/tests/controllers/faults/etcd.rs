@@ -29,7 +29,7 @@ const OLD: &str = "10.1.0.1";
 const NEW: &str = "10.1.0.2";
 
 /// The `run` command for the API server at `url`. It releases its Lease on SIGTERM, and otherwise keeps it for the whole test.
-async fn run(server: &ApiServer, url: &str) -> (Command, TempDir) {
+pub(super) async fn run(server: &ApiServer, url: &str) -> (Command, TempDir) {
     let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new(BINARY));
     let kubeconfig = dir.path().join("kubeconfig");
     std::fs::write(&kubeconfig, server.kubeconfig_of(Account::Controllers, url).await.unwrap()).unwrap();
@@ -38,7 +38,7 @@ async fn run(server: &ApiServer, url: &str) -> (Command, TempDir) {
     (command, dir)
 }
 
-async fn ready_replica(server: &ApiServer, url: &str) -> (Process, TempDir) {
+pub(super) async fn ready_replica(server: &ApiServer, url: &str) -> (Process, TempDir) {
     let (command, dir) = run(server, url).await;
     (start_controllers(command, &dir.path().join("log")).await.unwrap(), dir)
 }

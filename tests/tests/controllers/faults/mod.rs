@@ -2,6 +2,7 @@
 
 mod admission;
 mod etcd;
+mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

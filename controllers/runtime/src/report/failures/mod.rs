@@ -1,11 +1,12 @@
-//! What is told of failures: of each trouble its beginning, now and then that it lasts, and its end.
+//! Decides which failures are logged. Pure.
 //!
-//! Owns which troubles there are and who has them. Pure: what happened and when come in, what to say
-//! goes out. Counting each failure is the metrics' business.
+//! Failures with the same cause are one incident. Its start and its end are logged, and so is a reminder while it lasts. The
+//! metrics count every failure.
 
 use std::time::Duration;
 
 use foldhash::HashMap;
+use service_client::watch::outage::SERVER_START;
 use tokio::time::Instant;
 
 use super::cause::Cause;
@@ -13,22 +14,22 @@ use crate::controller::{ControllerId, Key, ObjectName};
 use crate::objects::ObjectKind;
 use crate::text::Text;
 
-/// A trouble that lasts is told again after so long.
+/// A lasting incident is logged again after this time.
 const REMIND: Duration = Duration::from_mins(5);
-/// And after so long a person is told of it again by an Event: an API server keeps one for an hour.
+/// Its Event is emitted again after this time. An API server keeps an Event for an hour.
 const NEWS: Duration = Duration::from_mins(30);
-/// What comes again so soon after its end is the same trouble: one of several servers that does not
-/// answer, or one that is busy now and then, is not told anew each time.
+/// A failure this soon after the end of an incident continues it. So a server that is intermittently busy, or one of several
+/// that does not respond, is not logged each time.
 const CALM: Duration = Duration::from_mins(1);
-/// Unless it then stays for so long.
+/// Such a recurrence is logged if it lasts this long.
 const AGAIN: Duration = Duration::from_secs(10);
 
-/// Who fails.
+/// What fails.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Subject {
     /// The watch of a kind.
     Watch(ObjectKind),
-    /// That of the ledger, which has watches of its own.
+    /// One of the ledger's own watches.
     LedgerWatch(ObjectKind),
     /// The election, by the name of its lease.
     Lease(Text),
@@ -41,8 +42,8 @@ pub enum Subject {
 /// A [`Subject`], extended to the controllers and kinds that the released enums lack.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
-    Watch(&'static str),
-    LedgerWatch(&'static str),
+    /// The watch of a resource, and the controllers that read it.
+    Watch(&'static str, Option<Text>),
     Lease(Text),
     Key(ControllerId, ObjectName),
     Events,
@@ -51,8 +52,8 @@ pub(crate) enum Origin {
 impl From<&Subject> for Origin {
     fn from(subject: &Subject) -> Self {
         match subject {
-            Subject::Watch(kind) => Self::Watch(kind.resource()),
-            Subject::LedgerWatch(kind) => Self::LedgerWatch(kind.resource()),
+            Subject::Watch(kind) => Self::Watch(kind.resource(), None),
+            Subject::LedgerWatch(kind) => Self::Watch(kind.resource(), Some("the ledger".into())),
             Subject::Lease(name) => Self::Lease(name.clone()),
             Subject::Key(key) => Self::Key(key.controller.into(), key.clone().into()),
             Subject::Events => Self::Events,
@@ -60,75 +61,75 @@ impl From<&Subject> for Origin {
     }
 }
 
-/// What to say of one failure.
+/// How to log one failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Say {
-    /// A trouble begins.
+pub(crate) enum Line {
+    /// An incident begins.
     Begins,
-    /// It is known already: a line for debugging only.
+    /// It is already known, so it is logged only for debugging.
     Quiet,
     /// It lasts.
     Lasts(Span),
 }
 
-/// How far a trouble has come.
+/// The extent of an incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     /// How long it has lasted.
     pub lasted: Duration,
-    /// How many tries have failed.
+    /// How many attempts have failed.
     pub tries: u64,
-    /// How many have it, or had it to the end.
+    /// How many subjects are affected, or were at most.
     pub affected: usize,
 }
 
-/// A trouble that is over.
+/// An incident that has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Over {
-    /// Who had it, unless others had it too.
+    /// Its subject, unless several shared it.
     pub subject: Option<Origin>,
-    /// Whether what failed was carried out; otherwise nobody needs it any more.
+    /// Whether the failed request succeeded in the end. Otherwise it is no longer needed.
     pub carried_out: bool,
-    /// What it was.
+    /// Its cause.
     pub cause: Cause,
-    /// How far it came.
+    /// Its extent.
     pub span: Span,
 }
 
-/// What to say after a round of failures.
+/// What to log after the failures of one attempt.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct FailureReport {
-    /// Troubles that these failures end: a server that refuses can be reached.
+    /// The incidents that these failures end. For example, a server that rejects a request is reachable.
     pub over: Vec<Over>,
     /// For each failure, in their order.
-    pub say: Vec<Say>,
-    /// Whether the subject has a trouble that it did not have before, or has had for long.
+    pub lines: Vec<Line>,
+    /// Whether the subject needs an Event, because the incident is new to it or its last Event is old.
     pub news: bool,
 }
 
 #[derive(Debug)]
-struct Trouble {
-    /// When it began first, and what failed since.
+struct Incident {
+    /// When it first began, and the failures since then.
     first: Instant,
     total: u64,
-    /// When it began, or began again, and what failed since.
+    /// When it last began or recurred, and the failures since then.
     since: Instant,
     tries: u64,
     rounds: u64,
-    /// When it was told last.
-    told: Option<Instant>,
-    /// Whether it was told since it began again, so that its end is told too.
+    /// When it was last logged.
+    logged: Option<Instant>,
+    /// Whether it was logged since it recurred. Then its end is logged too.
     open: bool,
-    /// Since when nobody has it.
+    /// Since when no subject is affected.
     rests: Option<Instant>,
-    /// Who has it, and since when it is no news to them.
+    /// The affected subjects, and the time of each one's last Event.
     affected: HashMap<Origin, Instant>,
     most: usize,
-    /// Whether somebody who had it got through.
+    /// Whether a request of an affected subject has succeeded.
     ends_well: bool,
 }
 
-impl Trouble {
+impl Incident {
     fn new(now: Instant) -> Self {
         Self {
             first: now,
@@ -136,7 +137,7 @@ impl Trouble {
             since: now,
             tries: 0,
             rounds: 0,
-            told: None,
+            logged: None,
             open: false,
             rests: None,
             affected: HashMap::default(),
@@ -145,25 +146,25 @@ impl Trouble {
         }
     }
 
-    /// Begins again, if it was over.
+    /// Reopens the incident if it had ended.
     fn wake(&mut self, now: Instant) {
         if let Some(rests) = self.rests.take() {
             let known = now.duration_since(rests) < CALM;
-            let Self { first, total, told, .. } = *self;
+            let Self { first, total, logged, .. } = *self;
             *self = Self::new(now);
             if known {
-                (self.first, self.total, self.told) = (first, total, told);
+                (self.first, self.total, self.logged) = (first, total, logged);
             }
         }
     }
 
-    /// A subject has it no longer; gives whether it was the last.
+    /// Removes a subject, and returns whether it was the last.
     fn leaves(&mut self, subject: &Origin) -> bool {
         self.affected.remove(subject).is_some() && self.affected.is_empty()
     }
 
     fn is_news(&mut self, subject: &Origin, now: Instant) -> bool {
-        let known = self.affected.get(subject).is_some_and(|told| now.duration_since(*told) < NEWS);
+        let known = self.affected.get(subject).is_some_and(|logged| now.duration_since(*logged) < NEWS);
         if !known {
             self.affected.insert(subject.clone(), now);
             self.most = self.most.max(self.affected.len());
@@ -171,28 +172,28 @@ impl Trouble {
         !known
     }
 
-    fn say(&mut self, cause: &Cause, now: Instant) -> Say {
-        let begins = match self.told {
+    fn next_line(&mut self, cause: &Cause, now: Instant) -> Line {
+        let begins = match self.logged {
             None => self.rounds >= cause.worth_telling(),
             Some(_) => !self.open && now.duration_since(self.since) >= AGAIN,
         };
         if begins {
-            (self.told, self.open) = (Some(now), true);
-            return Say::Begins;
+            (self.logged, self.open) = (Some(now), true);
+            return Line::Begins;
         }
-        if self.told.is_none_or(|told| now.duration_since(told) < REMIND) {
-            return Say::Quiet;
+        if self.logged.is_none_or(|logged| now.duration_since(logged) < REMIND) {
+            return Line::Quiet;
         }
-        self.told = Some(now);
-        Say::Lasts(Span {
+        self.logged = Some(now);
+        Line::Lasts(Span {
             lasted: now.duration_since(self.first),
             tries: self.total,
             affected: self.affected.len(),
         })
     }
 
-    /// Nobody has it any more; gives how far it came, and whether somebody got through, if that has to be told. The end
-    /// of what is usual is expected.
+    /// Ends the incident. If that has to be logged, it returns the extent and whether a request succeeded. The quick end of a
+    /// routine failure is not logged.
     fn end(&mut self, cause: &Cause, now: Instant) -> Option<(Span, bool)> {
         self.rests = Some(now);
         self.affected.clear();
@@ -202,112 +203,117 @@ impl Trouble {
     }
 }
 
-/// The troubles there are.
+/// The current and recent incidents.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
-    /// Those that are the same for all who have them.
-    shared: HashMap<Cause, Trouble>,
-    /// Those of one subject alone: however many have some, they are no concern of the others.
-    own: HashMap<Origin, HashMap<Cause, Trouble>>,
+    /// The incidents that subjects share, such as an outage.
+    shared: HashMap<Cause, Incident>,
+    /// The incidents of single subjects. Their number does not affect the cost for other subjects.
+    own: HashMap<Origin, HashMap<Cause, Incident>>,
     /// When each rejection was last logged. An admission policy rejects the writes of many Services with one message.
     rejections: HashMap<Cause, Instant>,
     #[cfg(test)]
-    looked_at: usize,
+    visited: usize,
 }
 
 impl Failures {
     /// A subject has failed, for one cause or, where it sends several requests at a time, for several.
     pub(crate) fn failed(&mut self, subject: &Origin, causes: &[Cause], now: Instant) -> FailureReport {
-        let mut told = FailureReport::default();
+        let mut report = FailureReport::default();
         if causes.iter().any(|cause| !cause.is_silence()) {
             if causes.iter().any(Cause::is_answer) {
-                told.over = self.answered(now);
+                report.over = self.answered(now);
             }
-            // It has come further than what it failed for before. (Silence says nothing of that.)
+            // A response with another cause ends the subject's earlier incidents. A missing response does not.
             let left =
-                |cause: &Cause, trouble: &mut Trouble| !causes.contains(cause) && trouble.leaves(subject);
-            told.over.extend(self.end(Some(subject), now, left).into_iter().filter(|over| over.carried_out));
+                |cause: &Cause, incident: &mut Incident| !causes.contains(cause) && incident.leaves(subject);
+            report
+                .over
+                .extend(self.end(Some(subject), now, left).into_iter().filter(|over| over.carried_out));
         }
+        let outage_ended = self.shared.get(&Cause::Unreachable).and_then(|outage| outage.rests);
+        let is_starting = outage_ended.is_some_and(|ended| now.duration_since(ended) < SERVER_START);
         for (i, cause) in causes.iter().enumerate() {
-            let troubles = if cause.is_shared() {
+            let incidents = if cause.is_shared() {
                 &mut self.shared
             } else {
                 self.own.entry(subject.clone()).or_default()
             };
-            let trouble = troubles.entry(cause.clone()).or_insert_with(|| Trouble::new(now));
-            trouble.wake(now);
-            trouble.tries += 1;
-            trouble.total += 1;
+            let incident = incidents.entry(cause.clone()).or_insert_with(|| Incident::new(now));
+            incident.wake(now);
+            incident.tries += 1;
+            incident.total += 1;
             if causes[..i].contains(cause) {
-                told.say.push(Say::Quiet);
+                report.lines.push(Line::Quiet);
                 continue;
             }
-            trouble.rounds += 1;
-            told.news |= trouble.is_news(subject, now);
+            incident.rounds += 1;
+            report.news |= incident.is_news(subject, now);
             let is_recent = |logged: &Instant| now.duration_since(*logged) < REMIND;
             let is_repeat = self.rejections.get(cause).is_some_and(is_recent);
-            let say = if is_repeat { Say::Quiet } else { trouble.say(cause, now) };
-            if say != Say::Quiet && matches!(cause, Cause::Rejected(_)) {
+            let is_premature = is_starting && matches!(cause, Cause::Denied(_));
+            let line = if is_repeat || is_premature { Line::Quiet } else { incident.next_line(cause, now) };
+            if line != Line::Quiet && matches!(cause, Cause::Rejected(_)) {
                 if self.rejections.len() == self.rejections.capacity() {
                     self.rejections.retain(|_, logged| is_recent(logged));
                 }
                 self.rejections.insert(cause.clone(), now);
             }
-            told.say.push(say);
+            report.lines.push(line);
         }
-        told
+        report
     }
 
-    /// A request of a subject was carried out, and nothing is left to try again.
-    #[must_use = "what is over has to be told"]
+    /// A request of a subject succeeded, and nothing is left to retry.
+    #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn works(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
-        self.end(Some(subject), now, |cause, trouble| {
-            let had = trouble.affected.contains_key(subject);
-            trouble.ends_well |= had || cause.is_silence();
-            cause.is_silence() || trouble.leaves(subject)
+        self.end(Some(subject), now, |cause, incident| {
+            let had = incident.affected.contains_key(subject);
+            incident.ends_well |= had || cause.is_silence();
+            cause.is_silence() || incident.leaves(subject)
         })
     }
 
-    /// The server has answered: there is no silence.
-    #[must_use = "what is over has to be told"]
+    /// The server has responded, which ends an outage.
+    #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn answered(&mut self, now: Instant) -> Vec<Over> {
-        self.end(None, now, |cause, trouble| {
-            trouble.ends_well |= cause.is_silence();
+        self.end(None, now, |cause, incident| {
+            incident.ends_well |= cause.is_silence();
             cause.is_silence()
         })
     }
 
     /// A subject has nothing more to do.
-    #[must_use = "what is over has to be told"]
+    #[must_use = "the end of an incident has to be logged"]
     pub(crate) fn rests(&mut self, subject: &Origin, now: Instant) -> Vec<Over> {
-        // That the server is silent stays true, whoever noticed it.
-        self.end(Some(subject), now, |cause, trouble| trouble.leaves(subject) && !cause.is_silence())
+        // An outage goes on, even if this subject no longer notices it.
+        self.end(Some(subject), now, |cause, incident| incident.leaves(subject) && !cause.is_silence())
     }
 
-    /// Ends some of the troubles that are shared or a subject's own; gives those whose end has to be told.
-    /// What only one can have is forgotten, what many can have not before it has stayed away for a while.
-    #[must_use = "what is over has to be told"]
+    /// Ends the shared incidents and those of `subject` for which `is_over` holds, and returns the ones to log. A shared
+    /// incident is remembered for a while, in case it recurs.
+    #[must_use = "the end of an incident has to be logged"]
     fn end(
         &mut self,
         subject: Option<&Origin>,
         now: Instant,
-        mut is_over: impl FnMut(&Cause, &mut Trouble) -> bool,
+        mut is_over: impl FnMut(&Cause, &mut Incident) -> bool,
     ) -> Vec<Over> {
         let mut over = Vec::new();
         let own = subject.and_then(|subject| self.own.get_mut(subject));
         #[cfg(test)]
         {
-            self.looked_at += self.shared.len() + own.as_ref().map_or(0, |own| own.len());
+            self.visited += self.shared.len() + own.as_ref().map_or(0, |own| own.len());
         }
-        let mut stays = |cause: &Cause, trouble: &mut Trouble| {
-            if let Some(rests) = trouble.rests {
+        let mut stays = |cause: &Cause, incident: &mut Incident| {
+            if let Some(rests) = incident.rests {
                 return now.duration_since(rests) < CALM;
             }
-            if !is_over(cause, trouble) {
+            if !is_over(cause, incident) {
                 return true;
             }
             let shared = cause.is_shared();
-            if let Some((span, carried_out)) = trouble.end(cause, now) {
+            if let Some((span, carried_out)) = incident.end(cause, now) {
                 let subject = subject.filter(|_| !shared).cloned();
                 over.push(Over { subject, carried_out, cause: cause.clone(), span });
             }

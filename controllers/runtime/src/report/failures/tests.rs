@@ -1,8 +1,8 @@
 use super::*;
 use crate::controller::Controller;
 
-const PODS: Origin = Origin::Watch("pods");
-const NODES: Origin = Origin::Watch("nodes");
+const PODS: Origin = Origin::Watch("pods", None);
+const NODES: Origin = Origin::Watch("nodes", None);
 
 fn key(name: &str) -> Origin {
     Origin::Key(Controller::Slices.into(), ObjectName::new("n", name))
@@ -32,10 +32,10 @@ impl Story {
         self.failures.failed(subject, &[cause], now)
     }
 
-    fn says(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> Say {
+    fn says(&mut self, seconds: u64, subject: &Origin, cause: Cause) -> Line {
         let told = self.failed(seconds, subject, cause);
         assert_eq!(told.over, []);
-        told.say[0]
+        told.lines[0]
     }
 
     fn works(&mut self, seconds: u64, subject: &Origin) -> Vec<Over> {
@@ -47,31 +47,31 @@ impl Story {
 #[test]
 fn an_outage_is_told_once_for_all_and_its_end_with_how_long_it_was() {
     let mut story = Story::new();
-    assert_eq!(story.says(0, &PODS, Cause::Unreachable), Say::Begins);
+    assert_eq!(story.says(0, &PODS, Cause::Unreachable), Line::Begins);
     for seconds in 1..40 {
         for subject in [&PODS, &NODES, &Origin::Lease("lock".into()), &key("web")] {
-            assert_eq!(story.says(seconds, subject, Cause::Unreachable), Say::Quiet);
+            assert_eq!(story.says(seconds, subject, Cause::Unreachable), Line::Quiet);
         }
     }
     let over = story.works(43, &NODES);
     let span = Span { lasted: Duration::from_secs(43), tries: 157, affected: 4 };
     assert_eq!(over, [Over { subject: None, carried_out: true, cause: Cause::Unreachable, span }]);
     assert_eq!(story.works(44, &PODS), []);
-    assert_eq!(story.says(200, &PODS, Cause::Unreachable), Say::Begins, "the next one is told again");
+    assert_eq!(story.says(200, &PODS, Cause::Unreachable), Line::Begins, "the next one is told again");
 }
 
 #[test]
 fn what_comes_and_goes_is_told_once_and_then_summed_up() {
     let mut story = Story::new();
     let unwell = || Cause::Unwell("etcdserver: request timed out".into());
-    assert_eq!(story.says(0, &key("a"), unwell()), Say::Begins);
+    assert_eq!(story.says(0, &key("a"), unwell()), Line::Begins);
     assert_eq!(story.works(1, &key("a")).len(), 1);
     for seconds in (20..300).step_by(20) {
-        assert_eq!(story.says(seconds, &key("b"), unwell()), Say::Quiet);
+        assert_eq!(story.says(seconds, &key("b"), unwell()), Line::Quiet);
         assert_eq!(story.works(seconds + 1, &key("b")), []);
     }
     let span = Span { lasted: Duration::from_mins(5), tries: 16, affected: 1 };
-    assert_eq!(story.says(300, &key("c"), unwell()), Say::Lasts(span));
+    assert_eq!(story.says(300, &key("c"), unwell()), Line::Lasts(span));
     assert_eq!(story.works(301, &key("c")), []);
 }
 
@@ -80,53 +80,55 @@ fn an_outage_soon_after_another_is_told_when_it_stays() {
     let mut story = Story::new();
     story.says(0, &PODS, Cause::Unreachable);
     assert_eq!(story.works(5, &PODS).len(), 1);
-    assert_eq!(story.says(30, &PODS, Cause::Unreachable), Say::Quiet);
-    assert_eq!(story.says(39, &NODES, Cause::Unreachable), Say::Quiet);
-    assert_eq!(story.says(40, &PODS, Cause::Unreachable), Say::Begins);
+    assert_eq!(story.says(30, &PODS, Cause::Unreachable), Line::Quiet);
+    assert_eq!(story.says(39, &NODES, Cause::Unreachable), Line::Quiet);
+    assert_eq!(story.says(40, &PODS, Cause::Unreachable), Line::Begins);
     let over = story.works(70, &PODS);
     assert_eq!((over.len(), over[0].span.lasted), (1, Duration::from_secs(40)));
 }
 
 #[test]
-fn a_refusal_ends_an_outage_and_is_told_itself() {
+fn a_denial_ends_an_outage_and_is_logged_if_it_lasts() {
     let mut story = Story::new();
     story.says(0, &PODS, Cause::Unreachable);
-    let told = story.failed(9, &NODES, Cause::Denied("list nodes".into()));
-    assert_eq!(told.say, [Say::Begins]);
+    let denied = Cause::Denied("list nodes".into());
+    let told = story.failed(9, &NODES, denied.clone());
+    assert_eq!(told.lines, [Line::Quiet], "a server that starts denies every request");
     assert_eq!(told.over.len(), 1);
     assert_eq!(told.over[0].cause, Cause::Unreachable);
+    assert_eq!(story.says(19, &NODES, denied), Line::Begins);
 }
 
 #[test]
 fn a_connection_that_breaks_off_once_is_not_worth_a_line() {
     let mut story = Story::new();
     for seconds in [0, 60, 120] {
-        assert_eq!(story.says(seconds, &PODS, Cause::Broken), Say::Quiet);
+        assert_eq!(story.says(seconds, &PODS, Cause::Broken), Line::Quiet);
         assert_eq!(story.works(seconds + 1, &PODS), []);
     }
-    assert_eq!(story.says(180, &PODS, Cause::Broken), Say::Quiet);
-    assert_eq!(story.says(181, &PODS, Cause::Broken), Say::Begins);
+    assert_eq!(story.says(180, &PODS, Cause::Broken), Line::Quiet);
+    assert_eq!(story.says(181, &PODS, Cause::Broken), Line::Begins);
 }
 
 #[test]
 fn what_is_usual_has_no_end_to_tell_unless_it_lasted() {
     let mut story = Story::new();
-    assert_eq!(story.says(0, &PODS, Cause::Expired), Say::Begins);
+    assert_eq!(story.says(0, &PODS, Cause::Expired), Line::Begins);
     assert_eq!(story.works(1, &PODS), []);
-    assert_eq!(story.says(2, &PODS, Cause::Expired), Say::Begins);
-    assert!(matches!(story.says(302, &PODS, Cause::Expired), Say::Lasts(_)));
+    assert_eq!(story.says(2, &PODS, Cause::Expired), Line::Begins);
+    assert!(matches!(story.says(302, &PODS, Cause::Expired), Line::Lasts(_)));
     assert_eq!(story.works(303, &PODS).len(), 1);
 }
 
 #[test]
 fn what_lasts_is_told_again_with_what_it_came_to() {
     let mut story = Story::new();
-    assert_eq!(story.says(0, &key("a"), denied()), Say::Begins);
-    assert_eq!(story.says(1, &key("b"), denied()), Say::Quiet);
-    assert_eq!(story.says(299, &key("a"), denied()), Say::Quiet);
+    assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
+    assert_eq!(story.says(1, &key("b"), denied()), Line::Quiet);
+    assert_eq!(story.says(299, &key("a"), denied()), Line::Quiet);
     let span = Span { lasted: Duration::from_mins(5), tries: 4, affected: 2 };
-    assert_eq!(story.says(300, &key("b"), denied()), Say::Lasts(span));
-    assert_eq!(story.says(301, &key("b"), denied()), Say::Quiet);
+    assert_eq!(story.says(300, &key("b"), denied()), Line::Lasts(span));
+    assert_eq!(story.says(301, &key("b"), denied()), Line::Quiet);
     assert_eq!(story.works(400, &key("a")), [], "one of two is not the end");
     assert_eq!(story.works(401, &key("b"))[0].span.affected, 2);
 }
@@ -135,12 +137,12 @@ fn what_lasts_is_told_again_with_what_it_came_to() {
 fn another_cause_is_told_at_once_and_each_subject_has_its_own() {
     let mut story = Story::new();
     let rejected = |text: &str| Cause::Rejected(text.into());
-    assert_eq!(story.says(0, &key("a"), rejected("port")), Say::Begins);
-    assert_eq!(story.says(1, &key("a"), rejected("port")), Say::Quiet);
-    assert_eq!(story.says(2, &key("a"), rejected("zone")), Say::Begins);
-    assert_eq!(story.says(3, &key("b"), rejected("name")), Say::Begins);
-    assert_eq!(story.says(4, &PODS, Cause::Expired), Say::Begins);
-    assert_eq!(story.says(4, &NODES, Cause::Expired), Say::Begins);
+    assert_eq!(story.says(0, &key("a"), rejected("port")), Line::Begins);
+    assert_eq!(story.says(1, &key("a"), rejected("port")), Line::Quiet);
+    assert_eq!(story.says(2, &key("a"), rejected("zone")), Line::Begins);
+    assert_eq!(story.says(3, &key("b"), rejected("name")), Line::Begins);
+    assert_eq!(story.says(4, &PODS, Cause::Expired), Line::Begins);
+    assert_eq!(story.says(4, &NODES, Cause::Expired), Line::Begins);
     let over = story.works(5, &key("a"));
     assert_eq!((over.len(), &over[0].cause), (1, &rejected("zone")), "the other one was left before");
 }
@@ -148,10 +150,10 @@ fn another_cause_is_told_at_once_and_each_subject_has_its_own() {
 #[test]
 fn an_outage_does_not_end_what_was_there_before() {
     let mut story = Story::new();
-    assert_eq!(story.says(0, &key("a"), denied()), Say::Begins);
-    assert_eq!(story.says(10, &key("a"), Cause::Unreachable), Say::Begins);
+    assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
+    assert_eq!(story.says(10, &key("a"), Cause::Unreachable), Line::Begins);
     assert!(!story.failed(20, &key("a"), denied()).news);
-    assert_eq!(story.says(21, &key("a"), denied()), Say::Quiet);
+    assert_eq!(story.says(21, &key("a"), denied()), Line::Quiet);
 }
 
 #[test]
@@ -160,15 +162,15 @@ fn several_writes_at_a_time_are_one_round() {
     let now = story.begun;
     let causes = [denied(), Cause::Overtaken, denied(), Cause::Overtaken];
     let told = story.failures.failed(&key("a"), &causes, now);
-    assert_eq!(told.say, [Say::Begins, Say::Quiet, Say::Quiet, Say::Quiet]);
+    assert_eq!(told.lines, [Line::Begins, Line::Quiet, Line::Quiet, Line::Quiet]);
     assert!(told.news);
     for _ in 0..6 {
         let told = story.failures.failed(&key("a"), &causes, now);
-        assert_eq!(told.say, [Say::Quiet; 4]);
+        assert_eq!(told.lines, [Line::Quiet; 4]);
         assert!(!told.news);
     }
     let told = story.failures.failed(&key("a"), &causes, now);
-    assert_eq!(told.say[1], Say::Begins, "overtaken in eight rounds");
+    assert_eq!(told.lines[1], Line::Begins, "overtaken in eight rounds");
 }
 
 #[test]
@@ -198,14 +200,14 @@ fn who_fails_alone_is_not_looked_at_for_another_and_is_forgotten_when_gone() {
     let mut story = Story::new();
     let names: Vec<String> = (0..MANY).map(|i| format!("web-{i}")).collect();
     for name in &names {
-        assert_eq!(story.says(0, &key(name), Cause::Rejected(format!("quota of {name}"))), Say::Begins);
+        assert_eq!(story.says(0, &key(name), Cause::Rejected(format!("quota of {name}"))), Line::Begins);
     }
-    story.failures.looked_at = 0;
+    story.failures.visited = 0;
     assert_eq!(story.works(1, &key("well")), []);
     assert_eq!(story.failures.answered(story.begun), []);
-    assert_eq!(story.failures.looked_at, 0);
+    assert_eq!(story.failures.visited, 0);
     assert_eq!(story.works(1, &key("web-7")).len(), 1);
-    assert_eq!(story.failures.looked_at, 1);
+    assert_eq!(story.failures.visited, 1);
     for name in &names {
         let now = story.at(2);
         let moot = story.failures.rests(&key(name), now);
@@ -217,13 +219,13 @@ fn who_fails_alone_is_not_looked_at_for_another_and_is_forgotten_when_gone() {
 #[test]
 fn a_trouble_that_is_over_because_the_last_one_fails_for_something_else_has_its_end_told() {
     let mut story = Story::new();
-    assert_eq!(story.says(0, &key("a"), denied()), Say::Begins);
-    assert_eq!(story.says(0, &key("b"), denied()), Say::Quiet);
+    assert_eq!(story.says(0, &key("a"), denied()), Line::Begins);
+    assert_eq!(story.says(0, &key("b"), denied()), Line::Quiet);
     assert_eq!(story.works(1, &key("a")), [], "one of two is not the end");
     let told = story.failed(2, &key("b"), Cause::Rejected("port".into()));
     let span = Span { lasted: Duration::from_secs(2), tries: 2, affected: 2 };
     assert_eq!(told.over, [Over { subject: None, carried_out: true, cause: denied(), span }]);
-    assert_eq!(told.say, [Say::Begins]);
+    assert_eq!(told.lines, [Line::Begins]);
 }
 
 #[test]
@@ -242,12 +244,12 @@ fn who_is_gone_is_forgotten_while_nothing_is_answered() {
 fn a_policy_that_rejects_many_services_is_logged_once_and_each_service_gets_an_event() {
     let mut story = Story::new();
     let policy = || Cause::Rejected("ValidatingAdmissionPolicy denied request".into());
-    assert_eq!(story.says(0, &key("a"), policy()), Say::Begins);
+    assert_eq!(story.says(0, &key("a"), policy()), Line::Begins);
     for name in ["b", "c"] {
         let report = story.failed(1, &key(name), policy());
-        assert_eq!((report.say[0], report.news), (Say::Quiet, true));
+        assert_eq!((report.lines[0], report.news), (Line::Quiet, true));
     }
-    assert_eq!(story.says(300, &key("c"), policy()), Say::Begins, "a reminder");
-    assert_eq!(story.says(301, &key("a"), policy()), Say::Quiet);
+    assert_eq!(story.says(300, &key("c"), policy()), Line::Begins, "a reminder");
+    assert_eq!(story.says(301, &key("a"), policy()), Line::Quiet);
     assert_eq!(story.works(302, &key("b")), [], "its beginning was not logged");
 }

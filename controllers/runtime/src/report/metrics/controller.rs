@@ -1,5 +1,4 @@
-//! What each controller did: looks, writes, and what they changed. Upstream's names and buckets where upstream has them
-//! (`endpointslice/metrics`, `endpointslicemirroring/metrics`); its other two controllers count nothing of their own.
+//! The reconciles and writes of each controller. The EndpointSlice and mirroring controllers have upstream's names and buckets.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -9,6 +8,7 @@ use prometheus_client::registry::Registry;
 use super::labels::{HintingLabels, OperationLabel, ResultLabel, Word};
 use super::{Planned, SyncResult};
 use crate::api::Verb;
+use crate::controller::{Controller, ControllerId};
 
 /// Endpoints per sync: 2, 4, 8 and so on.
 fn counts() -> Histogram {
@@ -19,12 +19,12 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
-/// The buckets that a histogram of the Go client has if it names none.
+/// The default buckets of Prometheus' Go client.
 fn unnamed() -> Histogram {
     Histogram::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0])
 }
 
-/// What all of them count.
+/// The metrics of one controller.
 #[derive(Clone, Debug)]
 pub(super) struct ControllerMetrics {
     changes: Family<OperationLabel, Counter>,
@@ -34,14 +34,14 @@ pub(super) struct ControllerMetrics {
     mirrored: Option<Mirrored>,
 }
 
-/// Of controllers that keep slices.
+/// The metrics of both controllers that write slices.
 #[derive(Clone, Debug)]
 struct Moved {
     added: Histogram,
     removed: Histogram,
 }
 
-/// What differs between the two.
+/// The metrics that only one of those has.
 #[derive(Clone, Debug)]
 enum Mirrored {
     No(Family<HintingLabels, Histogram, fn() -> Histogram>),
@@ -49,13 +49,17 @@ enum Mirrored {
 }
 
 impl ControllerMetrics {
-    /// Those of a controller that keeps no slices.
-    pub(super) fn plain(registry: &mut Registry, prefix: &str) -> Self {
-        Self::register(registry.sub_registry_with_prefix(prefix), "sync_duration_seconds")
+    /// Registers the metrics of a controller.
+    pub(super) fn of(registry: &mut Registry, controller: ControllerId) -> Self {
+        let registry = registry.sub_registry_with_prefix(controller.names().metrics);
+        match controller.original() {
+            Some(Controller::Slices) => Self::slices(registry),
+            Some(Controller::Mirrors) => Self::mirrors(registry),
+            _ => Self::register(registry, "sync_duration_seconds"),
+        }
     }
 
-    pub(super) fn slices(registry: &mut Registry) -> Self {
-        let registry = registry.sub_registry_with_prefix("endpoint_slice_controller");
+    fn slices(registry: &mut Registry) -> Self {
         let changed: Family<_, _, fn() -> Histogram> = Family::new_with_constructor(unnamed);
         registry.register(
             "endpointslices_changed_per_sync",
@@ -67,8 +71,7 @@ impl ControllerMetrics {
         Self { moved, mirrored: Some(Mirrored::No(changed)), ..rest }
     }
 
-    pub(super) fn mirrors(registry: &mut Registry) -> Self {
-        let registry = registry.sub_registry_with_prefix("endpoint_slice_mirroring_controller");
+    fn mirrors(registry: &mut Registry) -> Self {
         let (updated, skipped) = (counts(), counts());
         registry.register("endpoints_updated_per_sync", "Endpoints changed by a sync", updated.clone());
         registry.register(

@@ -1,6 +1,6 @@
-//! Metrics of the controllers, under the names upstream gives them where it has them.
+//! The controllers' metrics, under upstream's names where upstream has them.
 //!
-//! Counts are kept as they happen; sizes are read from the caches when somebody scrapes.
+//! Counters are updated as things happen. Sizes are read from the caches at each scrape.
 
 mod controller;
 mod labels;
@@ -9,6 +9,7 @@ mod queue;
 mod sizes;
 mod watches;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -25,30 +26,31 @@ use crate::leadership::Leadership;
 use controller::ControllerMetrics;
 use latency::Latency;
 use queue::QueueMetrics;
-use sizes::Source;
+use sizes::{ReadQueue, Source};
 
 pub use queue::Working;
 pub use service_client::metrics::{CONTENT_TYPE, RequestMetrics, exposition};
+pub(crate) use watches::LastLogged;
 pub use watches::WatchMetrics;
 
-/// Something whose sizes can be read.
+/// The caches and queues that a scrape reads.
 pub trait Measured: Send + Sync {
-    /// The sizes now.
+    /// The current sizes of the caches.
     fn sizes(&self) -> Sizes;
-    /// What of the endpoints is not as a person would expect it.
+    /// The pods that are left out, and the Services whose slices and Endpoints disagree.
     fn oddities(&self) -> Oddities;
     /// Keys that wait in a controller's queue, and how many were ever added.
     fn queue(&self, controller: Controller) -> (usize, u64);
 }
 
-/// The outcome of a look at a key.
+/// The result of a reconcile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SyncResult {
-    /// All is right.
+    /// It succeeded.
     Success,
-    /// A write was refused; the key is looked at again.
+    /// A request failed, and the reconcile is retried.
     Error,
-    /// What is there had to be read first.
+    /// It was postponed.
     Stale,
 }
 
@@ -77,12 +79,12 @@ pub struct Planned {
     pub removed: usize,
     /// Addresses that are left out, being invalid or too many.
     pub skipped: usize,
-    /// What gives them their hints.
+    /// The source of their hints.
     pub hinting: Hinting,
 }
 
 impl Planned {
-    /// How many endpoints are not as before.
+    /// How many endpoints change.
     #[must_use]
     pub const fn changes(&self) -> usize {
         self.added + self.updated + self.removed
@@ -95,11 +97,7 @@ pub struct Metrics(Arc<Families>);
 
 #[derive(Debug)]
 struct Families {
-    slices: ControllerMetrics,
-    endpoints: ControllerMetrics,
-    mirrors: ControllerMetrics,
-    cidrs: ControllerMetrics,
-    of_the_ledger: [ControllerMetrics; 5],
+    controllers: BTreeMap<ControllerId, ControllerMetrics>,
     queues: QueueMetrics,
     requests: RequestMetrics,
     watches: WatchMetrics,
@@ -119,12 +117,7 @@ impl Metrics {
     #[must_use]
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Families {
-            slices: ControllerMetrics::slices(registry),
-            mirrors: ControllerMetrics::mirrors(registry),
-            endpoints: ControllerMetrics::plain(registry, "endpoints_controller"),
-            cidrs: ControllerMetrics::plain(registry, "service_cidr_controller"),
-            of_the_ledger: Controller::OF_THE_LEDGER
-                .map(|controller| ControllerMetrics::plain(registry, controller.names().metrics)),
+            controllers: ControllerId::all().map(|id| (id, ControllerMetrics::of(registry, id))).collect(),
             queues: QueueMetrics::register(registry),
             requests: RequestMetrics::register(registry),
             watches: WatchMetrics::register(registry),
@@ -143,43 +136,39 @@ impl Metrics {
         Self(Arc::new(metrics))
     }
 
-    /// Where sizes are read from.
+    /// Sets the source of the sizes.
     pub fn attach(&self, source: Weak<dyn Measured>) {
         self.0.source.attach(source);
     }
 
-    /// Whose lease is held, or waited for.
+    /// Exports whether this process holds a Lease.
     pub fn elect(&self, lease: &str, leadership: Leadership) {
         self.0.source.elect(lease, leadership);
     }
 
-    /// Those of requests to the API server.
+    /// The metrics of requests to the API server.
     #[must_use]
     pub fn requests(&self) -> &RequestMetrics {
         &self.0.requests
     }
 
-    /// Those of watches.
+    /// The metrics of watches.
     #[must_use]
     pub fn watches(&self) -> &WatchMetrics {
         &self.0.watches
     }
 
-    fn of(&self, controller: Controller) -> &ControllerMetrics {
-        match controller {
-            Controller::Slices => &self.0.slices,
-            Controller::Cidrs => &self.0.cidrs,
-            Controller::Endpoints => &self.0.endpoints,
-            Controller::Mirrors => &self.0.mirrors,
-            Controller::Allocation => &self.0.of_the_ledger[0],
-            Controller::Addresses => &self.0.of_the_ledger[1],
-            Controller::NodePorts => &self.0.of_the_ledger[2],
-            Controller::PortRanges => &self.0.of_the_ledger[3],
-            Controller::Pools => &self.0.of_the_ledger[4],
-        }
+    fn of(&self, controller: impl Into<ControllerId>) -> &ControllerMetrics {
+        &self.0.controllers[&controller.into()]
     }
 
-    /// A look at a key begins, which was due for so long, if that is known. It lasts until what this gives is dropped.
+    /// Exports the depth of a work queue and the number of keys added to it, for as long as `read` returns them.
+    pub(crate) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
+        self.0.queues.add(controller);
+        self.0.source.attach_queue(controller, read);
+    }
+
+    /// A reconcile begins after it `waited` in the queue. It lasts until the result is dropped.
     pub fn begin(&self, controller: Controller, waited: Option<Duration>) -> Working {
         self.reconcile_began(controller.into(), waited)
     }
@@ -188,7 +177,7 @@ impl Metrics {
         self.0.queues.begin(controller, waited)
     }
 
-    /// A look at a key failed and is taken again.
+    /// A reconcile failed and is retried.
     pub fn retried(&self, controller: Controller) {
         self.0.queues.retried(controller.into());
     }
@@ -201,17 +190,21 @@ impl Metrics {
         }
     }
 
-    /// A look at a key ended.
+    /// A reconcile ended.
     pub fn synced(&self, controller: Controller, result: SyncResult, seconds: f64) {
+        self.reconcile_ended(controller.into(), result, seconds);
+    }
+
+    pub(crate) fn reconcile_ended(&self, controller: ControllerId, result: SyncResult, seconds: f64) {
         self.of(controller).synced(result, seconds);
     }
 
-    /// A plan was sent, in so many writes.
+    /// A plan was sent in this many writes.
     pub fn planned(&self, controller: Controller, planned: &Planned, writes: usize) {
         self.of(controller).planned(planned, writes);
     }
 
-    /// So many changes of endpoints took so many writes of slices.
+    /// Records how many writes of slices some changes of endpoints took.
     #[allow(clippy::cast_precision_loss)] // counts of endpoints
     pub fn wrote_for(&self, changes: usize, writes: usize) {
         if changes > 0 {
@@ -219,13 +212,22 @@ impl Metrics {
         }
     }
 
-    /// Changes of endpoints are in their slices, so long after the first event, and after the change of a pod if it was one.
+    /// Changes of endpoints were stored this long after the first event, and after the change of a pod if there was one.
     pub fn in_slices(&self, since_event: Duration, since_change: Option<Duration>) {
         self.0.latency.observe(since_event, since_change);
     }
 
     /// A write succeeded.
     pub fn wrote(&self, controller: Controller, verb: Verb) {
+        self.write_stored(controller.into(), verb);
+    }
+
+    pub(crate) fn write_stored(&self, controller: ControllerId, verb: Verb) {
         self.of(controller).wrote(verb);
+    }
+
+    /// A controller restored objects that another client keeps changing.
+    pub fn repaired_again(&self, controller: ControllerId) {
+        self.0.queues.repaired_again(controller);
     }
 }

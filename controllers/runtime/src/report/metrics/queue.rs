@@ -1,4 +1,4 @@
-//! How long keys wait and how long the looks at them take, under the names of client-go's work queues.
+//! How long keys wait and how long their reconciles take, under the names of client-go's work queues.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,9 +25,9 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(1e-8, 10.0, 10))
 }
 
-/// What is under way: when it began, by a number of its own.
+/// The start times of a controller's running reconciles, by a serial number.
 #[derive(Debug, Default)]
-struct UnderWay {
+struct Running {
     next: u64,
     begun: BTreeMap<u64, Instant>,
 }
@@ -39,14 +39,15 @@ pub(super) struct QueueMetrics {
     worked: Family<QueueLabel, Histogram, fn() -> Histogram>,
     retries: Family<QueueLabel, Counter>,
     rejections: Family<QueueLabel, Counter>,
-    under_way: [Arc<Mutex<UnderWay>>; Controller::COUNT],
+    repairs: Family<QueueLabel, Counter>,
+    running: Arc<Mutex<BTreeMap<ControllerId, Arc<Mutex<Running>>>>>,
 }
 
-/// A look at a key, which lasts until this is dropped.
+/// A reconcile, which lasts until this is dropped.
 #[derive(Debug)]
 #[must_use = "it ends when it is dropped"]
 pub struct Working {
-    under_way: Arc<Mutex<UnderWay>>,
+    running: Arc<Mutex<Running>>,
     number: u64,
     worked: Family<QueueLabel, Histogram, fn() -> Histogram>,
     label: QueueLabel,
@@ -54,7 +55,7 @@ pub struct Working {
 
 impl Drop for Working {
     fn drop(&mut self) {
-        if let Some(begun) = self.under_way.lock().begun.remove(&self.number) {
+        if let Some(begun) = self.running.lock().begun.remove(&self.number) {
             self.worked.get_or_create(&self.label).observe(begun.elapsed().as_secs_f64());
         }
     }
@@ -67,7 +68,8 @@ impl QueueMetrics {
             worked: Family::new_with_constructor(seconds),
             retries: Family::default(),
             rejections: Family::default(),
-            under_way: Default::default(),
+            repairs: Family::default(),
+            running: Arc::default(),
         };
         registry.register(
             "workqueue_queue_duration_seconds",
@@ -79,10 +81,8 @@ impl QueueMetrics {
             "Duration of a reconcile in seconds",
             new.worked.clone(),
         );
-        // Every queue has the series from the start, as upstream's, so that the first retry is an increase.
         for controller in Controller::ALL {
-            drop(new.retries.get_or_create(&QueueLabel::of(controller)));
-            drop(new.rejections.get_or_create(&QueueLabel::of(controller)));
+            new.add(controller.into());
         }
         registry.register("workqueue_retries", "Failed reconciles that were requeued", new.retries.clone());
         registry.register(
@@ -90,8 +90,25 @@ impl QueueMetrics {
             "Reconciles in which the API server rejected a request",
             new.rejections.clone(),
         );
+        registry.register(
+            "service_controller_repeated_repairs",
+            "Reconciles that restored objects which another client keeps changing",
+            new.repairs.clone(),
+        );
         registry.register_collector(Box::new(new.clone()));
         new
+    }
+
+    /// Creates the series of a queue, so that its first retry is an increase.
+    pub(super) fn add(&self, controller: ControllerId) {
+        for family in [&self.retries, &self.rejections, &self.repairs] {
+            drop(family.get_or_create(&QueueLabel::of(controller)));
+        }
+        self.running.lock().entry(controller).or_default();
+    }
+
+    pub(super) fn repaired_again(&self, controller: ControllerId) {
+        self.repairs.get_or_create(&QueueLabel::of(controller)).inc();
     }
 
     pub(super) fn retried(&self, controller: ControllerId) {
@@ -107,16 +124,15 @@ impl QueueMetrics {
         if let Some(waited) = waited {
             self.waited.get_or_create(&label).observe(waited.as_secs_f64());
         }
-        let original = controller.original().map(|controller| &self.under_way[controller as usize]);
-        let under_way = original.cloned().unwrap_or_default();
+        let running = Arc::clone(self.running.lock().entry(controller).or_default());
         let number = {
-            let mut all = under_way.lock();
+            let mut all = running.lock();
             all.next += 1;
             let number = all.next;
             all.begun.insert(number, Instant::now());
             number
         };
-        Working { under_way, number, worked: self.worked.clone(), label }
+        Working { running, number, worked: self.worked.clone(), label }
     }
 }
 
@@ -124,11 +140,9 @@ impl Collector for QueueMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (unfinished, longest): (Family<QueueLabel, Floats>, Family<QueueLabel, Floats>) =
             Default::default();
-        for controller in Controller::ALL {
-            let times: Vec<f64> = {
-                let all = self.under_way[controller as usize].lock();
-                all.begun.values().map(|begun| begun.elapsed().as_secs_f64()).collect()
-            };
+        for (&controller, running) in self.running.lock().iter() {
+            let times: Vec<f64> =
+                running.lock().begun.values().map(|begun| begun.elapsed().as_secs_f64()).collect();
             let label = QueueLabel::of(controller);
             unfinished.get_or_create(&label).set(times.iter().fold(0.0, |all, time| all + time));
             longest.get_or_create(&label).set(times.into_iter().fold(0.0, f64::max));

@@ -1,8 +1,10 @@
-//! Sizes that are read from the caches when somebody scrapes.
+//! Sizes that are read from the caches at each scrape.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
@@ -12,16 +14,20 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use super::Measured;
 use super::labels::{LeaseLabel, QueueLabel, ReasonLabel, TrafficLabel, Word};
 use crate::cache::Traffic;
-use crate::controller::Controller;
+use crate::controller::{Controller, ControllerId};
 use crate::index::oddities::Oddities;
 use crate::index::sizes::{Sizes, Slices};
 use crate::leadership::Leadership;
 use crate::verdict::LeftOut;
 
-/// What is measured, once it is there.
+/// Returns the depth of a work queue and how many keys were added to it, unless the queue is gone.
+pub(crate) type ReadQueue = Box<dyn Fn() -> Option<(usize, u64)> + Send>;
+
+/// The sources of the sizes.
 #[derive(Clone, Default)]
 pub(super) struct Source {
     measured: Arc<OnceLock<Weak<dyn Measured>>>,
+    queues: Arc<Mutex<BTreeMap<ControllerId, ReadQueue>>>,
     lease: Arc<OnceLock<(String, Leadership)>>,
 }
 
@@ -34,6 +40,10 @@ impl fmt::Debug for Source {
 impl Source {
     pub(super) fn attach(&self, measured: Weak<dyn Measured>) {
         let _ = self.measured.set(measured);
+    }
+
+    pub(super) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
+        self.queues.lock().insert(controller, read);
     }
 
     pub(super) fn elect(&self, lease: &str, leadership: Leadership) {
@@ -53,13 +63,19 @@ impl Collector for Source {
                 leads.metric_type(),
             )?)?;
         }
-        let Some(measured) = self.measured.get().and_then(Weak::upgrade) else { return Ok(()) };
+        let measured = self.measured.get().and_then(Weak::upgrade);
+        let mut depths: BTreeMap<_, _> =
+            self.queues.lock().iter().filter_map(|(controller, read)| Some((*controller, read()?))).collect();
+        if let Some(measured) = &measured {
+            depths.extend(Controller::ALL.map(|controller| (controller.into(), measured.queue(controller))));
+        }
+        queues(&mut encoder, depths)?;
+        let Some(measured) = measured else { return Ok(()) };
         let sizes = measured.sizes();
         caches(&mut encoder, &sizes)?;
         slices(&mut encoder, "endpoint_slice_controller", sizes.slices)?;
         slices(&mut encoder, "endpoint_slice_mirroring_controller", sizes.mirrors)?;
-        oddities(&mut encoder, &measured.oddities())?;
-        queues(&mut encoder, &*measured)
+        oddities(&mut encoder, &measured.oddities())
     }
 }
 
@@ -124,11 +140,10 @@ fn oddities(encoder: &mut DescriptorEncoder<'_>, found: &Oddities) -> fmt::Resul
 }
 
 #[allow(clippy::cast_possible_wrap)] // sizes of queues
-fn queues(encoder: &mut DescriptorEncoder<'_>, measured: &dyn Measured) -> fmt::Result {
+fn queues(encoder: &mut DescriptorEncoder<'_>, depths: BTreeMap<ControllerId, (usize, u64)>) -> fmt::Result {
     let depth: Family<QueueLabel, Gauge> = Family::default();
     let adds: Family<QueueLabel, Counter> = Family::default();
-    for controller in Controller::ALL {
-        let (waiting, added) = measured.queue(controller);
+    for (controller, (waiting, added)) in depths {
         let label = QueueLabel::of(controller);
         depth.get_or_create(&label).set(waiting as i64);
         adds.get_or_create(&label).inc_by(added);

@@ -20,11 +20,11 @@ const LAG_REMINDER: Duration = Duration::from_mins(5);
 
 /// When a line was last logged.
 #[derive(Clone, Debug, Default)]
-struct LastLogged(Arc<Mutex<Option<Instant>>>);
+pub(crate) struct LastLogged(Arc<Mutex<Option<Instant>>>);
 
 impl LastLogged {
     /// Whether the line is due. If so, it counts as logged now.
-    fn is_due(&self, interval: Duration) -> bool {
+    pub(crate) fn is_due(&self, interval: Duration) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= interval);
         if is_due {

@@ -1,0 +1,99 @@
+//! Applies the backoff of `repairs.rs` to a reconcile, and names the other writer in an Event.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use service_client::error::in_a_line;
+use service_client::keys::USER_AGENT;
+use service_client::objects::{ObjectKind, list};
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::reconcile::Attempt;
+use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::report::trigger::Event;
+use tokio::time::timeout;
+
+use crate::confirm::{OPTIONAL_READ, named, of_service};
+use crate::context::Context;
+
+#[derive(Deserialize)]
+struct Managed {
+    metadata: ManagedMeta,
+}
+
+#[derive(Deserialize)]
+struct ManagedMeta {
+    #[serde(default, rename = "managedFields", deserialize_with = "list")]
+    managed_fields: Vec<Manager>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Manager {
+    manager: String,
+    /// RFC 3339 in UTC, which sorts as text.
+    time: Option<String>,
+}
+
+impl Context {
+    /// Call this before a write. If the write repairs an object that another client keeps changing, it returns how long to wait.
+    pub(crate) async fn delay_of_repair(
+        &self,
+        attempt: &Attempt,
+        changes_traffic: impl FnOnce() -> bool,
+    ) -> Option<Duration> {
+        let key = attempt.key();
+        let is_repair = match attempt.first_event()? {
+            Event::SliceChanged | Event::SliceDeleted | Event::Time => true,
+            Event::EndpointsChanged | Event::EndpointsDeleted => key.controller == Controller::Endpoints,
+            _ => false,
+        };
+        let needs_report = {
+            let mut state = self.state.lock();
+            let repairs = &mut state.of(key).repairs;
+            if !is_repair || !repairs.is_pending() {
+                return None;
+            }
+            if let Some(delay) = repairs.delay(changes_traffic(), attempt.started()) {
+                return Some(delay);
+            }
+            if repairs.is_repeated() {
+                attempt.metrics().repaired_again(attempt.controller());
+            }
+            repairs.send(attempt.started())
+        };
+        if needs_report {
+            self.report_other_writer(attempt).await;
+        }
+        None
+    }
+
+    async fn report_other_writer(&self, attempt: &Attempt) {
+        let key = attempt.key();
+        let (kind, query, objects) = match key.controller {
+            Controller::Endpoints => (ObjectKind::Endpoints, named(&key.name), "Endpoints object"),
+            _ => (ObjectKind::Slices, of_service(&key.name), "EndpointSlices"),
+        };
+        let found =
+            timeout(OPTIONAL_READ, self.list::<Managed>(attempt, kind, Some(&key.namespace), &query)).await;
+        let found = found.ok().and_then(Result::ok).map(|page| page.items).unwrap_or_default();
+        // A client that only deletes objects or removes fields leaves no entry.
+        let writer = last_other_manager(found).map_or_else(
+            || "Another client".to_owned(),
+            |name| format!("The field manager {:?}", in_a_line(&name)),
+        );
+        let message = format!(
+            "{writer} keeps changing the {objects} of this Service, so repairs are slowed down; stop that client, or have it \
+             change the Service instead"
+        );
+        if let Some(service) = self.state.lock().index.service(&key.namespace, &key.name) {
+            attempt.emit(Note::on(service, key.controller, "ConflictingWriter", message));
+        }
+    }
+}
+
+/// The API server names our field manager after our user agent.
+fn last_other_manager(objects: Vec<Managed>) -> Option<String> {
+    let entries = objects.into_iter().flat_map(|object| object.metadata.managed_fields);
+    let others = entries.filter(|entry| entry.manager != USER_AGENT);
+    others.max_by_key(|entry| entry.time.clone()).map(|entry| entry.manager)
+}

@@ -1,0 +1,134 @@
+//! The layer under every request of every controller: the rate limit, the time limit, `traceparent`, and no write without the Lease.
+//!
+//! Watches and the Lease do not pass through it. It retries nothing, because a create could be applied twice.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode};
+use kube::client::Body;
+use parking_lot::Mutex;
+use service_client::bounded::{REQUEST, exchange};
+use service_client::deadline::Deadlines;
+use service_client::error::with_causes;
+use tokio::time::Instant;
+
+use crate::api::{Answer, RequestError};
+use crate::leadership::{Leadership, NotLeading};
+use crate::report::look;
+use crate::report::metrics::{LastLogged, RequestMetrics};
+
+/// The header that names the trace and the span of a request (W3C Trace Context).
+const TRACEPARENT: &str = "traceparent";
+/// A longer wait for the rate limit is logged, as in client-go.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+/// How often such waits are logged.
+const REMINDER: Duration = Duration::from_mins(5);
+
+/// Clones share the rate limit.
+#[derive(Clone)]
+pub(crate) struct RequestLayer {
+    pub(crate) client: kube::Client,
+    pub(crate) metrics: RequestMetrics,
+    limit: Option<Arc<RateLimit>>,
+    deadlines: Deadlines,
+    leadership: Leadership,
+}
+
+impl RequestLayer {
+    /// There is no rate limit unless `qps` is positive.
+    pub(crate) fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
+        let limit = (qps > 0.0).then(|| RateLimit::new(qps, burst).into());
+        Self {
+            client,
+            metrics: RequestMetrics::default(),
+            limit,
+            deadlines: Deadlines::default(),
+            leadership,
+        }
+    }
+
+    /// Sends a request, and returns its complete response, even if that is an error.
+    pub(crate) async fn send(&self, mut request: Request<Body>) -> Answer<Response<Bytes>> {
+        if let Some(limit) = &self.limit {
+            self.metrics.limited(request.method(), limit.wait().await);
+        }
+        if let Some(parent) = look::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
+            request.headers_mut().insert(TRACEPARENT, parent);
+        }
+        let is_write = request.method() != Method::GET;
+        // Pinned here, because each future that took it by value would copy its several kilobytes.
+        let exchange = pin!(exchange(&self.client, request));
+        let response = tokio::select! {
+            // The Lease is checked first, so a write that waited past the end of the term is never sent.
+            biased;
+            () = self.leadership.lost(), if is_write => return Err(NotLeading.into()),
+            response = self.deadlines.within(REQUEST, exchange) => response,
+        };
+        let response = response
+            .ok_or_else(|| RequestError::Unreachable(format!("timed out after {REQUEST:?}")))?
+            .map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
+        // For a list, 410 is a kind of conflict. After a delete, a conflict would mean that the object is gone.
+        if is_write && response.status() == StatusCode::GONE {
+            return Err(RequestError::Rejected { code: 410, message: "Gone".to_owned() });
+        }
+        Ok(response)
+    }
+}
+
+/// A token bucket.
+#[derive(Debug)]
+struct RateLimit {
+    qps: f64,
+    burst: f64,
+    /// The tokens, which are negative while requests wait, and when they were counted.
+    state: Mutex<(f64, Instant)>,
+    logged: LastLogged,
+}
+
+impl RateLimit {
+    fn new(qps: f64, burst: u32) -> Self {
+        let burst = f64::from(burst.max(1));
+        Self { qps, burst, state: (burst, Instant::now()).into(), logged: LastLogged::default() }
+    }
+
+    /// Waits for a token, and returns how long that took.
+    async fn wait(&self) -> Duration {
+        let wait = self.take(Instant::now());
+        if wait >= LONG_WAIT && self.logged.is_due(REMINDER) {
+            tracing::warn!(
+                "requests wait {wait:.1?} for the client's rate limit, which delays every controller; raise --kube-api-qps"
+            );
+        }
+        if !wait.is_zero() {
+            tokio::time::sleep(wait).await;
+        }
+        wait
+    }
+
+    /// Takes a token, and returns the time until it is available.
+    fn take(&self, now: Instant) -> Duration {
+        let mut state = self.state.lock();
+        let (tokens, counted) = *state;
+        let refilled = tokens + now.saturating_duration_since(counted).as_secs_f64() * self.qps;
+        let tokens = refilled.min(self.burst) - 1.0;
+        *state = (tokens, now);
+        if tokens >= 0.0 { Duration::ZERO } else { Duration::from_secs_f64(-tokens / self.qps) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_passes_and_later_requests_wait() {
+        let limit = RateLimit::new(10.0, 3);
+        let now = Instant::now();
+        let waits: Vec<u128> = (0..5).map(|_| limit.take(now).as_millis()).collect();
+        assert_eq!(waits, [0, 0, 0, 100, 200]);
+        assert_eq!(limit.take(now + Duration::from_secs(9)), Duration::ZERO);
+    }
+}

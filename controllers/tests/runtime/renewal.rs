@@ -1,0 +1,105 @@
+//! The leader keeps its Lease under the faults that kube-controller-manager's leader survives.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, Request, Response};
+use kube::client::Body;
+use parking_lot::Mutex;
+use service_controllers::leadership::Leadership;
+use service_controllers::lease::{Candidate, Election, TermEnd};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// What happens to one request.
+enum Fault {
+    None,
+    Delay(Duration),
+    Status(u16),
+    /// It is carried out, and its connection breaks.
+    LostResponse,
+}
+
+/// Leads for five minutes. `fault` gets the number of each request after the election, and the time since the election.
+/// Returns how the term ended, if it did, and the methods of those requests.
+async fn lead(
+    fault: impl Fn(usize, Duration) -> Fault + Send + Sync + 'static,
+) -> (Option<TermEnd>, Vec<Method>) {
+    let stored =
+        Arc::new(Mutex::new(serde_json::json!({"metadata": {"name": "lock", "resourceVersion": "1"}})));
+    let methods = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&methods);
+    let elected = Instant::now();
+    let service = tower::service_fn(move |request: Request<Body>| {
+        let stored = Arc::clone(&stored);
+        let mut fault_of_request = Fault::None;
+        if !elected.elapsed().is_zero() {
+            recorded.lock().push(request.method().clone());
+            fault_of_request = fault(recorded.lock().len(), elected.elapsed());
+        }
+        async move {
+            let respond = |code: u16, body: String| {
+                let response = Response::builder().status(code).header("retry-after", "1");
+                Ok(response.body(Body::from(body.into_bytes())).unwrap())
+            };
+            match fault_of_request {
+                Fault::Status(code) => return respond(code, "failed".to_owned()),
+                Fault::Delay(delay) => sleep(delay).await,
+                Fault::None | Fault::LostResponse => {}
+            }
+            if request.method() == Method::PUT {
+                let body = request.into_body().collect_bytes().await.unwrap();
+                let mut lease: serde_json::Value = serde_json::from_slice(&body).unwrap();
+                let version = &mut lease["metadata"]["resourceVersion"];
+                if *version != stored.lock()["metadata"]["resourceVersion"] {
+                    return respond(409, "conflict".to_owned());
+                }
+                *version = (version.as_str().unwrap().parse::<u64>().unwrap() + 1).to_string().into();
+                *stored.lock() = lease;
+            }
+            if matches!(fault_of_request, Fault::LostResponse) {
+                return Err(std::io::Error::other("connection reset"));
+            }
+            respond(200, stored.lock().to_string())
+        }
+    });
+    let candidate = Candidate {
+        namespace: "kube-system".into(),
+        name: "lock".into(),
+        identity: "me".into(),
+        duration: Duration::from_secs(15),
+        renew_deadline: Duration::from_secs(10),
+        retry_period: Duration::from_secs(2),
+    };
+    let client = kube::Client::new(service, "default");
+    let mut election = Election::new(client, candidate, Leadership::follower(), Arc::default());
+    let shutdown = CancellationToken::new();
+    assert!(election.win(&shutdown).await);
+    let end = timeout(Duration::from_mins(5), election.hold(&shutdown)).await.ok();
+    let methods = methods.lock().clone();
+    (end, methods)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_is_one_request() {
+    let (end, methods) = lead(|_, _| Fault::None).await;
+    assert_eq!(end, None);
+    assert!((149..=150).contains(&methods.len()) && !methods.contains(&Method::GET), "{methods:?}");
+}
+
+#[rstest::rstest]
+#[case::slow(|_, _| Fault::Delay(Duration::from_millis(4900)))]
+#[case::mostly_throttled(|number, _| if number % 8 == 0 { Fault::None } else { Fault::Status(429) })]
+#[case::lost_responses(|number, _| if number % 4 == 0 { Fault::LostResponse } else { Fault::None })]
+#[case::down_for_9_seconds(|_, time: Duration| if time.as_secs() % 30 < 9 { Fault::Status(500) } else { Fault::None })]
+#[tokio::test(start_paused = true)]
+async fn the_lease_is_kept(#[case] fault: fn(usize, Duration) -> Fault) {
+    assert_eq!(lead(fault).await.0, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lasting_failure_ends_the_term_after_one_attempt_a_second() {
+    let (end, methods) = lead(|_, _| Fault::Status(500)).await;
+    assert!(matches!(&end, Some(TermEnd::Overdue(why)) if why.contains("500")), "{end:?}");
+    assert_eq!(methods.len(), 10);
+}

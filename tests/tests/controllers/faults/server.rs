@@ -1,0 +1,294 @@
+//! An API server that cannot list a kind, is slow or is down, and another client that undoes the controllers' writes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::account::Account;
+use service_tests::api_server::ApiServer;
+use service_tests::beside::{Beside, ENDPOINTS, EVENTS, SLICES};
+use service_tests::eventually::eventually;
+use service_tests::http::{Client, Target};
+use service_tests::launch::{kubeconfig_text, secure_port};
+use service_tests::process::Process;
+use service_tests::proxy::Proxy;
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use super::admission::{Verdict, cluster, is_slice};
+use super::etcd::{ready_replica, run};
+use super::{ALL_SLICES, BINARY, Events, Namespace, follow_both, server, service_of, until_both_ready};
+use crate::order::each;
+
+const POD: &str = "10.1.0.1";
+const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/test";
+
+async fn until_logged(process: &mut Process, words: &[&str]) {
+    eventually(&words.join(", "), async || {
+        process.check_running().unwrap();
+        process.output().lines().any(|line| words.iter().all(|word| line.contains(word))).then_some(())
+    })
+    .await;
+}
+
+/// Creates the Service `web` with one pod, and waits until it is published.
+async fn publish_web(server: &ApiServer) -> [Events; 2] {
+    let both = follow_both(server).await;
+    Namespace::of(server).add_pod("web", "web", POD).await;
+    Namespace::of(server).add_service("web", "web").await;
+    until_both_ready(&both, "web", &[POD]).await;
+    both
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
+    let mut server = server().await;
+    let url = server.target.url();
+    let (leader, _leader_dir) = ready_replica(&server, &url).await;
+    let both = publish_web(&server).await;
+    let (mut standby, _standby_dir) = ready_replica(&server, &url).await;
+    let authority = server.real_server().unwrap().etcd_address().unwrap();
+    let entry =
+        json!({"key": STANDARD.encode("/registry/minions/a-bad"), "value": STANDARD.encode("not a Node")});
+    let etcd = Client::new(Target { authority, tls: None, token: None });
+    assert_eq!(etcd.call("POST", "/v3/kv/put", &entry).await.unwrap().0, 200);
+    until_logged(&mut standby, &["WARN", "watch=\"nodes\""]).await;
+
+    leader.terminate().await.unwrap();
+    let namespace = Namespace::of(&server);
+    namespace.set_status("web", POD, false).await;
+    until_both_ready(&both, "web", &[]).await;
+
+    // Like upstream's, a new process can run every controller but that of the slices.
+    standby.terminate().await.unwrap();
+    let (mut command, dir) = run(&server, &url).await;
+    command.arg("--secure-port=0");
+    let mut restarted = Process::start(command, &dir.path().join("log")).unwrap();
+    namespace.set_status("web", POD, true).await;
+    both[1].until_ready("web", &[POD]).await;
+    until_logged(&mut restarted, &["watch=\"nodes\"", "affects=\"endpointslice-controller\""]).await;
+    assert!(both[0].is_ready("web", &[]), "slices were planned without Nodes");
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_takeover_does_not_read_for_each_write() {
+    const SERVICES: usize = 100;
+    let server = server().await;
+    let (leader, _leader_dir) = ready_replica(&server, &server.target.url()).await;
+    let both = follow_both(&server).await;
+    let namespace = Namespace::of(&server);
+    namespace.add_pod("web", "web", POD).await;
+    let names: Vec<String> = (0..SERVICES).map(|number| format!("web-{number}")).collect();
+    for name in &names {
+        namespace.add_service(name, "web").await;
+    }
+    for name in &names {
+        until_both_ready(&both, name, &[POD]).await;
+    }
+    let proxy = Proxy::start(server.target.clone()).await.unwrap();
+    let (mut standby, _standby_dir) = ready_replica(&server, &proxy.url()).await;
+    until_logged(&mut standby, &["standing by"]).await;
+    leader.kill().await.unwrap();
+    namespace.set_status("web", POD, false).await;
+    let before = proxy.lists();
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-controller-manager";
+    server.send("PATCH", lease, &json!({"spec": {"holderIdentity": ""}})).await.unwrap();
+    for name in &names {
+        until_both_ready(&both, name, &[]).await;
+    }
+    // Each concurrent reconcile may read its own objects once, before a first write brings the watches up to date.
+    let lists = proxy.lists() - before;
+    assert!(lists <= SERVICES / 2, "{lists} lists for {} writes", 2 * SERVICES);
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn one_429_does_not_put_other_namespaces_behind_a_slow_write() {
+    let throttles = Arc::new(AtomicBool::new(false));
+    let is_slow = Arc::new(AtomicBool::new(false));
+    let held = Arc::new(AtomicUsize::new(0));
+    let flags = (Arc::clone(&throttles), Arc::clone(&is_slow), Arc::clone(&held));
+    let cluster = cluster(move |request| {
+        let (throttles, is_slow, held) = &flags;
+        if throttles.swap(false, SeqCst) {
+            return Verdict::Deny(429);
+        }
+        if request["namespace"] != "slow" || !is_slow.load(SeqCst) {
+            return Verdict::Allow;
+        }
+        held.fetch_add(1, SeqCst);
+        Verdict::Hold(Duration::from_secs(28))
+    })
+    .await;
+    let both = publish_web(&cluster.server).await;
+    cluster.send("POST", "/api/v1/namespaces", &json!({"metadata": {"name": "slow"}})).await.unwrap();
+    let slow = Namespace(&cluster.server, "slow");
+    slow.add_pod("slow", "slow", POD).await;
+    slow.add_service("slow", "slow").await;
+    until_both_ready(&both, "slow", &[POD]).await;
+    let fast = Namespace::of(&cluster.server);
+    throttles.store(true, SeqCst);
+    fast.set_status("web", POD, false).await;
+    until_both_ready(&both, "web", &[]).await;
+
+    is_slow.store(true, SeqCst);
+    slow.set_status("slow", POD, false).await;
+    eventually("a slow write", async || (held.load(SeqCst) > 0).then_some(())).await;
+    fast.set_status("web", POD, true).await;
+    until_both_ready(&both, "web", &[POD]).await;
+    assert!(both.iter().all(|events| events.is_ready("slow", &[POD])), "it waited for the slow write");
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_write_whose_admission_takes_31_seconds_is_stored() {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&calls);
+    let cluster = cluster(move |request| {
+        if !is_slice(request, "UPDATE") {
+            return Verdict::Allow;
+        }
+        counted.fetch_add(1, SeqCst);
+        Verdict::Hold(Duration::from_millis(15_500))
+    })
+    .await;
+    // One webhook may take 30 s at most.
+    let mut configuration = cluster.send("GET", WEBHOOKS, &Value::Null).await.unwrap();
+    let mut second = configuration["webhooks"][0].clone();
+    second["name"] = "second.example.com".into();
+    configuration["webhooks"].as_array_mut().unwrap().push(second);
+    cluster.send("PUT", WEBHOOKS, &configuration).await.unwrap();
+    let both = publish_web(&cluster.server).await;
+    Namespace::of(&cluster.server).set_status("web", POD, false).await;
+    until_both_ready(&both, "web", &[]).await;
+    assert!(calls.load(SeqCst) >= 2, "the second webhook was not called");
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn retries_share_a_budget() {
+    const SERVICES: usize = 60;
+    let fails = Arc::new(AtomicBool::new(false));
+    let failures = Arc::new(AtomicUsize::new(0));
+    let flags = (Arc::clone(&fails), Arc::clone(&failures));
+    let cluster = cluster(move |request| {
+        let (fails, failures) = &flags;
+        if !is_slice(request, "UPDATE") || !fails.load(SeqCst) {
+            return Verdict::Allow;
+        }
+        failures.fetch_add(1, SeqCst);
+        Verdict::Deny(500)
+    })
+    .await;
+    let slices = Events::follow(&cluster.server, ALL_SLICES).await;
+    let namespace = Namespace::of(&cluster.server);
+    namespace.add_pod("web", "web", POD).await;
+    let names: Vec<String> = (0..SERVICES).map(|number| format!("web-{number}")).collect();
+    for name in &names {
+        namespace.add_service(name, "web").await;
+        slices.until_ready(name, &[POD]).await;
+    }
+    let lists = cluster.proxy.lists();
+    let began = Instant::now();
+    fails.store(true, SeqCst);
+    namespace.set_status("web", POD, false).await;
+    eventually("20 retries", async || (failures.load(SeqCst) >= SERVICES + 20).then_some(())).await;
+    let retries = failures.load(SeqCst) - SERVICES;
+    let budget = usize::try_from(began.elapsed().as_millis() / 100).unwrap() + 4;
+    assert!(retries <= budget, "{retries} retries, where ten a second are {budget}");
+    assert!(cluster.proxy.lists() - lists < 10, "retries read the slices");
+    fails.store(false, SeqCst);
+    for name in &names {
+        slices.until_ready(name, &[]).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_large_service_holds_few_seats_of_the_server() {
+    let arrivals = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&arrivals);
+    let cluster = cluster(move |request| {
+        if !is_slice(request, "CREATE") || service_of(&request["object"]) != "large" {
+            return Verdict::Allow;
+        }
+        counted.fetch_add(1, SeqCst);
+        Verdict::Hold(Duration::from_secs(28))
+    })
+    .await;
+    // Subsets with different ports are mirrored to different slices.
+    let subset =
+        |port: u16| json!({"addresses": [{"ip": format!("10.2.0.{port}")}], "ports": [{"port": port}]});
+    let subsets: Vec<Value> = (1..=20).map(subset).collect();
+    cluster
+        .send("POST", ENDPOINTS, &json!({"metadata": {"name": "large"}, "subsets": subsets}))
+        .await
+        .unwrap();
+    let service = json!({"metadata": {"name": "large"}, "spec": {"ports": [{"port": 80}]}});
+    Namespace::of(&cluster.server).send("POST", "services", &service).await;
+    eventually("the first writes", async || (arrivals.load(SeqCst) >= 4).then_some(())).await;
+    publish_web(&cluster.server).await;
+    assert_eq!(arrivals.load(SeqCst), 4);
+}
+
+#[rstest]
+#[case::endpoints(ENDPOINTS, 1)]
+#[case::slices(SLICES, 0)]
+#[tokio::test]
+async fn a_writer_that_undoes_repairs_is_named_and_slowed_down(
+    #[case] collection: &str,
+    #[case] kind: usize,
+) {
+    const LABEL: &str = "example.com/mine";
+    let cluster = Beside::start(BINARY, Account::Controllers, &[], &["--leader-elect=false"]).await.unwrap();
+    let server = &cluster.server;
+    server.apply(&json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node"}})).await.unwrap();
+    let both = publish_web(server).await;
+    let object = || both[kind].objects("web").remove(0);
+    let path =
+        format!("{collection}/{}?fieldManager=labeller", object()["metadata"]["name"].as_str().unwrap());
+    let began = Instant::now();
+    let mut rounds = 0_u32;
+    let mut messages = BTreeSet::new();
+    eventually("the Event", async || {
+        if server.send("GET", &path, &Value::Null).await.unwrap()["metadata"]["labels"][LABEL].is_null() {
+            server.send("PATCH", &path, &json!({"metadata": {"labels": {LABEL: "true"}}})).await.unwrap();
+            rounds += 1;
+        }
+        let events = server.send("GET", EVENTS, &Value::Null).await.unwrap();
+        let warnings = each(&events["items"]).filter(|event| event["reason"] == "ConflictingWriter");
+        messages.extend(warnings.map(|event| event["message"].as_str().unwrap().to_owned()));
+        (rounds >= 6 && !messages.is_empty()).then_some(())
+    })
+    .await;
+    assert!(u64::from(rounds) <= 4 + began.elapsed().as_secs(), "{rounds} rounds");
+    assert!(messages.iter().all(|message| message.contains("field manager \"labeller\"")), "{messages:?}");
+    assert_eq!(cluster.output().matches("ConflictingWriter").count(), 1, "{}", cluster.output());
+    Namespace::of(server).set_status("web", POD, false).await;
+    until_both_ready(&both, "web", &[]).await;
+}
+
+#[tokio::test]
+async fn a_process_waits_unready_for_a_server_that_is_down() {
+    let dir = tempfile::tempdir().unwrap();
+    let kubeconfig = dir.path().join("kubeconfig");
+    // A socket that is bound but does not listen refuses connections, and keeps its port.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    std::fs::write(&kubeconfig, kubeconfig_text(&format!("http://{}", socket.local_addr().unwrap())))
+        .unwrap();
+    let mut command = Command::new(BINARY);
+    command.args(["run", "--secure-port=0", "--bind-address=127.0.0.1", "--kubeconfig"]).arg(kubeconfig);
+    let mut process = Process::start(command, &dir.path().join("log")).unwrap();
+    until_logged(&mut process, &["the API server cannot be reached"]).await;
+    let admin = Client::new(secure_port(&process).unwrap());
+    assert_eq!(admin.get("/livez").await.unwrap().0, 200);
+    assert_eq!(admin.get("/readyz").await.unwrap().0, 503);
+    assert!(process.terminate().await.unwrap().success());
+}
