@@ -114,26 +114,39 @@ impl Guard {
     /// Opens a watch at `version`.
     async fn watch(self: &Arc<Self>, get: &Get<'_>, version: &str) -> Result<WatcherBody, WatchError> {
         self.state.lock().close_watch(version)?;
-        // A restored server accepts a version that it has not reached, and then stays silent.
-        if matches!(self.state.lock().phase, Phase::Interrupted) {
-            let current =
-                request::current_version(get.client, get.path, get.parameter("fieldSelector")).await?;
-            self.responded();
-            self.state.lock().check_restore(version, &current)?;
+        let (was_interrupted, is_retry) = {
+            let state = self.state.lock();
+            (matches!(state.phase, Phase::Interrupted), state.failed_to_open)
+        };
+        if was_interrupted && !is_retry {
+            self.check_restore(get, version).await?;
         }
         let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
         let accept = self.accept(if metadata_only { METADATA } else { get.accept });
         let response = request::open(get.client, &get.uri(), &accept).await.inspect_err(|error| {
             let mut state = self.state.lock();
             state.phase = Phase::Interrupted;
+            state.failed_to_open = true;
             state.only_lists = matches!(
                 error,
                 WatchError::Refused(RequestError::Rejected { code: 403, .. } | RequestError::Unknown(_))
             );
         })?;
+        // While watches fail to open, checking before each attempt would double the requests.
+        self.state.lock().failed_to_open = false;
+        if was_interrupted && is_retry {
+            self.check_restore(get, version).await?;
+        }
         self.responded();
         self.state.lock().open_watch(version);
         Ok(body::events(response, Arc::clone(self)))
+    }
+
+    /// A restored server accepts a watch from a version that it has not reached, and then stays silent.
+    async fn check_restore(&self, get: &Get<'_>, version: &str) -> Result<(), WatchError> {
+        let current = request::current_version(get.client, get.path, get.parameter("fieldSelector")).await?;
+        self.responded();
+        self.state.lock().check_restore(version, &current)
     }
 
     fn accept(&self, json: &str) -> String {

@@ -57,7 +57,9 @@ pub(crate) struct State {
     pub(super) responded: bool,
     /// A watch has been healthy since the last error.
     pub(super) healthy: bool,
-    /// The server served a list, and then denied or failed the watch.
+    /// The last request for a watch failed.
+    pub(super) failed_to_open: bool,
+    /// The server denied that request or had an error of its own, so lists may work where watches do not.
     pub(crate) only_lists: bool,
     pub(crate) format: Format,
     /// The protobuf objects behind the placeholder that the watcher is reading.
