@@ -1,8 +1,8 @@
 //! An object that a watch can always deliver, even if it cannot be decoded.
 //!
 //! kube's watcher fails a list on an undecodable object, and loses one in a watch. [`Lenient`] is normally decoded in one
-//! pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: an
-//! undecodable object becomes its name and the error.
+//! pass. After a failure, the watch's guard quotes each object as a string, from which decoding cannot fail: the
+//! object is [repaired](super::stored) if possible, and otherwise becomes its name and the error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::kind::{CustomKind, ObjectKind};
 use super::messages::{Identified, PartialObjectMetadata};
-use super::{IdentityWire, MetaWire, partial};
+use super::{IdentityWire, MetaWire, partial, stored};
 use crate::protobuf::{Decoder, decode};
 
 /// An object that can be watched.
@@ -44,6 +44,17 @@ pub trait Watched: Clone + Debug + Send + Sync + for<'de> Deserialize<'de> + 'st
     /// The metadata, if it came alone: of a kind that is not watched so it never does.
     fn metadata_alone(&mut self) -> Option<MetaWire> {
         None
+    }
+
+    /// Decodes an object inside a list or an event. If this fails, the watch reads the object again with
+    /// [`decode_text`](Self::decode_text).
+    fn decode_inline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize(deserializer)
+    }
+
+    /// Decodes an object from its JSON text, as tolerantly as its kind allows.
+    fn decode_text(text: &str) -> Result<Self, serde_json::Error> {
+        stored::from_slice(text.as_bytes())
     }
 }
 
@@ -174,7 +185,7 @@ impl<K: Watched> Lenient<K> {
     }
 
     fn of_text(text: &str) -> Self {
-        serde_json::from_str::<K>(text).map_or_else(
+        K::decode_text(text).map_or_else(
             |error| {
                 let identity = partial::metadata(text.as_bytes()).unwrap_or_default();
                 Self::of(Read::Unreadable(Box::new((identity, error.to_string()))))
@@ -200,7 +211,7 @@ impl<'de, K: Watched> Visitor<'de> for LenientVisitor<K> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-        K::deserialize(MapAccessDeserializer::new(map)).map(Lenient::of_whole)
+        K::decode_inline(MapAccessDeserializer::new(map)).map(Lenient::of_whole)
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {

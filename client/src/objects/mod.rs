@@ -9,8 +9,10 @@ pub(crate) mod lenient;
 pub mod messages;
 pub mod partial;
 mod pod;
+mod salvage;
 mod service;
 mod slice;
+pub mod stored;
 pub mod typed;
 
 use std::fmt;
@@ -34,6 +36,7 @@ pub use self::slice::{
     AddressWire, EndpointConditionsWire, EndpointWire, EndpointsWire, HintsWire, NamedWire, PortWire,
     RefWire, SliceWire, SubsetWire,
 };
+pub use self::stored::Stored;
 
 /// String pairs in the order of their keys, as labels and annotations are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,20 +1,23 @@
 //! [`Watched`] for kinds that are decoded whole.
 
-use k8s_openapi::api::core::v1::{Namespace, Node, Service};
+use k8s_openapi::api::core::v1::{Namespace, Node, Service, ServiceSpec};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, LoadBalancerPool, NodePort, NodePortRange, ServicePool};
 
-use crate::objects::{CustomKind, IdentityWire, ObjectKind, Watched};
+use crate::objects::{CustomKind, IdentityWire, ObjectKind, Watched, salvage, stored};
 
-/// The version that metadata name.
+/// The resource version in the metadata.
 pub fn version(meta: &ObjectMeta) -> &str {
     meta.resource_version.as_deref().unwrap_or_default()
 }
 
-/// The object that metadata are of.
+/// The name, UID and resource version in the metadata.
 pub fn identity(meta: &ObjectMeta) -> IdentityWire {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     IdentityWire {
@@ -48,7 +51,6 @@ watched! {
     NodePort: NodePorts,
     NodePortRange: NodePortRanges,
     ServicePool: Pools,
-    Service: Services,
     Node: Nodes,
     EndpointSlice: Slices,
     LoadBalancerPool: Pools as CustomKind {
@@ -60,4 +62,48 @@ watched! {
     L2Advertisement: Pools as CustomKind {
         group: metallb::GROUP, version: metallb::VERSION, kind: "L2Advertisement", plural: "l2advertisements"
     },
+}
+
+impl Watched for Service {
+    const KIND: ObjectKind = ObjectKind::Services;
+
+    fn version(&self) -> &str {
+        version(&self.metadata)
+    }
+
+    fn identity(&self) -> IdentityWire {
+        identity(&self.metadata)
+    }
+
+    /// Repairs the status in the first pass, because conditions without a time are too common to restart a watch for.
+    fn decode_inline<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Parts {
+            metadata: ObjectMeta,
+            spec: Option<ServiceSpec>,
+            status: Value,
+        }
+        let Parts { metadata, spec, status } = Parts::deserialize(deserializer)?;
+        let mut rest = json!({"status": status});
+        stored::repair(&mut rest);
+        let status = Option::deserialize(rest["status"].take()).map_err(D::Error::custom)?;
+        Ok(Self { metadata, spec, status })
+    }
+
+    fn decode_text(text: &str) -> Result<Self, serde_json::Error> {
+        stored::from_slice(text.as_bytes()).or_else(|error| {
+            let mut object = stored::parse(text.as_bytes())?;
+            stored::repair(&mut object);
+            let Some((service, fields)) = salvage::service(object) else { return Err(error) };
+            tracing::warn!(
+                kind = Self::KIND.resource(),
+                object = service.identity().key(),
+                %error,
+                "ignoring the parts of an object that cannot be decoded, in {}",
+                fields.join(", ")
+            );
+            Ok(service)
+        })
+    }
 }

@@ -19,6 +19,7 @@ use crate::api::{Answer, RequestError, Resource, Verb};
 use crate::client::request_error_of;
 use crate::keys;
 use crate::ledger::{Entry, EntryKind, IN_USE, Known, LAST_CLAIM, Ledger, MANAGED_BY, MANAGER, SERVICE_UID};
+use crate::objects::Stored;
 use crate::text::Uid;
 
 /// Who writes, in managed fields.
@@ -28,8 +29,8 @@ const FIELD_MANAGER: &str = "service-allocation-controller";
 #[derive(Clone)]
 pub(crate) struct Server {
     client: Client,
-    addresses: Api<IPAddress>,
-    ports: Api<NodePort>,
+    addresses: Api<Stored<IPAddress>>,
+    ports: Api<Stored<NodePort>>,
 }
 
 impl std::fmt::Debug for Server {
@@ -50,26 +51,31 @@ impl Server {
         Self { addresses: Api::all(client.clone()), ports: Api::all(client.clone()), client }
     }
 
-    fn services(&self, namespace: &str) -> Api<Service> {
+    fn services(&self, namespace: &str) -> Api<Stored<Service>> {
         Api::namespaced(self.client.clone(), namespace)
     }
 
     /// Reads an entry; `None` when there is none of that name.
     pub(crate) async fn entry(&self, kind: EntryKind, name: &str) -> Answer<Option<Entry>> {
         match kind {
-            EntryKind::Address => {
-                self.addresses.get_opt(name).await.map(|found| found.map(|object| Entry::of_address(&object)))
-            }
-            EntryKind::Port => {
-                self.ports.get_opt(name).await.map(|found| found.map(|object| Entry::of_port(&object)))
-            }
+            EntryKind::Address => self
+                .addresses
+                .get_opt(name)
+                .await
+                .map(|found| found.map(|Stored(object)| Entry::of_address(&object))),
+            EntryKind::Port => self
+                .ports
+                .get_opt(name)
+                .await
+                .map(|found| found.map(|Stored(object)| Entry::of_port(&object))),
         }
         .map_err(failed)
     }
 
     /// Reads a Service; `None` when there is none of that name.
     pub(crate) async fn service(&self, key: &ServiceKey) -> Answer<Option<Service>> {
-        self.services(key.namespace()).get_opt(key.name()).await.map_err(failed)
+        let found = self.services(key.namespace()).get_opt(key.name()).await.map_err(failed)?;
+        Ok(found.map(|Stored(service)| service))
     }
 
     /// Reads an entry into the ledger. Also returns whether the ledger took it; otherwise its watch will deliver it.
@@ -104,10 +110,17 @@ impl Server {
         let request = async {
             if let Some(spec) = &draft.port {
                 let object = NodePort { metadata: metadata(draft), spec: (**spec).clone() };
-                return self.ports.create(&params, &object).await.map(|stored| Entry::of_port(&stored));
+                return self
+                    .ports
+                    .create(&params, &Stored(object))
+                    .await
+                    .map(|Stored(stored)| Entry::of_port(&stored));
             }
             let object = IPAddress { metadata: metadata(draft), spec: address_spec(draft) };
-            self.addresses.create(&params, &object).await.map(|stored| Entry::of_address(&stored))
+            self.addresses
+                .create(&params, &Stored(object))
+                .await
+                .map(|Stored(stored)| Entry::of_address(&stored))
         };
         write_entry(attempt, WriteTarget::new(Verb::Create, resource(draft.kind), &draft.name, None), request)
             .await
@@ -122,14 +135,14 @@ impl Server {
         let request = async {
             let Some(spec) = &draft.port else {
                 let stored = self.addresses.patch(&draft.name, &patch_params(), &Patch::Merge(&patch)).await;
-                return stored.map(|stored| Entry::of_address(&stored));
+                return stored.map(|Stored(stored)| Entry::of_address(&stored));
             };
             patch["spec"] = json!(spec);
             // A merge patch keeps a field that it omits.
             patch["spec"]["portNames"] = json!(spec.port_names);
             patch["metadata"]["labels"] = json!({MANAGED_BY: MANAGER});
             let stored = self.ports.patch(&draft.name, &patch_params(), &Patch::Merge(&patch)).await;
-            stored.map(|stored| Entry::of_port(&stored))
+            stored.map(|Stored(stored)| Entry::of_port(&stored))
         };
         write_entry(attempt, target(Verb::Merge, entry), request).await
     }
@@ -146,7 +159,7 @@ impl Server {
         patch["metadata"][field] = json!([IN_USE]);
         let request = async {
             let stored = self.addresses.patch(&entry.name, &patch_params(), &Patch::Strategic(&patch)).await;
-            stored.map(|stored| Entry::of_address(&stored))
+            stored.map(|Stored(stored)| Entry::of_address(&stored))
         };
         write_entry(attempt, target(Verb::Merge, entry), request).await
     }
@@ -188,6 +201,7 @@ impl Server {
             self.services(key.namespace())
                 .patch(key.name(), &patch_params(), &Patch::Merge(&patch))
                 .await
+                .map(|Stored(service)| service)
                 .map_err(failed)
         };
         let target = WriteTarget::new(Verb::Merge, Resource::Services, key.name(), Some(basis.0));

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cache::{Seconds, rfc3339};
 use crate::keys;
-use crate::objects::ObjectKind;
+use crate::objects::{ObjectKind, stored};
 use crate::text::Text;
 use crate::watch::stream::Followed;
 
@@ -33,11 +33,19 @@ pub struct ServiceCidr {
 
 impl<'de> Deserialize<'de> for ServiceCidr {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut whole = Value::deserialize(deserializer)?;
-        let mut part = |key: &str| whole.get_mut(key).map(Value::take).unwrap_or_default();
-        let (meta, spec, status) = (part("metadata"), part("spec"), part("status"));
-        let text = |key: &str| meta[key].as_str().map(ToOwned::to_owned);
-        let (name, version) = (text("name"), text("resourceVersion"));
+        let mut whole = match Value::deserialize(deserializer)? {
+            // The watch quotes objects after one has failed to parse.
+            Value::String(text) => stored::parse(text.as_bytes()).unwrap_or_default(),
+            whole => whole,
+        };
+        let take = |whole: &mut Value, key: &str| whole.get_mut(key).map(Value::take).unwrap_or_default();
+        // The status is not repaired, because the conditions of other clients are written back.
+        let status = take(&mut whole, "status");
+        stored::repair(&mut whole);
+        let spec = take(&mut whole, "spec");
+        let meta = take(&mut whole, "metadata");
+        let name = meta["name"].as_str().map(ToOwned::to_owned);
+        let version = meta["resourceVersion"].as_str().map(ToOwned::to_owned);
         let (metadata, unreadable) = match serde_json::from_value(meta) {
             Ok(metadata) => (metadata, None),
             Err(error) => {

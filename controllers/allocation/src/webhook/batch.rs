@@ -23,6 +23,7 @@ use super::metrics::{Stage, WebhookMetrics};
 use super::review::Change;
 use crate::client::request_error_of;
 use crate::ledger::{Known, LONGEST_REQUEST, Ledger};
+use crate::objects::Stored;
 
 /// The most new requests in a batch.
 pub(super) const BATCH: usize = 64;
@@ -153,7 +154,7 @@ pub(super) struct Batcher {
     pub(super) claims: Arc<Mutex<Claims>>,
     pub(super) leases: Api<Lease>,
     pub(super) lease: String,
-    pub(super) namespaces: Api<Namespace>,
+    pub(super) namespaces: Api<Stored<Namespace>>,
     pub(super) metrics: WebhookMetrics,
     /// Preferred while the Lease cannot be written.
     pub(super) share: Share,
@@ -291,12 +292,12 @@ impl Batcher {
 /// Reads labels from the API server: a namespace is often created or labelled just before its first Service. For a namespace
 /// that cannot be read, the cache has to do.
 async fn read_labels(
-    api: &Api<Namespace>,
+    api: &Api<Stored<Namespace>>,
     names: BTreeSet<String>,
     deadline: Instant,
 ) -> BTreeMap<String, Labels> {
     let reads = names.into_iter().map(|name| async move {
-        let namespace = timeout_at(deadline, api.get(&name)).await.ok()?.ok()?;
+        let Stored(namespace) = timeout_at(deadline, api.get(&name)).await.ok()?.ok()?;
         Some((name, namespace.metadata.labels.unwrap_or_default()))
     });
     join_all(reads).await.into_iter().flatten().collect()

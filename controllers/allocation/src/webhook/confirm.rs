@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::ledger::{EntryKind, Ledger};
+use crate::objects::Stored;
 
 /// The most objects of a kind that are read for one pool.
 const MAX_READS: usize = 256;
@@ -66,18 +67,18 @@ impl Confirmer {
 
     async fn read_service(&self, key: ServiceKey) {
         let mark = self.ledger.with(|known| known.mark_of_service(&key));
-        let services = Api::<Service>::namespaced(self.client.clone(), key.namespace());
+        let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
         let Ok(found) = services.get_opt(key.name()).await else { return };
         let now = Timestamp::now().as_second();
         self.ledger.with(|known| match found {
-            Some(service) => known.answer_service(&service, now),
+            Some(Stored(service)) => known.answer_service(&service, now),
             None => known.service_not_found(&key, &mark, now),
         });
     }
 
     async fn read_address(&self, name: String) {
         let mark = self.ledger.with(|known| known.mark_of_entry(EntryKind::Address, &name));
-        if let Ok(None) = Api::<IPAddress>::all(self.client.clone()).get_opt(&name).await {
+        if let Ok(None) = Api::<Stored<IPAddress>>::all(self.client.clone()).get_opt(&name).await {
             let now = Timestamp::now().as_second();
             self.ledger.with(|known| known.entry_not_found(EntryKind::Address, &name, &mark, now));
         }

@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use service_allocators::pools::{Hints, Seconds, Share};
-use service_allocators::{NodePortRange, PortSharing};
+use service_allocators::pools::{Hints, Seconds, Share, is_system_service};
+use service_allocators::{NodePortRange, PortSharing, ServiceKey};
 use service_api::names::dns_label;
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ use answers::Answers;
 use batch::Job;
 use claims::Claims;
 use decide::{Decision, Input};
-use review::{Change, Verdict};
+use review::{Change, Subject, Verdict};
 
 use crate::ledger::{Changes, Ledger, Mode};
 
@@ -97,18 +97,38 @@ impl Webhook {
     /// When the body is not a valid AdmissionReview with a request.
     pub fn answer(&self, stage: Stage, body: &[u8]) -> Result<Vec<u8>, Malformed> {
         let request = Request::read(stage, body)?;
-        let decide = || {
-            let change = request.change.clone().filter(|change| !self.is_trivial(stage, change))?;
-            let mut job = Job::new(stage, change, request.arrived);
-            job.confirmed = true;
-            let attempts = self.ledger.with(|known| {
-                known
-                    .is_complete()
-                    .then(|| batch::attempt(known, &mut self.claims.lock(), self.share, [&job]))
-            });
-            Some(attempts?.pop()?.decision)
+        let decision = match (self.recall(&request), &request.subject) {
+            (Some(decision), _) => decision,
+            (None, _) if !self.ledger.with(|known| known.is_complete()) => Decision::default(),
+            (None, Subject::Change(change)) if !self.is_trivial(stage, change) => {
+                let mut job = Job::new(stage, Arc::clone(change), request.arrived);
+                job.confirmed = true;
+                let mut attempts = self
+                    .ledger
+                    .with(|known| batch::attempt(known, &mut self.claims.lock(), self.share, [&job]));
+                attempts.pop().map(|attempt| attempt.decision).unwrap_or_default()
+            }
+            (None, Subject::Undecodable { key, error }) => self.decide_undecodable(key, error),
+            (None, _) => Decision::default(),
         };
-        Ok(self.respond(&request, self.recall(&request).or_else(decide).unwrap_or_default()))
+        Ok(self.respond(&request, decision))
+    }
+
+    /// A Service that cannot be checked is rejected, unless there is no rule that it could break.
+    fn decide_undecodable(&self, key: &ServiceKey, error: &str) -> Decision {
+        if is_system_service(key) || !self.ledger.with(|known| known.has_rules()) {
+            return Decision::default();
+        }
+        let message = format!(
+            "the Service cannot be checked against ServicePools and NodePortRanges, because it cannot be decoded: {error}"
+        );
+        tracing::warn!(
+            namespace = key.namespace(),
+            service = key.name(),
+            decision = message,
+            "rejected a Service"
+        );
+        Decision { verdict: Verdict::Refuse(message), ..Decision::default() }
     }
 
     /// Whether the request can be admitted without a decision. The API server rejects an invalid namespace itself.
@@ -132,13 +152,13 @@ impl Webhook {
 
     /// Records a decision and encodes its response.
     fn respond(&self, request: &Request, mut decision: Decision) -> Vec<u8> {
-        let Request { stage, uid, fingerprint, change, arrived } = request;
+        let Request { stage, uid, fingerprint, subject, arrived } = request;
         if !decision.claim.is_empty() {
             let until = Timestamp::now().as_second() + REMEMBERED;
             self.answers.lock().remember(uid.clone(), *fingerprint, decision.verdict.clone(), until);
         }
         self.metrics.count(*stage, &decision.verdict, arrived.elapsed());
-        if let Some(change) = change {
+        if let Subject::Change(change) = subject {
             log::decision(*stage, change, &decision);
             let withdrawal = &change.withdrawn.patch;
             decision.verdict = match decision.verdict {
@@ -156,20 +176,17 @@ struct Request {
     stage: Stage,
     uid: String,
     fingerprint: u64,
-    /// `None` if it is not the create or update of a Service.
-    change: Option<Arc<Change>>,
+    subject: Subject,
     arrived: Instant,
 }
 
 impl Request {
     fn read(stage: Stage, body: &[u8]) -> Result<Self, Malformed> {
-        let (arrived, mut hasher) = (Instant::now(), DefaultHasher::new());
+        let arrived = Instant::now();
+        let mut hasher = DefaultHasher::new();
         (stage, body).hash(&mut hasher);
-        let (uid, mut change) = review::read(body)?;
-        if let (Stage::Mutate, Some(change)) = (stage, &mut change) {
-            change.withdrawn = patch::withdraw(&mut change.new);
-        }
-        Ok(Self { stage, uid, fingerprint: hasher.finish(), change: change.map(Arc::new), arrived })
+        let (uid, subject) = review::read(stage, body)?;
+        Ok(Self { stage, uid, fingerprint: hasher.finish(), subject, arrived })
     }
 }
 

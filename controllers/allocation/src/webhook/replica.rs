@@ -16,9 +16,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::batch::{BATCH, Batcher, Job, Queued, RETRY, WATCH_LAG, call_deadline};
 use super::confirm::Confirmer;
 use super::decide::{Decision, Reason};
-use super::review::{Change, Malformed, Verdict};
+use super::review::{Change, Malformed, Subject, Verdict};
 use super::{Request, Stage, Webhook};
 use crate::ledger::LONGEST_REQUEST;
+use crate::objects::Stored;
 
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]
@@ -74,12 +75,24 @@ impl Replica {
     /// Responds to an AdmissionReview for which the API server waits `timeout`.
     pub async fn review(&self, stage: Stage, body: &[u8], timeout: Duration) -> Result<Vec<u8>, ReviewError> {
         let request = Request::read(stage, body)?;
-        let decision = match (self.webhook.recall(&request), &request.change) {
+        let deadline = request.arrived + timeout * 7 / 10;
+        let decision = match (self.webhook.recall(&request), &request.subject) {
             (Some(decision), _) => decision,
-            (None, Some(change)) => self.decide(stage, change, request.arrived + timeout * 7 / 10).await?,
-            (None, None) => Decision::default(),
+            (None, Subject::Change(change)) => self.decide(stage, change, deadline).await?,
+            (None, Subject::Undecodable { key, error }) => {
+                self.caches_filled(deadline).await?;
+                self.webhook.decide_undecodable(key, error)
+            }
+            (None, Subject::Other) => Decision::default(),
         };
         Ok(self.webhook.respond(&request, decision))
+    }
+
+    async fn caches_filled(&self, deadline: Instant) -> Result<(), ReviewError> {
+        while !self.webhook.ledger.with(|known| known.is_complete()) {
+            timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
+        }
+        Ok(())
     }
 
     async fn decide(
@@ -88,9 +101,7 @@ impl Replica {
         change: &Arc<Change>,
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
-        while !self.webhook.ledger.with(|known| known.is_complete()) {
-            timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
-        }
+        self.caches_filled(deadline).await?;
         if self.webhook.is_trivial(stage, change) {
             return Ok(Decision::default());
         }
@@ -181,8 +192,9 @@ impl Replica {
 
     /// `None` if the API server does not say.
     async fn read(&self, key: &ServiceKey, deadline: Instant) -> Option<Option<Service>> {
-        let services = Api::<Service>::namespaced(self.client.clone(), key.namespace());
-        timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()
+        let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
+        let found = timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()?;
+        Some(found.map(|Stored(service)| service))
     }
 }
 

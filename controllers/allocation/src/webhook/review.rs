@@ -1,25 +1,31 @@
 //! The wire format of AdmissionReviews (`admission.k8s.io/v1`).
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Service;
-use kube::core::admission::{self, AdmissionRequest, AdmissionReview, META_API_VERSION_V1 as API_VERSION};
-use serde_json::{Value, json};
+use kube::core::admission::META_API_VERSION_V1 as API_VERSION;
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{self, values_of};
 
-use super::patch::{Operation, Withdrawn};
+use super::metrics::Stage;
+use super::patch::{self, Operation, Withdrawn};
+use crate::objects::stored;
 
-/// A body that cannot be answered.
+/// Why a request body gets no response.
 #[derive(Debug, thiserror::Error)]
 pub enum Malformed {
-    /// No JSON, or not what it should be.
+    /// It is not JSON, or a field has the wrong type.
     #[error("the body is not a valid AdmissionReview: {0}")]
     Json(#[from] serde_json::Error),
-    /// Another version.
+    /// It has another API version.
     #[error("unsupported apiVersion {0:?}; expected {API_VERSION} (admissionReviewVersions: [\"v1\"])")]
     Version(String),
-    /// An answer, or nothing.
+    /// It has no `request`.
     #[error("the AdmissionReview has no request")]
     NoRequest,
 }
@@ -37,23 +43,6 @@ pub(super) struct Change {
 }
 
 impl Change {
-    fn of(request: AdmissionRequest<Service>) -> Option<Self> {
-        let resource = (
-            &*request.resource.group,
-            &*request.resource.resource,
-            request.sub_resource.as_deref().unwrap_or_default(),
-        );
-        let old = match (resource, request.operation) {
-            (("", "services", ""), admission::Operation::Create) => None,
-            (("", "services", ""), admission::Operation::Update) => Some(request.old_object?),
-            _ => return None,
-        };
-        let mut new = request.object?;
-        let namespace = new.metadata.namespace.get_or_insert(request.namespace.unwrap_or_default()).clone();
-        let key = ServiceKey::new(namespace, new.metadata.name.get_or_insert(request.name).clone());
-        Some(Self { key, new, old, dry_run: request.dry_run, withdrawn: Withdrawn::default() })
-    }
-
     /// The values of `service` that the Service did not have before the change.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
         let held = self.old.as_ref().map(values_of).unwrap_or_default();
@@ -61,43 +50,114 @@ impl Change {
     }
 }
 
-/// The answer.
+/// The outcome of an admission request.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) enum Verdict {
-    /// Nothing to say.
+    /// Admit the Service unchanged.
     #[default]
     LeaveAlone,
-    /// These fields.
+    /// Admit it with this patch.
     Set(Vec<Operation>),
-    /// No, and why.
+    /// Reject it with this message.
     Refuse(String),
     /// A Service of this name exists: the 409 that the API server would return.
     Exists(String),
 }
 
-/// Decodes a review into its uid and its change. There is no change for other resources, or for an undecodable Service,
-/// which is for the API server to reject.
-pub(super) fn read(body: &[u8]) -> Result<(String, Option<Change>), Malformed> {
-    if let Ok(AdmissionReview::<Service> { types, request: Some(request), .. }) = serde_json::from_slice(body)
-        && types.api_version == API_VERSION
-    {
-        return Ok((request.uid.clone(), Change::of(request)));
+/// What a review is about.
+#[derive(Debug)]
+pub(super) enum Subject {
+    Change(Arc<Change>),
+    /// A create or update of a Service that cannot be decoded. kube-apiserver has decoded it, so it may well store it.
+    Undecodable {
+        key: ServiceKey,
+        error: String,
+    },
+    /// Another resource, subresource or operation.
+    Other,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Review<'a> {
+    #[serde(default)]
+    api_version: String,
+    #[serde(borrow)]
+    request: Option<ReviewRequest<'a>>,
+}
+
+/// The objects stay text here, so that an undecodable one does not make the whole review unreadable.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ReviewRequest<'a> {
+    uid: String,
+    resource: Resource,
+    sub_resource: Option<String>,
+    namespace: Option<String>,
+    name: Option<String>,
+    operation: String,
+    #[serde(borrow)]
+    object: Option<&'a RawValue>,
+    #[serde(borrow)]
+    old_object: Option<&'a RawValue>,
+    dry_run: Option<bool>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Resource {
+    group: String,
+    resource: String,
+}
+
+impl ReviewRequest<'_> {
+    fn is_for_service(&self) -> bool {
+        self.resource.group.is_empty()
+            && self.resource.resource == "services"
+            && self.sub_resource.as_deref().unwrap_or_default().is_empty()
     }
-    let mut review: Value = serde_json::from_slice(body)?;
-    if review["apiVersion"] != API_VERSION {
-        return Err(Malformed::Version(review["apiVersion"].as_str().unwrap_or_default().to_owned()));
-    }
-    let Value::Object(mut request) = review["request"].take() else { return Err(Malformed::NoRequest) };
-    // kube requires these fields, but they are not used here, so callers may omit them.
-    request.insert("kind".into(), json!({"group": "", "version": "v1", "kind": "Service"}));
-    request.insert("userInfo".into(), json!({}));
-    if let Some(Value::Object(resource)) = request.get_mut("resource") {
-        for field in ["group", "version"] {
-            resource.entry(field).or_insert_with(|| "".into());
+
+    fn subject(&self, stage: Stage) -> Subject {
+        let (new, old) = match (&*self.operation, self.object, self.old_object) {
+            _ if !self.is_for_service() => return Subject::Other,
+            ("CREATE", Some(new), _) => (new, None),
+            ("UPDATE", Some(new), Some(old)) => (new, Some(old)),
+            _ => return Subject::Other,
+        };
+        match self.change(stage, new, old) {
+            Ok(change) => Subject::Change(Arc::new(change)),
+            Err(error) => {
+                let namespace = self.namespace.clone().unwrap_or_default();
+                let name = self.name.clone().unwrap_or_default();
+                Subject::Undecodable { key: ServiceKey::new(namespace, name), error: error.to_string() }
+            }
         }
     }
-    let uid = request.get("uid").and_then(Value::as_str).unwrap_or_default().to_owned();
-    Ok((uid, serde_json::from_value(request.into()).ok().and_then(Change::of)))
+
+    fn change(&self, stage: Stage, new: &RawValue, old: Option<&RawValue>) -> serde_json::Result<Change> {
+        let decode = |raw: &RawValue| stored::from_slice::<Service>(raw.get().as_bytes());
+        let mut new = decode(new)?;
+        let old = old.map(decode).transpose()?;
+        let namespace = new.metadata.namespace.get_or_insert(self.namespace.clone().unwrap_or_default());
+        let name = new.metadata.name.get_or_insert(self.name.clone().unwrap_or_default());
+        let key = ServiceKey::new(namespace.clone(), name.clone());
+        let withdrawn = match stage {
+            Stage::Mutate => patch::withdraw(&mut new),
+            Stage::Validate => Withdrawn::default(),
+        };
+        Ok(Change { key, new, old, dry_run: self.dry_run.unwrap_or_default(), withdrawn })
+    }
+}
+
+/// Decodes a review into its UID and its subject.
+pub(super) fn read(stage: Stage, body: &[u8]) -> Result<(String, Subject), Malformed> {
+    let review: Review<'_> = serde_json::from_slice(body)?;
+    if review.api_version != API_VERSION {
+        return Err(Malformed::Version(review.api_version));
+    }
+    let request = review.request.ok_or(Malformed::NoRequest)?;
+    let subject = request.subject(stage);
+    Ok((request.uid, subject))
 }
 
 /// Encodes the response. kube's type is not used because it writes `patch` as an array of numbers instead of base64.

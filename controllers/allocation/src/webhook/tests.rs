@@ -176,13 +176,25 @@ fn an_address_in_no_range_gets_a_warning_that_lists_the_ranges() {
 #[case::external("shop", json!({"type": "ExternalName", "externalName": "example.com"}))]
 #[case::asked_for("shop", json!({"clusterIP": "10.96.0.130", "clusterIPs": ["10.96.0.130"]}))]
 #[case::nonsense("shop", json!({"clusterIP": "x", "clusterIPs": ["x"]}))]
-#[case::unreadable("shop", json!({"ports": 7}))]
 fn everything_else_is_left_alone(#[case] namespace: &str, #[case] spec: Value) {
     let webhook = webhook(Share::WHOLE, json!({}));
     let new = service(namespace, &spec);
     for stage in [Stage::Mutate, Stage::Validate] {
         assert_eq!(ask(&webhook, stage, &question("1", &new, None)), json!({"uid": "1", "allowed": true}));
     }
+}
+
+#[test]
+fn an_undecodable_service_is_admitted_only_if_there_are_no_rules() {
+    let webhook = webhook(Share::WHOLE, json!({}));
+    let review = question("1", &service("shop", &json!({"ports": 7})), None);
+    for stage in [Stage::Mutate, Stage::Validate] {
+        let response = ask(&webhook, stage, &review);
+        assert_eq!(response["allowed"], false);
+        assert!(response["status"]["message"].as_str().unwrap().contains("cannot be decoded"), "{response}");
+    }
+    webhook.ledger.with(|known| known.remove_pool("gold"));
+    assert_eq!(ask(&webhook, Stage::Validate, &review), json!({"uid": "1", "allowed": true}));
 }
 
 #[test]

@@ -162,8 +162,9 @@ pub(crate) fn has_variable(text: &str) -> bool {
 }
 
 fn insert<T: DeserializeOwned>(objects: &mut BTreeMap<String, T>, json: &[u8]) -> Result<(), Error> {
-    let mut value: Value = serde_json::from_slice(json)?;
+    let mut value: Value = crate::objects::stored::parse(json)?;
     super::wire::drop_nulls(&mut value);
+    crate::objects::stored::repair(&mut value);
     if let Some(fields) = value.as_object_mut() {
         // An L2Advertisement for all pools is usually written without a spec.
         fields.entry("spec").or_insert_with(|| json!({}));

@@ -306,7 +306,7 @@ impl Input {
         let (known, errors) = match kind {
             Kind::Pod => return self.read_workload(object, id, value, change),
             Kind::Service => {
-                let service: Service = serde_json::from_slice(&json)?;
+                let service: Service = crate::objects::stored::from_slice(&json)?;
                 self.unknown_fields(
                     object,
                     &id,

@@ -63,7 +63,9 @@ pub(super) async fn last_warning(client: &Client, namespace: &str, pod: &str) ->
 
 async fn read<T: DeserializeOwned>(client: &Client, query: Query) -> Result<Vec<T>, ProbeError> {
     let mut found = Vec::new();
-    let mut keep = |item: Item<'_>| serde_json::from_slice(item.json).map(|object| found.push(object));
+    let mut keep = |item: Item<'_>| {
+        service_controllers::objects::stored::from_slice(item.json).map(|object| found.push(object))
+    };
     match source::fetch(client, &query, &mut keep).await? {
         Fetched::Refused(why) => Err(ProbeError::Forbidden(why)),
         Fetched::Whole | Fetched::NotFound => Ok(found),

@@ -79,7 +79,7 @@ pub(super) async fn from_server(client: &Client) -> Result<Input, ListError> {
 
 impl Input {
     fn add(&mut self, item: Item<'_>) -> Result<(), serde_json::Error> {
-        use serde_json::from_slice;
+        use service_controllers::objects::stored::from_slice;
         let objects = &mut self.objects;
         match (item.group, item.kind) {
             ("", "Service") => {

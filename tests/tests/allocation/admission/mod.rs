@@ -1,5 +1,6 @@
 //! kube-apiserver with the shipped webhook configurations and roles, and webhook replicas behind a load balancer.
 
+mod decoding;
 mod differential;
 mod interop;
 mod load;

@@ -185,6 +185,11 @@ impl Known {
         self.serves("ipaddresses") && self.serves("servicecidrs") && !self.cidrs.is_empty()
     }
 
+    /// Whether any pool, range or NodePort of a user restricts the values of Services.
+    pub(crate) fn has_rules(&self) -> bool {
+        !self.pools.is_empty() || !self.port_ranges.is_empty() || self.has_manual_ports()
+    }
+
     /// Whether users have created NodePorts to keep ports from Services.
     pub(crate) fn has_manual_ports(&self) -> bool {
         !self.manual_ports.is_empty()

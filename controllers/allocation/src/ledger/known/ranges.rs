@@ -94,7 +94,7 @@ impl Known {
         self.range_changed(only_status);
     }
 
-    pub(in crate::ledger) fn remove_pool(&mut self, name: &str) {
+    pub(crate) fn remove_pool(&mut self, name: &str) {
         self.live.remove_pool(name);
         self.users.forget();
         self.pools.remove(name);

@@ -38,7 +38,7 @@ impl Health {
             local.for_each(|(_, names)| _ = names.remove(&key.1));
         }
         let is_annotated = meta.annotations.0.iter().any(|(key, _)| key == HEALTH_CHECK);
-        if is_annotated && let Ok(slice) = serde_json::from_slice(json) {
+        if is_annotated && let Ok(slice) = crate::objects::stored::from_slice(json) {
             self.of_service.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.slices.insert(key, slice);
         }

@@ -504,7 +504,9 @@ impl Snapshot {
 
 fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
     // Validating the text once is cheaper than validating each of its strings.
-    std::str::from_utf8(json).map_or_else(|_| serde_json::from_slice(json), serde_json::from_str)
+    let decoded =
+        std::str::from_utf8(json).map_or_else(|_| serde_json::from_slice(json), serde_json::from_str);
+    decoded.or_else(|error| crate::objects::stored::from_repaired(json).map_err(|_| error))
 }
 
 /// The part of a subset that decides where traffic goes.
