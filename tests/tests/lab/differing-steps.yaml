@@ -232,6 +232,36 @@ cidr-delete-in-use:
 cidr-restart:
   8: [extend: /expectObjects/0/items/2/status/conditions/0/message]
 
+# C27: the smaller range stays while the Service has its address.
+cidr-two-deleted:
+  7:
+    - op: add
+      path: /expectObjects/0/items/1
+      value:
+        apiVersion: networking.k8s.io/v1
+        kind: ServiceCIDR
+        metadata:
+          name: small
+          uid: $uid
+          resourceVersion: $rv
+          creationTimestamp: $time
+          deletionTimestamp: $time
+          deletionGracePeriodSeconds: 0
+          finalizers: [networking.k8s.io/service-cidr-finalizer]
+        spec: {cidrs: [10.208.5.0/24]}
+        status:
+          conditions:
+            - type: Ready
+              status: 'False'
+              reason: Terminating
+              lastTransitionTime: $time
+              message: >-
+                There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR:
+                1 address of Service default/web
+    - {op: add, path: /writes/servicecidrs~1status, value: {patch: 1}}
+  9:
+    - {op: add, path: /writes/servicecidrs, value: {patch: 1}}
+
 # C1, C2: a pod without a Node is left out, and the others are listed.
 ep-no-node:
   7:

@@ -67,6 +67,8 @@ struct Cache {
     unlisted: BTreeSet<Text>,
     /// The ServiceCIDRs whose cached version we have replaced. They are left alone until their next event.
     outdated: BTreeSet<Text>,
+    /// The ServiceCIDRs whose finalizer we have decided to remove. No other range may rely on them until their next event.
+    released: BTreeSet<Text>,
     /// Holds the IPAddresses.
     index: Index,
 }
@@ -115,6 +117,7 @@ impl CidrController {
                 }
                 cache.unlisted.remove(&name);
                 cache.outdated.remove(&name);
+                cache.released.remove(&name);
                 cache.cidrs.insert(name, Arc::new(cidr));
             }
             WatchEvent::Gone(cidr) => cache.remove(&cidr.name()),
@@ -173,10 +176,17 @@ impl CidrController {
     }
 
     fn hold(&self, cidr: &Arc<ServiceCidr>) -> Hold {
-        let cache = self.cache.lock();
-        let ranges: Vec<Range> = cache.cidrs.values().map(Range::of).collect();
+        let mut cache = self.cache.lock();
+        let can_stay = |other: &&Arc<ServiceCidr>| {
+            other.deleted().is_none() || (other.has_finalizer() && !cache.released.contains(&other.name()))
+        };
+        let ranges: Vec<Range> = cache.cidrs.values().filter(can_stay).map(Range::of).collect();
         let now = jiff::Timestamp::now().as_duration().as_secs_f64();
-        plan::hold(&Range::of(cidr), &ranges, &cache.index.addresses, self.grace, now)
+        let hold = plan::hold(&Range::of(cidr), &ranges, &cache.index.addresses, self.grace, now);
+        if hold == Hold::Free {
+            cache.released.insert(cidr.name());
+        }
+        hold
     }
 
     /// Adds the finalizer to a live ServiceCIDR, or removes it from a deleted one.
@@ -240,6 +250,7 @@ impl Cache {
     fn remove(&mut self, name: &Text) {
         self.cidrs.remove(name);
         self.outdated.remove(name);
+        self.released.remove(name);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a ServiceCIDR needs: pure functions.
+//! Decides the condition of a ServiceCIDR, and when a deleted one may be removed. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,20 +11,20 @@ use super::object::{Ready, ServiceCidr, TERMINATING};
 use crate::cache::Seconds;
 use crate::index::addresses::Parent;
 
-/// The allocators of a real API server may take so long to notice that a range is being deleted.
+/// The allocators of a real API server may take this long to notice that a range is being deleted.
 pub const GRACE: Duration = Duration::from_secs(10);
-/// The prefixes of an IPv6 range that addresses can be given from are at least so long (KEP-1880).
+/// Addresses are allocated only from IPv6 prefixes of at least this length (KEP-1880).
 const LONGEST_HOST_PART: u8 = 64;
-/// Of so many Services a range says that they hold it.
+/// How many of the Services that block a deletion are named.
 const NAMED: usize = 3;
 
-/// What the condition Ready says of a range that can be used.
+/// The message of the Ready condition of a usable range.
 pub const READY: &str = "Kubernetes Service CIDR is ready";
-/// How what it says of one that is deleted and cannot go begins.
+/// The start of that message while addresses block a deletion.
 pub const BLOCKED: &str =
     "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
 
-/// What holds a ServiceCIDR whose deletion was asked for.
+/// What delays the removal of a deleted ServiceCIDR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hold {
     /// Nothing.
@@ -33,21 +33,21 @@ pub enum Hold {
     Addresses {
         /// How many.
         count: usize,
-        /// Whose they are, in their order.
+        /// Their Services, in the order of the addresses.
         parents: Vec<Parent>,
     },
-    /// Allocators may not have noticed the deletion yet; they will have after this.
+    /// Allocators may not have noticed the deletion yet; wait this long.
     Notice(Duration),
 }
 
-/// A ServiceCIDR as far as others depend on it.
+/// The fields of a ServiceCIDR that decisions depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     /// Its name.
     pub name: String,
     /// Its prefixes.
     pub prefixes: Vec<IpNet>,
-    /// When its deletion was asked for.
+    /// Its deletion timestamp.
     pub deleted: Option<Seconds>,
 }
 
@@ -59,7 +59,7 @@ impl Range {
     }
 }
 
-/// What is said of a range with these prefixes.
+/// The Ready condition of a range with these prefixes that is not being deleted.
 #[must_use]
 pub fn usable(prefixes: &[IpNet]) -> Ready {
     let large = prefixes.iter().find(|p| p.addr().is_ipv6() && p.prefix_len() < LONGEST_HOST_PART);
@@ -76,14 +76,14 @@ pub fn usable(prefixes: &[IpNet]) -> Ready {
     }
 }
 
-/// What is said of a range that is deleted and cannot go: who holds it.
+/// The Ready condition of a deleted range that addresses still depend on.
 #[must_use]
 pub fn blocked(count: usize, parents: &[Parent]) -> Ready {
     let message = format!("{BLOCKED}: {}", holders(count, parents));
     Ready { usable: false, reason: TERMINATING, message }
 }
 
-/// How many addresses hold a range, and of which Services the first of them are.
+/// The number of addresses that depend on a range, and the first of their Services.
 #[must_use]
 pub fn holders(count: usize, parents: &[Parent]) -> String {
     let names: BTreeSet<&Parent> = parents.iter().collect();
@@ -93,15 +93,13 @@ pub fn holders(count: usize, parents: &[Parent]) -> String {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let (addresses, services) = (
-        if count == 1 { "address" } else { "addresses" },
-        if names.len() == 1 { "Service" } else { "Services" },
-    );
+    let addresses = if count == 1 { "address" } else { "addresses" };
+    let services = if names.len() == 1 { "Service" } else { "Services" };
     format!("{count} {addresses} of {services} {}{more}", named.join(", "))
 }
 
-/// What holds `range`, whose deletion was asked for, among all `ranges` at a time, in seconds since 1970. Allocators have
-/// `grace` to notice the deletion.
+/// What delays the removal of `range`, which is being deleted. `ranges` are all ServiceCIDRs, and `now` is in seconds since
+/// 1970. Allocators have `grace` to notice the deletion.
 #[must_use]
 pub fn hold(
     range: &Range,
@@ -110,18 +108,16 @@ pub fn hold(
     grace: Duration,
     now: f64,
 ) -> Hold {
-    // What is allocated in the meantime lies in the other range as well: nothing to wait for.
-    if is_covered(range, ranges, |other| other.deleted.is_none()) {
+    // Whatever is allocated in the meantime lies in the other range as well, so there is nothing to wait for.
+    if is_inside_live_ranges(range, ranges) {
         return Hold::Free;
     }
-    if !is_covered(range, ranges, |_| true)
-        && let parents = orphans(range, ranges, addresses)
-        && !parents.is_empty()
-    {
+    let parents = dependants(range, ranges, addresses);
+    if !parents.is_empty() {
         return Hold::Addresses { count: parents.len(), parents };
     }
     #[allow(clippy::cast_precision_loss)] // seconds since 1970
-    let left = last_deletion(range, ranges) as f64 + grace.as_secs_f64() - now;
+    let left = range.deleted.unwrap_or_default() as f64 + grace.as_secs_f64() - now;
     if left > 0.0 { Hold::Notice(Duration::from_secs_f64(left.min(grace.as_secs_f64()))) } else { Hold::Free }
 }
 
@@ -129,32 +125,38 @@ fn others<'a>(range: &'a Range, ranges: &'a [Range]) -> impl Iterator<Item = &'a
     ranges.iter().filter(|other| other.name != range.name)
 }
 
-/// When the deletion of a range was asked for, or of one that lies in it, or in which it lies, whichever is the last. They go
-/// together: of two that went one after the other, the second would be held by the addresses that both have.
-fn last_deletion(range: &Range, ranges: &[Range]) -> Seconds {
-    let lies_in = |inner: &Range, outer: &Range| is_covered(inner, std::slice::from_ref(outer), |_| true);
-    let nested = others(range, ranges).filter(|other| lies_in(other, range) || lies_in(range, other));
-    nested.chain([range]).filter_map(|range| range.deleted).max().unwrap_or_default()
-}
-
-/// Whether every prefix is part of another ServiceCIDR that counts, which then has all its addresses.
-fn is_covered(range: &Range, ranges: &[Range], counts: impl Fn(&Range) -> bool) -> bool {
-    let others = || others(range, ranges).filter(|other| counts(other)).flat_map(|other| &other.prefixes);
+/// Whether each prefix lies inside a ServiceCIDR that is not being deleted.
+fn is_inside_live_ranges(range: &Range, ranges: &[Range]) -> bool {
+    let live =
+        || others(range, ranges).filter(|other| other.deleted.is_none()).flat_map(|other| &other.prefixes);
     !range.prefixes.is_empty()
-        && range.prefixes.iter().all(|prefix| others().any(|other| other.contains(prefix)))
+        && range.prefixes.iter().all(|prefix| live().any(|other| other.contains(prefix)))
 }
 
-/// The Services of the addresses that are of this range and of no other, one for each address.
-fn orphans(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Parent>) -> Vec<Parent> {
-    let elsewhere =
-        |ip: &IpAddr| others(range, ranges).any(|other| other.prefixes.iter().any(|p| gives(p, *ip)));
-    let inside = |prefix: &IpNet| addresses.range(prefix.network()..=last(prefix));
-    let own = |prefix| inside(prefix).filter(move |(ip, _)| gives(prefix, **ip) && !elsewhere(ip));
-    range.prefixes.iter().flat_map(own).map(|(_, parent)| parent.clone()).collect()
+/// The Service of each address that depends on this range.
+fn dependants(range: &Range, ranges: &[Range], addresses: &BTreeMap<IpAddr, Parent>) -> Vec<Parent> {
+    let inside = range.prefixes.iter().flat_map(|prefix| addresses.range(prefix.network()..=last(prefix)));
+    inside.filter(|(ip, _)| depends_on(**ip, range, ranges)).map(|(_, parent)| parent.clone()).collect()
 }
 
-/// Whether Services get this address of the prefix: not its first one, and of IPv4 not its last.
-fn gives(prefix: &IpNet, ip: IpAddr) -> bool {
+/// Whether an address needs a range that is being deleted. If all of its ranges are being deleted, it needs exactly one: the
+/// smallest, and among equals the first by name. Otherwise each would rely on the other, and both would be removed.
+fn depends_on(ip: IpAddr, range: &Range, ranges: &[Range]) -> bool {
+    let Some(own_size) = size_around(ip, range) else { return false };
+    others(range, ranges).all(|other| match size_around(ip, other) {
+        Some(size) => other.deleted.is_some() && (own_size, &range.name) < (size, &other.name),
+        None => true,
+    })
+}
+
+/// The number of host bits in the prefix from which `range` allocates `ip`, if it has one.
+fn size_around(ip: IpAddr, range: &Range) -> Option<u8> {
+    let prefix = range.prefixes.iter().find(|prefix| is_allocatable(prefix, ip))?;
+    Some(prefix.max_prefix_len() - prefix.prefix_len())
+}
+
+/// Whether a prefix allocates this address. It never allocates its first one, nor the last one of IPv4.
+fn is_allocatable(prefix: &IpNet, ip: IpAddr) -> bool {
     prefix.contains(&ip) && ip != prefix.network() && !(ip.is_ipv4() && ip == last(prefix))
 }
 
@@ -205,16 +207,18 @@ mod tests {
     }
 
     #[test]
-    fn nested_ranges_that_are_deleted_one_after_the_other_go_together() {
-        let addresses = BTreeMap::from([("10.1.5.9".parse().unwrap(), parent("10.1.5.9"))]);
-        let two = Duration::from_secs(2);
-        let outer = range("outer", "10.1.0.0/16", true);
-        let inner = Range { deleted: Some(1001), ..range("inner", "10.1.5.0/24", true) };
-        let other = Range { deleted: Some(1009), ..range("other", "10.9.0.0/16", true) };
-        let all = [outer.clone(), inner.clone(), other];
-        for range in [&outer, &inner] {
-            assert_eq!(hold(range, &all, &addresses, two, 1002.0), Hold::Notice(Duration::from_secs(1)));
-            assert_eq!(hold(range, &all, &addresses, two, 1003.0), Hold::Free);
+    fn of_nested_ranges_that_are_deleted_only_the_smallest_stays() {
+        for inner_deleted in [992, 1000, 1004, 1008] {
+            let outer = range("a", "10.50.0.0/16", true);
+            let inner = Range { deleted: Some(inner_deleted), ..range("b", "10.50.0.0/24", true) };
+            let twin = range("c", "10.50.0.0/24", true);
+            let address = ["10.50.0.9"];
+            assert_eq!(held(&[inner.clone(), outer.clone(), twin.clone()], &address, 2000.0), by(&address));
+            assert_eq!(held(&[twin.clone(), outer.clone(), inner.clone()], &address, 2000.0), Hold::Free);
+            let outer_first = [outer, inner, twin];
+            assert_eq!(held(&outer_first, &address, 1004.0), Hold::Notice(Duration::from_secs(6)));
+            assert_eq!(held(&outer_first, &address, 1010.0), Hold::Free);
+            assert_eq!(held(&outer_first, &["10.50.0.9", "10.50.1.9"], 1010.0), by(&["10.50.1.9"]));
         }
     }
 
@@ -248,7 +252,7 @@ mod tests {
         let covered = [small.clone(), range("large", "10.1.0.0/16", false)];
         assert_eq!(held(&covered, &["10.1.5.9"], 1000.0), Hold::Free);
         let both = [small.clone(), range("large", "10.1.0.0/16", true)];
-        assert_eq!(held(&both, &["10.1.5.9"], 1000.0), Hold::Notice(GRACE));
+        assert_eq!(held(&both, &["10.1.5.9"], 1000.0), by(&["10.1.5.9"]));
         assert_eq!(held(&[small], &["10.1.6.1"], 2000.0), Hold::Free);
     }
 
