@@ -45,6 +45,9 @@ pub(super) struct JsonSplitter {
     items_depth: Option<usize>,
     is_list: bool,
     item_head: Option<Head>,
+    /// Whether the text has had managed fields. kube-apiserver stores them at any depth, so their deepest levels are dropped.
+    has_managed_fields: bool,
+    is_dropping: bool,
 }
 
 impl JsonSplitter {
@@ -89,7 +92,7 @@ impl JsonSplitter {
             // The depth outside this bracket. Pieces start and end only near the top.
             let outside = if opens { self.depth } else { self.depth.saturating_sub(1) };
             self.depth = outside + usize::from(opens);
-            if outside > 2 && outside < limits::DEPTH {
+            if outside > 2 && outside != limits::DEPTH {
                 continue;
             }
             self.store(&chunk[stored..at - 1])?;
@@ -120,8 +123,8 @@ impl JsonSplitter {
     }
 
     fn open(&mut self, bracket: u8, outside: usize) -> Result<(), Problem> {
-        if outside >= limits::DEPTH {
-            return Err(Problem::TooDeep);
+        if outside == limits::DEPTH {
+            return self.start_dropping(bracket);
         }
         if self.items_depth == Some(outside) {
             self.item = Some(Text { bytes: Vec::new(), line: self.line, is_json: true });
@@ -136,12 +139,26 @@ impl JsonSplitter {
         Ok(())
     }
 
+    /// Opens a bracket at the limit of depth, and drops the text up to the matching one.
+    fn start_dropping(&mut self, bracket: u8) -> Result<(), Problem> {
+        let text = &self.item.as_ref().unwrap_or(&self.outer).bytes;
+        self.has_managed_fields =
+            self.has_managed_fields || memchr::memmem::find(text, br#""fieldsV1""#).is_some();
+        if !self.has_managed_fields {
+            return Err(Problem::TooDeep);
+        }
+        self.store(&[bracket])?;
+        self.is_dropping = true;
+        Ok(())
+    }
+
     fn is_at_items(&self) -> bool {
         let key = self.outer.bytes.trim_ascii_end().strip_suffix(b":");
         key.is_some_and(|key| key.trim_ascii_end().ends_with(br#""items""#))
     }
 
     fn close(&mut self, bracket: u8, pieces: &mut Vec<Piece>) -> Result<(), Problem> {
+        self.is_dropping = false;
         if self.items_depth.take_if(|depth| *depth > self.depth).is_some() && bracket != b']' {
             return Err(Problem::Json("expected `,` or `]`".to_owned()));
         }
@@ -155,6 +172,7 @@ impl JsonSplitter {
     fn store(&mut self, bytes: &[u8]) -> Result<(), Problem> {
         self.line += memchr::memchr_iter(b'\n', bytes).count();
         let text = match &mut self.item {
+            _ if self.is_dropping => return Ok(()),
             Some(item) => item,
             None if self.items_depth.is_some() => return Ok(()),
             None => &mut self.outer,

@@ -267,6 +267,11 @@ fn input_past_a_limit_is_rejected() {
     let nested = |depth| format!("{}1{}", "{\"a\": ".repeat(depth), "}".repeat(depth));
     let megabytes = |count| gzip(&vec![b'x'; 1 << 20]).repeat(count);
     assert_eq!(of_bytes(expand(&format!("$Ya: {}", nested(95)))), "Pod/a@1");
+    let metadata = format!(r#"{{"managedFields": [{{"fieldsV1": {}}}], "name": "a"}}"#, nested(500));
+    assert_eq!(
+        of_bytes(format!(r#"{{"apiVersion": "v1", "kind": "Pod", "metadata": {metadata}}}"#)),
+        "Pod/a@1"
+    );
     for (bytes, expected) in [
         (aliases(20_000).into_bytes(), "aliases expand beyond"),
         (aliases(60).repeat(3).into_bytes(), "aliases expand beyond"),
