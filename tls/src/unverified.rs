@@ -1,4 +1,4 @@
-//! TLS for probes and for connections to pods. As in the kubelet, the certificate is not verified, so send no credentials.
+//! TLS for probes and for connections to pods. As in the kubelet, the server is not authenticated, so send no credentials.
 
 use std::{
     io,
@@ -8,8 +8,9 @@ use std::{
 
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::Resumption,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature},
+    crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
@@ -18,14 +19,15 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// A connection in TLS or without.
+/// A connection with or without TLS.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// Takes whatever certificate there is, if its owner has its key.
+/// Accepts any certificate without parsing it. Checking the handshake's signature would prove nothing about a certificate that
+/// is not verified, and would reject those that webpki cannot read, such as X.509 version 1 or short RSA keys.
 #[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
+struct AnyCertificate;
 
 impl ServerCertVerifier for AnyCertificate {
     fn verify_server_cert(
@@ -41,53 +43,68 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn verify_tls12_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn verify_tls13_signature(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+        Ok(HandshakeSignatureValid::assertion())
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        let mut schemes = ring::default_provider().signature_verification_algorithms.supported_schemes();
+        schemes.extend([
+            SignatureScheme::ECDSA_NISTP521_SHA512,
+            SignatureScheme::ED448,
+            SignatureScheme::RSA_PKCS1_SHA1,
+            SignatureScheme::ECDSA_SHA1_Legacy,
+        ]);
+        schemes
     }
 }
 
-fn config() -> Result<Arc<ClientConfig>, Error> {
+/// A client configuration that accepts any server. Each connection makes a full handshake.
+pub fn config() -> Result<Arc<ClientConfig>, Error> {
     static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
     if let Some(config) = CONFIG.get() {
         return Ok(Arc::clone(config));
     }
-    let provider = Arc::new(ring::default_provider());
-    let config =
-        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-    let config = config
+    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
         .with_no_client_auth();
+    config.resumption = Resumption::disabled();
     Ok(Arc::clone(CONFIG.get_or_init(|| Arc::new(config))))
 }
 
-/// The connection to an address, in TLS if that is wanted.
+/// Starts TLS on a connection to `address`. If `host` is a DNS name, it is sent as the server name (SNI).
+pub async fn handshake(
+    stream: TcpStream,
+    address: IpAddr,
+    host: Option<&str>,
+) -> io::Result<Box<dyn Connection>> {
+    let name = host.and_then(|host| ServerName::try_from(host.to_owned()).ok()).unwrap_or(address.into());
+    let connector = TlsConnector::from(config().map_err(io::Error::other)?);
+    Ok(Box::new(connector.connect(name, stream).await?))
+}
+
+/// The connection to an address, with TLS if `secure` is set.
 pub async fn connection(stream: TcpStream, to: IpAddr, secure: bool) -> io::Result<Box<dyn Connection>> {
     if !secure {
         return Ok(Box::new(stream));
     }
-    let connector = TlsConnector::from(config().map_err(io::Error::other)?);
-    let connected = connector.connect(ServerName::from(to), stream).await;
-    // Whoever answers in something else speaks HTTP, most likely.
-    let connected = connected.map_err(|error| match error.kind() {
+    // A server that does not respond in TLS most likely speaks HTTP. The message is the kubelet's.
+    handshake(stream, to, None).await.map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => io::Error::other("http: server gave HTTP response to HTTPS client"),
         _ => error,
-    })?;
-    Ok(Box::new(connected))
+    })
 }
