@@ -1,4 +1,4 @@
-//! Which addresses must not be probed. Whoever can write a slice must not reach the cluster's own addresses through us.
+//! Which addresses must not be probed. A user who can write a slice must not reach the cluster's own addresses through us.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -53,14 +53,18 @@ impl Internal for Node {
 
 impl Internal for PodWire {
     fn addresses(self) -> Vec<String> {
+        // A finished pod keeps its addresses in its status, but no longer has them.
+        if matches!(&*self.status.phase, "Succeeded" | "Failed") {
+            return Vec::new();
+        }
         self.status.pod_ips.into_iter().map(|one| one.ip).chain([self.status.pod_ip]).collect()
     }
 }
 
 impl Internal for Service {
     fn addresses(self) -> Vec<String> {
-        let (spec, ingress) =
-            (self.spec.unwrap_or_default(), self.status.and_then(|status| status.load_balancer?.ingress));
+        let spec = self.spec.unwrap_or_default();
+        let ingress = self.status.and_then(|status| status.load_balancer?.ingress);
         let ingress = ingress.into_iter().flatten().filter_map(|entry| entry.ip);
         [spec.cluster_ips, spec.external_ips].into_iter().flatten().flatten().chain(ingress).collect()
     }
@@ -86,15 +90,20 @@ impl Addresses {
         Self { allowed, ..Self::default() }
     }
 
+    pub(crate) fn allowed(&self) -> &[IpNet] {
+        &self.allowed
+    }
+
     pub(crate) fn refusal(&self, address: IpAddr) -> Option<Refusal> {
         let mut enclosing = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
         refusal(address, &self.allowed)
             .or(enclosing.any(|net| self.internal.contains_key(&net)).then_some(Refusal::Internal))
     }
 
-    /// Applies an event, and returns the addresses and CIDRs that came or went.
+    /// Applies an event, and returns the addresses and CIDRs that were added or removed.
     pub(crate) fn apply<K: Internal>(&mut self, event: WatchEvent<Lenient<K>>) -> Vec<IpNet> {
-        let (cache, mut changed) = (self.by_kind.entry(K::KIND.resource()).or_default(), Vec::new());
+        let cache = self.by_kind.entry(K::KIND.resource()).or_default();
+        let mut changed = Vec::new();
         let is_allowed =
             |net: &IpNet| self.allowed.iter().any(|allowed| allowed.contains(net) || net.contains(allowed));
         let keep = |object: K| {

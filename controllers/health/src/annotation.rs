@@ -9,6 +9,8 @@ use service_client::keys;
 
 /// The annotation's key.
 pub const HEALTH_CHECK: &str = "service-control-plane.io/health-check";
+/// The annotation in which the controller records the conditions that it has replaced, as JSON by address.
+pub const ORIGINAL_CONDITIONS: &str = "service-control-plane.io/original-conditions";
 const MAX_BYTES: usize = 4096;
 const MAX_VALUE: u32 = 86_400;
 
@@ -38,8 +40,16 @@ pub enum InvalidCheck {
     #[error("only IPv4 and IPv6 endpoints can be checked")]
     AddressType,
     /// A controller would undo the writes.
-    #[error("{0} manages this EndpointSlice; only hand-written slices can be checked")]
+    #[error("{}", managed_by(.0))]
     Managed(String),
+}
+
+fn managed_by(manager: &str) -> String {
+    if manager == keys::MIRROR_MANAGER {
+        "an Endpoints object cannot be checked; convert it to an EndpointSlice with the annotation, and then delete it".to_owned()
+    } else {
+        format!("{manager} manages this EndpointSlice; only hand-written slices can be checked")
+    }
 }
 
 /// A valid health check, with the kubelet's defaults filled in.

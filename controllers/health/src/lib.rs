@@ -1,12 +1,20 @@
 //! endpoint-health-controller: probes the endpoints of annotated EndpointSlices, and writes their readiness.
 //!
+//! ```text
+//! watches --> caches ---+
+//!                       +--> plan (pure) --> probes to run, patches, warnings
+//! probers --> health ---+
+//! ```
+//!
 //! | Module | Job |
 //! | --- | --- |
+//! | `controller` | Starts the watches, and reconciles one Service |
+//! | `caches`, `slice`, `addresses` | Store the watched objects, and know which addresses must not be probed |
 //! | [`annotation`] | Reads a slice's health check. Pure |
-//! | `addresses` | Knows which addresses must not be probed |
-//! | `prober` | Probes one endpoint periodically |
-//! | `plan` | Turns probe results into conditions. Pure |
-//! | `controller` | The watches and the reconcile of one Service |
+//! | `health` | Counts an endpoint's probe results against the thresholds. Pure |
+//! | `plan` | Decides what to probe, write and report. Pure |
+//! | `probers`, `permits`, `probe` | Run one task for each endpoint, limit the probes in flight, and send one probe |
+//! | `report`, `metrics` | Emit Events and set metrics |
 //!
 //! This crate is internal. The documented libraries are `service-api` and `service-allocators`.
 
@@ -14,10 +22,17 @@
 
 mod addresses;
 pub mod annotation;
+mod caches;
 mod controller;
+mod health;
+mod metrics;
+mod permits;
 mod plan;
-mod prober;
+mod probe;
+mod probers;
+mod report;
+mod slice;
 
 pub use addresses::{Refusal, refusal};
 pub use controller::{Settings, add_to};
-pub use prober::HealthMetrics;
+pub use metrics::HealthMetrics;

@@ -1,24 +1,39 @@
 //! endpoint-health-controller with its shipped role on kube-apiserver, probing servers in a private network namespace.
 
-use std::process::Command;
+use std::panic::AssertUnwindSafe;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
+use futures::FutureExt as _;
+use futures::future::join_all;
 use parking_lot::Mutex;
+use rustls::server::Acceptor;
 use serde_json::{Value, json};
 use service_controllers::health::annotation::HEALTH_CHECK;
+use service_controllers::keys;
 use service_tests::account::Account;
 use service_tests::api_server::{ASSETS, ApiServer, ranges};
-use service_tests::beside::{Beside, EVENTS, SLICES};
+use service_tests::beside::{Beside, EVENTS, PODS, SERVICES, SLICES};
+use service_tests::cluster::service;
 use service_tests::eventually::eventually;
+use service_tests::http::{Client, request};
+use service_tests::launch::{secure_port, start_controllers};
 use service_tests::require;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::LazyConfigAcceptor;
 
 use crate::order::each;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const HTTP: &str =
     "httpGet: {port: api, path: /up}\nperiodSeconds: 1\ntimeoutSeconds: 30\nfailureThreshold: 2\n";
+const FLAGS: [&str; 4] = [
+    "--controllers=endpoint-health-controller",
+    "--leader-elect=false",
+    "--authorization-always-allow-paths=/readyz,/metrics",
+    "--health-check-cidrs=192.0.2.0/25,203.0.113.0/24,2001:db8::/64",
+];
 
 /// An HTTP server on 192.0.2.N:8080, whose status code can be set. It records the paths of its requests.
 #[derive(Clone)]
@@ -63,30 +78,29 @@ impl Backend {
 async fn server() -> ApiServer {
     require::private_namespaces();
     let script = "ip address add 192.0.2.1/24 dev lo && ip link add out type veth && ip address add 198.51.100.1/24 dev out \
-        && ip link set veth0 up && ip link set out up && ip route add default via 198.51.100.2";
+        && ip link set veth0 up && ip link set out up && ip route add default via 198.51.100.2 \
+        && ip neighbour add 198.51.100.2 lladdr 02:00:00:00:00:02 dev out \
+        && echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6";
     assert!(Command::new("sh").args(["-c", script]).status().unwrap().success());
     ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap()
 }
 
 async fn start(server: ApiServer) -> Beside {
-    let flags = [
-        "--controllers=endpoint-health-controller",
-        "--leader-elect=false",
-        "--authorization-always-allow-paths=/readyz,/metrics",
-        "--health-check-cidrs=192.0.2.0/25",
-    ];
-    Beside::on(server, BINARY, Account::EndpointHealth, &flags).await.unwrap()
+    Beside::on(server, BINARY, Account::EndpointHealth, &FLAGS).await.unwrap()
 }
 
-/// Applies a slice of the Service of the same name.
 async fn apply(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> String {
+    server.apply(&slice(server, name, check, hosts)).await.unwrap()
+}
+
+/// A slice of the Service of the same name.
+fn slice(server: &ApiServer, name: &str, check: &str, hosts: &[u8]) -> Value {
     let endpoints: Vec<_> =
         hosts.iter().map(|host| json!({"addresses": [format!("192.0.2.{host}")]})).collect();
-    let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+    json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
         "metadata": {"name": name, "namespace": server.namespace, "annotations": {HEALTH_CHECK: check},
             "labels": {"kubernetes.io/service-name": name}},
-        "addressType": "IPv4", "ports": [{"name": "api", "port": 8080}], "endpoints": endpoints});
-    server.apply(&slice).await.unwrap()
+        "addressType": "IPv4", "ports": [{"name": "api", "port": 8080}], "endpoints": endpoints})
 }
 
 /// Waits until the endpoints are ready (`+`) or not (`-`), and returns the slice.
@@ -200,9 +214,210 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     }
 
     // With a period of one second, a namespace has room for 1,000 endpoints. These never begin to be probed.
-    let (hosts, delayed): (Vec<u8>, _) = ((28..128).collect(), format!("{HTTP}initialDelaySeconds: 3600"));
+    let hosts: Vec<u8> = (28..128).collect();
+    let delayed = format!("{HTTP}initialDelaySeconds: 3600");
     for number in 0..10 {
         apply(&run.server, &format!("flood-{number}"), &delayed, &hosts).await;
     }
     run.until_logged(&["HealthCheckLimited", "flood-"]).await.unwrap();
+}
+
+/// The scenarios share one server, and each has a Service of its own.
+#[tokio::test]
+#[ignore = "needs root, openssl and KUBEBUILDER_ASSETS"]
+async fn a_health_check_is_never_worse_than_none() {
+    let run = start(server().await).await;
+    let server = &run.server;
+    let scenarios = [
+        draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server).boxed_local(),
+        an_address_that_may_no_longer_be_probed_is_restored(server).boxed_local(),
+        an_invalid_annotation_keeps_the_conditions(server).boxed_local(),
+        a_finished_pod_does_not_block_its_address(server).boxed_local(),
+        a_server_side_apply_succeeds_after_a_recovery(server).boxed_local(),
+        users_of_endpoints_objects_are_warned(server).boxed_local(),
+        a_missing_ip_family_is_reported(server).boxed_local(),
+        any_certificate_passes_and_a_tls_failure_is_named(server).boxed_local(),
+        the_host_header_is_the_server_name(server).boxed_local(),
+    ];
+    let results = join_all(scenarios.map(|scenario| AssertUnwindSafe(scenario).catch_unwind())).await;
+    assert!(results.iter().all(Result::is_ok), "{}", run.output());
+}
+
+/// Starts a healthy and a failing backend on `host` and the next address, and waits until the second is marked.
+async fn one_of_two_fails(server: &ApiServer, name: &str, host: u8) -> [Backend; 2] {
+    let backends = [Backend::start(host).await, Backend::start(host + 1).await];
+    backends[1].respond(503);
+    apply(server, name, HTTP, &[host, host + 1]).await;
+    until(server, name, "+-").await;
+    backends
+}
+
+async fn patch(server: &ApiServer, name: &str, patch: Value) {
+    server.send("PATCH", &format!("{SLICES}/{name}"), &patch).await.unwrap();
+}
+
+async fn draining_the_last_healthy_endpoint_keeps_the_dead_one_out(server: &ApiServer) {
+    let [healthy, _dead] = one_of_two_fails(server, "drain", 11).await;
+    let mut endpoints = until(server, "drain", "+-").await["endpoints"].take();
+    endpoints[0]["conditions"]["terminating"] = json!(true);
+    patch(server, "drain", json!({"endpoints": endpoints})).await;
+    healthy.until_probed(2).await;
+    let slice = until(server, "drain", "--").await;
+    assert_eq!(slice["endpoints"][0]["conditions"]["serving"], true);
+}
+
+async fn an_address_that_may_no_longer_be_probed_is_restored(server: &ApiServer) {
+    let _backends = one_of_two_fails(server, "taken", 21).await;
+    let spec = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.22"]});
+    server.send("POST", SERVICES, &service("taker", &spec)).await.unwrap();
+    let slice = until(server, "taken", "++").await;
+    assert_eq!(slice["endpoints"][1]["conditions"], json!({}));
+}
+
+async fn an_invalid_annotation_keeps_the_conditions(server: &ApiServer) {
+    let _backends = one_of_two_fails(server, "typo", 31).await;
+    let annotate = |value: Value| json!({"metadata": {"annotations": {HEALTH_CHECK: value}}});
+    patch(server, "typo", annotate(json!("{tcpSocket: {port: api}, timeoutSecond: 1}"))).await;
+    let messages = until_event(server, "typo", "InvalidHealthCheck").await;
+    assert!(messages[0].contains("192.0.2.32"), "{messages:?}");
+    until(server, "typo", "+-").await;
+    patch(server, "typo", annotate(Value::Null)).await;
+    until(server, "typo", "++").await;
+    let has_no_trace = |slice: &Value| !slice.to_string().contains("endpoint-health-controller");
+    let slice = server.until("no trace", &format!("{SLICES}/typo"), has_no_trace).await.unwrap();
+    assert_eq!(slice["metadata"]["annotations"], Value::Null);
+}
+
+async fn a_finished_pod_does_not_block_its_address(server: &ApiServer) {
+    let pod = json!({"metadata": {"name": "job"}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
+    server.send("POST", PODS, &pod).await.unwrap();
+    let status = json!({"status": {"phase": "Succeeded", "podIP": "192.0.2.42"}});
+    server.send("PATCH", &format!("{PODS}/job/status"), &status).await.unwrap();
+    one_of_two_fails(server, "reused", 41).await;
+}
+
+async fn a_server_side_apply_succeeds_after_a_recovery(server: &ApiServer) {
+    let backends = [Backend::start(51).await, Backend::start(52).await, Backend::start(53).await];
+    let mut manifest = slice(server, "helm", HTTP, &[51, 52, 53]);
+    manifest["endpoints"][2]["conditions"] = json!({"ready": true});
+    let path = server.apply(&manifest).await.unwrap();
+    for (code, readiness) in [(503, "+--"), (200, "+++")] {
+        backends[1].respond(code);
+        backends[2].respond(code);
+        until(server, "helm", readiness).await;
+    }
+    let is_released = |slice: &Value| slice["metadata"]["annotations"] == json!({HEALTH_CHECK: HTTP});
+    server.until("the release of the endpoints", &path, is_released).await.unwrap();
+    let unforced = format!("{path}?fieldManager=service-tests");
+    let mut apply = request("PATCH", &unforced, manifest.to_string().into()).unwrap();
+    apply.headers_mut().insert("content-type", "application/apply-patch+yaml".parse().unwrap());
+    let response = server.client.send(apply).await.unwrap();
+    assert_eq!(response.code, 200, "{}", response.json());
+}
+
+async fn users_of_endpoints_objects_are_warned(server: &ApiServer) {
+    let mut annotated = service("legacy", &json!({"ports": [{"name": "api", "port": 8080}]}));
+    annotated["metadata"]["annotations"] = json!({HEALTH_CHECK: HTTP});
+    server.send("POST", SERVICES, &annotated).await.unwrap();
+    let mut mirror = slice(server, "legacy", HTTP, &[61, 62]);
+    mirror["metadata"]["name"] = json!("legacy-mirror");
+    mirror["metadata"]["labels"][keys::MANAGED_BY] = json!(keys::MIRROR_MANAGER);
+    mirror["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "v1", "kind": "Endpoints", "name": "legacy", "uid": "u", "controller": true}]);
+    server.apply(&mirror).await.unwrap();
+    let _backends = one_of_two_fails(server, "legacy", 61).await;
+    let messages = until_event(server, "legacy", "HealthCheckIneffective").await;
+    assert!(messages[0].contains("legacy-mirror") && messages[0].contains("192.0.2.62"), "{messages:?}");
+    for kind in ["Service", "Endpoints"] {
+        let is_it = |event: &Value| {
+            event["involvedObject"]["kind"] == kind && event["reason"] == "InvalidHealthCheck"
+        };
+        server.until(kind, EVENTS, |list| each(&list["items"]).any(is_it)).await.unwrap();
+    }
+}
+
+/// The network namespace has no IPv6 address.
+async fn a_missing_ip_family_is_reported(server: &ApiServer) {
+    let mut manifest = slice(server, "six", HTTP, &[]);
+    manifest["addressType"] = json!("IPv6");
+    manifest["endpoints"] = json!([{"addresses": ["2001:db8::1"]}]);
+    server.apply(&manifest).await.unwrap();
+    let messages = until_event(server, "six", "HealthCheckImpossible").await;
+    assert!(messages[0].contains("2001:db8::1"), "{messages:?}");
+}
+
+const HTTPS: &str = "httpGet: {port: api, scheme: HTTPS, httpHeaders: [{name: Host, value: 'api.example.com:8080'}]}\n\
+    periodSeconds: 1\ntimeoutSeconds: 30\nfailureThreshold: 1\n";
+
+async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
+    require::programs(&["openssl"]);
+    let directory = tempfile::tempdir().unwrap();
+    // How each certificate is made, and the options of its server.
+    let backends = [
+        ("req -newkey rsa:2048 $REQUEST -out $HOST.csr; openssl x509 -req -in $HOST.csr -signkey $HOST.key", ""),
+        ("req -x509 -newkey rsa:1024 $REQUEST", "-tls1_2"),
+        ("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 $REQUEST", ""),
+        ("req -x509 -newkey ed25519 -addext 1.2.3.4=critical,ASN1:NULL $REQUEST", ""),
+        ("req -x509 -newkey rsa:1024 $REQUEST", "-tls1_2 -cipher ECDHE-RSA-AES128-SHA@SECLEVEL=0"),
+    ];
+    let mut processes = Vec::new();
+    for ((certificate, options), host) in backends.into_iter().zip(71..) {
+        let script = format!(
+            "set -e; HOST={host}; REQUEST=\"-nodes -subj /CN=test -keyout $HOST.key\"; openssl {certificate} > $HOST.crt
+            exec openssl s_server -www -accept 192.0.2.$HOST:8080 -cert $HOST.crt -key $HOST.key -cipher DEFAULT@SECLEVEL=0 {options}"
+        );
+        let mut command = tokio::process::Command::new("sh");
+        command.args(["-c", &script]).current_dir(&directory).stdout(Stdio::null()).stderr(Stdio::null());
+        processes.push(command.kill_on_drop(true).spawn().unwrap());
+        let listens = async || TcpStream::connect(format!("192.0.2.{host}:8080")).await.ok();
+        eventually("the TLS server", listens).await;
+    }
+    let mut manifest = slice(server, "tls", HTTPS, &[71, 72, 73, 74, 75]);
+    for endpoint in manifest["endpoints"].as_array_mut().unwrap() {
+        endpoint["conditions"] = json!({"ready": false});
+    }
+    server.apply(&manifest).await.unwrap();
+    until(server, "tls", "++++-").await;
+    let is_named = |list: &Value| list.to_string().contains("192.0.2.75:8080 (TLS handshake failed)");
+    server.until("the TLS failure", EVENTS, is_named).await.unwrap();
+}
+
+async fn the_host_header_is_the_server_name(server: &ApiServer) {
+    let listener = TcpListener::bind("192.0.2.81:8080").await.unwrap();
+    apply(server, "sni", HTTPS, &[81]).await;
+    let (stream, _) = listener.accept().await.unwrap();
+    let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await.unwrap();
+    assert_eq!(handshake.client_hello().server_name(), Some("api.example.com"));
+}
+
+#[tokio::test]
+#[ignore = "needs root, prlimit and KUBEBUILDER_ASSETS"]
+async fn silent_endpoints_do_not_use_up_the_open_files() {
+    let server = server().await;
+    // The default route leads to a gateway that does not exist, so each of these probes lasts until its timeout.
+    let slow = "{tcpSocket: {port: api}, periodSeconds: 5, timeoutSeconds: 600}";
+    for number in 0..4 {
+        let mut manifest = slice(&server, &format!("silent-{number}"), slow, &[]);
+        manifest["metadata"]["namespace"] = json!("default");
+        manifest["endpoints"] =
+            (1..=100).map(|host| json!({"addresses": [format!("203.0.113.{host}")]})).collect();
+        server.apply(&manifest).await.unwrap();
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let kubeconfig = directory.path().join("kubeconfig");
+    let credentials = server.kubeconfig_of(Account::EndpointHealth, &server.target.url()).await.unwrap();
+    std::fs::write(&kubeconfig, credentials).unwrap();
+    let mut command = tokio::process::Command::new("prlimit");
+    command.args(["--nofile=256", BINARY, "run"]).args(FLAGS).arg("--kubeconfig").arg(&kubeconfig);
+    let process = start_controllers(command, &directory.path().join("log")).await.unwrap();
+    let is_delayed = async || process.output().contains("probes are delayed").then_some(());
+    eventually("the warning about delayed probes", is_delayed).await;
+
+    one_of_two_fails(&server, "other-namespace", 11).await;
+    let (code, metrics) = {
+        let client = Client::new(secure_port(&process).unwrap());
+        let response = client.send(request("GET", "/metrics", "".into()).unwrap()).await.unwrap();
+        (response.code, String::from_utf8_lossy(&response.body).into_owned())
+    };
+    assert!(code == 200 && !metrics.contains("local_error"), "{metrics}");
 }

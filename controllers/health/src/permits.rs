@@ -1,0 +1,77 @@
+//! Limits the probes in flight. Each needs a socket, and the API client and the health port must always get one too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
+use service_client::text::Text;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout};
+
+/// However many files may be open, more probes than this would starve the leader election when the CPU is scarce.
+const MAX_IN_FLIGHT: usize = 4096;
+/// A namespace may hold one of this many shares, so that its silent endpoints do not delay the probes of others.
+const SHARES: usize = 4;
+/// How often the delay of one namespace's probes is logged.
+const WARNING_INTERVAL: Duration = Duration::from_mins(5);
+
+/// The permits of the process.
+pub(crate) struct Permits {
+    all: Arc<Semaphore>,
+    share: usize,
+}
+
+impl Permits {
+    /// Allows probes to use half of the limit on open files.
+    pub(crate) fn within_file_limit() -> Self {
+        let files = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+        let total = (files.unwrap_or(usize::MAX) / 2).clamp(SHARES, MAX_IN_FLIGHT);
+        Self { all: Arc::new(Semaphore::new(total)), share: total / SHARES }
+    }
+
+    pub(crate) fn for_namespace(&self, namespace: Text) -> NamespacePermits {
+        NamespacePermits {
+            namespace,
+            limit: self.share,
+            own: Semaphore::new(self.share),
+            all: Arc::clone(&self.all),
+            last_warning: Mutex::default(),
+        }
+    }
+}
+
+/// The share of one namespace.
+pub(crate) struct NamespacePermits {
+    namespace: Text,
+    limit: usize,
+    own: Semaphore,
+    all: Arc<Semaphore>,
+    last_warning: Mutex<Option<Instant>>,
+}
+
+impl NamespacePermits {
+    /// Waits until a probe may be sent, and logs a warning if that takes longer than its `period`.
+    pub(crate) async fn acquire(&self, period: Duration) -> [Option<SemaphorePermit<'_>>; 2] {
+        // The semaphores are never closed, so neither permit can be missing.
+        let mut permits =
+            std::pin::pin!(async { [self.own.acquire().await.ok(), self.all.acquire().await.ok()] });
+        if let Ok(permits) = timeout(period, &mut permits).await {
+            return permits;
+        }
+        self.warn_of_delay();
+        permits.await
+    }
+
+    fn warn_of_delay(&self) {
+        let mut last_warning = self.last_warning.lock();
+        if last_warning.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last_warning = Some(Instant::now());
+            tracing::warn!(
+                namespace = &*self.namespace,
+                limit = self.limit,
+                "probes are delayed because too many are in flight; lower timeoutSeconds or raise periodSeconds"
+            );
+        }
+    }
+}

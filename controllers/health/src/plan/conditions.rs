@@ -1,0 +1,158 @@
+//! The patch that gives a slice's endpoints their conditions, and that later gives the author's conditions back.
+//!
+//! While an endpoint differs from what its author wrote, the annotation [`ORIGINAL_CONDITIONS`] records the author's form.
+//! When none differs any more, a second patch removes the annotation and our entry in the managed fields. `endpoints` is an
+//! atomic list, so that entry would make the author's next server-side apply conflict.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use service_controllers_runtime::controller::ControllerId;
+use service_controllers_runtime::report::words::few;
+
+use super::coverage::{Check, Coverage};
+use crate::annotation::ORIGINAL_CONDITIONS;
+use crate::slice::{address, annotation, endpoints, is_terminating, owns_endpoints, takes_traffic};
+
+/// A merge patch of a slice.
+#[derive(Debug)]
+pub(crate) struct SlicePatch {
+    /// The version on which the patch was planned.
+    pub(crate) slice: Arc<EndpointSlice>,
+    pub(crate) body: Value,
+    /// The change in words.
+    pub(crate) summary: String,
+    /// False if it changes only metadata.
+    pub(crate) changes_readiness: bool,
+}
+
+/// The conditions that an endpoint should have.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Wanted {
+    Unchanged,
+    /// Those that its author wrote.
+    Original,
+    Serving(bool),
+}
+
+/// The two conditions that the controller writes. An absent one means true.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Readiness {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ready: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    serving: Option<bool>,
+}
+
+/// The value of [`ORIGINAL_CONDITIONS`].
+type Originals = BTreeMap<IpAddr, Readiness>;
+
+impl Readiness {
+    const FAILED: Self = Self { ready: Some(false), serving: Some(false) };
+    const PASSED: Self = Self { ready: Some(true), serving: Some(true) };
+
+    fn of(endpoint: &Endpoint) -> Self {
+        let conditions = endpoint.conditions.clone().unwrap_or_default();
+        Self { ready: conditions.ready, serving: conditions.serving }
+    }
+
+    fn with_defaults(self) -> Self {
+        Self { ready: self.ready.or(Some(true)), serving: self.serving.or(Some(true)) }
+    }
+
+    /// Whether the controller could have written this in place of `original`. If not, the author has written it since.
+    fn could_replace(self, original: Self) -> bool {
+        self == self.with_defaults() && self != original.with_defaults()
+    }
+}
+
+pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) -> Option<SlicePatch> {
+    if matches!(coverage.check, Check::Invalid(_)) {
+        return None;
+    }
+    let slice = coverage.object;
+    let stored =
+        annotation(slice, ORIGINAL_CONDITIONS).map(|text| serde_json::from_str(text).unwrap_or_default());
+    let known = stored.clone().unwrap_or_else(|| unrecorded_originals(coverage));
+    let mut originals = Originals::new();
+    let mut updated = endpoints(slice).to_vec();
+    let mut changes = Vec::new();
+    for endpoint in &mut updated {
+        let Some(address) = address(endpoint) else { continue };
+        let current = Readiness::of(endpoint);
+        let recorded = known.get(&address).copied().filter(|original| current.could_replace(*original));
+        let original = recorded.unwrap_or(current);
+        let new = readiness_for(endpoint, original, wanted(address));
+        // An endpoint that was found marked as failed is never set back to that, because the mark may well be ours.
+        if new != original && original != Readiness::FAILED {
+            originals.insert(address, original);
+        }
+        if new != current {
+            let conditions = endpoint.conditions.get_or_insert_default();
+            conditions.ready = new.ready;
+            conditions.serving = new.serving;
+            let state = if takes_traffic(endpoint) { "is serving" } else { "is not ready" };
+            changes.push(format!("{address} {state}"));
+        }
+    }
+
+    let mut body = json!({"metadata": {"annotations": {ORIGINAL_CONDITIONS: json!(originals).to_string()}}});
+    if !changes.is_empty() {
+        body["endpoints"] = json!(updated);
+        let summary = few(changes.into_iter());
+        return Some(SlicePatch { slice: Arc::clone(slice), body, summary, changes_readiness: true });
+    }
+    if originals.is_empty() {
+        let all_pass = coverage.probed().all(|(_, health)| health.last_passed);
+        return (all_pass && (stored.is_some() || owns_endpoints(slice))).then(|| release(slice));
+    }
+    let summary = "record the original conditions".to_owned();
+    (stored != Some(originals)).then(|| SlicePatch {
+        slice: Arc::clone(slice),
+        body,
+        summary,
+        changes_readiness: false,
+    })
+}
+
+/// The author's form is kept if it means what is wanted. A terminating endpoint never becomes ready.
+fn readiness_for(endpoint: &Endpoint, original: Readiness, wanted: Wanted) -> Readiness {
+    let explicit = match wanted {
+        Wanted::Unchanged => return Readiness::of(endpoint),
+        Wanted::Original => return original,
+        Wanted::Serving(false) => Readiness::FAILED,
+        Wanted::Serving(true) if is_terminating(endpoint) => {
+            Readiness { ready: Some(false), serving: Some(true) }
+        }
+        Wanted::Serving(true) => Readiness::PASSED,
+    };
+    if original.with_defaults() == explicit { original } else { explicit }
+}
+
+/// Version 0.2.0 marked endpoints without recording anything. Only its entry in the managed fields shows that it did.
+fn unrecorded_originals(coverage: &Coverage<'_>) -> Originals {
+    if !owns_endpoints(coverage.object) {
+        return Originals::new();
+    }
+    let marked =
+        endpoints(coverage.object).iter().filter(|endpoint| Readiness::of(endpoint) == Readiness::FAILED);
+    let probed = marked.filter_map(address).filter(|address| !coverage.refused.contains_key(address));
+    probed.map(|address| (address, Readiness::default())).collect()
+}
+
+/// Removes the annotation and our entry in the managed fields.
+fn release(slice: &Arc<EndpointSlice>) -> SlicePatch {
+    let mut body = json!({"metadata": {"annotations": {ORIGINAL_CONDITIONS: null}}});
+    if let Some(entries) = &slice.metadata.managed_fields {
+        let own = Some(ControllerId::EndpointHealth.name());
+        let others: Vec<_> = entries.iter().filter(|entry| entry.manager.as_deref() != own).collect();
+        // The API server ignores an empty list, and clears the managed fields for one empty entry.
+        body["metadata"]["managedFields"] = if others.is_empty() { json!([{}]) } else { json!(others) };
+    }
+    let summary = "give up the ownership of the endpoints".to_owned();
+    SlicePatch { slice: Arc::clone(slice), body, summary, changes_readiness: false }
+}

@@ -1,0 +1,106 @@
+//! Which endpoints of a Service are probed.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+
+use super::{Input, Probe, ProbeKey};
+use crate::addresses::Refusal;
+use crate::annotation::{HealthCheck, InvalidCheck};
+use crate::health::{Failure, Health};
+use crate::slice::{Slice, address, endpoints, takes_traffic};
+
+/// The load that a namespace may have: the number of its checked endpoints, or of their probes in 10 s if that is higher.
+pub(super) const NAMESPACE_LIMIT: usize = 10_000;
+
+/// A slice that has a health check, or still has traces of one.
+pub(super) struct Coverage<'a> {
+    pub(super) slice: &'a Slice,
+    pub(super) object: &'a Arc<EndpointSlice>,
+    pub(super) check: Check,
+    /// The endpoints that have a prober, and their state.
+    pub(super) endpoints: BTreeMap<IpAddr, Health>,
+    /// The addresses that must not be probed.
+    pub(super) refused: BTreeMap<IpAddr, Refusal>,
+}
+
+pub(super) enum Check {
+    /// The annotation has been removed.
+    Absent,
+    Invalid(InvalidCheck),
+    /// The check would exceed [`NAMESPACE_LIMIT`].
+    Limited,
+    Running(Arc<HealthCheck>),
+}
+
+/// Slices get the namespace's remaining capacity in the order of their names.
+pub(super) fn of_service<'a>(input: &Input<'a>) -> Vec<Coverage<'a>> {
+    let mut capacity = NAMESPACE_LIMIT.saturating_sub(input.load_of_others);
+    let mut covered = Vec::new();
+    for slice in &input.slices {
+        let Some(object) = &slice.object else { continue };
+        let mut coverage = Coverage::new(slice, object, input);
+        if coverage.load() > capacity {
+            coverage.check = Check::Limited;
+            coverage.endpoints.clear();
+        }
+        capacity -= coverage.load();
+        covered.push(coverage);
+    }
+    covered
+}
+
+impl<'a> Coverage<'a> {
+    fn new(slice: &'a Slice, object: &'a Arc<EndpointSlice>, input: &Input<'_>) -> Self {
+        let check = match HealthCheck::of(object) {
+            None => Check::Absent,
+            Some(Err(error)) => Check::Invalid(error),
+            Some(Ok(check)) => Check::Running(Arc::new(check)),
+        };
+        let mut coverage =
+            Self { slice, object, check, endpoints: BTreeMap::new(), refused: BTreeMap::new() };
+        for endpoint in endpoints(object) {
+            let Some(address) = address(endpoint) else { continue };
+            if let Some(refusal) = input.addresses.refusal(address) {
+                coverage.refused.insert(address, refusal);
+            } else if matches!(coverage.check, Check::Running(_)) {
+                // A new prober starts from the stored conditions, so that a new leader changes nothing before its own probes do.
+                let current = input.health.get(&coverage.key(address)).copied();
+                coverage.endpoints.insert(address, current.unwrap_or(Health::new(takes_traffic(endpoint))));
+            }
+        }
+        coverage
+    }
+
+    fn key(&self, address: IpAddr) -> ProbeKey {
+        ProbeKey { slice: self.slice.name.clone(), address }
+    }
+
+    pub(super) fn load(&self) -> usize {
+        let Check::Running(check) = &self.check else { return 0 };
+        let weight = usize::try_from(10_u64.div_ceil(check.period.as_secs())).unwrap_or(1);
+        self.endpoints.len() * weight
+    }
+
+    pub(super) fn probes(&self) -> Vec<(ProbeKey, Probe)> {
+        let Check::Running(check) = &self.check else { return Vec::new() };
+        let probe = |health: &Health| Probe { check: Arc::clone(check), health: *health };
+        self.endpoints.iter().map(|(address, health)| (self.key(*address), probe(health))).collect()
+    }
+
+    /// The state of an endpoint, if probes are sent to it.
+    pub(super) fn health(&self, address: IpAddr) -> Option<Health> {
+        self.endpoints.get(&address).copied().filter(|health| health.local_error.is_none())
+    }
+
+    /// The endpoints to which probes are sent.
+    pub(super) fn probed(&self) -> impl Iterator<Item = (IpAddr, Health)> {
+        self.endpoints.keys().filter_map(|address| Some((*address, self.health(*address)?)))
+    }
+
+    pub(super) fn failures(&self) -> impl Iterator<Item = (IpAddr, Failure)> {
+        self.probed().filter_map(|(address, health)| Some((address, health.failure?)))
+    }
+}

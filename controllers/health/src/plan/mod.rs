@@ -1,0 +1,135 @@
+//! Decides for one Service which endpoints to probe, which conditions to write, and what to report. Pure.
+
+mod conditions;
+mod coverage;
+#[cfg(test)]
+mod tests;
+mod warnings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use service_client::text::Text;
+
+pub(crate) use self::conditions::SlicePatch;
+use self::conditions::Wanted;
+use self::coverage::{Check, Coverage};
+pub(crate) use self::warnings::{Kind, Notice, Reference, resolved};
+use crate::addresses::Addresses;
+use crate::annotation::HealthCheck;
+use crate::health::{Failure, Health};
+use crate::slice::Slice;
+
+/// Everything that a plan depends on.
+pub(crate) struct Input<'a> {
+    /// All slices of the Service.
+    pub(crate) slices: Vec<&'a Slice>,
+    /// The Service, if it has the annotation itself.
+    pub(crate) annotated_service: Option<&'a Reference>,
+    pub(crate) addresses: &'a Addresses,
+    /// The state of the endpoints that are already being probed.
+    pub(crate) health: BTreeMap<ProbeKey, Health>,
+    /// How much of the namespace's limit its other Services use.
+    pub(crate) load_of_others: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// The probes that should run.
+    pub(crate) probes: BTreeMap<ProbeKey, Probe>,
+    /// How much of the namespace's limit they use.
+    pub(crate) load: usize,
+    /// Whether a slice is not probed because of that limit.
+    pub(crate) is_limited: bool,
+    pub(crate) patches: Vec<SlicePatch>,
+    /// The warnings that apply now, whether or not they have been emitted before.
+    pub(crate) warnings: BTreeSet<Notice>,
+    pub(crate) unhealthy: Vec<(IpAddr, Failure)>,
+    /// The slices that have a health check, or still have traces of one.
+    slices: Vec<Reference>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ProbeKey {
+    pub(crate) slice: Text,
+    pub(crate) address: IpAddr,
+}
+
+#[derive(Debug)]
+pub(crate) struct Probe {
+    pub(crate) check: Arc<HealthCheck>,
+    /// The state with which a new prober starts.
+    pub(crate) health: Health,
+}
+
+pub(crate) fn plan(input: &Input<'_>) -> Plan {
+    let covered = coverage::of_service(input);
+    let unchecked = families_with_unchecked_endpoints(&input.slices, &covered);
+    let mut plan = Plan::default();
+    for coverage in &covered {
+        let overall = Overall::of(&coverage.slice.address_type, &covered, &unchecked);
+        plan.probes.extend(coverage.probes());
+        plan.load += coverage.load();
+        plan.is_limited |= matches!(coverage.check, Check::Limited);
+        plan.patches.extend(conditions::patch(coverage, |address| wanted(coverage, address, overall)));
+        plan.warnings.extend(warnings::of_slice(coverage, overall, &input.slices, &covered));
+        plan.unhealthy.extend(coverage.failures());
+        plan.slices.push(Reference::new(Kind::EndpointSlice, &coverage.object.metadata));
+    }
+    plan.warnings.extend(input.annotated_service.map(warnings::of_annotated_service));
+    plan
+}
+
+/// The conditions that an endpoint should have.
+fn wanted(coverage: &Coverage<'_>, address: IpAddr, overall: Overall) -> Wanted {
+    let (check, health) = match (&coverage.check, coverage.health(address)) {
+        (Check::Running(check), Some(health)) => (check, health),
+        // A typing error must not send traffic to endpoints that are known to be dead.
+        (Check::Invalid(_), _) => return Wanted::Unchanged,
+        _ => return Wanted::Original,
+    };
+    match overall {
+        Overall::AllFail if check.fails_open => Wanted::Serving(true),
+        Overall::Undecided if check.fails_open => Wanted::Unchanged,
+        _ => Wanted::Serving(health.is_healthy),
+    }
+}
+
+/// The address types for which the Service has a ready endpoint that no check covers.
+fn families_with_unchecked_endpoints<'a>(
+    slices: &[&'a Slice],
+    covered: &[Coverage<'_>],
+) -> BTreeSet<&'a str> {
+    let probed: BTreeSet<IpAddr> =
+        covered.iter().flat_map(Coverage::probed).map(|(address, _)| address).collect();
+    let has_unchecked = |slice: &Slice| {
+        slice.has_ready_outside || slice.ready_inside.iter().any(|address| !probed.contains(address))
+    };
+    slices.iter().filter(|slice| has_unchecked(slice)).map(|slice| &*slice.address_type).collect()
+}
+
+/// The state of all of a Service's endpoints of one IP family.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Overall {
+    AllFail,
+    /// Those that still count as healthy have not passed their last probe. Removing the others now could be undone a moment later.
+    Undecided,
+    SomeWork,
+}
+
+impl Overall {
+    /// The best endpoint decides. A terminating one counts too: if it passes, the controller's own path works.
+    fn of(address_type: &str, covered: &[Coverage<'_>], unchecked: &BTreeSet<&str>) -> Self {
+        if unchecked.contains(address_type) {
+            return Self::SomeWork;
+        }
+        let of_family = covered.iter().filter(|coverage| coverage.slice.address_type == address_type);
+        let states = of_family.flat_map(Coverage::probed).map(|(_, health)| match health {
+            Health { is_healthy: false, .. } => Self::AllFail,
+            Health { last_passed: false, .. } => Self::Undecided,
+            _ => Self::SomeWork,
+        });
+        states.max().unwrap_or(Self::AllFail)
+    }
+}

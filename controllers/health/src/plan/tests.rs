@@ -1,0 +1,229 @@
+//! Plans for a Service whose slices are stored in memory, and whose probe results the tests choose.
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_client::keys;
+
+use super::*;
+use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
+use crate::health::{LocalError, ProbeResult};
+
+struct Cluster {
+    /// The first has the health check, and the endpoints 192.0.2.1 and 192.0.2.2.
+    slices: Vec<Value>,
+    allowed: &'static str,
+    load_of_others: usize,
+    last: Plan,
+}
+
+impl Cluster {
+    fn new(settings: &str) -> Self {
+        let mut slice = slice("db");
+        slice["metadata"]["annotations"] =
+            json!({HEALTH_CHECK: format!("{{tcpSocket: {{port: 1}}, {settings}}}")});
+        let mut cluster =
+            Self { slices: vec![slice], allowed: "192.0.2.0/24", load_of_others: 0, last: Plan::default() };
+        cluster.settle();
+        cluster
+    }
+
+    /// Plans and applies the patches until there are none. Returns how many there were.
+    fn settle(&mut self) -> usize {
+        for round in 0..4 {
+            let allowed = vec![self.allowed.parse().unwrap()];
+            let cached: Vec<Slice> = self
+                .slices
+                .iter()
+                .map(|slice| Slice::new(serde_json::from_value(slice.clone()).unwrap(), &allowed))
+                .collect();
+            self.last = plan(&Input {
+                slices: cached.iter().collect(),
+                annotated_service: None,
+                addresses: &Addresses::new(allowed),
+                health: self.last.probes.iter().map(|(key, probe)| (key.clone(), probe.health)).collect(),
+                load_of_others: self.load_of_others,
+            });
+            let Some(patch) = self.last.patches.first() else { return round };
+            merge(&mut self.slices[0], &patch.body);
+            if patch.changes_readiness {
+                self.slices[0]["metadata"]["managedFields"] = managed_by_us();
+            }
+        }
+        panic!("the plan never settles: {:?}", self.last);
+    }
+
+    /// Probes the two endpoints in turn: `+` passes, `-` fails and `?` cannot be sent. Returns the readiness after each change.
+    fn probe(&mut self, results: &str) -> Vec<String> {
+        let mut states = Vec::new();
+        for (turn, sign) in results.chars().filter(|sign| *sign != ' ').enumerate() {
+            let result = match sign {
+                '+' => ProbeResult::Passed,
+                '-' => ProbeResult::Failed(Failure::Refused),
+                _ => ProbeResult::NotSent(LocalError::NoSourceAddress),
+            };
+            let before = self.readiness();
+            let probe = self.last.probes.values_mut().nth(turn % 2).unwrap();
+            if probe.health.record(result, &probe.check) {
+                self.settle();
+            }
+            states.extend(Some(self.readiness()).filter(|after| *after != before));
+        }
+        states
+    }
+
+    fn readiness(&self) -> String {
+        let endpoints = self.slices[0]["endpoints"].as_array().unwrap().iter();
+        endpoints.map(|endpoint| if endpoint["conditions"]["ready"] == false { '-' } else { '+' }).collect()
+    }
+
+    fn conditions(&mut self, index: usize) -> &mut Value {
+        &mut self.slices[0]["endpoints"][index]["conditions"]
+    }
+
+    fn annotate(&mut self, value: &Value) {
+        merge(&mut self.slices[0], &json!({"metadata": {"annotations": {HEALTH_CHECK: value}}}));
+    }
+
+    fn reasons(&self) -> Vec<&str> {
+        self.last.warnings.iter().map(|warning| warning.reason).collect()
+    }
+}
+
+fn slice(name: &str) -> Value {
+    json!({"metadata": {"name": name, "labels": {keys::SERVICE_NAME: "db"}, "managedFields": [{"manager": "helm"}]},
+        "addressType": "IPv4", "ports": [{"name": "sql", "port": 1}],
+        "endpoints": [{"addresses": ["192.0.2.1"], "conditions": {}}, {"addresses": ["192.0.2.2"], "conditions": {}}]})
+}
+
+fn managed_by_us() -> Value {
+    json!([{"manager": "helm"}, {"manager": "endpoint-health-controller", "fieldsV1": {"f:endpoints": {}}}])
+}
+
+fn merge(target: &mut Value, patch: &Value) {
+    let Value::Object(fields) = patch else { return target.clone_from(patch) };
+    for (key, field) in fields {
+        merge(&mut target[key], field);
+    }
+    target.as_object_mut().unwrap().retain(|_, field| !field.is_null());
+}
+
+#[test]
+fn only_consecutive_results_reach_a_threshold() {
+    let after = |results| Cluster::new("failureThreshold: 2, successThreshold: 2").probe(results);
+    assert_eq!(after("-+ ++ -+ ++"), [""; 0]);
+    assert_eq!(after("-+ -+ ++ -+ ++"), ["-+"]);
+    assert_eq!(after("-+ -+ ++ ++"), ["-+", "++"]);
+}
+
+#[test]
+fn endpoints_that_fail_together_stay_ready_unless_the_user_chose_otherwise() {
+    assert_eq!(Cluster::new("failureThreshold: 2").probe("++ -- -- --"), [""; 0]);
+    assert_eq!(Cluster::new("failureThreshold: 2").probe("-+ -+ -- -- +-"), ["-+", "++", "+-"]);
+    assert_eq!(Cluster::new("failureThreshold: 2, failOpen: false").probe("++ -- -- --"), ["-+", "--"]);
+}
+
+#[test]
+fn a_terminating_endpoint_that_passes_prevents_failing_open() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    cluster.conditions(0)["terminating"] = json!(true);
+    cluster.settle();
+    assert_eq!(*cluster.conditions(0), json!({"ready": false, "serving": true, "terminating": true}));
+    assert_eq!(cluster.readiness(), "--");
+    assert_eq!(cluster.probe("--"), ["-+"], "now all endpoints fail");
+}
+
+#[rstest]
+#[case(json!({}))]
+#[case(json!({"ready": true}))]
+#[case(json!({"ready": true, "serving": true, "terminating": false}))]
+fn a_recovery_leaves_the_slice_as_its_author_wrote_it(#[case] conditions: Value) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    *cluster.conditions(1) = conditions;
+    let written = cluster.slices.clone();
+    assert_eq!(cluster.probe("+- ++"), ["+-", "++"]);
+    assert_eq!(cluster.slices, written);
+}
+
+#[test]
+fn a_form_that_the_author_applies_during_a_failure_replaces_the_recorded_one() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    *cluster.conditions(1) = json!({"ready": true});
+    cluster.settle();
+    assert_eq!(cluster.probe("+- ++"), ["++"]);
+    assert_eq!(*cluster.conditions(1), json!({"ready": true}));
+}
+
+#[rstest]
+#[case::annotation_removed(|cluster: &mut Cluster| cluster.annotate(&Value::Null))]
+#[case::address_no_longer_allowed(|cluster: &mut Cluster| cluster.allowed = "192.0.2.1/32")]
+#[case::namespace_at_its_limit(|cluster: &mut Cluster| cluster.load_of_others = 9999)]
+#[case::probes_cannot_be_sent(|cluster: &mut Cluster| _ = cluster.probe("+?"))]
+fn an_endpoint_that_is_no_longer_probed_is_restored(#[case] stop: fn(&mut Cluster)) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    // An edit of any endpoint makes its client the field manager of all of them.
+    cluster.slices[0]["metadata"]["managedFields"] = json!([{"manager": "kubectl-edit"}]);
+    stop(&mut cluster);
+    cluster.settle();
+    assert_eq!(cluster.slices[0]["endpoints"], slice("db")["endpoints"]);
+    assert_eq!(cluster.slices[0]["metadata"]["annotations"][ORIGINAL_CONDITIONS], Value::Null);
+}
+
+#[test]
+fn an_endpoint_that_its_author_disabled_is_not_restored_to_ready() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    let disabled = json!({"addresses": ["198.51.100.1"], "conditions": {"ready": false, "serving": false}});
+    cluster.slices[0]["endpoints"].as_array_mut().unwrap().push(disabled);
+    assert_eq!(cluster.probe("+- ++ +-"), ["+--", "++-", "+--"]);
+    cluster.annotate(&Value::Null);
+    cluster.settle();
+    assert_eq!(cluster.readiness(), "++-");
+}
+
+#[test]
+fn an_invalid_annotation_keeps_the_conditions() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.probe("+-");
+    cluster.annotate(&json!("{tcpSocket: {port: 1}, timeoutSecond: 1}"));
+    assert_eq!(cluster.settle(), 0);
+    let message = &cluster.last.warnings.first().unwrap().message;
+    assert!(message.ends_with("stay unready: 192.0.2.2"), "{message}");
+}
+
+#[test]
+fn marks_of_the_previous_release_are_recorded_and_then_restored() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.last = Plan::default();
+    *cluster.conditions(1) = json!({"ready": false, "serving": false});
+    cluster.slices[0]["metadata"]["managedFields"] = managed_by_us();
+    assert_eq!(cluster.settle(), 1);
+    assert_eq!(cluster.readiness(), "+-");
+    cluster.allowed = "192.0.2.1/32";
+    cluster.settle();
+    assert_eq!(cluster.readiness(), "++");
+}
+
+#[rstest]
+#[case::same_port("sql", &["EndpointUnhealthy", "HealthCheckIneffective"])]
+#[case::another_port("metrics", &["EndpointUnhealthy"])]
+fn an_unchecked_copy_of_a_failed_endpoint_is_reported(#[case] port: &str, #[case] expected: &[&str]) {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.slices.push(slice("copy"));
+    cluster.slices[1]["ports"][0]["name"] = json!(port);
+    cluster.probe("+-");
+    assert_eq!(cluster.reasons(), expected);
+    assert_eq!(cluster.probe("--"), ["++"], "the copies do not count as working endpoints");
+}
+
+#[test]
+fn a_warning_that_ends_is_followed_by_an_event() {
+    let mut cluster = Cluster::new("failureThreshold: 2");
+    cluster.probe("+? +?");
+    assert_eq!(cluster.reasons(), ["HealthCheckImpossible"]);
+    let before = cluster.last.warnings.clone();
+    assert!(resolved(&before, &cluster.last).is_empty());
+    cluster.probe("++");
+    assert_eq!(resolved(&before, &cluster.last)[0].reason, "HealthCheckResumed");
+}

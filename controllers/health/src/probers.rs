@@ -1,0 +1,167 @@
+//! The tasks that probe the endpoints, one for each. A task enqueues its Service when a result matters.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use service_client::text::Text;
+use service_controllers_runtime::controller::ObjectName;
+use service_controllers_runtime::reconcile::{WorkItem, WorkQueue, pacing::Urgency};
+use service_controllers_runtime::report::trigger::Event;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::annotation::HealthCheck;
+use crate::health::{Health, ProbeResult};
+use crate::metrics::HealthMetrics;
+use crate::permits::{NamespacePermits, Permits};
+use crate::plan::{Probe, ProbeKey};
+use crate::probe::probe;
+
+/// All running probers.
+pub(crate) struct Probers {
+    queue: Arc<WorkQueue>,
+    metrics: HealthMetrics,
+    permits: Permits,
+    services: BTreeMap<ObjectName, ServiceProbers>,
+    namespaces: HashMap<Text, NamespaceUsage>,
+}
+
+#[derive(Default)]
+struct ServiceProbers {
+    running: BTreeMap<ProbeKey, Prober>,
+    load: usize,
+}
+
+struct NamespaceUsage {
+    /// The sum of its Services' loads.
+    load: usize,
+    permits: Arc<NamespacePermits>,
+}
+
+/// A handle to a running task. Dropping it stops the task.
+struct Prober {
+    check: Arc<HealthCheck>,
+    health: Arc<Mutex<Health>>,
+    _stop: DropGuard,
+}
+
+impl Probers {
+    pub(crate) fn new(queue: Arc<WorkQueue>, metrics: HealthMetrics) -> Self {
+        let permits = Permits::within_file_limit();
+        Self { queue, metrics, permits, services: BTreeMap::new(), namespaces: HashMap::new() }
+    }
+
+    /// The current state of the endpoints of a Service.
+    pub(crate) fn health_of(&self, service: &ObjectName) -> BTreeMap<ProbeKey, Health> {
+        let running = self.services.get(service).into_iter().flat_map(|probers| &probers.running);
+        running.map(|(key, prober)| (key.clone(), *prober.health.lock())).collect()
+    }
+
+    /// How much of the namespace's limit its other Services use.
+    pub(crate) fn load_of_others(&self, service: &ObjectName) -> usize {
+        let total = self.namespaces.get(&service.namespace).map_or(0, |usage| usage.load);
+        total - self.services.get(service).map_or(0, |probers| probers.load)
+    }
+
+    /// Starts and stops the probers of a Service, so that exactly the `wanted` ones run.
+    pub(crate) fn update(&mut self, service: &ObjectName, wanted: &BTreeMap<ProbeKey, Probe>, load: usize) {
+        let mut old = self.services.remove(service).unwrap_or_default();
+        let mut usage = self.namespaces.remove(&service.namespace).unwrap_or_else(|| NamespaceUsage {
+            load: 0,
+            permits: Arc::new(self.permits.for_namespace(service.namespace.clone())),
+        });
+        let mut running = BTreeMap::new();
+        for (key, probe) in wanted {
+            let prober = match old.running.remove(key) {
+                Some(prober) if prober.check == probe.check => prober,
+                _ => self.start(service, key, probe, &usage.permits),
+            };
+            running.insert(key.clone(), prober);
+        }
+        if !running.is_empty() {
+            self.services.insert(service.clone(), ServiceProbers { running, load });
+        }
+        usage.load = usage.load - old.load + load;
+        if usage.load > 0 {
+            self.namespaces.insert(service.namespace.clone(), usage);
+        }
+    }
+
+    fn start(
+        &self,
+        service: &ObjectName,
+        key: &ProbeKey,
+        probe: &Probe,
+        permits: &Arc<NamespacePermits>,
+    ) -> Prober {
+        let health = Arc::new(Mutex::new(probe.health));
+        let task = Task {
+            service: service.clone(),
+            target: SocketAddr::new(key.address, probe.check.port),
+            check: Arc::clone(&probe.check),
+            health: Arc::clone(&health),
+            permits: Arc::clone(permits),
+            queue: Arc::clone(&self.queue),
+            metrics: self.metrics.clone(),
+        };
+        let stop = CancellationToken::new();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(task.run()));
+        Prober { check: Arc::clone(&probe.check), health, _stop: stop.drop_guard() }
+    }
+}
+
+struct Task {
+    service: ObjectName,
+    target: SocketAddr,
+    check: Arc<HealthCheck>,
+    health: Arc<Mutex<Health>>,
+    permits: Arc<NamespacePermits>,
+    queue: Arc<WorkQueue>,
+    metrics: HealthMetrics,
+}
+
+impl Task {
+    async fn run(self) {
+        let period = self.check.period;
+        sleep(self.check.initial_delay).await;
+        let mut due = first_turn(&self.service, period);
+        loop {
+            sleep_until(due).await;
+            // Boxed, because the task of every idle endpoint would otherwise have room for a TLS connection.
+            let result = Box::pin(self.probe_once()).await;
+            self.record(result);
+            // A probe that outlasts its period is followed by the next one immediately.
+            due += period;
+            while due + period <= Instant::now() {
+                due += period;
+            }
+        }
+    }
+
+    async fn probe_once(&self) -> ProbeResult {
+        let _permits = self.permits.acquire(self.check.period).await;
+        probe(self.target, &self.check).await
+    }
+
+    fn record(&self, result: ProbeResult) {
+        self.metrics.count(result);
+        if self.health.lock().record(result, &self.check) {
+            // Otherwise the other results of this round could still change the decision.
+            let is_certain = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
+            let urgency = if is_certain { Urgency::Out } else { Urgency::Settle };
+            self.queue.enqueue(WorkItem::new(self.service.clone(), urgency, Event::Time));
+        }
+    }
+}
+
+/// The endpoints of one Service are probed together, and different Services are spread over the period.
+fn first_turn(service: &ObjectName, period: Duration) -> Instant {
+    static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let offset = u128::from(BuildHasherDefault::<DefaultHasher>::default().hash_one(service));
+    let elapsed = (EPOCH.elapsed().as_nanos() + offset) % period.as_nanos();
+    Instant::now() + period.saturating_sub(Duration::from_nanos_u128(elapsed))
+}

@@ -1,0 +1,103 @@
+//! Emits the Events of a plan that are new, and sets the series of its unhealthy endpoints.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Endpoints, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use parking_lot::Mutex;
+use service_controllers_runtime::controller::ObjectName;
+use service_controllers_runtime::reconcile::Attempt;
+use service_controllers_runtime::report::note::ObjectEvent;
+
+use crate::health::Failure;
+use crate::metrics::HealthMetrics;
+use crate::plan::{Kind, Notice, Plan, resolved};
+
+pub(crate) struct Reporter {
+    metrics: HealthMetrics,
+    reported: Mutex<BTreeMap<ObjectName, Reported>>,
+}
+
+/// What has been reported about a Service and still applies.
+#[derive(Default)]
+struct Reported {
+    warnings: BTreeSet<Notice>,
+    unhealthy: Vec<(IpAddr, Failure)>,
+}
+
+impl Reporter {
+    pub(crate) fn new(metrics: HealthMetrics) -> Self {
+        Self { metrics, reported: Mutex::default() }
+    }
+
+    pub(crate) fn report(&self, attempt: &Attempt<ObjectName>, plan: &Plan) {
+        let service = attempt.key();
+        let before = self.replace(service, plan);
+        for warning in plan.warnings.difference(&before.warnings) {
+            attempt.event(warning_event(service, warning));
+        }
+        for notice in resolved(&before.warnings, plan) {
+            let slice = EndpointSlice { metadata: metadata(service, &notice), ..EndpointSlice::default() };
+            attempt.event(ObjectEvent::normal(&slice, notice.reason, notice.message));
+        }
+        for endpoint in &before.unhealthy {
+            self.metrics.unhealthy.remove(&labels(service, *endpoint));
+        }
+        for endpoint in &plan.unhealthy {
+            self.metrics.unhealthy.get_or_create(&labels(service, *endpoint)).set(1);
+        }
+    }
+
+    /// Makes the next reconcile of each Service emit its warnings again, before their Events expire.
+    pub(crate) fn forget_warnings(&self) {
+        for reported in self.reported.lock().values_mut() {
+            reported.warnings.clear();
+        }
+    }
+
+    fn replace(&self, service: &ObjectName, plan: &Plan) -> Reported {
+        let mut reported = self.reported.lock();
+        let before = reported.remove(service).unwrap_or_default();
+        // Every unhealthy endpoint is part of a warning.
+        if !plan.warnings.is_empty() {
+            let current = Reported { warnings: plan.warnings.clone(), unhealthy: plan.unhealthy.clone() };
+            reported.insert(service.clone(), current);
+        }
+        before
+    }
+}
+
+fn warning_event(service: &ObjectName, warning: &Notice) -> ObjectEvent {
+    let metadata = metadata(service, warning);
+    let reason = warning.reason;
+    let message = warning.message.clone();
+    match warning.object.kind {
+        Kind::EndpointSlice => {
+            ObjectEvent::warning(&EndpointSlice { metadata, ..Default::default() }, reason, message)
+        }
+        Kind::Endpoints => {
+            ObjectEvent::warning(&Endpoints { metadata, ..Default::default() }, reason, message)
+        }
+        Kind::Service => ObjectEvent::warning(&Service { metadata, ..Default::default() }, reason, message),
+    }
+}
+
+fn metadata(service: &ObjectName, notice: &Notice) -> ObjectMeta {
+    ObjectMeta {
+        namespace: Some(service.namespace.to_string()),
+        name: Some(notice.object.name.clone()),
+        uid: Some(notice.object.uid.clone()),
+        ..ObjectMeta::default()
+    }
+}
+
+fn labels(service: &ObjectName, (address, failure): (IpAddr, Failure)) -> Vec<(&'static str, String)> {
+    vec![
+        ("namespace", service.namespace.to_string()),
+        ("service", service.name.to_string()),
+        ("address", address.to_string()),
+        ("reason", failure.to_string()),
+    ]
+}

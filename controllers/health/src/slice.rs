@@ -1,0 +1,94 @@
+//! An EndpointSlice as the controller caches it.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use service_client::keys;
+use service_client::text::Text;
+use service_controllers_runtime::controller::{ControllerId, ObjectName};
+
+use crate::addresses::refusal;
+use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
+
+/// Most slices have no health check. They matter only for the endpoints that they add to a checked Service.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Slice {
+    pub(crate) name: Text,
+    pub(crate) service: ObjectName,
+    pub(crate) address_type: String,
+    /// Whether it is generated from an Endpoints object.
+    pub(crate) is_mirror: bool,
+    /// The names of its ports, by which they belong to ports of the Service.
+    pub(crate) port_names: Vec<String>,
+    /// The addresses of its ready endpoints that are inside `--health-check-cidrs`.
+    pub(crate) ready_inside: Vec<IpAddr>,
+    /// Whether it has any other ready endpoint.
+    pub(crate) has_ready_outside: bool,
+    /// The whole object, if it has a health check or still has traces of one.
+    pub(crate) object: Option<Arc<EndpointSlice>>,
+}
+
+impl Slice {
+    pub(crate) fn new(slice: EndpointSlice, allowed: &[IpNet]) -> Self {
+        let ObjectName { namespace, name, .. } = ObjectName::of(&slice.metadata);
+        let label = |key: &str| slice.metadata.labels.as_ref()?.get(key).map(String::as_str);
+        let ready = || endpoints(&slice).iter().filter(|endpoint| is_ready(endpoint));
+        let ready_inside: Vec<IpAddr> =
+            ready().filter_map(address).filter(|address| refusal(*address, allowed).is_none()).collect();
+        let is_relevant = annotation(&slice, HEALTH_CHECK).is_some()
+            || annotation(&slice, ORIGINAL_CONDITIONS).is_some()
+            || owns_endpoints(&slice);
+        Self {
+            service: ObjectName::new(namespace, label(keys::SERVICE_NAME).unwrap_or(&name)),
+            name,
+            address_type: slice.address_type.clone(),
+            is_mirror: label(keys::MANAGED_BY) == Some(keys::MIRROR_MANAGER),
+            port_names: slice
+                .ports
+                .iter()
+                .flatten()
+                .map(|port| port.name.clone().unwrap_or_default())
+                .collect(),
+            has_ready_outside: ready().count() > ready_inside.len(),
+            ready_inside,
+            object: is_relevant.then(|| Arc::new(slice)),
+        }
+    }
+}
+
+pub(crate) fn annotation<'a>(slice: &'a EndpointSlice, key: &str) -> Option<&'a str> {
+    slice.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+/// Whether this controller is the field manager of the slice's endpoints, because it was the last to change them.
+pub(crate) fn owns_endpoints(slice: &EndpointSlice) -> bool {
+    slice.metadata.managed_fields.iter().flatten().any(|entry| {
+        entry.manager.as_deref() == Some(ControllerId::EndpointHealth.name())
+            && entry.fields_v1.as_ref().is_some_and(|fields| fields.0.get("f:endpoints").is_some())
+    })
+}
+
+pub(crate) fn endpoints(slice: &EndpointSlice) -> &[Endpoint] {
+    slice.endpoints.as_deref().unwrap_or_default()
+}
+
+/// Proxies use only the first address of an endpoint.
+pub(crate) fn address(endpoint: &Endpoint) -> Option<IpAddr> {
+    endpoint.addresses.first()?.parse().ok()
+}
+
+pub(crate) fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().is_none_or(|conditions| conditions.ready != Some(false))
+}
+
+pub(crate) fn is_terminating(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().is_some_and(|conditions| conditions.terminating == Some(true))
+}
+
+/// Whether proxies may send traffic to the endpoint. They use a terminating one only if no endpoint is ready.
+pub(crate) fn takes_traffic(endpoint: &Endpoint) -> bool {
+    let is_serving = endpoint.conditions.as_ref().is_none_or(|conditions| conditions.serving != Some(false));
+    if is_terminating(endpoint) { is_serving } else { is_ready(endpoint) }
+}
