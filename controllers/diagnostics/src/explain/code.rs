@@ -92,6 +92,7 @@ codes! {
     NoEndpointsOfFamily: "Give the pods addresses of both families, or make the Service single-stack.",
     EndpointUnhealthy: "Repair the backend, or remove it from the EndpointSlice.",
     InvalidHealthCheck: "Write a probe such as {\"tcpSocket\": {\"port\": 5432}}, with a port of the EndpointSlice.",
+    HealthCheckIneffective: "Delete the old Endpoints object, or remove the addresses from the EndpointSlice that has no health check.",
     EndpointNotProbed: "Check only addresses outside the cluster and inside the controller's --health-check-cidrs, within the namespace's limit.",
     InvalidScheduler: "Use random, round-robin or source-hash.",
     PodsNotReady: "Inspect the pods with `kubectl describe pod`.",

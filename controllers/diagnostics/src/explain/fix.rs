@@ -20,6 +20,9 @@ fixes! {
     SameNamespace for NoPods: "Put the Service and its pods in the same namespace, or correct spec.selector.",
     CheckOnCluster for NoPods: "Run `check` on the cluster once the pods exist.",
     CheckPolicyOnCluster for NetworkPolicySelectsNothing: "Run `check` on the cluster once the pods exist.",
+    AnnotateSlice for InvalidHealthCheck: "Move the annotation to the Service's hand-written EndpointSlices. For pods, use a readiness probe.",
+    ConvertEndpoints for InvalidHealthCheck: "Write an EndpointSlice with the same addresses and the annotation, and then delete the Endpoints object.",
+    HealthControllerPod for EndpointNotProbed: "Give the pods of endpoint-health-controller an address of the endpoints' IP family, and enough memory and open files.",
     RoutePort for IngressPortMissing: "Set the Route's spec.port.targetPort to the name of a Service port.",
     SpreadReplicas for RemovesAllEndpoints: "Run replicas on at least two nodes, and add a PodDisruptionBudget.",
 }

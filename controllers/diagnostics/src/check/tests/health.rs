@@ -30,6 +30,7 @@ fn cluster(reasons: &[&str], edits: &[&str]) -> String {
 #[case("Warning EndpointNotProbed: 169.254.0.1 is a loopback, link-local", &[], &["192.0.2.1 => 169.254.0.1"])]
 #[case("Warning EndpointNotProbed: about 0", &["HealthCheckAddressNotAllowed"], &[])]
 #[case("Warning EndpointNotProbed: about 0", &["HealthCheckLimited"], &[])]
+#[case("Warning EndpointNotProbed: about 0", &["HealthCheckImpossible"], &[])]
 #[case("", &["HealthCheckLimited", "HealthCheckResumed"], &[])]
 #[case("Warning EndpointUnhealthy: about 1", &["AllEndpointsUnhealthy", "EndpointUnhealthy"], &[])]
 #[case("Problem AllEndpointsUnhealthy: about 1", &["EndpointUnhealthy", "AllEndpointsUnhealthy"], &["false => true"])]
@@ -43,6 +44,36 @@ fn only_current_events_are_reported(
     #[case] edits: &[&str],
 ) {
     assert_first(&cluster(reasons, edits), "", expected);
+}
+
+const ENDPOINTS: &str = "{apiVersion: v1, kind: Endpoints, metadata: {name: web, namespace: default, uid: old}, \
+    subsets: [{addresses: [{ip: 192.0.2.2}], ports: [{port: 80}]}]}";
+const COPY: &str = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, metadata: {name: copy, \
+    namespace: default, uid: c, labels: {kubernetes.io/service-name: web}}, ports: [{port: 80}], \
+    endpoints: [{addresses: [192.0.2.2]}]}";
+
+#[rstest]
+#[case(ENDPOINTS.into(), Some("Endpoints web keeps"))]
+#[case(COPY.into(), Some("EndpointSlice copy keeps"))]
+#[case(COPY.replace("web}", "web, endpointslice.kubernetes.io/managed-by: endpointslicemirroring-controller.k8s.io}"), Some("Endpoints web keeps"))]
+#[case(COPY.replace("192.0.2.2", "192.0.2.3"), None)]
+#[case(COPY.replace("{port: 80}", "{name: other, port: 81}"), None)]
+#[case(ENDPOINTS.replace("uid: old", "uid: old, labels: {endpointslice.kubernetes.io/skip-mirror: 'true'}"), None)]
+fn an_unchecked_copy_of_a_checked_address_is_reported(#[case] other: String, #[case] expected: Option<&str>) {
+    let found = report(&edited(&[&STORED.replace(SELECTOR, ""), SLICE, &other], &[]), "").findings;
+    let mut messages =
+        found.iter().filter(|one| one.code == "HealthCheckIneffective").map(|one| &one.message);
+    assert_eq!(messages.next().and_then(|message| message.split(" these").next()), expected, "{found:?}");
+}
+
+#[rstest]
+#[case("kind: Service, metadata: {", "Move the annotation")]
+#[case("kind: Endpoints, metadata: {", "delete the Endpoints object")]
+fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &str) {
+    let annotated = format!("{start}annotations: {{service-control-plane.io/health-check: x}}, ");
+    let objects = edited(&[&STORED.replace(SELECTOR, ""), ENDPOINTS], &[]).replace(start, &annotated);
+    let found = report(&objects, "").findings;
+    assert!(found.iter().any(|one| one.code == "InvalidHealthCheck" && one.fix.contains(fix)), "{found:?}");
 }
 
 #[rstest]

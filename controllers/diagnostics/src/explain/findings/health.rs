@@ -1,5 +1,6 @@
 //! Health checks of hand-written EndpointSlices: invalid ones, addresses that are not probed, and endpoints that fail.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -8,9 +9,11 @@ use service_controllers_health::{Refusal, refusal};
 use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 
 use crate::explain::code::Code;
+use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{EventFacts, Finding};
 use crate::explain::snapshot::Snapshot;
+use crate::keys;
 use crate::words::listed;
 
 /// How late the repetition of a warning may be, including the difference between the clocks.
@@ -25,17 +28,80 @@ pub(crate) fn of_service(snapshot: &Snapshot, key: &Key) -> Vec<(ObjectId, Vec<F
         .collect()
 }
 
+/// The findings for an annotation on the Service or on its Endpoints object, where it has no effect.
+pub(crate) fn misplaced(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let annotations = snapshot.services.get(key).and_then(|service| service.metadata.annotations.as_ref());
+    if annotations.is_some_and(|annotations| annotations.contains_key(HEALTH_CHECK)) {
+        let message =
+            format!("The annotation {HEALTH_CHECK} is ignored on a Service, so nothing is probed for it.");
+        found.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::AnnotateSlice));
+    }
+    // A mirrored slice inherits the annotation, and then has the finding itself.
+    let names = snapshot.health.of_service.get(key).into_iter().flatten();
+    let mut slices = names.filter_map(|name| snapshot.health.slices.get(&(key.0.clone(), name.clone())));
+    if snapshot.health.annotated_endpoints.contains(key) && !slices.any(is_mirror) {
+        let message = format!(
+            "The annotation {HEALTH_CHECK} of Endpoints {} is ignored: only EndpointSlices are checked.",
+            key.1
+        );
+        found.push(Code::InvalidHealthCheck.warning(message).with_fix(Fix::ConvertEndpoints));
+    }
+    found
+}
+
+fn label<'a>(slice: &'a EndpointSlice, key: &str) -> Option<&'a str> {
+    slice.metadata.labels.as_ref()?.get(key).map(String::as_str)
+}
+
+fn is_mirror(slice: &EndpointSlice) -> bool {
+    label(slice, keys::MANAGED_BY) == Some(keys::MIRROR_MANAGER)
+}
+
+fn addresses(slice: &EndpointSlice) -> impl Iterator<Item = IpAddr> {
+    slice.endpoints.iter().flatten().filter_map(|endpoint| endpoint.addresses.first()?.parse().ok())
+}
+
+/// Proxies use an address if any slice lists it as ready, so a copy without a check keeps a failed endpoint in use.
+fn unchecked_copies(snapshot: &Snapshot, key: &Key, slice: &EndpointSlice) -> Vec<Finding> {
+    let service = (key.0.clone(), label(slice, keys::SERVICE_NAME).unwrap_or_default().to_owned());
+    let checked: BTreeSet<IpAddr> = addresses(slice).collect();
+    let has_port = |name: &String| {
+        slice.ports.iter().flatten().any(|port| port.name.as_deref().unwrap_or_default() == name)
+    };
+    let mut copies: BTreeMap<String, BTreeSet<IpAddr>> = BTreeMap::new();
+    for (object, unchecked) in snapshot.health.unchecked.get(&service).into_iter().flatten() {
+        if unchecked.port_names.iter().any(has_port) {
+            let object =
+                if unchecked.is_from_endpoints { format!("Endpoints {}", service.1) } else { object.clone() };
+            copies
+                .entry(object)
+                .or_default()
+                .extend(unchecked.ready.iter().filter(|address| checked.contains(address)));
+        }
+    }
+    copies.retain(|_, addresses| !addresses.is_empty());
+    let finding = |(object, addresses): (String, BTreeSet<IpAddr>)| {
+        Code::HealthCheckIneffective.warning(format!(
+            "{object} keeps these addresses ready even when they fail the health check of EndpointSlice {}: {}.",
+            key.1,
+            listed(addresses.iter().map(ToString::to_string))
+        ))
+    };
+    copies.into_iter().map(finding).collect()
+}
+
 pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let Some(slice) = snapshot.health.slices.get(key) else { return Vec::new() };
     let name = &key.1;
     if let Some(Err(error)) = HealthCheck::of(slice) {
         let message = format!("The annotation {HEALTH_CHECK} of EndpointSlice {name} is ignored: {error}.");
-        return vec![Code::InvalidHealthCheck.warning(message)];
+        let finding = Code::InvalidHealthCheck.warning(message);
+        return vec![if is_mirror(slice) { finding.with_fix(Fix::ConvertEndpoints) } else { finding }];
     }
     let endpoints = || slice.endpoints.iter().flatten();
-    let addresses = || endpoints().filter_map(|endpoint| endpoint.addresses.first()?.parse::<IpAddr>().ok());
     let cidrs = snapshot.health.cidrs.as_deref();
-    let refused = addresses().filter_map(|address| {
+    let refused = addresses(slice).filter_map(|address| {
         let why = refusal(address, cidrs.unwrap_or_default())?;
         (cidrs.is_some() || why != Refusal::NotAllowed).then(|| format!("{address} {why}"))
     });
@@ -44,7 +110,7 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let quoted =
         |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
 
-    let mut found = Vec::new();
+    let mut found = unchecked_copies(snapshot, key, slice);
     if refused.is_empty() {
         let event = latest(&["HealthCheckAddressNotAllowed", "HealthCheckResumed"]);
         found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
@@ -54,6 +120,10 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     }
     let event = latest(&["HealthCheckLimited", "HealthCheckResumed"]);
     found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
+    let event = latest(&["HealthCheckImpossible", "HealthCheckResumed"]);
+    found.extend(
+        event.map(|event| Code::EndpointNotProbed.warning(quoted(event)).with_fix(Fix::HealthControllerPod)),
+    );
     let has_unready =
         endpoints().any(|one| one.conditions.as_ref().is_some_and(|own| own.ready == Some(false)));
     match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {

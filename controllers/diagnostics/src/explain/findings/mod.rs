@@ -233,6 +233,7 @@ pub(super) fn of_service(
     endpoints::check(&case, &mut found);
     let slices = health::of_service(snapshot, key).into_iter();
     found.extend(slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, found)| found));
+    found.extend(health::misplaced(snapshot, key));
     access::check(&case, &mut found);
     clients::check(&case, &mut found);
     allocation::check(&case, &mut found);

@@ -1,14 +1,17 @@
 //! The EndpointSlices that have a health check, and the Events of slices.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use service_controllers_health::annotation::HEALTH_CHECK;
 
+use crate::cache::label;
 use crate::explain::related::Key;
 use crate::explain::report::EventFacts;
-use crate::objects::MetaWire;
+use crate::keys;
+use crate::objects::{EndpointsWire, MetaWire, PortWire, SliceWire, stored};
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
@@ -16,6 +19,10 @@ pub(crate) struct Health {
     pub slices: BTreeMap<Key, EndpointSlice>,
     /// Their names, by Service.
     pub of_service: BTreeMap<Key, BTreeSet<String>>,
+    /// The Services whose Endpoints object has the annotation, where it has no effect.
+    pub annotated_endpoints: BTreeSet<Key>,
+    /// By Service, and then by the kind and name of the object.
+    pub unchecked: BTreeMap<Key, BTreeMap<String, Unchecked>>,
     /// By slice.
     pub events: BTreeMap<Key, Vec<SliceEvent>>,
     /// The controller's `--health-check-cidrs`, if the user gave them.
@@ -29,18 +36,77 @@ pub(crate) struct SliceEvent {
     pub facts: EventFacts,
 }
 
+/// The ready addresses of a slice or an Endpoints object that has no health check.
+#[derive(Debug)]
+pub(crate) struct Unchecked {
+    /// Whether they come from an Endpoints object, directly or through a mirrored slice.
+    pub is_from_endpoints: bool,
+    pub port_names: Vec<String>,
+    pub ready: Vec<IpAddr>,
+}
+
 impl Health {
     /// Adds or replaces a slice of `service`.
-    pub(super) fn add_slice(&mut self, meta: &MetaWire, service: &str, json: &[u8]) {
+    pub(super) fn add_slice(&mut self, wire: &SliceWire, service: &str, json: &[u8]) {
+        let meta = &wire.metadata;
         let key = (meta.namespace.clone(), meta.name.clone());
+        let service = (meta.namespace.clone(), service.to_owned());
         if self.slices.remove(&key).is_some() {
             let local = self.of_service.iter_mut().filter(|(service, _)| service.0 == key.0);
             local.for_each(|(_, names)| _ = names.remove(&key.1));
         }
-        let is_annotated = meta.annotations.0.iter().any(|(key, _)| key == HEALTH_CHECK);
-        if is_annotated && let Ok(slice) = crate::objects::stored::from_slice(json) {
-            self.of_service.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
+        if is_annotated(meta)
+            && let Ok(slice) = stored::from_slice(json)
+        {
+            self.of_service.entry(service.clone()).or_default().insert(key.1.clone());
             self.slices.insert(key, slice);
         }
+        let manager = label(meta, keys::MANAGED_BY);
+        let is_mirror = manager == Some(keys::MIRROR_MANAGER);
+        let is_unchecked = is_mirror || (!is_annotated(meta) && manager != Some(keys::SLICE_MANAGER));
+        let ready =
+            wire.endpoints.iter().filter(|endpoint| is_unchecked && endpoint.conditions.ready != Some(false));
+        let unchecked = Unchecked {
+            is_from_endpoints: is_mirror,
+            port_names: port_names(&wire.ports),
+            ready: ready.filter_map(|endpoint| endpoint.addresses.first()?.parse().ok()).collect(),
+        };
+        self.set_unchecked(service, format!("EndpointSlice {}", meta.name), unchecked);
     }
+
+    /// Adds or replaces an Endpoints object.
+    pub(super) fn add_endpoints(&mut self, wire: &EndpointsWire) {
+        let meta = &wire.metadata;
+        let service = (meta.namespace.clone(), meta.name.clone());
+        if is_annotated(meta) {
+            self.annotated_endpoints.insert(service.clone());
+        } else {
+            self.annotated_endpoints.remove(&service);
+        }
+        let is_mirrored = label(meta, keys::SKIP_MIRROR) != Some("true");
+        let addresses = wire.subsets.iter().flat_map(|subset| &subset.addresses);
+        let written_by_hand = addresses.filter(|address| is_mirrored && address.target_ref.is_none());
+        let unchecked = Unchecked {
+            is_from_endpoints: true,
+            port_names: wire.subsets.iter().flat_map(|subset| port_names(&subset.ports)).collect(),
+            ready: written_by_hand.filter_map(|address| address.ip.parse().ok()).collect(),
+        };
+        self.set_unchecked(service, format!("Endpoints {}", meta.name), unchecked);
+    }
+
+    fn set_unchecked(&mut self, service: Key, object: String, unchecked: Unchecked) {
+        if !unchecked.ready.is_empty() {
+            self.unchecked.entry(service).or_default().insert(object, unchecked);
+        } else if let Some(objects) = self.unchecked.get_mut(&service) {
+            objects.remove(&object);
+        }
+    }
+}
+
+fn is_annotated(meta: &MetaWire) -> bool {
+    meta.annotations.0.iter().any(|(key, _)| key == HEALTH_CHECK)
+}
+
+fn port_names(ports: &[PortWire]) -> Vec<String> {
+    ports.iter().map(|port| port.name.clone().unwrap_or_default()).collect()
 }

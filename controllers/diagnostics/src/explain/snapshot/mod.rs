@@ -394,7 +394,7 @@ impl Snapshot {
             }
             _ => {}
         }
-        self.health.add_slice(meta, service, json);
+        self.health.add_slice(&wire, service, json);
         if crate::cache::keeper(meta).is_none() {
             self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
@@ -418,6 +418,7 @@ impl Snapshot {
         let key = (meta.namespace.clone(), meta.name.clone());
         let subsets = wire.subsets.iter().map(|subset| routing(subset, &mut self.index.shared));
         self.subsets.insert(key.clone(), subsets.collect());
+        self.health.add_endpoints(&wire);
         if self.service_details {
             self.remember((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
