@@ -1,6 +1,4 @@
-//! An entry of the ledger before it is made.
-//!
-//! Owns its form only; whether it is made is decided by the plans.
+//! An entry of the ledger before it is created.
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::Seconds;
@@ -9,7 +7,7 @@ use service_api::crds::NodePortSpec;
 use crate::ledger::{Entry, EntryKind};
 use crate::text::Uid;
 
-/// An entry that shall be there.
+/// An entry that should exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Draft {
     /// Its kind.
@@ -18,14 +16,14 @@ pub(crate) struct Draft {
     pub(crate) name: Box<str>,
     /// The Service that it is for.
     pub(crate) parent: ServiceKey,
-    /// The uid of that Service.
+    /// The UID of that Service.
     pub(crate) parent_uid: Uid,
-    /// What a NodePort says beyond its holder.
+    /// The spec, if it is a NodePort.
     pub(crate) port: Option<Box<NodePortSpec>>,
 }
 
 impl Draft {
-    /// The entry before the server has answered.
+    /// The entry as it is cached until its create has got a response.
     #[must_use]
     pub(crate) fn expected(&self, now: Seconds) -> Entry {
         Entry {

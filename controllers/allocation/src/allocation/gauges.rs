@@ -1,4 +1,5 @@
-//! How full ranges and pools are, when they will be, and what the audits find, read when somebody scrapes.
+//! Gauges for the usage of ranges and pools, the time until they are full, and the audits' findings. They are computed at each
+//! scrape.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,14 +18,14 @@ use tokio::time::Instant;
 use super::trend::Trend;
 use crate::ledger::Ledger;
 
-/// What the audits find, by reason.
+/// Counts the findings of the audits, by reason.
 type Findings = Box<dyn Fn() -> BTreeMap<&'static str, usize> + Send + Sync>;
 
-/// The gauges; they show nothing before the controllers run.
+/// The gauges. They have no series until the controllers run.
 #[derive(Clone, Default)]
 pub struct Gauges(Arc<OnceLock<Shown>>);
 
-/// What is shown, and how it was.
+/// The sources of the gauges, and the history of usage.
 struct Shown {
     ledger: Ledger,
     findings: Findings,
@@ -35,7 +36,7 @@ struct Shown {
 
 type Trends = BTreeMap<String, Trend>;
 
-/// How full a range is.
+/// The usage of a range.
 struct Fill {
     range: String,
     used: u64,
@@ -110,16 +111,16 @@ impl Collector for Gauges {
                     .get_or_create(&ByRule { reason: violation.reason(), object: violation.object.clone() })
                     .inc();
             }
-            for range in known.live.ledger.addresses.usage() {
+            for range in known.allocations().addresses.usage() {
                 let (used, free) = (range.allocated, range.available);
                 addresses.push(Fill { range: range.prefix.to_string(), used, free });
             }
-            for (name, _, _) in known.live.ledger.ports.named_ranges() {
-                let Some([lower, upper]) = known.live.ledger.ports.fill(name) else { continue };
+            for (name, _, _) in known.allocations().ports.named_ranges() {
+                let Some([lower, upper]) = known.allocations().ports.fill(name) else { continue };
                 let (used, free) = (lower.0 + upper.0, lower.1 + upper.1);
                 ports.push(Fill { range: name.to_owned(), used, free });
             }
-            for usage in known.live.pools.usage(&known.live.ledger) {
+            for usage in known.pool_state().usage(known.allocations()) {
                 for kind in Kind::ALL {
                     let Some((used, free)) = usage.total(kind) else { continue };
                     for (state, count) in [("used", used), ("free", free)] {
@@ -158,7 +159,7 @@ impl Collector for Gauges {
     }
 }
 
-/// Shows how full ranges are, and when they will be.
+/// Encodes the usage of each range, and the time until it is full.
 fn fills(
     encoder: &mut DescriptorEncoder<'_>,
     (name, what): (&str, &str),

@@ -172,8 +172,11 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger, 
     };
     runtime.add_controller(Controller::Allocation, allocation);
     for controller in [Controller::PortRanges, Controller::Pools] {
-        let (client, ledger, queues) = (client.clone(), ledger.clone(), queues.clone());
-        runtime.add_controller(controller, RangeController { controller, client, ledger, queues });
+        let patcher = runtime.patcher();
+        runtime.add_controller(
+            controller,
+            RangeController { controller, patcher, ledger: ledger.clone(), queues: queues.clone() },
+        );
     }
     gauges.attach(ledger.clone(), Box::new(move || audits.iter().flat_map(|audit| audit.counts()).collect()));
 }

@@ -1,27 +1,25 @@
-//! When a range will be full, by how it has filled of late.
-//!
-//! Pure: counts with their times in, seconds out. Owns how long counts are remembered; never who counts.
+//! Predicts when a range will be full from its recent usage. Pure.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Counts are remembered this far apart,
+/// The interval between samples.
 const EVERY: Duration = Duration::from_mins(5);
-/// and for so long;
+/// How long samples are kept.
 const SPAN: Duration = Duration::from_hours(24);
-/// before they say anything.
+/// How long samples must have been collected before there is a prediction.
 const LEAST: Duration = Duration::from_mins(30);
 
-/// The counts of one range.
+/// The samples of one range.
 #[derive(Debug, Default)]
 pub(super) struct Trend {
-    /// When, and how many values were taken; ascending by time.
+    /// The time and the number of allocated values, oldest first.
     counts: VecDeque<(Duration, u64)>,
 }
 
 impl Trend {
-    /// So many values are taken at `now`, which counts from any moment on and does not go back. Gives how long until `free` more
-    /// are, at the pace of the last day; nothing where they do not become more, and before half an hour is seen.
+    /// Records the number of allocated values at `now`, which is a monotonic time. Returns how long it will take to allocate
+    /// `free` more at the rate of the last day. There is no prediction if usage is not growing, or during the first half hour.
     pub(super) fn full_in(&mut self, now: Duration, used: u64, free: u64) -> Option<Duration> {
         while self.counts.front().is_some_and(|(when, _)| *when + SPAN < now) {
             self.counts.pop_front();
@@ -38,7 +36,7 @@ impl Trend {
         Duration::try_from_secs_f64(free as f64 / pace).ok()
     }
 
-    /// Values that are taken a second, by the straight line that is nearest to all counts.
+    /// Allocations per second, from a least-squares fit.
     #[allow(clippy::cast_precision_loss)]
     fn pace(&self, now: Duration, used: u64) -> Option<f64> {
         let counts = self.counts.iter().copied().filter(|(when, _)| *when < now).chain([(now, used)]);

@@ -22,10 +22,10 @@ use crate::ledger::{Entry, EntryKind, IN_USE, Known, LAST_CLAIM, Ledger, MANAGED
 use crate::objects::Stored;
 use crate::text::Uid;
 
-/// Who writes, in managed fields.
+/// The field manager of these writes.
 const FIELD_MANAGER: &str = "service-allocation-controller";
 
-/// The server, as the allocation controllers ask it.
+/// The API server, with the requests that the ledger's controllers send.
 #[derive(Clone)]
 pub(crate) struct Server {
     client: Client,
@@ -45,7 +45,7 @@ fn failed(error: kube::Error) -> RequestError {
 }
 
 impl Server {
-    /// The server that `client` reaches; what writes goes through the same client.
+    /// Reads and writes both go through `client`.
     #[must_use]
     pub(crate) fn new(client: Client) -> Self {
         Self { addresses: Api::all(client.clone()), ports: Api::all(client.clone()), client }
@@ -237,7 +237,7 @@ fn patch_params() -> PatchParams {
 }
 
 /// The resource version of an object.
-pub(crate) fn version(metadata: &ObjectMeta) -> Option<u64> {
+fn version(metadata: &ObjectMeta) -> Option<u64> {
     metadata.resource_version.as_deref()?.parse().ok()
 }
 
@@ -283,7 +283,7 @@ fn address_spec(draft: &Draft) -> IPAddressSpec {
     }
 }
 
-/// The time as the ledger counts it.
+/// The current time, in seconds since 1970.
 #[must_use]
 pub(crate) fn now() -> Seconds {
     Timestamp::now().as_second()

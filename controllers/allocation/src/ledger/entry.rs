@@ -1,4 +1,4 @@
-//! An object of the ledger: an IPAddress or a NodePort, reduced to what decisions are made on.
+//! An entry of the ledger: an IPAddress or a NodePort, reduced to the fields that decisions depend on.
 
 use std::net::IpAddr;
 
@@ -13,14 +13,14 @@ use crate::keys;
 use crate::report::trigger::Event;
 use crate::text::Uid;
 
-/// The annotation with the uid of the Service that an entry was made for. Names come back, uids do not: an entry whose
-/// uid is no living Service's can be freed, whoever decides that and however late.
+/// The annotation with the UID of the Service for which an entry was created. Unlike a name, a UID is never reused, so an
+/// entry can safely be released at any time after its Service is deleted.
 pub const SERVICE_UID: &str = "service-control-plane.io/service-uid";
-/// The annotation that says when an entry that was there was claimed again; it makes a new version of the entry.
+/// The annotation with the time at which an existing entry was claimed again. Setting it gives the entry a new version.
 pub const LAST_CLAIM: &str = "service-control-plane.io/claimed-at";
 /// The finalizer of IPAddresses that are kept while a Service has them.
 pub const IN_USE: &str = "service-control-plane.io/in-use";
-/// The label of NodePorts that are kept by controllers.
+/// The label of the NodePorts that our controllers manage.
 pub const MANAGED_BY: &str = "service-control-plane.io/managed-by";
 /// Its value.
 pub const MANAGER: &str = "service-controller-manager";
@@ -34,24 +34,24 @@ pub enum EntryKind {
     Port,
 }
 
-/// What became of an entry.
+/// What happened to an entry.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Became {
-    There,
-    Another,
-    Gone,
+pub(super) enum EntryChange {
+    Added,
+    Updated,
+    Deleted,
 }
 
 impl EntryKind {
     /// The event of an entry of this kind.
-    pub(super) const fn event(self, became: Became) -> Event {
-        match (self, became) {
-            (Self::Address, Became::There) => Event::AddressAdded,
-            (Self::Address, Became::Another) => Event::AddressChanged,
-            (Self::Address, Became::Gone) => Event::AddressDeleted,
-            (Self::Port, Became::There) => Event::NodePortAdded,
-            (Self::Port, Became::Another) => Event::NodePortChanged,
-            (Self::Port, Became::Gone) => Event::NodePortDeleted,
+    pub(super) const fn event(self, change: EntryChange) -> Event {
+        match (self, change) {
+            (Self::Address, EntryChange::Added) => Event::AddressAdded,
+            (Self::Address, EntryChange::Updated) => Event::AddressChanged,
+            (Self::Address, EntryChange::Deleted) => Event::AddressDeleted,
+            (Self::Port, EntryChange::Added) => Event::NodePortAdded,
+            (Self::Port, EntryChange::Updated) => Event::NodePortChanged,
+            (Self::Port, EntryChange::Deleted) => Event::NodePortDeleted,
         }
     }
 }
@@ -63,23 +63,23 @@ pub struct Entry {
     pub kind: EntryKind,
     /// Its name, which is the value.
     pub name: Box<str>,
-    /// Its uid; absent for one of which no answer came.
+    /// Its UID, which is absent until its create has got a response.
     pub uid: Uid,
-    /// Its version; 0 for one of which no answer came.
+    /// Its resource version, which is 0 until its create has got a response.
     pub version: u64,
-    /// The Service that has it; `None` when it is something else.
+    /// The Service that holds it, or `None` if its parent is of another kind.
     pub parent: Option<ServiceKey>,
-    /// The uid of that Service, on entries that our controllers made.
+    /// The UID of that Service, on entries that our controllers created.
     pub parent_uid: Option<Uid>,
-    /// Whether an allocator made it, ours or an API server's, and not a user.
+    /// Whether an allocator created it, either ours or an API server's. Otherwise a user did.
     pub managed: bool,
-    /// When it was made.
+    /// When it was created.
     pub created: Seconds,
-    /// Whether its deletion was asked for.
+    /// Whether it is being deleted.
     pub going: bool,
-    /// Whether it stays until the finalizer [`IN_USE`] is taken off.
+    /// Whether it has the finalizer [`IN_USE`].
     pub guarded: bool,
-    /// What a NodePort says beyond its holder.
+    /// The spec, if it is a NodePort.
     pub port: Option<Box<NodePortSpec>>,
 }
 
@@ -130,23 +130,23 @@ impl Entry {
         }
     }
 
-    /// The address, of an IPAddress whose name is one.
+    /// The address, if it is an IPAddress with a valid name.
     pub fn address(&self) -> Option<IpAddr> {
         (self.kind == EntryKind::Address).then(|| self.name.parse().ok()).flatten()
     }
 
-    /// The port, of a NodePort whose name is one.
+    /// The port, if it is a NodePort with a valid name.
     pub fn number(&self) -> Option<u16> {
         (self.kind == EntryKind::Port).then(|| port_of(&self.name)).flatten()
     }
 }
 
-/// The version of an object as a number; the largest one for what is none, so that it is never taken for stale.
+/// The resource version of an object. One that is not a number counts as the largest, so that it never seems stale.
 pub(super) fn version_of(meta: &ObjectMeta) -> u64 {
     version_in(meta.resource_version.as_deref().unwrap_or_default())
 }
 
-/// The same of a text.
+/// Like [`version_of`], for the text of a resource version.
 pub(super) fn version_in(text: &str) -> u64 {
     text.parse().unwrap_or(u64::MAX)
 }

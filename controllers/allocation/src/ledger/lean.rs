@@ -1,6 +1,6 @@
-//! Services and IPAddresses as a watch reads them: without what nothing here is decided on.
+//! Services and IPAddresses as the ledger's watches decode them.
 //!
-//! Owns what is left out: managed fields, which are half of an object, and status. What is read is of the usual types.
+//! The status and the managed fields, which make up half of an object, are skipped because no decision depends on them.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ use service_client::protobuf::{Decoder, decode};
 use crate::objects::typed;
 use crate::objects::{IdentityWire, ObjectKind, Watched};
 
-/// A kind that is read lean.
+/// A kind that can be decoded as [`Lean`].
 pub(super) trait Kept: Sized + Clone + Debug + Send + Sync + 'static {
     const KIND: ObjectKind;
     const DECODE: Decoder<Self>;

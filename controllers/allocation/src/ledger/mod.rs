@@ -1,13 +1,15 @@
-//! What is known of all Services' addresses and node ports, for whoever decides on them.
+//! The ledger: a cache of which Service holds which cluster IP and node port, for the controllers and the webhook.
 //!
 //! ```text
 //!   watches --> feed --> Known: allocations, entries by parent, Services, ranges, pools
 //!                          |
-//!                          +--> what changed, told to the listener
+//!                          +--> Changes, passed to the listener
 //! ```
 //!
-//! Owns one watch per kind and the state that follows from their events. It decides nothing and writes nothing. Whoever
-//! wrote something puts the answer in as the watch would, so that nobody decides on less than what was written here.
+//! An *entry* is an IPAddress or NodePort object, and a *value* is the address or port that it stands for.
+//!
+//! The ledger decides nothing and writes nothing. A controller applies the response to each of its writes, so that the next
+//! decision in this process sees the write even before the watch delivers it.
 
 mod entry;
 mod feed;
@@ -29,7 +31,7 @@ pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, Releases};
 pub use lean::Lean;
 pub use services::Facts;
 
-/// What is told of changes.
+/// Is notified of changes.
 type Listener = Box<dyn Fn(Changes) + Send + Sync>;
 
 /// A shared handle to the cache, [`Known`], that notifies a listener of changes.
@@ -59,23 +61,23 @@ impl Ledger {
         Self(Arc::new(Shared { known, listener: Box::new(listener) }))
     }
 
-    /// From now on the listener is told of nothing. Whoever begins later looks at all that is known then.
+    /// Stops notifying the listener. A controller that starts later reconciles everything that is cached by then.
     #[must_use]
     pub(crate) fn silent(self) -> Self {
-        self.0.known.lock().keep_silent(true);
+        self.0.known.lock().mute_changes(true);
         self
     }
 
-    /// From now on the listener is told of every change.
+    /// Resumes notifying the listener.
     pub(crate) fn tell(&self) {
-        self.0.known.lock().keep_silent(false);
+        self.0.known.lock().mute_changes(false);
     }
 
-    /// Looks at what is known, or changes it; the listener is told what changed.
-    pub fn with<T>(&self, look: impl FnOnce(&mut Known) -> T) -> T {
+    /// Reads or changes the cache under its lock, and then notifies the listener of any changes.
+    pub fn with<T>(&self, access: impl FnOnce(&mut Known) -> T) -> T {
         let (outcome, changes) = {
             let mut known = self.0.known.lock();
-            let outcome = look(&mut known);
+            let outcome = access(&mut known);
             (outcome, known.take_changes())
         };
         if !changes.is_empty() {

@@ -1,4 +1,4 @@
-//! A Service reduced to what decisions about its values are made on.
+//! A Service reduced to the fields that decisions about its values depend on.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,16 +19,16 @@ use super::entry::version_of;
 use super::labels::PackedLabels;
 use crate::text::Uid;
 
-/// What is known of a Service. There is one for each, so that it is small for what most of them are: one address, no port.
+/// A cached Service. It is compact for the usual case of one address and no node port.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Facts {
-    /// Its uid.
+    /// Its UID.
     pub uid: Uid,
-    /// Its version.
+    /// Its resource version.
     pub version: u64,
-    /// When it was made.
+    /// When it was created.
     pub created: Seconds,
-    /// Whether its deletion was asked for.
+    /// Whether it is being deleted.
     pub going: bool,
     service: ServiceKey,
     addresses: SmallVec<[IpAddr; 1]>,
@@ -36,7 +36,7 @@ pub struct Facts {
     more: Option<Box<More>>,
 }
 
-/// What few Services have.
+/// The fields that few Services need.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct More {
     invalid: Vec<String>,
@@ -46,7 +46,7 @@ struct More {
 }
 
 impl Facts {
-    /// The facts of the Service of this key and uid.
+    /// Reduces the Service that has this key and UID.
     pub fn of(key: &ServiceKey, uid: Uid, service: &Service) -> Self {
         let meta = &service.metadata;
         let going = meta.deletion_timestamp.is_some();
@@ -69,7 +69,7 @@ impl Facts {
         }
     }
 
-    /// What it says it has.
+    /// The values in its spec.
     pub fn claim(&self) -> Claim {
         Claim {
             service: self.service.clone(),
@@ -90,22 +90,22 @@ impl Facts {
         &self.addresses
     }
 
-    /// What stands among its cluster IPs and is no address.
+    /// Those of its cluster IPs that are not valid addresses.
     pub fn invalid(&self) -> &[String] {
         self.more.as_ref().map_or(&[], |more| &more.invalid)
     }
 
-    /// Its node ports, its health check node port among them, each once.
+    /// Its distinct node ports, including the health check node port.
     pub fn ports(&self) -> &[(u16, Protocols)] {
         self.more.as_ref().map_or(&[], |more| &more.ports)
     }
 
-    /// The whole of it, as long as it lacks a value.
+    /// The whole Service, which is kept only while it lacks a value.
     pub fn lacking(&self) -> Option<&Service> {
         self.more.as_ref()?.lacking.as_deref()
     }
 
-    /// What of it holds ports, if anything does.
+    /// The Service reduced to its node ports, if it has any.
     pub(super) fn held(&self) -> Option<&Service> {
         self.more.as_ref()?.held.as_deref()
     }
@@ -116,12 +116,12 @@ impl Facts {
     }
 }
 
-/// Whether a Service has to get a value: an address of some family, a node port, a health check node port.
+/// Whether a Service still needs a cluster IP, a node port or a health check node port.
 fn lacks(spec: &ServiceSpec) -> bool {
     let addresses = needs_cluster_ip(spec) && !is_headless(spec) && {
         let ips = cluster_ips(spec);
         let wants = families(spec).len().max(1);
-        // A second family may be to be had.
+        // A second IP family may be available.
         let prefers = spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");
         ips.len() < wants || ips.iter().any(String::is_empty) || (prefers && ips.len() < 2)
     };
@@ -136,7 +136,7 @@ fn lacks(spec: &ServiceSpec) -> bool {
         || (needs_health_check(spec) && open(spec.health_check_node_port))
 }
 
-/// A Service reduced to what holds ports; `None` when nothing does.
+/// A Service reduced to the fields that concern node ports, or `None` if it has none.
 fn ports_of(service: &Service) -> Option<Service> {
     let spec = spec_of(service);
     let port = |port: &ServicePort| ServicePort {

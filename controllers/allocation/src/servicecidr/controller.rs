@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kube::Api;
-use kube::api::{Patch, PatchParams};
 use kube::runtime::controller::Action;
 use kube::runtime::finalizer::{self, finalizer};
 use parking_lot::Mutex;
@@ -20,7 +19,7 @@ use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::Index;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{
-    Attempt, Error, Outcome, Reconciler, WorkItem, WorkQueue, WriteTarget,
+    Attempt, Error, Outcome, Patcher, Reconciler, WorkItem, WorkQueue, WriteTarget,
 };
 use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_controllers_runtime::report::note::Note;
@@ -30,7 +29,7 @@ use service_controllers_runtime::startup::{Runtime, Watch};
 use super::object::{Ready, ServiceCidr};
 use super::plan::{self, Hold, Range};
 
-/// The condition of a blocked deletion names Services, which may go one after the other. It is updated at most this often.
+/// The condition of a blocked deletion names Services, which may be deleted one after the other. It is updated at most this often.
 const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Adds the controller and its watches to `runtime`, if it has a queue there. Allocators get `grace` to notice a deletion.
@@ -39,6 +38,7 @@ pub fn add_to(runtime: &mut Runtime, grace: Duration) {
     let (addresses, cidrs) = (runtime.watch(ObjectKind::Addresses), runtime.watch(ObjectKind::Cidrs));
     let controller = Arc::new(CidrController {
         api: Api::all(runtime.api().fenced_client()),
+        patcher: runtime.patcher(),
         cache: Mutex::default(),
         addresses: addresses.clone(),
         queue,
@@ -52,7 +52,9 @@ pub fn add_to(runtime: &mut Runtime, grace: Duration) {
 }
 
 struct CidrController {
+    /// For kube's finalizer helper.
     api: Api<ServiceCidr>,
+    patcher: Patcher,
     cache: Mutex<Cache>,
     addresses: Watch,
     queue: Arc<WorkQueue>,
@@ -133,7 +135,8 @@ impl CidrController {
     }
 
     fn address_event(&self, event: WatchEvent<Lenient<IpAddressWire>>) {
-        let (kind, mut cache) = (ObjectKind::Addresses, self.cache.lock());
+        let kind = ObjectKind::Addresses;
+        let mut cache = self.cache.lock();
         match event {
             WatchEvent::ListBegins => return cache.index.list_begins(kind),
             WatchEvent::Restored => return,
@@ -200,14 +203,20 @@ impl CidrController {
         let patch = async {
             let patched =
                 finalizer(&self.api, keys::SERVICE_CIDR_FINALIZER, Arc::clone(cidr), nothing_else).await;
-            patched.map(|_| None).map_err(|error| match error {
+            patched.map(drop).map_err(|error| match error {
                 finalizer::Error::AddFinalizer(error) | finalizer::Error::RemoveFinalizer(error) => {
                     finalizer_error(&error)
                 }
                 error => RequestError::Unknown(error.to_string()),
             })
         };
-        self.write(attempt, cidr, decision, patch).await
+        let name = cidr.name();
+        let target =
+            WriteTarget::new(Verb::Merge, Resource::ServiceCidrs, &name, cidr.version().parse().ok());
+        attempt.decided(|| decision.to_owned());
+        attempt.write(target, patch, |(), _| {}).await?;
+        self.mark_outdated(cidr);
+        Ok(())
     }
 
     async fn set_condition(&self, attempt: &Attempt, cidr: &Arc<ServiceCidr>, ready: &Ready) -> Answer<()> {
@@ -217,32 +226,21 @@ impl CidrController {
         if cidr.deleted().is_some() {
             attempt.hold_back(CONDITION_INTERVAL);
         }
-        let patch = async {
-            let patch = Patch::Merge(cidr.saying(ready, jiff::Timestamp::now()));
-            let stored = self.api.patch_status(&cidr.name(), &PatchParams::default(), &patch).await;
-            stored.map(|stored| stored.version().parse().ok()).map_err(|error| request_error_of(&error))
-        };
-        self.write(attempt, cidr, if ready.usable { "set Ready" } else { "set Terminating" }, patch).await
+        attempt.decided(|| if ready.usable { "set Ready" } else { "set Terminating" }.to_owned());
+        let patch = cidr.saying(ready, jiff::Timestamp::now());
+        if self.patcher.merge(attempt, (Resource::ServiceCidrs, &**cidr), Some("status"), patch).await? {
+            self.mark_outdated(cidr);
+        }
+        Ok(())
     }
 
-    /// Sends a patch, which returns the new resource version if it knows it.
-    async fn write(
-        &self,
-        attempt: &Attempt,
-        cidr: &Arc<ServiceCidr>,
-        decision: &str,
-        patch: impl Future<Output = Answer<Option<u64>>>,
-    ) -> Answer<()> {
+    /// Records that we have replaced this version, unless the watch has already delivered a newer one.
+    fn mark_outdated(&self, cidr: &Arc<ServiceCidr>) {
         let name = cidr.name();
-        attempt.decided(|| decision.to_owned());
-        let target =
-            WriteTarget::new(Verb::Merge, Resource::ServiceCidrs, &name, cidr.version().parse().ok());
-        attempt.write(target, patch, |version, written| written.after = *version).await?;
         let mut cache = self.cache.lock();
         if cache.cidrs.get(&name).is_some_and(|cached| Arc::ptr_eq(cached, cidr)) {
             cache.outdated.insert(name);
         }
-        Ok(())
     }
 }
 

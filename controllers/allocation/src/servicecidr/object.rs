@@ -14,10 +14,10 @@ use crate::objects::{ObjectKind, stored};
 use crate::text::Text;
 use crate::watch::stream::Followed;
 
-/// Why the condition Ready is not true of a range that is deleted.
+/// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
 
-/// A ServiceCIDR. Whatever is in it, it can be read: a list does not end at it.
+/// A ServiceCIDR. It decodes from any JSON, so that one bad object cannot fail a list.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct ServiceCidr {
     /// Metadata.
@@ -26,7 +26,7 @@ pub struct ServiceCidr {
     pub spec: Value,
     /// Status, as it was written.
     pub status: Value,
-    /// Why its metadata cannot be read, if they cannot.
+    /// The error, if its metadata cannot be decoded.
     #[serde(skip)]
     pub unreadable: Option<String>,
 }
@@ -88,14 +88,14 @@ impl kube::Resource for ServiceCidr {
     }
 }
 
-/// What the condition Ready says.
+/// The state of the Ready condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ready {
     /// Whether the range can be used.
     pub usable: bool,
-    /// Why not, in a word.
+    /// The reason, which is empty for a usable range.
     pub reason: &'static str,
-    /// What is said to people.
+    /// The message.
     pub message: String,
 }
 
@@ -112,14 +112,14 @@ impl ServiceCidr {
         self.metadata.resource_version.as_deref().unwrap_or_default()
     }
 
-    /// Its ranges; what is none is left out.
+    /// Its valid prefixes.
     #[must_use]
     pub fn prefixes(&self) -> Vec<IpNet> {
         let listed = self.spec["cidrs"].as_array().into_iter().flatten();
         listed.filter_map(|prefix| prefix.as_str()?.parse().ok()).collect()
     }
 
-    /// When its deletion was asked for.
+    /// Its deletion timestamp.
     #[must_use]
     pub fn deleted(&self) -> Option<Seconds> {
         self.metadata.deletion_timestamp.as_ref().map(|time| time.0.as_second())
@@ -132,7 +132,7 @@ impl ServiceCidr {
         finalizers.into_iter().any(|finalizer| finalizer == keys::SERVICE_CIDR_FINALIZER)
     }
 
-    /// Whether it says already that it is being removed and cannot go.
+    /// Whether its Ready condition already reports a blocked deletion.
     #[must_use]
     pub fn is_terminating(&self) -> bool {
         self.conditions().iter().any(|c| c["type"] == "Ready" && c["reason"] == TERMINATING)
@@ -142,28 +142,28 @@ impl ServiceCidr {
         self.status["conditions"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Whether the condition Ready is just this.
+    /// Whether its Ready condition already has this state.
     #[must_use]
-    pub fn says(&self, said: &Ready) -> bool {
+    pub fn says(&self, wanted: &Ready) -> bool {
         let conditions = self.conditions();
         let Some(ready) = conditions.iter().find(|c| c["type"] == "Ready") else { return false };
-        ready["status"] == if said.usable { "True" } else { "False" }
-            && ready["reason"].as_str().unwrap_or_default() == said.reason
-            && ready["message"].as_str().unwrap_or_default() == said.message
+        ready["status"] == if wanted.usable { "True" } else { "False" }
+            && ready["reason"].as_str().unwrap_or_default() == wanted.reason
+            && ready["message"].as_str().unwrap_or_default() == wanted.message
     }
 
-    /// The patch of the status that says this at a time; what others say in the condition or beside it stays.
+    /// The status patch that sets the Ready condition. Other conditions, and other fields of this one, are kept.
     #[must_use]
-    pub fn saying(&self, said: &Ready, now: jiff::Timestamp) -> Value {
+    pub fn saying(&self, wanted: &Ready, now: jiff::Timestamp) -> Value {
         let mut conditions = self.conditions();
         let place = conditions.iter().position(|c| c["type"] == "Ready").unwrap_or_else(|| {
             conditions.push(json!({"type": "Ready"}));
             conditions.len() - 1
         });
         let ready = &mut conditions[place];
-        ready["status"] = if said.usable { "True" } else { "False" }.into();
-        ready["reason"] = said.reason.into();
-        ready["message"] = said.message.as_str().into();
+        ready["status"] = if wanted.usable { "True" } else { "False" }.into();
+        ready["reason"] = wanted.reason.into();
+        ready["message"] = wanted.message.as_str().into();
         ready["lastTransitionTime"] = rfc3339(now.as_second()).into();
         json!({
             "metadata": {"uid": self.metadata.uid, "resourceVersion": self.metadata.resource_version},
@@ -178,7 +178,7 @@ mod tests {
     use crate::servicecidr::plan;
 
     #[test]
-    fn what_others_say_in_a_status_stays() {
+    fn the_conditions_of_other_clients_are_kept() {
         let mut cidr = ServiceCidr {
             status: json!({"conditions": [
                 {"type": "Ready", "status": "False", "reason": "Made", "message": "up", "observedGeneration": 3},

@@ -1,6 +1,6 @@
-//! Answers of the last seconds, by the uid of their question: the API server may ask the same again.
+//! The responses of the last few seconds, by the UID of their request, because the API server may repeat a request.
 //!
-//! Owns how long they are kept. The same uid with another object is another question: other webhooks changed it between.
+//! The same UID with a different object is a new request: other webhooks have changed the object in between.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -8,7 +8,7 @@ use service_allocators::pools::Seconds;
 
 use super::review::Verdict;
 
-/// The most answers that are kept; beyond that the oldest is forgotten early.
+/// The most responses that are kept. Beyond that, the oldest is dropped early.
 const MOST: usize = 16_384;
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(super) struct Answers {
 }
 
 impl Answers {
-    /// The answer to this question, if it was asked lately.
+    /// The response to this request, if it was received recently.
     pub(super) fn find(&self, uid: &str, about: u64) -> Option<Verdict> {
         self.of.get(&(uid.to_owned(), about)).map(|(verdict, _)| verdict.clone())
     }
@@ -33,7 +33,7 @@ impl Answers {
         self.of.insert((uid, about), (verdict, until));
     }
 
-    /// Forgets what is older.
+    /// Drops the responses that have expired.
     pub(super) fn forget(&mut self, now: Seconds) {
         while let Some((until, _, _)) = self.until.first()
             && *until <= now

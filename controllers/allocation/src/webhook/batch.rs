@@ -97,15 +97,16 @@ pub(super) fn attempt<'a>(
     jobs: impl IntoIterator<Item = &'a Job>,
 ) -> Vec<Attempt> {
     let time = Timestamp::now();
-    let (now, at) = (time.as_second(), time.as_millisecond());
+    let now = time.as_second();
+    let at = time.as_millisecond();
     known.live.pools.advance(now, &known.live.ledger);
     known.releases.mark_used(claims.values());
-    claims.expire(&known.releases, at, |value| known.live.ledger.contains(*value));
+    claims.expire(&known.releases, at, |value| known.allocations().contains(*value));
     known.live.pools.set_pending(claims.pending(&known.releases, at), &known.live.ledger);
     let mut hints = Hints::default();
     hints.avoided = claims.overdue(&known.releases, at);
-    let unconfirmed = known.unbound.iter().filter(|(_, since)| since.elapsed() < LONGEST_REQUEST);
-    hints.unconfirmed = unconfirmed.map(|(address, _)| Value::Address(*address)).collect();
+    let unconfirmed = known.unbound_addresses().filter(|(_, since)| since.elapsed() < LONGEST_REQUEST);
+    hints.unconfirmed = unconfirmed.map(|(address, _)| Value::Address(address)).collect();
 
     let attempt = |job: &Job| {
         let change = &*job.change;
@@ -152,7 +153,7 @@ pub(super) struct Batcher {
     pub(super) ledger: Ledger,
     /// Locked after the ledger.
     pub(super) claims: Arc<Mutex<Claims>>,
-    pub(super) leases: Api<Lease>,
+    pub(super) leases: Api<Stored<Lease>>,
     pub(super) lease: String,
     pub(super) namespaces: Api<Stored<Namespace>>,
     pub(super) metrics: WebhookMetrics,
@@ -164,7 +165,8 @@ pub(super) struct Batcher {
 impl Batcher {
     /// Runs until all senders are dropped.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Queued>) {
-        let (mut jobs, mut pause) = (Vec::new(), RETRY);
+        let mut jobs = Vec::new();
+        let mut pause = RETRY;
         loop {
             if jobs.is_empty() {
                 if queue.recv_many(&mut jobs, BATCH).await == 0 {
@@ -185,7 +187,7 @@ impl Batcher {
         let share = if self.isolated { self.share } else { Share::WHOLE };
         let (attempts, by_namespace) = self.ledger.with(|known| {
             let attempts = attempt(known, &mut self.claims.lock(), share, jobs.iter().copied());
-            (attempts, known.live.pools.selects_namespaces())
+            (attempts, known.pool_state().selects_namespaces())
         });
         let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
@@ -199,7 +201,8 @@ impl Batcher {
             }
         });
 
-        let (mut again, mut pause) = (Vec::new(), RETRY);
+        let mut again = Vec::new();
+        let mut pause = RETRY;
         for ((mut job, reply), attempt) in queued.into_iter().zip(attempts) {
             let Change { key, withdrawn, .. } = &*job.change;
             let current = job
@@ -227,9 +230,12 @@ impl Batcher {
 
     /// Whether another replica was first to claim a value for which there may be an alternative.
     fn is_contested(&self, job: &Job, attempt: &Attempt) -> bool {
-        let (Some(claim), change) = (&attempt.claim, &*job.change) else { return false };
+        let Some(claim) = &attempt.claim else { return false };
+        let change = &*job.change;
+        let key = &change.key;
         self.ledger.with(|known| {
-            let (claims, pools, key) = (self.claims.lock(), &known.live.pools, &change.key);
+            let claims = self.claims.lock();
+            let pools = known.pool_state();
             let overdue = claims.overdue(&known.releases, claim.at);
             newly_chosen(change, &claim.values).any(|value| {
                 if pools.reserved_for(value) == Some(key) || pools.last_owner(value) == Some(key) {
@@ -245,7 +251,7 @@ impl Batcher {
     /// Publishes this replica's claims and reads the others'.
     async fn exchange(&mut self, deadline: Instant) {
         let (error, forbidden) = match timeout_at(deadline, self.patch()).await {
-            Ok(Ok(lease)) => {
+            Ok(Ok(Stored(lease))) => {
                 self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
                 if std::mem::take(&mut self.isolated) {
                     tracing::info!(lease = self.lease, "sharing claims with other replicas again");
@@ -273,10 +279,10 @@ impl Batcher {
         }
     }
 
-    async fn patch(&self) -> kube::Result<Lease> {
+    async fn patch(&self) -> kube::Result<Stored<Lease>> {
         let annotations = self.claims.lock().encode(Timestamp::now().as_millisecond());
-        let (patch, params) =
-            (Patch::Merge(json!({"metadata": {"annotations": annotations}})), PatchParams::apply(MANAGER));
+        let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+        let params = PatchParams::apply(MANAGER);
         match self.leases.patch(&self.lease, &params, &patch).await {
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 // Unlike a POST, an apply can be authorized for one name, and succeeds if another replica was first.

@@ -51,7 +51,7 @@ impl Confirmer {
 
     fn services_in(&self, pool: &str) -> Vec<ServiceKey> {
         self.ledger.with(|known| {
-            let is_in_pool = |value| known.live.pools.pool_of(value) == Some(pool);
+            let is_in_pool = |value| known.pool_state().pool_of(value) == Some(pool);
             let holders = known.services().filter(|(_, facts)| facts.values().any(is_in_pool));
             holders.map(|(key, _)| key.clone()).take(MAX_READS).collect()
         })
@@ -59,8 +59,8 @@ impl Confirmer {
 
     fn unbound_addresses_in(&self, pool: &str) -> Vec<String> {
         self.ledger.with(|known| {
-            let unbound = known.unbound.keys().map(|address| Value::Address(*address));
-            let own = unbound.filter(|value| known.live.pools.pool_of(*value) == Some(pool));
+            let unbound = known.unbound_addresses().map(|(address, _)| Value::Address(address));
+            let own = unbound.filter(|value| known.pool_state().pool_of(*value) == Some(pool));
             own.map(|value| value.to_string()).take(MAX_READS).collect()
         })
     }

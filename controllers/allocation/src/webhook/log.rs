@@ -8,7 +8,8 @@ use super::review::{Change, Verdict};
 
 /// Logs a decision that chose values, warned of a rule or rejected the request. The others are logged at debug level.
 pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
-    let (namespace, service) = (change.key.namespace(), change.key.name());
+    let namespace = change.key.namespace();
+    let service = change.key.name();
     if decision.reasons.is_empty() {
         tracing::debug!(webhook = ?stage, namespace, service, "admitted a Service");
         return;

@@ -1,6 +1,4 @@
-//! Counts and times of the webhook.
-//!
-//! Owns the series. Label values come from enums.
+//! The metrics of the webhook.
 
 use std::time::Duration;
 
@@ -12,7 +10,7 @@ use prometheus_client::registry::Registry;
 
 use super::review::Verdict;
 
-/// Which of the two webhooks is asked.
+/// Which of the two webhooks receives a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 pub enum Stage {
     /// The mutating one.
@@ -21,7 +19,7 @@ pub enum Stage {
     Validate,
 }
 
-/// What was answered.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
 enum AnswerKind {
     LeftAlone,

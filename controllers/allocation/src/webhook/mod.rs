@@ -133,7 +133,8 @@ impl Webhook {
 
     /// Whether the request can be admitted without a decision. The API server rejects an invalid namespace itself.
     fn is_trivial(&self, stage: Stage, change: &Change) -> bool {
-        let (namespace, now) = (change.key.namespace(), Timestamp::now().as_second());
+        let namespace = change.key.namespace();
+        let now = Timestamp::now().as_second();
         !dns_label(namespace).is_empty()
             || self.ledger.with(|known| {
                 Input { known, change, namespace: known.labels(namespace), hints: &Hints::default(), now }

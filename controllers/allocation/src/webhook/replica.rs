@@ -170,7 +170,9 @@ impl Replica {
 
     /// Reads a Service that the cache or a claim names. If it is gone, its values are released for its successor.
     async fn find_existing(&self, change: &Change, deadline: Instant) -> Option<Service> {
-        let (Webhook { ledger, claims, .. }, key, now) = (&self.webhook, &change.key, Timestamp::now());
+        let Webhook { ledger, claims, .. } = &self.webhook;
+        let key = &change.key;
+        let now = Timestamp::now();
         let (mark, claimed) = ledger.with(|known| {
             (known.mark_of_service(key), claims.lock().names(key, &known.releases, now.as_millisecond()))
         });

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Replica, ReviewError, Stage, tls::Certificate};
 
-/// An object has 1.5 MiB at most in etcd; a question may have it twice, and JSON is larger.
+/// etcd stores at most 1.5 MiB of an object. A request may contain it twice, and JSON is larger than protobuf.
 const LARGEST_BODY: usize = 8 * 1024 * 1024;
 /// An API server opens one connection for each concurrent request.
 const CONNECTIONS: usize = 1024;
@@ -30,10 +30,10 @@ const CONNECTIONS: usize = 1024;
 /// kube-proxy with a `minSyncPeriod` of 10 s, and leaves requests in flight time within the default grace period of 30 s.
 pub const SHUTDOWN_DELAY: Duration = Duration::from_secs(15);
 
-/// That somebody does not trust the webhook's certificate is told again after so long.
+/// How often the warning about clients that distrust the certificate is repeated.
 const REMIND: Duration = Duration::from_mins(5);
 
-/// Tells of clients that do not trust the certificate: an API server that does not says so in its own log alone.
+/// Logs that a client distrusts the certificate. An API server reports that only in its own log.
 #[derive(Debug, Default)]
 struct Distrust(Mutex<Option<Instant>>);
 
@@ -53,7 +53,7 @@ impl Distrust {
     }
 }
 
-/// What a client said that did not like the certificate.
+/// Recognises the alert of a client that rejected the certificate.
 fn distrusts(error: &io::Error) -> Option<AlertDescription> {
     let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     let rustls::Error::AlertReceived(alert) = error else { return None };

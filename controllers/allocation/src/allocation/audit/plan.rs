@@ -1,4 +1,4 @@
-//! What is wrong about the values of one Service, and what can be put right: pure.
+//! Finds what is wrong with the values of one Service, and plans the repairs. Pure.
 
 use std::net::IpAddr;
 
@@ -14,35 +14,35 @@ use crate::allocation::draft::Draft;
 use crate::ledger::{Entry, EntryKind, Known};
 use crate::report::words::few;
 
-/// How long an entry of an API server may be without its Service, as upstream.
+/// How long an entry that an API server created may exist without its Service. Upstream allows the same.
 pub(crate) const LEAK_GRACE: Seconds = 60;
 
-/// What a look at one Service comes to.
+/// The result of auditing one Service.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Verdict {
-    /// What contradicts what.
+    /// The inconsistencies.
     pub(crate) findings: Vec<Finding>,
     /// Entries that are missing.
     pub(crate) creates: Vec<Draft>,
-    /// Entries that say something else than they should.
+    /// Entries whose content is wrong.
     pub(crate) claims: Vec<(Entry, Draft)>,
-    /// Entries that nobody has.
+    /// Entries whose value no Service has.
     pub(crate) frees: Vec<Entry>,
     /// Entries that get the finalizer.
     pub(crate) guards: Vec<Entry>,
     /// Entries that lose it.
     pub(crate) unguards: Vec<Entry>,
-    /// In how many seconds something may be to be said.
+    /// In how many seconds the Service should be audited again.
     pub(crate) later: Option<Seconds>,
 }
 
 impl Verdict {
-    /// Whether all is as it should be.
+    /// Whether there is nothing to report or repair.
     pub(crate) fn is_clean(&self) -> bool {
         !self.is_doubtful() && self.guards.is_empty()
     }
 
-    /// What is put right, in words, as `create the record of 10.96.0.5; free 30005`.
+    /// The repairs in words, such as `create the record of 10.96.0.5; free 30005`.
     pub(crate) fn words(&self) -> String {
         let of_entries = |entries: &[Entry]| entries.iter().map(|entry| entry.name.to_string()).collect();
         let parts: [(&str, Vec<String>); 5] = [
@@ -58,14 +58,14 @@ impl Verdict {
         parts.join("; ")
     }
 
-    /// Whether anything in it has to be read anew before something is done about it.
+    /// Whether its objects must be read again from the API server before anything is reported or repaired.
     pub(crate) fn is_doubtful(&self) -> bool {
         let is_idle = self.creates.is_empty() && self.claims.is_empty() && self.frees.is_empty();
         !is_idle || !self.findings.is_empty() || !self.unguards.is_empty()
     }
 }
 
-/// Looks at the addresses of a Service; with `protect` its entries stay while it has them, whoever deletes them.
+/// Audits the addresses of a Service. With `protect`, a finalizer keeps its entries for as long as it has their addresses.
 pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Seconds) -> Verdict {
     let mut verdict = Verdict::default();
     // A Service on its way out keeps its values until it is gone.
@@ -117,7 +117,8 @@ pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Sec
     verdict
 }
 
-/// Whether a Service has just the addresses that its entries say, and all of them in a range: what nearly every one is.
+/// Whether a Service has exactly the addresses of its entries, and all of them are in a range. That holds for nearly every
+/// Service.
 fn are_in_order(known: &Known, key: &ServiceKey) -> bool {
     let Some(facts) = known.service(key) else { return false };
     let addresses = facts.addresses();
@@ -127,10 +128,11 @@ fn are_in_order(known: &Known, key: &ServiceKey) -> bool {
         && of_entries.len() == addresses.len()
         && addresses
             .iter()
-            .all(|ip| of_entries.contains(&Some(*ip)) && known.live.ledger.addresses.is_usable(*ip))
+            .all(|ip| of_entries.contains(&Some(*ip)) && known.allocations().addresses.is_usable(*ip))
 }
 
-/// Which entries of a Service get the finalizer, and which lose it: those that it does not have, and all without `protect`.
+/// Plans the finalizers of a Service's entries. An entry loses it if the Service does not have its address, or without
+/// `protect`.
 fn guard(known: &Known, key: &ServiceKey, protect: bool, verdict: &mut Verdict) {
     let has = |entry: &Entry| {
         let facts = known.service(key);
@@ -156,9 +158,9 @@ fn is_of_others(finding: &Finding, key: &ServiceKey) -> bool {
     }
 }
 
-/// What may be had, with the ranges that are on their way out: what they gave is in order.
+/// The ranges in which values are valid, including those that are being deleted.
 fn limits(known: &Known) -> Limits {
-    let mut limits = Limits::of(&known.live.ledger);
+    let mut limits = Limits::of(known.allocations());
     let prefixes =
         known.cidrs().values().flat_map(|cidr| cidr.spec.iter().flat_map(|s| s.cidrs.iter().flatten()));
     limits.ranges.extend(prefixes.filter_map(|prefix| prefix.parse::<ServicePrefix>().ok()));
@@ -181,7 +183,7 @@ fn draft(known: &Known, key: &ServiceKey, kind: EntryKind, name: String) -> Opti
     Some(Draft { kind, name: name.into(), parent: key.clone(), parent_uid, port: None })
 }
 
-/// Looks at the node ports of a Service.
+/// Audits the node ports of a Service.
 pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
     let mut verdict = Verdict::default();
     let facts = known.service(key);
@@ -198,7 +200,7 @@ pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
         verdict.findings.retain(|finding| finding.service() == Some(key));
         // A user's NodePort may name a holder that is not a stored Service with this port.
         for (port, _) in facts.ports().iter().filter(|(port, _)| known.manual_port(*port, key).is_some()) {
-            let holder = known.live.ledger.ports.holders(*port).iter().find(|holder| holder.owner != *key);
+            let holder = known.allocations().ports.holders(*port).iter().find(|holder| holder.owner != *key);
             let finding = holder.map(|holder| Finding::PortOfAnother {
                 service: key.clone(),
                 port: *port,
@@ -211,7 +213,7 @@ pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
     if !known.serves("nodeports") {
         return verdict;
     }
-    let per_protocol = known.live.ledger.ports.sharing() == PortSharing::PerProtocol;
+    let per_protocol = known.allocations().ports.sharing() == PortSharing::PerProtocol;
     let wanted = facts.map(|facts| facts.node_ports(per_protocol)).unwrap_or_default();
     for (name, spec) in &wanted {
         let draft = draft(known, key, EntryKind::Port, name.clone())
@@ -253,12 +255,12 @@ pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
     verdict
 }
 
-/// The ports of a Service and of those that share one, whoever is in the right first: the holder of the entry, then the
-/// older one.
+/// The ports of a Service and of those that share one with it, in order of precedence: the holder of the entry, then the older
+/// Service.
 fn in_the_right(known: &Known, key: &ServiceKey, own: Claim) -> Vec<Claim> {
     let mut others: Vec<ServiceKey> = Vec::new();
     for (port, _) in &own.ports {
-        let holders = known.live.ledger.ports.holders(*port).iter().map(|holder| holder.owner.clone());
+        let holders = known.allocations().ports.holders(*port).iter().map(|holder| holder.owner.clone());
         others.extend(holders.filter(|other| other != key));
     }
     others.sort_unstable();

@@ -1,10 +1,10 @@
-//! How a finding is told: its reason and its message, and what makes two findings the same. Pure.
+//! The reason and message of a finding's Event, and the identity by which a finding is recognised again. Pure.
 
 use service_allocators::Finding;
 
 use crate::ledger::Known;
 
-/// The reason of the Event that tells of a finding, by upstream's names.
+/// The reason of a finding's Event, as upstream names it.
 pub(crate) fn reason(known: &Known, finding: &Finding) -> &'static str {
     match finding {
         Finding::AddressLeaked { parent, .. } if known.service(parent).is_some() => "IPAddressWrongReference",
@@ -12,7 +12,7 @@ pub(crate) fn reason(known: &Known, finding: &Finding) -> &'static str {
     }
 }
 
-/// What is told of a finding; that it is put right only where it is.
+/// The message of a finding's Event. It mentions the repair only if the audit makes it.
 pub(crate) fn message(finding: &Finding, repairs: bool) -> String {
     if repairs || finding.remedy().is_none() {
         return finding.told_repairing();
@@ -20,7 +20,7 @@ pub(crate) fn message(finding: &Finding, repairs: bool) -> String {
     format!("{finding}; use --repair=safe to repair it")
 }
 
-/// What makes two findings about a Service the same: not which ranges there are, which is told beside it.
+/// Two findings about a Service are the same if this is equal. It omits the list of ranges, which may change meanwhile.
 pub(crate) fn identity(finding: &Finding) -> String {
     match finding {
         Finding::PortOutOfRange { port, .. } => format!("{} {port}", finding.reason()),

@@ -1,4 +1,4 @@
-//! What a NodePortRange needs: pure.
+//! Decides the finalizer and the status of a NodePortRange. Pure.
 
 use std::collections::BTreeSet;
 
@@ -13,76 +13,96 @@ use service_api::crds::{BandFill, Fill, NodePortRange, NodePortRangeStatus, Role
 
 use crate::ledger::Known;
 
-/// Of so many Services a range says that they hold it.
+/// How many Services a condition names.
 const NAMED: usize = 3;
 const COMPLIANT: &str = "Compliant";
-/// Why the condition Ready is not true of a range that is deleted.
+/// The reason of the Ready condition of a range that is being deleted.
 pub(crate) const TERMINATING: &str = "Terminating";
 
-/// What is to be written of an object, and what is to be told of it.
+/// The writes for a NodePortRange or a ServicePool.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct RangeDecision {
-    /// A merge patch of the object.
-    pub(crate) object: Option<Value>,
-    /// A merge patch of its status.
-    pub(crate) status: Option<Value>,
-    /// The reason and message of an Event.
+    pub(crate) finalizers: Option<Write>,
+    pub(crate) status: Option<Write>,
+    /// The reason and message of a warning Event, which is emitted once the status is stored.
     pub(crate) event: Option<(&'static str, String)>,
-    /// What is written, in words, as `add the finalizer`, `Ready is true (InUse), 3 of 2768 ports used`.
-    pub(crate) words: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Write {
+    /// A merge patch.
+    pub(crate) patch: Value,
+    /// The change in words, such as `Ready is true (InUse), 3 of 2768 ports used`.
+    pub(crate) summary: String,
 }
 
 /// Decides for one range.
 pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> RangeDecision {
-    let has_finalizer = range.metadata.finalizers.iter().flatten().any(|name| name == FINALIZER);
-    let mut decision = RangeDecision::default();
-    let going = range.metadata.deletion_timestamp.is_some();
+    let is_deleted = range.metadata.deletion_timestamp.is_some();
     // Inside kube-apiserver's range every port stays valid without this object. A finalizer would only block an uninstall.
-    let protects = known.live.ledger.ports.limit().is_none() && !is_within_flag(known, range);
-    let blockers = if going && protects { blockers(known, range) } else { Vec::new() };
-    if going && blockers.is_empty() {
-        decision.object = has_finalizer.then(|| without_finalizer(&range.metadata));
-        decision.words.push("remove the finalizer".to_owned());
-        return decision;
+    let protects = known.allocations().ports.limit().is_none() && !is_within_flag(known, range);
+    let blockers = if is_deleted && protects { blockers(known, range) } else { Vec::new() };
+    if is_deleted && blockers.is_empty() {
+        return RangeDecision {
+            finalizers: set_finalizer(&range.metadata, false),
+            ..RangeDecision::default()
+        };
     }
-    if !protects && has_finalizer {
-        decision.object = Some(without_finalizer(&range.metadata));
-        decision.words.push("remove the finalizer".to_owned());
-    }
-    if protects && !going && !has_finalizer {
-        decision.object = Some(with_finalizer(&range.metadata));
-        decision.words.push("add the finalizer".to_owned());
-    }
-    let said = if going { blocked(&blockers) } else { usable(known, range) };
     let before = range.status.clone().unwrap_or_default();
-    if going && !before.conditions.iter().any(|c| c.reason == TERMINATING) {
+    let ready = if is_deleted { blocked(&blockers) } else { usable(known, range) };
+    let ports = if is_deleted { before.ports } else { fill(known, range) };
+    let event = event_for(range, &before, &ready, ports);
+    let summary = status_in_words(&ready, ports);
+    let status = NodePortRangeStatus { conditions: conditions(known, range, &before, ready, now), ports };
+    let differs = range.status.as_ref() != Some(&status);
+    RangeDecision {
+        // The API server accepts no new finalizer on an object that is being deleted.
+        finalizers: set_finalizer(&range.metadata, protects).filter(|_| !is_deleted),
+        status: differs.then(|| Write { patch: json!({"status": status}), summary }),
+        event,
+    }
+}
+
+/// The Event for a range that has just become full, or whose deletion has just become blocked.
+fn event_for(
+    range: &NodePortRange,
+    before: &NodePortRangeStatus,
+    ready: &Said,
+    ports: Option<BandFill>,
+) -> Option<(&'static str, String)> {
+    if ready.reason == TERMINATING
+        && !before.conditions.iter().any(|condition| condition.reason == TERMINATING)
+    {
         let message = format!(
             "The NodePortRange will be deleted when no allocated port depends on it: {}",
-            said.message
+            ready.message
         );
-        decision.event = Some(("NodePortRangeInUse", message));
+        return Some(("NodePortRangeInUse", message));
     }
-    let ports = if going { before.ports } else { fill(known, range) };
-    if range.spec.role == Role::Dynamic && said.holds && is_full(ports) && !is_full(before.ports) {
-        decision.event = Some(("PortRangeFull", told_full(range, ports)));
-    }
-    let in_words = status_in_words(&said, ports);
-    let mut conditions = with_condition(&before.conditions, said, range.metadata.generation, now);
-    if range.spec.role == Role::Excluded {
-        let own = known.violations().filter(|(_, found)| {
-            found.pool().is_none() && Some(&found.object) == range.metadata.name.as_ref()
-        });
-        conditions =
-            with_condition(&conditions, compliance(&own.collect::<Vec<_>>()), range.metadata.generation, now);
-    } else {
+    let became_full =
+        range.spec.role == Role::Dynamic && ready.holds && is_full(ports) && !is_full(before.ports);
+    became_full.then(|| ("PortRangeFull", full_message(range, ports)))
+}
+
+/// Every range has `Ready`, and an excluded one also has `Compliant`.
+fn conditions(
+    known: &Known,
+    range: &NodePortRange,
+    before: &NodePortRangeStatus,
+    ready: Said,
+    now: Timestamp,
+) -> Vec<Condition> {
+    let generation = range.metadata.generation;
+    let mut conditions = with_condition(&before.conditions, ready, generation, now);
+    if range.spec.role != Role::Excluded {
         conditions.retain(|condition| condition.type_ != COMPLIANT);
+        return conditions;
     }
-    let status = NodePortRangeStatus { conditions, ports };
-    if range.status.as_ref() != Some(&status) {
-        decision.status = Some(json!({"status": status}));
-        decision.words.push(in_words);
-    }
-    decision
+    let own: Vec<_> = known
+        .violations()
+        .filter(|(_, found)| found.pool().is_none() && Some(&found.object) == range.metadata.name.as_ref())
+        .collect();
+    with_condition(&conditions, compliance(&own), generation, now)
 }
 
 /// Whether this is the default range, and `--service-node-port-range`, which applies without it, has all its ports.
@@ -115,27 +135,28 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> Said {
     Said { kind: COMPLIANT, holds: false, reason: first.reason().to_owned(), message: named.join("; ") }
 }
 
-fn status_in_words(said: &Said, ports: Option<BandFill>) -> String {
+fn status_in_words(wanted: &Said, ports: Option<BandFill>) -> String {
     let used = ports.map_or_else(String::new, |BandFill { lower, upper }| {
         let used = lower.used.saturating_add(upper.used);
         let all = used.saturating_add(lower.free).saturating_add(upper.free);
         format!(", {used} of {all} ports used")
     });
-    format!("{}{used}", said.in_words())
+    format!("{}{used}", wanted.in_words())
 }
 
-fn with_finalizer(meta: &ObjectMeta) -> Value {
+/// The write that adds or removes our finalizer, unless it is already as wanted.
+fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
     let mut finalizers = meta.finalizers.clone().unwrap_or_default();
-    finalizers.push(FINALIZER.to_owned());
-    json!({"metadata": {"finalizers": finalizers}})
+    if finalizers.iter().any(|name| name == FINALIZER) == is_wanted {
+        return None;
+    }
+    finalizers.retain(|name| name != FINALIZER);
+    finalizers.extend(is_wanted.then(|| FINALIZER.to_owned()));
+    let summary = if is_wanted { "add the finalizer" } else { "remove the finalizer" };
+    Some(Write { patch: json!({"metadata": {"finalizers": finalizers}}), summary: summary.to_owned() })
 }
 
-fn without_finalizer(meta: &ObjectMeta) -> Value {
-    let left: Vec<&String> = meta.finalizers.iter().flatten().filter(|name| *name != FINALIZER).collect();
-    json!({"metadata": {"finalizers": left}})
-}
-
-/// What a condition says.
+/// The wanted state of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Said {
     pub(crate) kind: &'static str,
@@ -145,32 +166,32 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    /// The same in words, as `Ready is true (InUse)`.
+    /// The condition in words, such as `Ready is true (InUse)`.
     pub(crate) fn in_words(&self) -> String {
         format!("{} is {} ({})", self.kind, self.holds, self.reason)
     }
 }
 
-/// The conditions with one of them saying this; when it came to is kept while it does not change.
+/// The conditions with one of them set. Its transition time is kept unless its status changes.
 pub(crate) fn with_condition(
     before: &[Condition],
-    said: Said,
+    wanted: Said,
     generation: Option<i64>,
     now: Timestamp,
 ) -> Vec<Condition> {
     let mut conditions = before.to_vec();
-    let status = if said.holds { "True" } else { "False" };
-    let at = conditions.iter().position(|condition| condition.type_ == said.kind);
+    let status = if wanted.holds { "True" } else { "False" };
+    let at = conditions.iter().position(|condition| condition.type_ == wanted.kind);
     let since = at.map(|at| &conditions[at]).filter(|old| old.status == status);
     let since = since.map_or_else(
         || Time(Timestamp::from_second(now.as_second()).unwrap_or(now)),
         |old| old.last_transition_time.clone(),
     );
     let condition = Condition {
-        type_: said.kind.to_owned(),
+        type_: wanted.kind.to_owned(),
         status: status.to_owned(),
-        reason: said.reason,
-        message: said.message,
+        reason: wanted.reason,
+        message: wanted.message,
         last_transition_time: since,
         observed_generation: generation,
     };
@@ -185,7 +206,7 @@ fn span(range: &NodePortRange) -> std::ops::RangeInclusive<i32> {
     range.spec.first_port..=range.spec.last_port
 }
 
-/// Of two ranges that overlap the one counts whose role is stronger.
+/// Where ranges overlap, the stronger role applies.
 fn strength(role: Role) -> u8 {
     match role {
         Role::Dynamic => 0,
@@ -220,7 +241,7 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
         let message = "lastPort must not be less than firstPort".to_owned();
         return Said { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
     }
-    if let Some(limit) = known.live.ledger.ports.limit()
+    if let Some(limit) = known.allocations().ports.limit()
         && range.spec.role != Role::Excluded
         && !is_within(range, limit)
     {
@@ -233,7 +254,7 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
     Said { kind: "Ready", holds: true, reason: "InUse".to_owned(), message }
 }
 
-/// The ports of a range that are held and in no other range, with whose they are.
+/// The allocated ports of a range that no other range contains, each with its Service.
 fn blockers(known: &Known, range: &NodePortRange) -> Vec<(u16, String)> {
     if range.spec.role == Role::Excluded {
         return Vec::new();
@@ -249,7 +270,7 @@ fn blockers(known: &Known, range: &NodePortRange) -> Vec<(u16, String)> {
                     && span(object).contains(&i32::from(port))
             })
     };
-    let held = known.live.ledger.ports.held();
+    let held = known.allocations().ports.held();
     let inside = held.filter(|(port, _)| span(range).contains(&i32::from(*port)) && !elsewhere(*port));
     inside.filter_map(|(port, holders)| Some((port, holders.first()?.owner.to_string()))).collect()
 }
@@ -276,7 +297,7 @@ fn is_full(ports: Option<BandFill>) -> bool {
     ports.is_some_and(|ports| ports.upper.free == 0 && ports.lower.free == 0)
 }
 
-fn told_full(range: &NodePortRange, ports: Option<BandFill>) -> String {
+fn full_message(range: &NodePortRange, ports: Option<BandFill>) -> String {
     let used = ports.map(|ports| ports.upper.used.saturating_add(ports.lower.used)).unwrap_or_default();
     format!(
         "Port range {}-{} is full: all of its {used} ports are allocated; create another NodePortRange to create new Services (a \
@@ -286,6 +307,6 @@ fn told_full(range: &NodePortRange, ports: Option<BandFill>) -> String {
 }
 
 fn fill(known: &Known, range: &NodePortRange) -> Option<BandFill> {
-    let [lower, upper] = known.live.ledger.ports.fill(range.metadata.name.as_deref()?)?;
+    let [lower, upper] = known.allocations().ports.fill(range.metadata.name.as_deref()?)?;
     Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })
 }

@@ -1,4 +1,4 @@
-//! What a ServicePool says of itself: pure.
+//! Decides the status of a ServicePool. Pure.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -8,11 +8,11 @@ use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
-use super::plan::{RangeDecision, Said, compliance, with_condition};
+use super::plan::{RangeDecision, Said, Write, compliance, with_condition};
 use crate::ledger::Known;
 use crate::report::words::few;
 
-/// So many of the largest users are named.
+/// How many of the largest users are named.
 const USERS: usize = 5;
 /// The condition that says how full a pool is.
 const FILLING: &str = "Filling";
@@ -20,24 +20,28 @@ const FILLING: &str = "Filling";
 /// Decides for one pool.
 pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> RangeDecision {
     let name = pool.metadata.name.as_deref().unwrap_or_default();
-    let usage = known.live.pools.usage_of(name, &known.live.ledger);
+    let usage = known.pool_state().usage_of(name, known.allocations());
     let before = pool.status.clone().unwrap_or_default();
     let ready = ready(known, name, usage.as_ref());
     let users = |kind| known.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
     let filling = filling(usage.as_ref(), level_in(&before.conditions));
     let generation = pool.metadata.generation;
     let is_news = filling.level > level_in(&before.conditions);
-    let event = is_news.then(|| (filling.level.reason(), told(&filling.text, &users(filling.kind))));
-    let said = Said {
+    let event = is_news.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
+    let filling_condition = Said {
         kind: FILLING,
         holds: filling.level != Level::Normal,
         reason: filling.level.reason().to_owned(),
         message: filling.text,
     };
-    let used = if said.message.is_empty() { String::new() } else { format!(", {}", said.message) };
+    let used = if filling_condition.message.is_empty() {
+        String::new()
+    } else {
+        format!(", {}", filling_condition.message)
+    };
     let in_words = format!("{}{used}", ready.in_words());
     let conditions = with_condition(&before.conditions, ready, generation, now);
-    let conditions = with_condition(&conditions, said, generation, now);
+    let conditions = with_condition(&conditions, filling_condition, generation, now);
     let fill = |kind| usage.as_ref().and_then(|usage| band_fill(usage, kind));
     let mut status = ServicePoolStatus {
         observed_generation: generation,
@@ -48,21 +52,22 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
         largest_users: users(None),
         cooling_down: Vec::new(),
     };
-    let cooling = known.live.pools.cooling_down(name, now.as_second(), MAX_COOLING);
-    // That something has cooled down is no reason to write: its time says so.
+    let cooling = known.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
+    // The end of a cool-down needs no write, because it follows from the recorded time.
     let is_new = cooling.iter().any(|value| !before.cooling_down.contains(value));
     status.cooling_down.clone_from(if is_new { &cooling } else { &before.cooling_down });
     let differs = pool.status.as_ref() != Some(&status);
     status.cooling_down = cooling;
-    let words = if differs { vec![in_words] } else { Vec::new() };
-    let status = differs
-        .then(|| replacing(&status, &known.live.pools.cooling_ports(name, now.as_second(), MAX_COOLING)));
-    RangeDecision { object: None, status, event, words }
+    let status = differs.then(|| {
+        let ports = known.pool_state().cooling_ports(name, now.as_second(), MAX_COOLING);
+        Write { patch: replacing(&status, &ports), summary: in_words }
+    });
+    RangeDecision { finalizers: None, status, event }
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
 fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> Said {
-    let faults = known.live.pools.faults().iter().filter(|fault| fault.pool == name);
+    let faults = known.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
     let empty = usage.into_iter().flat_map(|usage| &usage.kinds).find(|(_, bands)| !has_values(**bands));
     let (reason, message) = match empty {
@@ -83,15 +88,15 @@ fn compliant(known: &Known, name: &str) -> Said {
     compliance(&found)
 }
 
-/// Which parts of a pool lie in no range, to be said behind how it is.
+/// The end of the Ready message, which names the parts of a pool that lie in no range.
 fn outside(known: &Known, name: &str) -> String {
-    let all = known.live.pools.outside(&known.live.ledger);
+    let all = known.pool_state().outside(known.allocations());
     let own: Vec<String> =
         all.into_iter().filter(|fault| fault.pool == name).map(|fault| fault.text).collect();
     if own.is_empty() { String::new() } else { format!("; {}", few(own.into_iter())) }
 }
 
-/// The merge patch that makes a status this one: what it leaves out goes.
+/// The merge patch that replaces a status, and so removes the fields that the new one omits.
 fn replacing(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::Value {
     let mut patch = json!({"status": status});
     for field in ["ipv4", "ipv6", "nodePorts", "largestUsers", "coolingDown"] {
@@ -132,7 +137,7 @@ struct Filling {
     text: String,
 }
 
-/// What is said of the fullest kind, whose level was `before`.
+/// The state of the fullest kind. `before` is the recorded level.
 fn filling(usage: Option<&PoolUsage>, before: Level) -> Filling {
     let kinds = usage.into_iter().flat_map(|usage| usage.kinds.keys().map(move |kind| (usage, *kind)));
     let levels = kinds.filter_map(|(usage, kind)| {
@@ -146,7 +151,7 @@ fn filling(usage: Option<&PoolUsage>, before: Level) -> Filling {
     levels.max_by_key(|filling| filling.level).unwrap_or_default()
 }
 
-fn told(fill: &str, users: &[User]) -> String {
+fn fill_message(fill: &str, users: &[User]) -> String {
     let users: Vec<String> =
         users.iter().map(|user| format!("{} ({})", user.namespace, user.values)).collect();
     if users.is_empty() { fill.to_owned() } else { format!("{fill}; largest users: {}", users.join(", ")) }
@@ -163,16 +168,17 @@ mod tests {
     use super::*;
     use crate::ledger::{Changes, Ledger};
 
-    /// Of a pool whose ports run out those are named who have ports, not who has most values of any kind.
+    /// When a pool's ports run out, the Event names the users of ports, not those with the most values of any kind.
     #[test]
-    fn who_fills_a_pool_is_told_of_what_is_full() {
+    fn the_event_names_the_users_of_the_kind_that_is_full() {
         let ledger = Ledger::new("30000-30099".parse().unwrap(), PortSharing::WithinService, |_: Changes| {});
         let pool = json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.16/28"],
             "nodePorts": [{"firstPort": 30000, "lastPort": 30004}]}});
         let pool: ServicePool = serde_json::from_value(pool).unwrap();
         let service = |namespace: &str, number: i32| {
             let name = format!("s{number}");
-            let (ip, version) = (format!("10.96.0.{}", 16 + number), number.to_string());
+            let ip = format!("10.96.0.{}", 16 + number);
+            let version = number.to_string();
             let (kind, port) =
                 if number < 8 { ("ClusterIP", None) } else { ("NodePort", Some(29992 + number)) };
             let object = json!({"metadata": {"name": name, "namespace": namespace, "uid": name, "resourceVersion": version},
@@ -189,7 +195,7 @@ mod tests {
             }
             known.count_users();
             let decision = decide(known, &pool, Timestamp::UNIX_EPOCH);
-            let status = decision.status.unwrap();
+            let status = decision.status.unwrap().patch;
             let largest = &status["status"]["largestUsers"];
             assert_eq!(largest[0], json!({"namespace": "addresses", "values": 8}), "{status}");
             decision.event

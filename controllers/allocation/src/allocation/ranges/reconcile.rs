@@ -1,39 +1,28 @@
 //! The reconcilers of NodePortRanges and ServicePools.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{Patch, PatchParams};
-use kube::core::ClusterResourceScope;
-use kube::{Api, Client};
-use serde::de::DeserializeOwned;
-use serde_json::json;
-use service_api::crds::{NodePortRange, ServicePool};
-use service_client::api::{Answer, Resource, Verb};
-use service_client::status::request_error_of;
-use service_client::text::{Text, Uid};
+use service_client::api::{Answer, Resource};
+use service_client::text::Text;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::reconcile::pacing::Urgency;
-use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler, WriteTarget};
-use service_controllers_runtime::report::note::Note;
+use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
+use service_controllers_runtime::report::note::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 
-use super::plan::{self, RangeDecision};
+use super::plan::{self, RangeDecision, Write};
 use super::pools;
 use crate::allocation::work::{Queues, Subject};
-use crate::allocation::writes::{unless_overtaken, version};
 use crate::ledger::Ledger;
 
-const API_VERSION: &str = "service-control-plane.io/v1alpha1";
 /// The longest wait for a violation to expire.
 const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
 /// node-port-range-controller or service-pool-controller.
 pub(crate) struct RangeController {
     pub(crate) controller: Controller,
-    pub(crate) client: Client,
+    pub(crate) patcher: Patcher,
     pub(crate) ledger: Ledger,
     pub(crate) queues: Queues,
 }
@@ -80,10 +69,10 @@ impl RangeController {
             known.index_violations(now.as_second());
             let pool = known.pools().get(name)?;
             let expiry = known.violations().filter_map(|(_, violation)| violation.until).min();
-            Some((pools::decide(known, pool, now), pool.metadata.clone(), expiry))
+            Some((pools::decide(known, pool, now), pool.clone(), expiry))
         });
-        let Some((decision, metadata, expiry)) = planned else { return Ok(None) };
-        self.apply::<ServicePool>(attempt, ("ServicePool", Resource::Pools), metadata, decision).await?;
+        let Some((decision, pool, expiry)) = planned else { return Ok(None) };
+        self.apply(attempt, Resource::Pools, &pool, decision).await?;
         Ok(expiry.map(|until| Duration::from_secs(until.abs_diff(now.as_second())).min(LONGEST_WAIT)))
     }
 
@@ -92,65 +81,31 @@ impl RangeController {
         let planned = self.ledger.with(|known| {
             known.index_violations(now.as_second());
             let range = known.port_ranges().get(name)?;
-            Some((plan::decide(known, range, now), range.metadata.clone()))
+            Some((plan::decide(known, range, now), range.clone()))
         });
-        if let Some((decision, metadata)) = planned {
-            self.apply::<NodePortRange>(
-                attempt,
-                ("NodePortRange", Resource::NodePortRanges),
-                metadata,
-                decision,
-            )
-            .await?;
+        if let Some((decision, range)) = planned {
+            self.apply(attempt, Resource::NodePortRanges, &range, decision).await?;
         }
         Ok(None)
     }
 
-    /// Patches the object and then its status, and emits the Event.
-    async fn apply<K>(
+    /// Sends one patch. After a change of the finalizers, the watch delivers the new version, and its reconcile writes the status.
+    async fn apply<K: kube::Resource<DynamicType = ()> + Sync>(
         &self,
         attempt: &Attempt,
-        (kind, resource): (&'static str, Resource),
-        mut metadata: ObjectMeta,
+        resource: Resource,
+        object: &K,
         decision: RangeDecision,
-    ) -> Answer<()>
-    where
-        K: kube::Resource<Scope = ClusterResourceScope, DynamicType = ()> + Clone + DeserializeOwned + Debug,
-    {
-        let (api, name, params) =
-            (Api::<K>::all(self.client.clone()), &attempt.key().name, PatchParams::default());
-        attempt.decided(|| decision.words.join("; "));
-        for (patch, is_status) in [(decision.object, false), (decision.status, true)] {
-            let Some(mut patch) = patch else { continue };
-            patch["metadata"]["uid"] = json!(metadata.uid);
-            patch["metadata"]["resourceVersion"] = json!(metadata.resource_version);
-            let request = async {
-                let patch = Patch::Merge(&patch);
-                let stored = if is_status {
-                    api.patch_status(name, &params, &patch).await
-                } else {
-                    api.patch(name, &params, &patch).await
-                };
-                stored.map(|stored| stored.meta().clone()).map_err(|error| request_error_of(&error))
-            };
-            let target = WriteTarget::new(Verb::Merge, resource, name, version(&metadata));
-            let response =
-                attempt.write(target, request, |stored, written| written.after = version(stored)).await;
-            let Some(stored) = unless_overtaken(response)? else { return Ok(()) };
-            metadata.resource_version = stored.resource_version;
+    ) -> Answer<()> {
+        if let Some(Write { patch, summary }) = decision.finalizers {
+            attempt.decided(|| summary);
+            return self.patcher.merge(attempt, (resource, object), None, patch).await.map(drop);
         }
-        if let Some((reason, message)) = decision.event {
-            attempt.emit(Note {
-                kind,
-                api_version: API_VERSION,
-                namespace: Text::default(),
-                name: name.clone(),
-                uid: Uid::from(metadata.uid.as_deref().unwrap_or_default()),
-                warning: true,
-                reason,
-                message,
-                controller: self.controller,
-            });
+        let Some(Write { patch, summary }) = decision.status else { return Ok(()) };
+        attempt.decided(|| summary);
+        let is_stored = self.patcher.merge(attempt, (resource, object), Some("status"), patch).await?;
+        if let Some((reason, message)) = decision.event.filter(|_| is_stored) {
+            attempt.event(ObjectEvent::warning(object, reason, message));
         }
         Ok(())
     }

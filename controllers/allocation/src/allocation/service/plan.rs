@@ -1,12 +1,12 @@
-//! What a Service and its entries need: pure, with chance as an argument.
+//! Plans the writes for a Service and its entries. Pure: the time and the random number generator are arguments.
 //!
-//! ```text
-//!   lacks a value  -> values taken for it before, then free ones: entries to make, then the Service is patched
-//!   has a value    -> an entry that says so
-//!   has it no more -> the Service is marked, then the entry is freed
-//! ```
+//! | The Service | The plan |
+//! | --- | --- |
+//! | Lacks a value | Reuse one that was allocated for it earlier, or choose a free one. Create the entry, then patch the Service |
+//! | Has a value | Make sure that an entry records it |
+//! | No longer has a value | Annotate the Service, then delete the entry |
 //!
-//! The mark makes a new version of the Service, so that nobody who decided on an older one can still give it that value.
+//! The annotation gives the Service a new version, so that a replica that planned on an older one cannot still assign that value.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -28,43 +28,43 @@ use crate::ledger::{Entry, EntryKind, Facts, Known};
 use crate::report::words::few;
 use crate::text::Uid;
 
-/// The annotation of a Service that says which values it gave back last.
+/// The annotation of a Service that lists the values that it released last.
 pub(crate) const RELEASED: &str = "service-control-plane.io/released";
 
-/// Why a Service does not have what it should.
+/// Why a Service cannot get a value, or cannot keep one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Problem {
     /// The reason of the Event.
     pub(crate) reason: &'static str,
-    /// What happened, with numbers.
+    /// The message of the Event.
     pub(crate) message: String,
 }
 
-/// What is to be done for a Service, in this order.
+/// The writes for a Service, in the order in which they are sent.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Decision {
-    /// Entries to make.
+    /// The entries to create.
     pub(crate) creates: Vec<Draft>,
-    /// Entries that are there and are claimed anew.
+    /// The existing entries to claim again.
     pub(crate) claims: Vec<(Entry, Draft)>,
-    /// What changes in the Service: a merge patch without preconditions.
+    /// A merge patch of the Service, without preconditions.
     pub(crate) patch: Option<Value>,
-    /// The version and the uid of the Service that this was decided on.
+    /// The resource version and the UID of the Service on which this was planned.
     pub(crate) basis: Option<(u64, Uid)>,
-    /// Entries that are not the Service's any more.
+    /// The entries to release, because the Service no longer has their values.
     pub(crate) frees: Vec<Entry>,
-    /// What cannot be done.
+    /// The problems to report.
     pub(crate) problems: BTreeSet<Problem>,
 }
 
 impl Decision {
-    /// Whether there is nothing to do, and nothing to tell.
+    /// Whether there is nothing to write or report.
     #[must_use]
     pub(crate) fn is_done(&self) -> bool {
         self.is_idle() && self.problems.is_empty()
     }
 
-    /// Whether there is nothing to do.
+    /// Whether there is nothing to write.
     #[must_use]
     pub(crate) fn is_idle(&self) -> bool {
         self.creates.is_empty() && self.claims.is_empty() && self.patch.is_none() && self.frees.is_empty()
@@ -103,7 +103,7 @@ pub(crate) fn decide(known: &Known, key: &ServiceKey, now: Seconds, rng: &mut im
         entries.iter().copied().filter(|entry| entry.parent_uid.as_ref() == Some(&facts.uid)).collect();
     let mut decision = Decision { basis: Some((facts.version, facts.uid.clone())), ..Decision::default() };
     let target = match facts.lacking() {
-        Some(service) => match fill_in(known, key, service, &own, (now, rng)) {
+        Some(service) => match fill_in(known, key, service, &own, now, rng) {
             Ok(target) => {
                 decision.patch = difference(service, &target);
                 Cow::Owned(Facts::of(key, facts.uid.clone(), &target))
@@ -117,13 +117,13 @@ pub(crate) fn decide(known: &Known, key: &ServiceKey, now: Seconds, rng: &mut im
     };
     let wanted = wanted(known, key, &target);
     for draft in &wanted {
-        follow(known, facts, draft, &mut decision);
+        plan_entry(known, facts, draft, &mut decision);
     }
     let is_wanted = |entry: &Entry| wanted.iter().any(|w| w.kind == entry.kind && w.name == entry.name);
     let frees = entries.into_iter().filter(|entry| entry.parent_uid.is_some() && !is_wanted(entry));
     decision.frees = frees.cloned().collect();
     if decision.frees.iter().any(|entry| own.contains(&entry)) && decision.patch.is_none() {
-        decision.patch = Some(mark(&decision.frees, now));
+        decision.patch = Some(release_annotation(&decision.frees, now));
     }
     decision
 }
@@ -134,13 +134,14 @@ fn fill_in(
     key: &ServiceKey,
     service: &Service,
     own: &[&Entry],
-    (now, rng): (Seconds, &mut impl Rng),
+    now: Seconds,
+    rng: &mut impl Rng,
 ) -> Result<Service, Problem> {
     let before = taken_before(known, key, own);
-    let inner = Chooser::new(&known.live.pools, service, known.labels(key.namespace()), now, rng);
+    let inner = Chooser::new(known.pool_state(), service, known.labels(key.namespace()), now, rng);
     let mut source = Recording { inner, reason: "AllocationFailed" };
     let mut target = service.clone();
-    let planned = known.live.ledger.plan_missing(&mut target, &before, &mut source);
+    let planned = known.allocations().plan_missing(&mut target, &before, &mut source);
     let reason = source.reason;
     planned.map_err(|error| Problem {
         reason,
@@ -189,7 +190,7 @@ impl<S: Source> Source for Recording<S> {
     }
 }
 
-/// What was taken for the Service and is not in it; not what another Service has meanwhile.
+/// The values that were allocated for the Service but are not in its spec, unless another Service has them by now.
 fn taken_before(known: &Known, key: &ServiceKey, own: &[&Entry]) -> TakenBefore {
     let mut before = TakenBefore::default();
     for entry in own {
@@ -199,7 +200,7 @@ fn taken_before(known: &Known, key: &ServiceKey, own: &[&Entry]) -> TakenBefore 
             before.addresses.push(address);
         }
         let Some(port) = entry.number() else { continue };
-        let held = known.live.ledger.ports.holders(port);
+        let held = known.allocations().ports.holders(port);
         if held.iter().any(|holder| holder.owner != *key) {
             continue;
         }
@@ -225,13 +226,13 @@ fn wanted(known: &Known, key: &ServiceKey, target: &Facts) -> Vec<Draft> {
         .iter()
         .filter(|_| known.knows_addresses())
         .map(|ip: &IpAddr| draft(EntryKind::Address, ip.to_string(), None));
-    let per_protocol = known.live.ledger.ports.sharing() == PortSharing::PerProtocol;
+    let per_protocol = known.allocations().ports.sharing() == PortSharing::PerProtocol;
     let ports = target.node_ports(per_protocol).into_iter().filter(|_| known.serves("nodeports"));
     addresses.chain(ports.map(|(name, spec)| draft(EntryKind::Port, name, Some(Box::new(spec))))).collect()
 }
 
-/// What an entry needs so that it says what it should.
-fn follow(known: &Known, facts: &Facts, draft: &Draft, decision: &mut Decision) {
+/// Plans the create or the claim that makes an entry match `draft`.
+fn plan_entry(known: &Known, facts: &Facts, draft: &Draft, decision: &mut Decision) {
     let Some(entry) = known.entry(draft.kind, &draft.name) else {
         if is_in_range(known, draft) {
             decision.creates.push(draft.clone());
@@ -241,7 +242,7 @@ fn follow(known: &Known, facts: &Facts, draft: &Draft, decision: &mut Decision) 
         return;
     };
     if entry.parent.as_ref() != Some(&draft.parent) {
-        decision.problems.insert(of_another(draft, entry.parent.as_ref()));
+        decision.problems.insert(held_by_another(draft, entry.parent.as_ref()));
         return;
     }
     let is_new = match draft.kind {
@@ -249,10 +250,10 @@ fn follow(known: &Known, facts: &Facts, draft: &Draft, decision: &mut Decision) 
         EntryKind::Port => !entry.number().is_some_and(|port| facts.ports().iter().any(|(p, _)| *p == port)),
     };
     let is_ours = entry.parent_uid.as_ref() == Some(&draft.parent_uid);
-    let says = entry.port == draft.port;
-    // What an API server or a person made for the Service is right as it is.
+    let has_same_spec = entry.port == draft.port;
+    // An IPAddress that an API server or a user created for the Service is left as it is.
     let is_foreign = entry.parent_uid.is_none() && draft.kind == EntryKind::Address;
-    if !is_foreign && (is_new || !is_ours || !says) {
+    if !is_foreign && (is_new || !is_ours || !has_same_spec) {
         decision.claims.push((entry.clone(), draft.clone()));
     }
 }
@@ -262,7 +263,7 @@ fn is_in_range(known: &Known, draft: &Draft) -> bool {
         EntryKind::Address => {
             let address: Option<IpAddr> = draft.name.parse().ok();
             address.is_some_and(|ip| {
-                known.live.ledger.addresses.usage().any(|range| range.prefix.offset(ip).is_some())
+                known.allocations().addresses.usage().any(|range| range.prefix.offset(ip).is_some())
             })
         }
         EntryKind::Port => true,
@@ -277,7 +278,7 @@ fn out_of_range(draft: &Draft) -> Problem {
     Problem { reason: "ClusterIPOutOfRange", message }
 }
 
-fn of_another(draft: &Draft, holder: Option<&ServiceKey>) -> Problem {
+fn held_by_another(draft: &Draft, holder: Option<&ServiceKey>) -> Problem {
     let (reason, value, kind) = match draft.kind {
         EntryKind::Address => ("ClusterIPAlreadyAllocated", "Cluster IP", "IPAddress"),
         EntryKind::Port => ("PortAlreadyAllocated", "Port", "NodePort"),
@@ -290,9 +291,10 @@ fn of_another(draft: &Draft, holder: Option<&ServiceKey>) -> Problem {
     Problem { reason, message }
 }
 
-/// The merge patch that makes `target` of `service`; `None` when nothing differs.
+/// The merge patch from `service` to `target`, or `None` if they are equal.
 fn difference(service: &Service, target: &Service) -> Option<Value> {
-    let (before, after) = (spec_of(service), spec_of(target));
+    let before = spec_of(service);
+    let after = spec_of(target);
     if before == after {
         return None;
     }
@@ -309,8 +311,8 @@ fn difference(service: &Service, target: &Service) -> Option<Value> {
     Some(json!({"spec": spec}))
 }
 
-/// The patch that says what a Service gave back.
-fn mark(frees: &[Entry], now: Seconds) -> Value {
+/// The patch that records which values a Service releases.
+fn release_annotation(frees: &[Entry], now: Seconds) -> Value {
     let names: Vec<&str> = frees.iter().map(|entry| &*entry.name).collect();
     let text = format!("{} at {now}", names.join(" "));
     json!({"metadata": {"annotations": {RELEASED: text}}})

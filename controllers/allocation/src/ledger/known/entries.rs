@@ -1,119 +1,230 @@
-//! The entries that are known, by their names and by the Services that have them.
-//!
-//! Owns where an entry is kept, so that neither its name nor itself is there twice; what an entry means is decided by others.
+//! The cached entries, which are the IPAddress and NodePort objects.
 
-use std::hash::BuildHasher as _;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use foldhash::HashMap;
-use foldhash::fast::RandomState;
-use hashbrown::HashTable;
+use foldhash::HashSet;
+use k8s_openapi::api::networking::v1::IPAddress;
 use service_allocators::ServiceKey;
-use smallvec::SmallVec;
+use service_allocators::pools::{Seconds, Value};
+use service_api::crds::NodePort;
 
-use crate::ledger::entry::{Entry, EntryKind};
+use super::entry_table::EntryTable;
+use super::{Happened, Known, Mode};
+use crate::ledger::entry::{Entry, EntryChange, EntryKind};
 
-/// See the module.
+/// What can follow the number in the name of a NodePort.
+const PORT_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
+
+/// The kind and name of an entry.
+type EntryId = (EntryKind, Box<str>);
+
 #[derive(Debug, Default)]
 pub(super) struct Entries {
-    by_name: HashTable<Arc<Entry>>,
-    by_parent: HashMap<ServiceKey, SmallVec<[Arc<Entry>; 2]>>,
-    hasher: RandomState,
-}
-
-fn is_of(kind: EntryKind, name: &str) -> impl Fn(&Arc<Entry>) -> bool {
-    move |entry| entry.kind == kind && *entry.name == *name
+    pub(super) table: EntryTable,
+    /// Those that were cached when the current list began. Any version replaces them, because etcd may have been restored.
+    stale: HashSet<EntryId>,
+    /// Those that were deleted while a Service had their value, until they are recreated.
+    lost: BTreeSet<EntryId>,
+    /// The names of the NodePorts that users created.
+    manual_ports: BTreeSet<Box<str>>,
 }
 
 impl Entries {
-    fn hash(hasher: &RandomState, kind: EntryKind, name: &str) -> u64 {
-        hasher.hash_one((kind, name))
+    fn is_stale(&self, kind: EntryKind, name: &str) -> bool {
+        !self.stale.is_empty() && self.stale.contains(&(kind, name.into()))
     }
 
-    /// The entry of a value.
-    pub(super) fn get(&self, kind: EntryKind, name: &str) -> Option<&Entry> {
-        let hash = Self::hash(&self.hasher, kind, name);
-        self.by_name.find(hash, is_of(kind, name)).map(|entry| &**entry)
+    /// Returns whether the entry was stale.
+    fn clear_stale(&mut self, kind: EntryKind, name: &str) -> bool {
+        !self.stale.is_empty() && self.stale.remove(&(kind, name.into()))
     }
 
-    /// All entries.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        self.by_name.iter().map(|entry| &**entry)
-    }
-
-    /// The entries whose parent is this Service.
-    pub(super) fn of(&self, parent: &ServiceKey) -> impl Iterator<Item = &Entry> {
-        self.by_parent.get(parent).into_iter().flatten().map(|entry| &**entry)
-    }
-
-    /// The key of a Service as the entries share it, if they name that Service.
-    pub(super) fn shared_key(&self, parent: &ServiceKey) -> Option<&ServiceKey> {
-        self.by_parent.get_key_value(parent).map(|(key, _)| key)
-    }
-
-    /// Puts an entry in the place of the one of its name.
-    pub(super) fn insert(&mut self, entry: Entry) {
-        self.remove(entry.kind, &entry.name);
-        let entry = Arc::new(entry);
-        if let Some(parent) = &entry.parent {
-            self.by_parent.entry(parent.clone()).or_default().push(Arc::clone(&entry));
-        }
-        let hasher = &self.hasher;
-        let hash = |entry: &Arc<Entry>| Self::hash(hasher, entry.kind, &entry.name);
-        self.by_name.insert_unique(hash(&entry), entry, hash);
-    }
-
-    /// Takes the entry of a value out.
-    pub(super) fn remove(&mut self, kind: EntryKind, name: &str) -> Option<Arc<Entry>> {
-        let hash = Self::hash(&self.hasher, kind, name);
-        let found = self.by_name.find_entry(hash, is_of(kind, name)).ok()?;
-        let (entry, _) = found.remove();
-        if let Some(parent) = &entry.parent
-            && let Some(own) = self.by_parent.get_mut(parent)
-        {
-            own.retain(|other| !Arc::ptr_eq(other, &entry));
-            if own.is_empty() {
-                self.by_parent.remove(parent);
+    /// An entry is no longer missed once its Service is deleted.
+    pub(super) fn forget_loss(&mut self, value: Value) {
+        match value {
+            Value::Address(address) => {
+                self.lost.remove(&(EntryKind::Address, address.to_string().into()));
+            }
+            Value::Port(port) => {
+                for suffix in PORT_SUFFIXES {
+                    self.lost.remove(&(EntryKind::Port, format!("{port}{suffix}").into()));
+                }
             }
         }
-        Some(entry)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use k8s_openapi::api::networking::v1::IPAddress;
-    use serde_json::json;
-
-    use super::*;
-
-    fn entry(name: &str, parent: &str) -> Entry {
-        let object = json!({"metadata": {"name": name},
-            "spec": {"parentRef": {"resource": "services", "namespace": "shop", "name": parent}}});
-        Entry::of_address(&serde_json::from_value::<IPAddress>(object).unwrap())
+impl Known {
+    /// The entries whose parent is this Service.
+    pub fn entries_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Entry> {
+        self.entries.table.of(key)
     }
 
-    #[test]
-    fn an_entry_is_found_by_its_name_and_by_its_service_only_as_long_as_it_is_there() {
-        let mut entries = Entries::default();
-        let names = |entries: &Entries, parent: &str| {
-            let parent = ServiceKey::new("shop", parent);
-            entries.of(&parent).map(|entry| entry.name.to_string()).collect::<Vec<_>>()
-        };
-        for name in ["10.0.0.1", "10.0.0.2", "10.0.0.3"] {
-            entries.insert(entry(name, "a"));
+    /// The entry of a value.
+    pub fn entry(&self, kind: EntryKind, name: &str) -> Option<&Entry> {
+        self.entries.table.get(kind, name)
+    }
+
+    /// All entries.
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.table.iter()
+    }
+
+    /// The names of all entries of a kind.
+    pub(in crate::ledger) fn names_of(&self, kind: EntryKind) -> impl Iterator<Item = &str> {
+        self.entries().filter(move |entry| entry.kind == kind).map(|entry| &*entry.name)
+    }
+
+    /// Whether the entry of a value was deleted while a Service still has that value.
+    pub fn was_lost(&self, kind: EntryKind, name: &str) -> bool {
+        self.entries.lost.contains(&(kind, name.into()))
+    }
+
+    /// Whether users have created NodePorts to keep ports from Services.
+    pub(crate) fn has_manual_ports(&self) -> bool {
+        !self.entries.manual_ports.is_empty()
+    }
+
+    /// The NodePort that a user created to keep `port` for something other than this Service.
+    pub(crate) fn manual_port(&self, port: u16, service: &ServiceKey) -> Option<&Entry> {
+        PORT_SUFFIXES
+            .iter()
+            .filter_map(|suffix| self.entry(EntryKind::Port, &format!("{port}{suffix}")))
+            .find(|entry| !entry.managed && entry.parent.as_ref() != Some(service))
+    }
+
+    /// Records that a list of entries begins. Those whose create awaits its response are newer than any list.
+    pub(in crate::ledger) fn relist_entries(&mut self, kind: EntryKind) {
+        let stored = self.entries.table.iter().filter(|entry| entry.kind == kind && entry.version > 0);
+        self.entries.stale.extend(stored.map(|entry| (kind, entry.name.clone())));
+    }
+
+    /// Adds or updates an IPAddress, unless the cache has a newer version.
+    pub fn set_address(&mut self, address: &IPAddress, now: Seconds) {
+        self.set_entry(Entry::of_address(address), now);
+    }
+
+    /// Adds or updates a NodePort, unless the cache has a newer version.
+    pub fn set_port(&mut self, port: &NodePort, now: Seconds) {
+        let entry = Entry::of_port(port);
+        if entry.managed && self.mode == Mode::Admit {
+            self.remove_entry(entry.kind, &entry.name, now);
+        } else {
+            self.set_entry(entry, now);
         }
-        entries.insert(entry("10.0.0.2", "b"));
-        assert_eq!(
-            (names(&entries, "a"), names(&entries, "b")),
-            (vec!["10.0.0.1".to_owned(), "10.0.0.3".to_owned()], vec!["10.0.0.2".to_owned()])
-        );
-        assert_eq!(entries.iter().count(), 3);
-        assert!(entries.get(EntryKind::Address, "10.0.0.2").is_some());
-        assert!(entries.get(EntryKind::Port, "10.0.0.2").is_none());
-        assert!(entries.remove(EntryKind::Address, "10.0.0.2").is_some());
-        assert!(entries.remove(EntryKind::Address, "10.0.0.2").is_none());
-        assert_eq!(names(&entries, "b"), Vec::<String>::new());
-        assert!(entries.shared_key(&ServiceKey::new("shop", "b")).is_none());
+    }
+
+    /// Adds or updates an entry, unless the cache has a newer version. One that is about to be created has version 0 and no UID.
+    pub fn set_entry(&mut self, mut entry: Entry, now: Seconds) {
+        self.share_parent_key(&mut entry);
+        if entry.kind == EntryKind::Address {
+            self.releases.cursor.addresses = self.releases.cursor.addresses.max(entry.version);
+        }
+        let is_stale = self.entries.clear_stale(entry.kind, &entry.name);
+        let old = self.entries.table.get(entry.kind, &entry.name);
+        if old.is_some_and(|old| *old == entry || (!is_stale && old.version > entry.version)) {
+            return;
+        }
+        if old.is_none_or(|old| old.port != entry.port) {
+            self.changes.usage();
+        }
+        let change = if old.is_some() { EntryChange::Updated } else { EntryChange::Added };
+        let name = (!self.changes.is_muted()).then(|| (*entry.name).into());
+        let happened = (entry.kind.event(change), name);
+        if let Some(old_parent) = old.and_then(|old| old.parent.as_ref()) {
+            self.changes.service(old_parent, &happened);
+        }
+        self.allocate(&entry, now);
+        self.notify_services_of(&entry, &happened);
+        if !self.entries.lost.is_empty() {
+            self.entries.lost.remove(&(entry.kind, entry.name.clone()));
+        }
+        let address = entry.address();
+        self.entries.table.insert(entry);
+        self.update_unbound(address);
+    }
+
+    /// Removes an entry that a watch or a list shows to be deleted at `version`. A newer entry of that name stays, and so does one
+    /// whose create awaits its response.
+    pub(in crate::ledger) fn entry_gone(
+        &mut self,
+        kind: EntryKind,
+        name: &str,
+        version: Option<u64>,
+        now: Seconds,
+    ) {
+        let is_stale = self.entries.is_stale(kind, name);
+        let is_older = |cached: &Entry| {
+            is_stale || (cached.version > 0 && version.is_none_or(|gone| cached.version <= gone))
+        };
+        if self.entry(kind, name).is_some_and(is_older) {
+            self.remove_entry(kind, name, now);
+        }
+    }
+
+    /// Removes an entry, whatever its version.
+    pub fn remove_entry(&mut self, kind: EntryKind, name: &str, now: Seconds) {
+        self.entries.clear_stale(kind, name);
+        let Some(old) = self.entries.table.remove(kind, name) else { return };
+        self.release(&old, now);
+        self.update_unbound(old.address());
+        if self.is_held_by_a_service(&old) {
+            self.entries.lost.insert((kind, name.into()));
+        }
+        self.notify_services_of(&old, &(kind.event(EntryChange::Deleted), Some(name.into())));
+        self.changes.usage();
+        self.wake_waiting();
+    }
+
+    /// Makes the entry share the memory of its parent's key with the Service and its other entries.
+    fn share_parent_key(&self, entry: &mut Entry) {
+        let Some(parent) = &mut entry.parent else { return };
+        let of_service = self.services.by_key.get_key_value(parent).map(|(key, _)| key);
+        if let Some(key) = of_service.or_else(|| self.entries.table.shared_key(parent)) {
+            *parent = key.clone();
+        }
+    }
+
+    fn allocate(&mut self, entry: &Entry, now: Seconds) {
+        if entry.kind == EntryKind::Address {
+            return self.live.set_address(&entry.name, now);
+        }
+        if entry.managed {
+            self.entries.manual_ports.remove(&entry.name);
+        } else {
+            self.entries.manual_ports.insert(entry.name.clone());
+        }
+        if let Some(spec) = &entry.port {
+            self.live.set_port(&NodePort::new(&entry.name, (**spec).clone()), now);
+        }
+    }
+
+    fn release(&mut self, entry: &Entry, now: Seconds) {
+        if entry.kind == EntryKind::Port {
+            self.entries.manual_ports.remove(&entry.name);
+            return self.live.remove_port(&entry.name, now);
+        }
+        self.live.remove_address(&entry.name, || None, now);
+        if let Some(address) = entry.address() {
+            self.releases.record(Value::Address(address)).addresses = entry.version;
+        }
+    }
+
+    fn is_held_by_a_service(&self, entry: &Entry) -> bool {
+        entry.address().is_some_and(|address| !self.live.services_with(address).is_empty())
+            || entry.number().is_some_and(|port| !self.allocations().ports.holders(port).is_empty())
+    }
+
+    /// Notifies the entry's parent, and every Service that has its value.
+    fn notify_services_of(&mut self, entry: &Entry, happened: &Happened) {
+        if let Some(parent) = &entry.parent {
+            self.changes.service(parent, happened);
+        }
+        if let Some(address) = entry.address() {
+            self.notify_address_holders(address, happened);
+        }
+        if let Some(port) = entry.number() {
+            self.notify_port_holders(port, happened);
+        }
     }
 }

@@ -1,21 +1,36 @@
-//! ServiceCIDRs, NodePortRanges and ServicePools, as far as they are known.
+//! The cached ServiceCIDRs, NodePortRanges and ServicePools.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use service_allocators::port::DEFAULT_RANGE;
-use service_allocators::{ClusterFamilies, Family};
+use service_allocators::{ClusterFamilies, Family, NodePortRange};
 use service_api::crds::{self, Role, ServicePool};
 
 use super::{Known, Mode};
 
-/// The ServiceCIDR that says which families the cluster has, as upstream.
+/// The ServiceCIDR that defines the IP families of the cluster, as upstream.
 const DEFAULT_CIDR: &str = "kubernetes";
+
+#[derive(Debug)]
+pub(super) struct Ranges {
+    /// The range of `--service-node-port-range`.
+    flag_ports: NodePortRange,
+    cidrs: BTreeMap<String, ServiceCIDR>,
+    ports: BTreeMap<String, crds::NodePortRange>,
+    pools: BTreeMap<String, ServicePool>,
+}
+
+impl Ranges {
+    pub(super) const fn new(flag_ports: NodePortRange) -> Self {
+        Self { flag_ports, cidrs: BTreeMap::new(), ports: BTreeMap::new(), pools: BTreeMap::new() }
+    }
+}
 
 impl Known {
     /// ServiceCIDRs by name.
     pub fn cidrs(&self) -> &BTreeMap<String, ServiceCIDR> {
-        &self.cidrs
+        &self.ranges.cidrs
     }
 
     pub(crate) fn set_cidr(&mut self, cidr: &ServiceCIDR) {
@@ -34,50 +49,50 @@ impl Known {
                 ClusterFamilies::single(primary)
             };
         }
-        self.cidrs.insert(name.to_owned(), cidr.clone());
+        self.ranges.cidrs.insert(name.to_owned(), cidr.clone());
         self.ranges_changed();
     }
 
     pub(in crate::ledger) fn remove_cidr(&mut self, name: &str) {
         self.live.remove_cidr(name);
-        self.cidrs.remove(name);
+        self.ranges.cidrs.remove(name);
         self.ranges_changed();
     }
 
     /// NodePortRanges by name.
     pub fn port_ranges(&self) -> &BTreeMap<String, crds::NodePortRange> {
-        &self.port_ranges
+        &self.ranges.ports
     }
 
-    /// A NodePortRange is stored; that of [`DEFAULT_RANGE`] takes the place of what the flag says.
+    /// Adds or updates a NodePortRange. The one named [`DEFAULT_RANGE`] replaces the range of the flag.
     pub(crate) fn set_port_range(&mut self, range: &crds::NodePortRange) {
         let name = range.metadata.name.clone().unwrap_or_default();
         let same = |known: &crds::NodePortRange| {
             known.spec == range.spec && known.metadata.deletion_timestamp == range.metadata.deletion_timestamp
         };
-        let only_status = self.port_ranges.get(&name).is_some_and(same);
+        let only_status = self.ranges.ports.get(&name).is_some_and(same);
         if !only_status && !self.live.set_port_range(range) {
             tracing::warn!(nodeportrange = name, "NodePortRange has no valid ports");
         }
         if name == DEFAULT_RANGE && range.metadata.deletion_timestamp.is_some() {
-            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.node_ports, Role::Dynamic, None);
+            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
         }
-        self.port_ranges.insert(name, range.clone());
+        self.ranges.ports.insert(name, range.clone());
         self.range_changed(only_status);
     }
 
     pub(in crate::ledger) fn remove_port_range(&mut self, name: &str) {
         self.live.remove_port_range(name);
-        self.port_ranges.remove(name);
+        self.ranges.ports.remove(name);
         if name == DEFAULT_RANGE {
-            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.node_ports, Role::Dynamic, None);
+            self.live.ledger.ports.set_range(DEFAULT_RANGE, self.ranges.flag_ports, Role::Dynamic, None);
         }
         self.ranges_changed();
     }
 
     /// ServicePools by name.
     pub fn pools(&self) -> &BTreeMap<String, ServicePool> {
-        &self.pools
+        &self.ranges.pools
     }
 
     pub(crate) fn set_pool(&mut self, pool: ServicePool) {
@@ -86,25 +101,25 @@ impl Known {
         }
         let name = pool.metadata.name.clone().unwrap_or_default();
         let same_spec = |known: &ServicePool| known.spec == pool.spec;
-        let only_status = self.pools.get(&name).is_some_and(same_spec);
+        let only_status = self.ranges.pools.get(&name).is_some_and(same_spec);
         if !only_status {
-            self.users.forget();
+            self.users.invalidate();
         }
-        self.pools.insert(name, pool);
+        self.ranges.pools.insert(name, pool);
         self.range_changed(only_status);
     }
 
     pub(crate) fn remove_pool(&mut self, name: &str) {
         self.live.remove_pool(name);
-        self.users.forget();
-        self.pools.remove(name);
+        self.users.invalidate();
+        self.ranges.pools.remove(name);
         self.ranges_changed();
     }
 
-    /// A range or pool is new or changed. What only says how full it is concerns nobody but who says so.
+    /// A change of the status alone concerns only the controller that writes it, and no Service.
     fn range_changed(&mut self, only_status: bool) {
         if only_status {
-            self.changes.fill = true;
+            self.changes.usage();
         } else {
             self.ranges_changed();
         }
@@ -116,29 +131,29 @@ impl Known {
     }
 
     /// The range of `--service-node-port-range`.
-    pub(crate) fn flag_ports(&self) -> service_allocators::NodePortRange {
-        self.node_ports
+    pub(crate) fn flag_ports(&self) -> NodePortRange {
+        self.ranges.flag_ports
     }
 
     /// Applies the rule of `PortLedger::effective`. A server that calls the webhook never supports more than one range.
     fn limit_ports(&mut self) {
         let ports = &mut self.live.ledger.ports;
         let extensible = match self.mode {
-            Mode::Audit => self.port_ranges.contains_key(DEFAULT_RANGE),
+            Mode::Audit => self.ranges.ports.contains_key(DEFAULT_RANGE),
             Mode::Allocate => true,
             Mode::Admit => false,
         };
         let server = ports
             .named_ranges()
             .find(|(name, ..)| *name == DEFAULT_RANGE)
-            .map_or(self.node_ports, |(_, range, _)| range);
+            .map_or(self.ranges.flag_ports, |(_, range, _)| range);
         ports.set_limit((!extensible).then_some(server));
     }
 
     fn ranges_changed(&mut self) {
         self.limit_ports();
         self.violations.index = None;
-        self.changes.ranges = true;
-        self.wake();
+        self.changes.ranges();
+        self.wake_waiting();
     }
 }

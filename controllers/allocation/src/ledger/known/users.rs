@@ -1,6 +1,6 @@
-//! Who fills the pools, counted as Services change.
+//! Counts how many values of each pool each namespace uses.
 //!
-//! Owns when all Services are gone through for it: once after the pools were cut anew, and only if somebody asks.
+//! All Services are counted on first use and after the pools change. Otherwise the counts follow single Services.
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Kind, PoolUsers, Pools};
@@ -8,17 +8,17 @@ use service_allocators::pools::{Kind, PoolUsers, Pools};
 use super::Known;
 use crate::ledger::services::Facts;
 
-/// The counts, while they are those of the pools that there are.
 #[derive(Debug, Default)]
 pub(super) struct Users {
+    /// `None` until they have been counted for the current pools.
     counted: Option<PoolUsers>,
     #[cfg(test)]
     recounts: usize,
 }
 
 impl Users {
-    /// A Service that was `old` is `new`; either may be missing.
-    pub(super) fn follow(
+    /// Updates the counts for a Service that changes from `old` to `new`.
+    pub(super) fn update(
         &mut self,
         pools: &Pools,
         key: &ServiceKey,
@@ -40,14 +40,14 @@ impl Users {
         parts(new, &mut |pool, kind| users.add(pool, kind, key.namespace()));
     }
 
-    /// The pools are others.
-    pub(super) fn forget(&mut self) {
+    /// Must be called when the pools change.
+    pub(super) fn invalidate(&mut self) {
         self.counted = None;
     }
 }
 
 impl Known {
-    /// Counts who fills the pools, if that is not known.
+    /// Counts all Services, unless the counts are current.
     pub(crate) fn count_users(&mut self) {
         if self.users.counted.is_some() {
             return;
@@ -57,13 +57,13 @@ impl Known {
         {
             self.users.recounts += 1;
         }
-        for (key, facts) in &self.services {
-            self.users.follow(&self.live.pools, key, None, Some(facts));
+        for (key, facts) in &self.services.by_key {
+            self.users.update(&self.live.pools, key, None, Some(facts));
         }
     }
 
-    /// The namespaces whose Services have most of a pool, of all kinds of values or of one, with how many, the largest first
-    /// and at most `most` of them; nothing before [`Self::count_users`].
+    /// Up to `most` namespaces with their number of a pool's values, largest first. `kind` restricts the count to one kind of
+    /// value. It is empty before [`Self::count_users`].
     pub(crate) fn largest_users(
         &self,
         pool: &str,
@@ -106,8 +106,7 @@ mod tests {
         known.largest_users("gold", None, 3).map(|(namespace, count)| (namespace.to_owned(), count)).collect()
     }
 
-    /// Whatever happens to Services, counts are those that a walk through all of them gives, which is made once for the pools as
-    /// they are.
+    /// After any change of a Service, the counts equal those of a full recount. Only a change of the pools causes one.
     #[test]
     fn work_grows_with_what_changes_and_counts_are_right() {
         let mut rng = StdRng::seed_from_u64(7);
@@ -131,10 +130,10 @@ mod tests {
                 known.users.recounts = recounts;
                 set_pool(known, &["10.96.0.16/28"], 7);
             }
-            assert_eq!(known.users.recounts, 1, "nothing but the first look went through all Services");
+            assert_eq!(known.users.recounts, 1, "only the first use counts all Services");
             set_pool(known, &["10.96.0.32/28"], 0);
             largest(known);
-            assert_eq!(known.users.recounts, 2, "the pool is another");
+            assert_eq!(known.users.recounts, 2, "the pool has changed");
             known.remove_pool("gold");
             assert_eq!(largest(known), []);
         });

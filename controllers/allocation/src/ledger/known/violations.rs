@@ -2,7 +2,7 @@
 //!
 //! The index is built on first use and after pools or ranges change; otherwise it follows single Services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Policy, Seconds, Violation};
@@ -14,8 +14,6 @@ use crate::report::trigger::Event;
 #[derive(Debug, Default)]
 pub(super) struct Violations {
     pub(super) index: Option<BTreeMap<ServiceKey, Vec<Violation>>>,
-    /// Namespaces whose Services arrived before they did.
-    pub(super) awaited: BTreeSet<String>,
 }
 
 impl Known {
@@ -26,10 +24,10 @@ impl Known {
     /// The violations of one Service.
     pub(crate) fn violations_of(&self, key: &ServiceKey, now: Seconds) -> Vec<Violation> {
         let may_violate =
-            self.service(key).filter(|facts| !self.pools.is_empty() || !facts.ports().is_empty());
+            self.service(key).filter(|facts| !self.pools().is_empty() || !facts.ports().is_empty());
         let Some(facts) = may_violate else { return Vec::new() };
         let labels = facts.labels.as_ref().map(PackedLabels::unpack).unwrap_or_default();
-        self.policy(now).check(key, &labels, self.namespaces.get(key.namespace()), facts.values())
+        self.policy(now).check(key, &labels, self.namespaces.labels.get(key.namespace()), facts.values())
     }
 
     /// Builds the index if it is missing or a violated reservation has expired.
@@ -37,7 +35,7 @@ impl Known {
         let expired =
             self.violations().any(|(_, violation)| violation.until.is_some_and(|until| until <= now));
         if expired || self.violations.index.is_none() {
-            let all = self.services.keys().map(|key| (key.clone(), self.violations_of(key, now)));
+            let all = self.services.by_key.keys().map(|key| (key.clone(), self.violations_of(key, now)));
             self.violations.index = Some(all.filter(|(_, found)| !found.is_empty()).collect());
         }
     }
@@ -52,12 +50,14 @@ impl Known {
     }
 
     pub(super) fn recheck_service(&mut self, key: &ServiceKey, now: Seconds) {
-        if self.services.contains_key(key) && !self.namespaces.contains_key(key.namespace()) {
-            self.violations.awaited.insert(key.namespace().to_owned());
+        if self.service(key).is_some() && !self.namespaces.labels.contains_key(key.namespace()) {
+            self.namespaces.awaited.insert(key.namespace().to_owned());
         }
         let Some(mut index) = self.violations.index.take() else { return };
         let found = self.violations_of(key, now);
-        self.changes.fill |= index.remove(key).unwrap_or_default() != found;
+        if index.remove(key).unwrap_or_default() != found {
+            self.changes.usage();
+        }
         if !found.is_empty() {
             index.insert(key.clone(), found);
         }
@@ -66,15 +66,15 @@ impl Known {
 
     /// Checks the Services of a namespace whose labels changed.
     pub(super) fn recheck_namespace(&mut self, namespace: &str) {
-        if self.silent || !self.live.pools.selects_namespaces() {
+        if self.changes.is_muted() || !self.live.pools.selects_namespaces() {
             return;
         }
         let now = jiff::Timestamp::now().as_second();
         let keys: Vec<ServiceKey> =
-            self.services.keys().filter(|key| key.namespace() == namespace).cloned().collect();
+            self.services.by_key.keys().filter(|key| key.namespace() == namespace).cloned().collect();
         for key in keys {
             self.recheck_service(&key, now);
-            self.call(key, (Event::RangesOrPools, None));
+            self.changes.service(&key, &(Event::RangesOrPools, None));
         }
     }
 }

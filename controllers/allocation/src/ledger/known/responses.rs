@@ -3,100 +3,64 @@
 //! A response updates a cached object until the watch delivers a newer version or begins a list. It never restores an object
 //! whose deletion the watch has delivered.
 
-use std::collections::HashSet;
-
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Seconds;
 
-use super::{EntryId, Known};
+use super::Known;
+use super::services::key_of;
 use crate::ledger::entry::{Entry, EntryKind};
 use crate::text::Uid;
 
-/// Uid and version of an object as it is known, to see later whether it is still known as that.
+/// The UID and version of a cached object. It is taken before a request, to see afterwards whether the cache has changed.
 pub type Mark = Option<(Uid, u64)>;
 
-/// The objects that were cached when the current list began. Whatever comes next replaces them, even an older version: etcd may
-/// have been restored.
-#[derive(Debug, Default)]
-pub(super) struct Stale {
-    pub(super) services: HashSet<ServiceKey>,
-    entries: HashSet<EntryId>,
-}
-
-impl Stale {
-    pub(super) fn has_entry(&self, kind: EntryKind, name: &str) -> bool {
-        !self.entries.is_empty() && self.entries.contains(&(kind, name.into()))
-    }
-
-    /// Returns whether the entry was stale.
-    pub(super) fn remove_entry(&mut self, kind: EntryKind, name: &str) -> bool {
-        !self.entries.is_empty() && self.entries.remove(&(kind, name.into()))
-    }
-}
-
 impl Known {
-    /// The answer to a request says that a Service is like this. Of one that is not known it says nothing: the watch told
-    /// already that it is gone, or will tell of it. Says whether it is known.
+    /// Applies a Service from a response, and returns true. If it is not cached, it is ignored: the watch has either delivered
+    /// its deletion or will deliver its creation.
     pub fn answer_service(&mut self, service: &Service, now: Seconds) -> bool {
-        let meta = &service.metadata;
-        let text = |field: &Option<String>| field.clone().unwrap_or_default();
-        let is_known = self.services.contains_key(&ServiceKey::new(text(&meta.namespace), text(&meta.name)));
-        if is_known {
+        let is_cached = self.service(&key_of(service)).is_some();
+        if is_cached {
             self.set_service(service, now);
         }
-        is_known
+        is_cached
     }
 
-    /// What a Service is known as.
+    /// The mark of a Service.
     pub fn mark_of_service(&self, key: &ServiceKey) -> Mark {
-        self.services.get(key).map(|known| (known.uid.clone(), known.version))
+        self.service(key).map(|cached| (cached.uid.clone(), cached.version))
     }
 
-    /// A request found no Service of that name, when it was known as `mark`; what is known since then stays. Says whether none
-    /// is known.
+    /// Removes a Service that a request did not find, and returns true. If it has changed in the cache since `mark`, it stays.
     pub fn service_not_found(&mut self, key: &ServiceKey, mark: &Mark, now: Seconds) -> bool {
-        let is_as_before = self.mark_of_service(key) == *mark;
-        if is_as_before {
+        let is_unchanged = self.mark_of_service(key) == *mark;
+        if is_unchanged {
             self.remove_service(key, now);
         }
-        is_as_before
+        is_unchanged
     }
 
-    /// A list of Services begins.
-    pub(in crate::ledger) fn relist_services(&mut self) {
-        self.stale.services = self.services.keys().cloned().collect();
-    }
-
-    /// The answer to a request says that an entry is like this. Of one that is not known, nor expected, it says nothing: the
-    /// watch told already that it is gone, or will tell of it. Says whether it is known.
+    /// Like [`answer_service`](Self::answer_service), for an entry. One that is about to be created counts as cached.
     pub fn answer_entry(&mut self, entry: Entry, now: Seconds) -> bool {
-        let is_known = self.entry(entry.kind, &entry.name).is_some();
-        if is_known {
+        let is_cached = self.entry(entry.kind, &entry.name).is_some();
+        if is_cached {
             self.set_entry(entry, now);
         }
-        is_known
+        is_cached
     }
 
-    /// What an entry is known as.
+    /// The mark of an entry.
     pub fn mark_of_entry(&self, kind: EntryKind, name: &str) -> Mark {
-        self.entry(kind, name).map(|known| (known.uid.clone(), known.version))
+        self.entry(kind, name).map(|cached| (cached.uid.clone(), cached.version))
     }
 
-    /// A request found no entry of that name, or made it go, when it was known as `mark`; what is known since then stays. Says
-    /// whether none is known.
+    /// Like [`service_not_found`](Self::service_not_found), for an entry that a request did not find or has deleted.
     pub fn entry_not_found(&mut self, kind: EntryKind, name: &str, mark: &Mark, now: Seconds) -> bool {
-        let is_as_before = self.mark_of_entry(kind, name) == *mark;
-        if is_as_before {
+        let is_unchanged = self.mark_of_entry(kind, name) == *mark;
+        if is_unchanged {
             self.remove_entry(kind, name, now);
         }
-        is_as_before
-    }
-
-    /// A list of entries begins. Those whose create awaits its response are newer than any list.
-    pub(in crate::ledger) fn relist_entries(&mut self, kind: EntryKind) {
-        let stored = self.entries.iter().filter(|entry| entry.kind == kind && entry.version > 0);
-        self.stale.entries.extend(stored.map(|entry| (kind, entry.name.clone())));
+        is_unchanged
     }
 }
 

@@ -1,0 +1,83 @@
+//! Collects what has changed, so that the listener can enqueue the affected Services, ranges and pools.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use service_allocators::ServiceKey;
+
+use super::Known;
+use crate::report::trigger::Event;
+use crate::text::Text;
+
+/// An event, and the name of its object if that is not the Service itself.
+pub type Happened = (Event, Option<Text>);
+
+/// What has changed since the listener was last notified.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The Services that changed, or whose entries did, each with its first event.
+    pub services: BTreeMap<ServiceKey, Happened>,
+    /// Whether a ServiceCIDR, a NodePortRange or a ServicePool changed, or the server has a kind that it did not have before.
+    pub ranges: bool,
+    /// Whether a value was allocated or released.
+    pub fill: bool,
+}
+
+impl Changes {
+    /// Whether nothing changed.
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty() && !self.ranges && !self.fill
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ChangeLog {
+    pending: Changes,
+    /// A standby and the webhook have no use for changes, so none are collected.
+    is_muted: bool,
+}
+
+impl ChangeLog {
+    pub(super) const fn is_muted(&self) -> bool {
+        self.is_muted
+    }
+
+    pub(super) fn service(&mut self, key: &ServiceKey, happened: &Happened) {
+        if !self.is_muted {
+            self.pending.services.entry(key.clone()).or_insert_with(|| happened.clone());
+        }
+    }
+
+    pub(super) const fn ranges(&mut self) {
+        self.pending.ranges = true;
+    }
+
+    /// The usage or the status of a range or pool may have changed.
+    pub(super) const fn usage(&mut self) {
+        self.pending.fill = true;
+    }
+}
+
+impl Known {
+    /// Returns the changes since the last call.
+    pub(in crate::ledger) fn take_changes(&mut self) -> Changes {
+        let changes = std::mem::take(&mut self.changes.pending);
+        if self.changes.is_muted { Changes::default() } else { changes }
+    }
+
+    pub(in crate::ledger) const fn mute_changes(&mut self, is_muted: bool) {
+        self.changes.is_muted = is_muted;
+    }
+
+    pub(super) fn notify_address_holders(&mut self, address: IpAddr, happened: &Happened) {
+        for key in self.live.services_with(address) {
+            self.changes.service(key, happened);
+        }
+    }
+
+    pub(super) fn notify_port_holders(&mut self, port: u16, happened: &Happened) {
+        for holder in self.live.ledger.ports.holders(port) {
+            self.changes.service(&holder.owner, happened);
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Which kinds have been listed, and which the API server does not serve. Kinds are given by their plural names.
+
+use std::collections::BTreeSet;
+
+use tokio::time::Instant;
+
+use super::Known;
+
+#[derive(Debug, Default)]
+pub(super) struct Kinds {
+    /// Their first list is not complete yet.
+    unlisted: BTreeSet<&'static str>,
+    not_served: BTreeSet<&'static str>,
+}
+
+impl Known {
+    /// Whether every kind has been listed once, or is known not to be served.
+    pub fn is_complete(&self) -> bool {
+        self.kinds.unlisted.is_empty()
+    }
+
+    /// Records that the watch of a kind has started.
+    pub(crate) fn awaits(&mut self, kind: &'static str) {
+        self.kinds.unlisted.insert(kind);
+    }
+
+    /// Records that a list of a kind is complete.
+    pub(in crate::ledger) fn has(&mut self, kind: &'static str) {
+        self.kinds.unlisted.remove(kind);
+        self.releases.listed = Some(Instant::now());
+        if self.kinds.not_served.remove(kind) {
+            // Services that needed no entries of this kind need them now.
+            self.changes.ranges();
+        }
+    }
+
+    /// Records that the server does not serve a kind.
+    pub(in crate::ledger) fn lacks(&mut self, kind: &'static str) {
+        self.kinds.unlisted.remove(kind);
+        self.kinds.not_served.insert(kind);
+    }
+
+    /// Whether the server serves a kind. That is assumed until it says otherwise.
+    pub fn serves(&self, kind: &str) -> bool {
+        !self.kinds.not_served.contains(kind)
+    }
+
+    /// Whether cluster IPs can be judged: the server has IPAddresses and ServiceCIDRs (Kubernetes 1.33), and a ServiceCIDR is known.
+    pub(crate) fn knows_addresses(&self) -> bool {
+        self.serves("ipaddresses") && self.serves("servicecidrs") && !self.cidrs().is_empty()
+    }
+}

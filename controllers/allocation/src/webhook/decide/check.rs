@@ -1,0 +1,84 @@
+//! Checks the values of a Service against the rules of pools, ranges and NodePorts.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Service;
+use service_allocators::Family;
+use service_allocators::pools::{Value, Violation, is_system_service, values_of};
+use service_api::service;
+
+use super::{Decision, Input, Reason};
+use crate::report::words::few;
+use crate::webhook::review::Change;
+
+impl Input<'_> {
+    /// Rejects the first of `values` that breaks a rule. A system Service gets warnings instead, and so does any Service for a
+    /// value that its pool allows only as a fallback.
+    pub(super) fn check(&self, values: &[Value]) -> Decision {
+        let found = self.violations(&self.change.new, values);
+        let (fallbacks, violations): (Vec<_>, Vec<_>) = found.into_iter().partition(Violation::is_fallback);
+        let mut broken = violations
+            .iter()
+            .map(|violation| (violation.to_string(), Reason::from(violation)))
+            .chain(values.iter().filter_map(|value| self.conflict_with_node_port(*value)));
+        if !is_system_service(&self.change.key)
+            && let Some((message, reason)) = broken.next()
+        {
+            return Decision::reject(message, reason);
+        }
+        let warnings = broken.map(|(message, _)| message).chain(fallbacks.iter().map(ToString::to_string));
+        Decision { warnings: warnings.collect(), ..Decision::default() }
+    }
+
+    /// The API server does not know about the ports that users have taken by creating NodePorts.
+    fn conflict_with_node_port(&self, value: Value) -> Option<(String, Reason)> {
+        let Value::Port(port) = value else { return None };
+        let name = &self.known.manual_port(port, &self.change.key)?.name;
+        let message = format!("node port {name} is already allocated (see `kubectl get nodeport {name}`)");
+        Some((message, Reason { value: Some(value), pool: None, rule: "PortAlreadyAllocated" }))
+    }
+
+    /// The rules that an update breaks by changing its labels while it keeps its values.
+    pub(super) fn violations_by_labels(&self) -> Vec<Violation> {
+        let Change { new, old: Some(old), .. } = self.change else { return Vec::new() };
+        let mut updated = new.clone();
+        service::prepare_update(&mut updated, old);
+        let added = self.change.added(&updated);
+        let mut kept = values_of(&updated);
+        kept.retain(|value| !added.contains(value));
+        let before = self.violations(old, &kept);
+        let mut after = self.violations(new, &kept);
+        after.retain(|violation| !before.contains(violation));
+        after
+    }
+
+    /// The rules that `values` break under the labels of `labelled`.
+    fn violations(&self, labelled: &Service, values: &[Value]) -> Vec<Violation> {
+        let no_labels = BTreeMap::new();
+        let labels = labelled.metadata.labels.as_ref().unwrap_or(&no_labels);
+        self.known.policy(self.now).check(
+            &self.change.key,
+            labels,
+            Some(self.namespace),
+            values.iter().copied(),
+        )
+    }
+
+    /// A warning that lists the ranges, if the Service requests an address outside them. The API server's rejection names none.
+    pub(super) fn out_of_range(&self) -> Option<String> {
+        let address = self.requested().into_iter().find_map(|value| match value {
+            Value::Address(address) if !self.known.allocations().addresses.is_usable(address) => {
+                Some(address)
+            }
+            _ => None,
+        })?;
+        let ready = self.ranges(Family::of(address)).filter(|range| range.ready);
+        let ranges: Vec<String> = ready.map(|range| range.prefix.to_string()).collect();
+        (!ranges.is_empty()).then(|| {
+            format!(
+                "{address} is not a usable address of any ServiceCIDR; usable ranges: {}",
+                few(ranges.into_iter())
+            )
+        })
+    }
+}

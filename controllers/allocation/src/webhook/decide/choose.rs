@@ -1,0 +1,275 @@
+//! Chooses the cluster IPs and node ports that a Service leaves open, with the planner of `service-allocators`.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use rand::Rng;
+use service_allocators::plan::Source;
+use service_allocators::pools::{
+    Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
+};
+use service_allocators::{Plan, PlanError, PlanOptions};
+use service_api::service::{self, cluster_ips, ports, spec_of};
+
+use super::{Decision, Doubt, Input, Reason};
+use crate::webhook::patch::{self, Operation};
+use crate::webhook::review::Verdict;
+
+const NO_ADDRESSES: &str =
+    "ServicePool addresses are ignored: they need the ServiceCIDR API of Kubernetes 1.33 or later";
+
+/// How often a choice is repeated to avoid a recently used value.
+const REDRAWS: usize = 8;
+
+/// The Service as the API server would store it with our values.
+struct Choice {
+    service: Service,
+    membership: Membership,
+    addresses: Addresses,
+    sets_ports: bool,
+}
+
+/// What the response does about the cluster IPs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Addresses {
+    /// The Service has requested them, or the API server may choose them.
+    Untouched,
+    Set,
+    /// The Service requests one address that seems unavailable. When kube-apiserver rejects one address of a dual-stack Service,
+    /// it can leak the other, so that must not be a pool's.
+    Withheld,
+}
+
+impl Input<'_> {
+    /// A slow request outlives its claim, and no watch shows when a node port is freed. So a recently used value may still be
+    /// taken, and the best of several draws is used.
+    pub(super) fn choose_least_recently_used(&self, share: Share, rng: &mut impl Rng) -> Decision {
+        let requested = self.requested();
+        let risk = |decision: &Decision| -> Duration {
+            let is_drawn =
+                |value: &&Value| !requested.contains(value) && !self.hints.preferred.contains(value);
+            let drawn = decision.claim.iter().filter(is_drawn);
+            drawn.map(|value| self.known.releases.unsettled_for(*value)).max().unwrap_or_default()
+        };
+        let mut best = self.choose(share, rng);
+        for _ in 0..REDRAWS {
+            if risk(&best).is_zero() {
+                break;
+            }
+            best = std::cmp::min_by_key(best, self.choose(share, rng), risk);
+        }
+        best
+    }
+
+    /// Makes one random choice.
+    pub(super) fn choose(&self, share: Share, rng: &mut impl Rng) -> Decision {
+        let service = self.prepared();
+        let mut chooser = Chooser::new(self.known.pool_state(), &service, self.namespace, self.now, rng)
+            .replacing(self.change.old.as_ref())
+            .within(share)
+            .with_hints(self.hints)
+            .trusting_requests();
+        let membership = chooser.membership();
+        let may_reject = !is_system_service(&self.change.key) && !self.hints.disposable;
+        match self.fill_in(service, membership, &mut chooser) {
+            Ok(choice) => self.admit(&choice, chooser.shortage()),
+            Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
+            // The API server reports an invalid Service in its own words.
+            Err(_) => Decision::default(),
+        }
+    }
+
+    /// The Service after the steps that the API server takes before it allocates.
+    fn prepared(&self) -> Service {
+        let mut prepared = self.change.new.clone();
+        match &self.change.old {
+            Some(old) => service::prepare_update(&mut prepared, old),
+            None => service::prepare_create(&mut prepared),
+        }
+        prepared
+    }
+
+    /// Plans the kinds of value that are restricted for this Service.
+    fn fill_in(
+        &self,
+        mut service: Service,
+        membership: Membership,
+        source: &mut impl Source,
+    ) -> Result<Choice, PlanError> {
+        let spec = service.spec.get_or_insert_default();
+        let mut plan = Plan::empty(self.change.key.clone());
+        let addresses = if self.restricts(membership, Kind::V4) || self.restricts(membership, Kind::V6) {
+            self.fill_in_addresses(&mut plan, spec, source)?
+        } else {
+            Addresses::Untouched
+        };
+        let sets_ports = self.restricts(membership, Kind::Port);
+        if sets_ports {
+            self.known.allocations().plan_ports(
+                &mut plan,
+                self.old_spec(),
+                spec,
+                source,
+                PlanOptions::default(),
+            )?;
+        }
+        Ok(Choice { service, membership, addresses, sets_ports })
+    }
+
+    fn fill_in_addresses(
+        &self,
+        plan: &mut Plan,
+        spec: &mut ServiceSpec,
+        source: &mut impl Source,
+    ) -> Result<Addresses, PlanError> {
+        let requested = cluster_ips(spec).to_vec();
+        match self.known.allocations().plan_addresses(
+            plan,
+            self.old_spec(),
+            spec,
+            source,
+            PlanOptions::default(),
+        ) {
+            // Older API servers accept spellings that the planner rejects, such as leading zeros. The ports still have to be chosen.
+            Err(PlanError::Invalid(_)) if !requested.is_empty() => {}
+            result => result?,
+        }
+        let has_chosen = !plan.take_addresses.is_empty() && requested != cluster_ips(spec);
+        Ok(if has_chosen && self.requests_unavailable_address() {
+            Addresses::Withheld
+        } else if has_chosen && !self.leaves_addresses_open() {
+            Addresses::Set
+        } else {
+            Addresses::Untouched
+        })
+    }
+
+    fn old_spec(&self) -> Option<&ServiceSpec> {
+        self.change.old.as_ref().map(spec_of)
+    }
+
+    fn admit(&self, choice: &Choice, shortage: Option<&Shortage>) -> Decision {
+        let chosen = self.chosen_values(choice);
+        let patch = self.patch_for(choice, &chosen);
+        let mut claim = self.change.added(&choice.service);
+        claim.retain(|value| !self.change.dry_run && self.restricts(choice.membership, value.kind()));
+        let is_withheld = choice.addresses == Addresses::Withheld;
+        Decision {
+            verdict: if patch.is_empty() { Verdict::LeaveAlone } else { Verdict::Set(patch) },
+            warnings: self.warnings_for(choice, shortage),
+            claim,
+            doubt: shortage.map(doubt_about).or(is_withheld.then_some(Doubt::Cache)),
+            exhausted: exhausted_pools(shortage),
+            reasons: chosen.into_iter().map(|value| self.reason_for(value, choice.membership)).collect(),
+        }
+    }
+
+    /// The values that the response sets.
+    fn chosen_values(&self, choice: &Choice) -> Vec<Value> {
+        let in_request = values_of(&self.change.new);
+        let is_set = |value: &Value| match value.kind() {
+            Kind::Port => choice.sets_ports,
+            Kind::V4 | Kind::V6 => choice.addresses == Addresses::Set,
+        };
+        values_of(&choice.service)
+            .into_iter()
+            .filter(|value| !in_request.contains(value) && is_set(value))
+            .collect()
+    }
+
+    fn patch_for(&self, choice: &Choice, chosen: &[Value]) -> Vec<Operation> {
+        let spec = spec_of(&choice.service);
+        let mut operations = Vec::new();
+        if choice.addresses == Addresses::Set {
+            operations.push(Operation::set("/spec/clusterIP", spec.cluster_ip.clone()));
+            operations.push(Operation::set("/spec/clusterIPs", cluster_ips(spec)));
+        }
+        if choice.sets_ports {
+            operations.extend(port_patch(spec_of(&self.change.new), spec));
+        }
+        if !chosen.is_empty() {
+            operations.push(patch::mark(&self.change.new, chosen));
+        }
+        operations
+    }
+
+    fn warnings_for(&self, choice: &Choice, shortage: Option<&Shortage>) -> Vec<String> {
+        let mut warnings = Vec::from_iter(shortage.map(|shortage| shortage.message.clone()));
+        warnings.extend(self.check(&self.change.added(&choice.service)).warnings);
+        warnings.extend(
+            self.known.pool_state().unusable_reservations(&self.change.key, self.known.allocations()),
+        );
+        let has_address_pool =
+            [Kind::V4, Kind::V6].into_iter().any(|kind| choice.membership.pool(kind).is_some());
+        if self.change.old.is_none() && has_address_pool && !self.known.knows_addresses() {
+            warnings.push(NO_ADDRESSES.to_owned());
+        }
+        warnings
+    }
+
+    /// The rule by which a value was chosen.
+    fn reason_for(&self, value: Value, membership: Membership) -> Reason {
+        let pools = self.known.pool_state();
+        let key = Some(&self.change.key);
+        let own =
+            pools.names().find(|(id, _)| membership.pool(value.kind()) == Some(*id)).map(|(_, name)| name);
+        let (rule, pool) = match pools.pool_of(value) {
+            _ if self.hints.disposable => ("Duplicate", None),
+            pool if self.change.old.as_ref().is_some_and(|old| values_of(old).contains(&value)) => {
+                ("Kept", pool)
+            }
+            pool if pools.reserved_for(value) == key => ("Reservation", pool),
+            pool if pools.last_owner(value) == key => ("CoolDown", pool),
+            _ if own.is_none() => ("SharedRange", None),
+            pool if pool == own => ("Pool", own),
+            _ => ("PoolFallback", own),
+        };
+        Reason { value: Some(value), pool: pool.map(str::to_owned), rule }
+    }
+
+    /// Whether the API server's own choice of a value of this kind could break a rule.
+    fn restricts(&self, membership: Membership, kind: Kind) -> bool {
+        let by_pools = self.known.pool_state().steers(membership.pool(kind), &self.change.key, kind);
+        match kind {
+            Kind::Port => by_pools || !self.known.port_ranges().is_empty() || self.known.has_manual_ports(),
+            Kind::V4 | Kind::V6 => by_pools && self.known.knows_addresses(),
+        }
+    }
+
+    fn requests_unavailable_address(&self) -> bool {
+        let addresses = &self.known.allocations().addresses;
+        self.requested()
+            .iter()
+            .any(|value| matches!(value, Value::Address(address) if addresses.check(*address).is_err()))
+    }
+}
+
+fn no_free_value(message: String, shortage: Option<&Shortage>) -> Decision {
+    let exhausted = exhausted_pools(shortage);
+    let reason = Reason { value: None, pool: exhausted.first().cloned(), rule: "NoFreeValue" };
+    let doubt = Some(shortage.map_or(Doubt::Cache, doubt_about));
+    Decision { doubt, exhausted, ..Decision::reject(message, reason) }
+}
+
+const fn doubt_about(shortage: &Shortage) -> Doubt {
+    if shortage.pending { Doubt::Claims } else { Doubt::Cache }
+}
+
+fn exhausted_pools(shortage: Option<&Shortage>) -> Vec<String> {
+    shortage.map(|shortage| shortage.pools.clone()).unwrap_or_default()
+}
+
+/// Sets the node ports that `requested` leaves open.
+fn port_patch(requested: &ServiceSpec, planned: &ServiceSpec) -> Vec<Operation> {
+    let pairs = ports(requested).iter().zip(ports(planned)).enumerate();
+    pairs
+        .map(|(i, (before, after))| (format!("/spec/ports/{i}/nodePort"), before.node_port, after.node_port))
+        .chain([(
+            "/spec/healthCheckNodePort".to_owned(),
+            requested.health_check_node_port,
+            planned.health_check_node_port,
+        )])
+        .filter(|(_, before, after)| before.unwrap_or(0) == 0 && after.unwrap_or(0) != 0)
+        .map(|(path, _, after)| Operation::set(path, after))
+        .collect()
+}

@@ -1,0 +1,47 @@
+//! Finds reasons to decide a request again shortly, because the cache may be about to change.
+
+use service_allocators::pools::Value;
+
+use super::Input;
+use crate::ledger::Entry;
+
+/// Why deciding again shortly may give a better result. Later variants justify a longer wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::webhook) enum Doubt {
+    /// The cache may not have seen a deletion yet.
+    Cache,
+    /// The IPAddress of a deleted Service of this name still exists.
+    Leftover,
+    /// The remaining values are claimed or allocated for requests that may yet fail.
+    Claims,
+}
+
+impl Input<'_> {
+    pub(super) fn doubt_about_request(&self) -> Option<Doubt> {
+        if self.has_leftover() {
+            return Some(Doubt::Leftover);
+        }
+        self.requests_used_value().then_some(Doubt::Cache)
+    }
+
+    /// Whether the Service requests a value of a pool that seems to be in use. If it was just released, it may be cooling down.
+    fn requests_used_value(&self) -> bool {
+        let is_in_pool = |value: Value| self.known.pool_state().pool_of(value).is_some();
+        self.requested()
+            .into_iter()
+            .any(|value| is_in_pool(value) && self.known.allocations().contains(value))
+    }
+
+    /// Whether the Service's predecessor left an IPAddress that blocks an address which the Service requests or is entitled to.
+    pub(super) fn has_leftover(&self) -> bool {
+        let key = &self.change.key;
+        let pools = self.known.pool_state();
+        let is_wanted = |value: Value| {
+            pools.reserved_for(value) == Some(key)
+                || pools.last_owner(value) == Some(key)
+                || self.requested().contains(&value)
+        };
+        self.change.old.is_none()
+            && self.known.entries_of(key).filter_map(Entry::address).map(Value::Address).any(is_wanted)
+    }
+}

@@ -1,0 +1,152 @@
+//! The decision on one create or update of a Service. Pure.
+//!
+//! | Step | Module | Stages |
+//! | --- | --- | --- |
+//! | Check the values that the Service requests against the rules | `check` | Both |
+//! | Choose the values that it leaves open, avoiding recently used ones | `choose` | Mutating |
+//! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
+//!
+//! Only kinds of value that a pool or range restricts are chosen here. Whether a requested value is free, and every other
+//! error in a Service, is left to the API server.
+
+mod check;
+mod choose;
+mod doubt;
+
+use std::collections::BTreeMap;
+
+use rand::Rng;
+use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, Violation};
+use service_allocators::{Family, RangeUsage};
+
+pub(super) use self::doubt::Doubt;
+use super::metrics::Stage;
+use super::review::{Change, Verdict};
+use crate::ledger::Known;
+
+/// Why a value was chosen, or a request rejected or warned.
+#[derive(Debug, Clone)]
+pub(super) struct Reason {
+    pub(super) value: Option<Value>,
+    pub(super) pool: Option<String>,
+    pub(super) rule: &'static str,
+}
+
+impl From<&Violation> for Reason {
+    fn from(violation: &Violation) -> Self {
+        Self {
+            value: Some(violation.value),
+            pool: violation.pool().map(str::to_owned),
+            rule: violation.reason(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Decision {
+    pub(super) verdict: Verdict,
+    pub(super) warnings: Vec<String>,
+    /// The values to keep from other requests until the API server has stored the Service.
+    pub(super) claim: Vec<Value>,
+    pub(super) doubt: Option<Doubt>,
+    /// The pools that had no free value, according to the cache.
+    pub(super) exhausted: Vec<String>,
+    pub(super) reasons: Vec<Reason>,
+}
+
+impl Decision {
+    fn reject(message: String, reason: Reason) -> Self {
+        Self { verdict: Verdict::Refuse(message), reasons: vec![reason], ..Self::default() }
+    }
+
+    pub(super) fn rejects(&self) -> bool {
+        matches!(self.verdict, Verdict::Refuse(_))
+    }
+}
+
+/// Everything that a decision depends on.
+#[derive(Debug)]
+pub(super) struct Input<'a> {
+    pub(super) known: &'a Known,
+    pub(super) change: &'a Change,
+    /// The labels of the Service's namespace.
+    pub(super) namespace: &'a BTreeMap<String, String>,
+    pub(super) hints: &'a Hints,
+    pub(super) now: Seconds,
+}
+
+impl Input<'_> {
+    /// Whether the cache alone shows that the request can be admitted as it is.
+    pub(super) fn is_trivial(&self, stage: Stage) -> bool {
+        match stage {
+            Stage::Mutate => {
+                let Change { new, old, .. } = self.change;
+                let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
+                keeps_spec
+                    || (!self.known.has_rules() && !self.has_leftover() && self.out_of_range().is_none())
+            }
+            Stage::Validate => {
+                let decision = self.check(&self.requested());
+                !decision.rejects() && decision.warnings.is_empty() && self.violations_by_labels().is_empty()
+            }
+        }
+    }
+
+    /// Values in `share` are preferred.
+    pub(super) fn decide(&self, stage: Stage, share: Share, rng: &mut impl Rng) -> Decision {
+        match stage {
+            Stage::Mutate => self.mutate(share, rng),
+            Stage::Validate => self.validate(),
+        }
+    }
+
+    fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
+        let checked = self.check(&self.requested());
+        if checked.rejects() {
+            return checked;
+        }
+        let mut decision = self.choose_least_recently_used(share, rng);
+        if decision.doubt.is_some() && share != Share::WHOLE {
+            // This replica's share may be full although the pool is not.
+            decision = self.choose(Share::WHOLE, rng);
+        }
+        if self.hints.disposable {
+            // The Service already exists, so the API server will discard these values.
+            return Decision { doubt: None, warnings: Vec::new(), ..decision };
+        }
+        decision.doubt = decision.doubt.max(self.doubt_about_request());
+        decision.warnings.extend(self.out_of_range());
+        decision
+    }
+
+    fn validate(&self) -> Decision {
+        let mut requested = self.requested();
+        if self.leaves_addresses_open() {
+            // The addresses may be placeholders, and the mutating stage has checked those that are not.
+            requested.retain(|value| value.kind() == Kind::Port);
+        }
+        let mut decision = self.check(&requested);
+        if !decision.rejects() {
+            for violation in &self.violations_by_labels() {
+                decision.warnings.push(format!("{violation}; {}", violation.remedy()));
+                decision.reasons.push(violation.into());
+            }
+        }
+        decision
+    }
+
+    /// The values that the request adds. Those that the Service already has are the audit's concern.
+    fn requested(&self) -> Vec<Value> {
+        self.change.added(&self.change.new)
+    }
+
+    /// In a dry run, kube-apiserver checks a cluster IP against a random one of its ranges. With several, it would reject ours.
+    fn leaves_addresses_open(&self) -> bool {
+        self.change.dry_run
+            && [Family::V4, Family::V6].into_iter().any(|family| self.ranges(family).count() > 1)
+    }
+
+    fn ranges(&self, family: Family) -> impl Iterator<Item = RangeUsage> {
+        self.known.allocations().addresses.usage().filter(move |range| range.prefix.family() == family)
+    }
+}
