@@ -1,7 +1,7 @@
-//! How large the band is that automatic choice leaves alone as long as it can.
+//! The size of the lower band of a range.
 //!
-//! Owns the two formulas (KEP-3070 for addresses, KEP-3668 for node ports). The band is the first
-//! part of a range; it never decides what is chosen from either part.
+//! The lower band is the first part of a range. Automatic allocation uses it only when the upper band is full, which leaves it
+//! for Services that request a specific value. KEP-3070 defines it for addresses, and KEP-3668 for node ports.
 
 const SMALLEST_BAND: u128 = 16;
 

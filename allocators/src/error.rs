@@ -1,6 +1,4 @@
-//! Why an address, a port or a whole Service is refused, in upstream's words.
-//!
-//! Owns the texts that clients see. It never decides anything.
+//! Why an address, a port or a whole Service is rejected. The messages are those that clients get from kube-apiserver.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -10,13 +8,13 @@ use service_api::errors::{FieldErrors, aggregate};
 use crate::prefix::ServicePrefix;
 use crate::refusal::PoolRefusal;
 
-/// Why an address can not be had.
+/// Why an address cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// No ready range can give it away.
+    /// It is not in any ready range.
     #[error("the provided network does not match the current range")]
     MismatchedNetwork,
-    /// A ready range covers it, as its network or broadcast address.
+    /// It is the network or broadcast address of a ready range.
     #[error(
         "provided IP cannot be allocated to a Service; the usable addresses of {prefix} are {first} to {last}"
     )]
@@ -28,10 +26,10 @@ pub enum AddressError {
         /// Its last usable address.
         last: IpAddr,
     },
-    /// A dry run's way to say that no range has it.
+    /// It is not in any range. Only a dry run returns this.
     #[error("provided IP is not in the valid range. The range of valid IPs is {0}")]
     NotInRange(ServicePrefix),
-    /// It is taken.
+    /// It is already allocated.
     #[error("provided IP is already allocated")]
     Allocated,
     /// No address is left.
@@ -40,18 +38,18 @@ pub enum AddressError {
     /// No range is ready.
     #[error("allocator not ready")]
     NotReady,
-    /// A pool keeps it.
+    /// A ServicePool withholds it.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }
 
-/// Why a Service is refused. Nothing has been taken.
+/// Why a Service is rejected. Nothing has been allocated.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PlanError {
     /// A 422 with these causes, in upstream's order.
     Invalid(FieldErrors),
-    /// A 500 `InternalError` that is not the user's mistake, such as a range that is full; the
-    /// text goes into its one cause, and behind `Internal error occurred: ` into its message.
+    /// A 500 `InternalError` that is not the user's mistake, such as a full range. The text is its only cause, and follows
+    /// `Internal error occurred: ` in its message.
     Internal(String),
 }
 

@@ -1,6 +1,11 @@
 //! Allocation of cluster IPs and node ports for Kubernetes Services.
 //!
-//! Plan a Service against the cluster's [`Allocations`], store it, then commit the plan:
+//! The crate is pure: the caller supplies the time and the randomness, and stores the objects. In this documentation, a *value* is
+//! a cluster IP or a node port.
+//!
+//! # Allocating for a Service
+//!
+//! Plan the Service against the cluster's [`Allocations`], store it, and then commit the plan. A plan succeeds or fails as a whole.
 //!
 //! ```
 //! use service_allocators::{ClusterFamilies, Family, Allocations, PlanOptions, PortLedger, PortSharing, RangeState};
@@ -25,23 +30,39 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! To apply ServicePools, pass a [`pools::Chooser`] to [`Allocations::plan_create_from`]. [`pools::Policy`] checks stored Services.
+//! # The two bands
 //!
-//! ```text
-//!   Service (defaulted)                      ServiceCIDRs, IPAddresses, stored Services
-//!        |                                        |
-//!        v                                        v
-//!   Allocations::plan_*  ---- reads ---->  Allocations { addresses, ports }
-//!        |  families   ipFamilies, ipFamilyPolicy        |          |
-//!        |  pools      ServicePools: whose part           |          |
-//!        |                                               v          v
-//!        v                                              ip        port      prefix, bands
-//!   plan::Plan  --- commit, with the objects, --->        \        /
-//!               in the caller's transaction                 free        k-th free number
+//! As in Kubernetes, each range has a lower and an upper band. Automatic allocation chooses uniformly among the free values of the
+//! upper band, and uses the lower band only when the upper one is full. The cost does not depend on how full the range is.
+//!
+//! ```
+//! use service_allocators::{AddressError, AddressLedger, Family, RangeState};
+//!
+//! // A /27 has 30 usable addresses, of which the first 16 are the lower band.
+//! let mut addresses = AddressLedger::new();
+//! addresses.set_range("kubernetes", &["10.96.0.0/27".parse()?], RangeState::Ready)?;
+//! let first_of_upper_band: std::net::IpAddr = "10.96.0.17".parse()?;
+//!
+//! for allocated in 0..30 {
+//!     let address = addresses.choose(Family::V4, &mut rand::rng())?;
+//!     assert_eq!(address >= first_of_upper_band, allocated < 14);
+//!     addresses.insert(address);
+//! }
+//! assert_eq!(addresses.choose(Family::V4, &mut rand::rng()), Err(AddressError::Full));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! This crate owns ranges and bands, the sets of allocated values, the uniform choice among free ones, and the plan for a
-//! whole Service. It is pure: the caller supplies time and randomness, and stores the Service with its IPAddress objects.
+//! # Where to look
+//!
+//! | To | Use |
+//! | --- | --- |
+//! | Plan a create, update or delete of a Service | [`Allocations`] |
+//! | Apply ServicePools | A [`pools::Chooser`] with [`Allocations::plan_create_from`]; [`pools::Policy`] for stored Services |
+//! | Follow a cluster's objects from a watch | [`AllocationTracker`] |
+//! | Allocate single addresses or ports | [`AddressLedger`], [`PortLedger`] |
+//! | Assign load balancer addresses | [`load_balancer`] |
+//! | Find leaked, duplicate or out-of-range values | [`audit()`] |
+//! | Report on the usage of ranges | [`ranges`] |
 
 pub mod audit;
 pub mod bands;

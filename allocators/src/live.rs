@@ -1,9 +1,7 @@
-//! A ledger and its pools, kept up by the objects of a cluster.
+//! Keeps the allocations and the pools up to date with the objects of a cluster.
 //!
-//! Owns what each kind of object means for what is taken: an address while an IPAddress of
-//! that name exists or a Service has it, a port
-//! while a Service names it or a NodePort of that name exists, a range while its object says so. It watches nothing;
-//! its callers tell it of each change, and of the time.
+//! An address is allocated while an IPAddress of that name exists or a Service has it. A port is allocated while a NodePort of
+//! that name exists or a Service has it. The caller watches the objects, and passes in each change and the time.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -29,7 +27,7 @@ pub use self::AllocationTracker as LiveLedger;
 pub struct AllocationTracker {
     /// The ranges and the allocated values.
     pub ledger: Allocations,
-    /// What the ServicePools keep back.
+    /// The ServicePools, and the values that they withhold.
     pub pools: Pools,
     objects: BTreeMap<String, crds::ServicePool>,
     holds: PortHolds,
@@ -48,7 +46,7 @@ struct Hold {
 }
 
 impl AllocationTracker {
-    /// Nothing is taken, and there are no pools; `ports` says which node ports there are and who may share one.
+    /// A tracker without allocated values or pools. `ports` defines the node port ranges, and whether Services may share a port.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self {
             ledger: Allocations::new(families, ports),
@@ -68,23 +66,24 @@ impl AllocationTracker {
         self.addresses.get(&address).map_or(&[], |hold| hold.service.as_slice())
     }
 
-    /// An IPAddress of this name is stored. What is no address is left alone.
+    /// Records that an IPAddress of this name exists. A name that is not an address is ignored.
     pub fn set_address(&mut self, name: &str, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.hold_address(address, |hold| hold.object = true, || None, now);
         }
     }
 
-    /// The IPAddress of this name is gone. The address cools down if `owner` names a Service.
+    /// Records that the IPAddress of this name was deleted. The address cools down if `owner` returns a Service.
     ///
-    /// Callers of [`Self::move_addresses`] should name none: kube-apiserver also deletes the IPAddresses of rejected creates.
+    /// Callers of [`Self::move_addresses`] should return `None`, because kube-apiserver also deletes the IPAddresses of rejected
+    /// creates.
     pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
         if let Ok(address) = name.parse() {
             self.hold_address(address, |hold| hold.object = false, owner, now);
         }
     }
 
-    /// The addresses of a Service were `before` and are `after`.
+    /// Records that the addresses of a Service changed from `before` to `after`.
     pub fn move_addresses(
         &mut self,
         service: &ServiceKey,
@@ -149,8 +148,8 @@ impl AllocationTracker {
         self.pools.follow(Value::Address(address), &self.ledger);
     }
 
-    /// A Service that was `old` is `new`; either may be missing. This is about its ports; [`Self::move_addresses`] is about
-    /// its addresses.
+    /// Records that the ports of a Service changed from `old` to `new`. `None` stands for a Service that does not exist. Use
+    /// [`Self::move_addresses`] for its addresses.
     pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>, now: Seconds) {
         let Some(service) = new.or(old) else { return };
         let plan = Allocations::port_changes(service, old, new);
@@ -166,13 +165,13 @@ impl AllocationTracker {
         }
     }
 
-    /// A NodePort is stored, new or changed.
+    /// Adds or updates a NodePort.
     pub fn set_port(&mut self, port: &crds::NodePort, now: Seconds) {
         let name = port.metadata.name.as_deref().unwrap_or_default();
         self.move_port(name, now, |holds, ledger| holds.set_object(ledger, port));
     }
 
-    /// The NodePort of this name is gone.
+    /// Removes the NodePort of this name.
     pub fn remove_port(&mut self, name: &str, now: Seconds) {
         self.move_port(name, now, |holds, ledger| holds.remove_object(ledger, name));
     }
@@ -187,21 +186,21 @@ impl AllocationTracker {
         self.pools.follow(Value::Port(port), &self.ledger);
     }
 
-    /// A ServiceCIDR is stored, new or changed.
+    /// Adds or updates a ServiceCIDR.
     ///
     /// # Errors
-    /// When a CIDR of it can not be a range; the others are in use.
+    /// If one of its CIDRs is not a valid range. The others are still used.
     pub fn set_cidr(&mut self, cidr: &ServiceCIDR) -> Result<(), PrefixError> {
         self.ledger.addresses.set_service_cidr(cidr)
     }
 
-    /// The ServiceCIDR of this name is gone.
+    /// Removes the ServiceCIDR of this name.
     pub fn remove_cidr(&mut self, name: &str) {
         self.ledger.addresses.remove_range(name);
     }
 
-    /// A NodePortRange is stored, new or changed. Returns whether it has ports; without any it counts as gone. One on its
-    /// way out gives no ports any more.
+    /// Adds or updates a NodePortRange. Returns false if it has no valid ports, in which case it counts as deleted. No ports are
+    /// allocated from a range that is being deleted.
     pub fn set_port_range(&mut self, range: &crds::NodePortRange) -> bool {
         let name = range.metadata.name.as_deref().unwrap_or_default();
         let valid = self.ledger.ports.set_range_object(range);
@@ -211,13 +210,12 @@ impl AllocationTracker {
         valid
     }
 
-    /// The NodePortRange of this name is gone.
+    /// Removes the NodePortRange of this name.
     pub fn remove_port_range(&mut self, name: &str) {
         self.ledger.ports.remove_range(name);
     }
 
-    /// A ServicePool is stored, new or changed. Returns what is wrong with any of the pools then; nothing when only its
-    /// status is new.
+    /// Adds or updates a ServicePool. Returns the faults of all pools, or nothing if only its status has changed.
     pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
         let name = pool.metadata.name.clone().unwrap_or_default();
         let is_new = self.objects.get(&name).is_none_or(|known| known.spec != pool.spec);
@@ -229,7 +227,7 @@ impl AllocationTracker {
         if is_new { self.pools.faults() } else { &[] }
     }
 
-    /// The ServicePool of this name is gone. Returns what is wrong with any of the others then.
+    /// Removes the ServicePool of this name. Returns the faults of the remaining pools.
     pub fn remove_pool(&mut self, name: &str) -> &[PoolFault] {
         self.objects.remove(name);
         self.make_pools();

@@ -1,6 +1,4 @@
-//! Arithmetic on service ranges of both IP families, in `u128`.
-//!
-//! Owns which addresses of a CIDR may be given to a Service. It never knows which of them are taken.
+//! The usable addresses of a Service CIDR, for both IP families.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -37,7 +35,7 @@ pub fn number(address: IpAddr) -> u128 {
     }
 }
 
-/// Why a CIDR can not be a service range.
+/// Why a CIDR cannot be a Service range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
     /// Not a CIDR at all.
@@ -56,9 +54,9 @@ pub enum PrefixError {
     TooShort(u8),
 }
 
-/// A CIDR that Services get addresses from.
+/// A CIDR from which Services get addresses.
 ///
-/// The network address is never given away, nor is the broadcast address of an IPv4 range.
+/// The network address is never allocated, and neither is the broadcast address of an IPv4 range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ServicePrefix {
     net: IpNet,
@@ -86,17 +84,17 @@ impl ServicePrefix {
         self.net
     }
 
-    /// The network address, which is never given away.
+    /// The network address, which is never allocated.
     pub fn base(self) -> IpAddr {
         self.net.network()
     }
 
-    /// The number of all addresses, those included that are never given away.
+    /// The number of addresses, including those that are never allocated.
     pub fn size(self) -> u128 {
         1 << (self.net.max_prefix_len() - self.net.prefix_len()).min(127)
     }
 
-    /// The number of addresses that may be given away; 0 for the tiniest ranges.
+    /// The number of usable addresses, which is 0 for the smallest ranges.
     pub fn usable(self) -> u64 {
         let lost = match self.family() {
             Family::V4 => 2,
@@ -106,12 +104,12 @@ impl ServicePrefix {
         u64::try_from(self.size().saturating_sub(lost)).unwrap_or(u64::MAX)
     }
 
-    /// The first address that may be given away.
+    /// The first usable address.
     pub fn first(self) -> Option<IpAddr> {
         self.address(0)
     }
 
-    /// The last address that may be given away.
+    /// The last usable address.
     pub fn last(self) -> Option<IpAddr> {
         self.address(self.usable().checked_sub(1)?)
     }
@@ -122,7 +120,7 @@ impl ServicePrefix {
         address(self.family(), self.first_number() + u128::from(offset))
     }
 
-    /// The number of `address` among the usable ones; `None` when it is none of them.
+    /// The position of `address` among the usable addresses, or `None` if it is not one of them.
     pub fn offset(self, address: IpAddr) -> Option<u64> {
         (Family::of(address) == self.family()).then_some(())?;
         let offset = u64::try_from(number(address).checked_sub(self.first_number())?).ok()?;

@@ -1,6 +1,4 @@
-//! The name of a Service, cheap to copy.
-//!
-//! Owns nothing else: what a Service holds is the ledgers' business.
+//! The namespace and name of a Service, in a form that is cheap to clone.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
-//! What is given out: an address or a node port, and the same as a number.
-//!
-//! Owns how values are counted. It knows no range and nothing that is taken.
+//! A value, which is a cluster IP or a node port.
 
 use std::net::IpAddr;
 
@@ -9,7 +7,7 @@ use crate::prefix::{self, Family, number};
 /// A time, in whole seconds since 1970.
 pub type Seconds = i64;
 
-/// What kind of value a part consists of.
+/// The kind of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
     /// IPv4 addresses.
@@ -73,7 +71,7 @@ impl std::fmt::Display for Value {
 pub(crate) type Key = u128;
 
 impl Value {
-    /// The value that a text says; `None` for what is neither an address nor a port.
+    /// Parses an address or a port number. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         text.parse().map(Self::Address).or_else(|_| text.parse().map(Self::Port)).ok()
     }

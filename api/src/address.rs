@@ -1,7 +1,6 @@
-//! IP addresses and CIDRs as text: strict parsing, the words upstream refuses them with, and the
-//! warnings about spellings that are accepted but not canonical.
+//! Parses and validates IP addresses and CIDRs, with upstream's errors and its warnings about spellings that are not canonical.
 //!
-//! Strict means: no leading zeros, no IPv4-mapped IPv6 (KEP-4858).
+//! Strict parsing accepts neither leading zeros nor IPv4-mapped IPv6 addresses (KEP-4858).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -51,8 +50,7 @@ impl std::fmt::Display for Family {
     }
 }
 
-/// Reads an address leniently: leading zeros are allowed and mean nothing, zones are refused.
-/// IPv4-mapped IPv6 stays IPv6.
+/// Parses an address leniently. Leading zeros are ignored, zones are rejected, and an IPv4-mapped IPv6 address stays IPv6.
 pub fn parse_lenient(text: &str) -> Option<IpAddr> {
     if text.contains(':') { lenient_v6(text).map(IpAddr::V6) } else { lenient_v4(text).map(IpAddr::V4) }
 }
@@ -106,7 +104,7 @@ pub fn ip_faults(text: &str) -> Vec<String> {
     Vec::new()
 }
 
-/// What is wrong with an IP address that has to be spelt in one way only.
+/// What is wrong with an IP address that must be in canonical form.
 pub fn canonical_ip_faults(text: &str) -> Vec<String> {
     let faults = ip_faults(text);
     if !faults.is_empty() {
@@ -130,7 +128,7 @@ pub fn validate_ip(path: &Path, text: &str) -> FieldErrors {
     to_errors(path, text, ip_faults(text))
 }
 
-/// Errors of an address that traffic shall be sent to: it may be none of the special ones.
+/// Errors of an endpoint's address, which must not be unspecified, loopback or link-local.
 pub fn validate_endpoint_ip(path: &Path, text: &str) -> FieldErrors {
     let Some(ip) = parse_lenient(text) else {
         return vec![invalid(path, text, "must be a valid IP address")].into();
@@ -163,7 +161,7 @@ pub fn validate_endpoint_ip(path: &Path, text: &str) -> FieldErrors {
 /// A CIDR as it was written: the address, not yet masked, and the prefix length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cidr {
-    /// The address in front of the slash.
+    /// The address before the slash.
     pub ip: IpAddr,
     /// The number of leading bits that belong to the network.
     pub prefix: u8,
@@ -185,7 +183,7 @@ impl Cidr {
         Some(Self { ip, prefix: u8::try_from(prefix).ok()? })
     }
 
-    /// The address with all bits behind the prefix cleared.
+    /// The address with all host bits cleared.
     pub fn network(&self) -> IpAddr {
         match self.ip {
             IpAddr::V4(v4) => {
@@ -211,7 +209,7 @@ fn has_leading_zeros(text: &str) -> bool {
     ip.parse::<IpAddr>().is_err() || (prefix.len() > 1 && prefix.starts_with('0'))
 }
 
-/// What is wrong with a CIDR, the first fault only; `canonical_form` also demands the one canonical spelling.
+/// The first error in a CIDR. With `canonical_form`, it must also be spelt canonically.
 pub fn cidr_faults(text: &str, canonical_form: bool) -> Vec<String> {
     let Some(cidr) = Cidr::parse_lenient(text) else {
         return vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".to_owned()];

@@ -1,12 +1,12 @@
-//! How a refused value is printed inside an error message: text quoted as Go quotes it,
-//! numbers bare, everything else as the JSON that Go's encoder writes.
+//! How a rejected value is printed in an error message. Text is quoted as in Go, numbers are bare, and anything else is printed
+//! as Go's encoder would write its JSON.
 
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::cut::{Beginning, cut, cut_owned};
 
-/// The value a [`crate::errors::FieldError`] complains about; of a long one the beginning (see [`crate::cut`]).
+/// The value that a [`crate::errors::FieldError`] rejects. A long one is truncated (see [`crate::cut`]).
 #[derive(Debug, Clone, PartialEq)]
 pub enum BadValue {
     /// Nothing is printed.
@@ -19,7 +19,7 @@ pub enum BadValue {
     Number(i64),
     /// A boolean.
     Bool(bool),
-    /// Ready JSON, with the keys in the order they are printed in.
+    /// Encoded JSON, with the keys in the order in which they are printed.
     Json(String),
 }
 

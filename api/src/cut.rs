@@ -1,11 +1,11 @@
-//! What a client sent, repeated to it in pieces of bounded length.
+//! Truncates a client's input before it is repeated in a message.
 
 use std::borrow::Cow;
 
-/// Most bytes of one piece: a value, a field's path, what is wrong with it.
+/// The maximum length in bytes of a value, a field's path or a description in a message.
 pub const MAX_PIECE: usize = 2048;
 
-/// The text, or its beginning and how long it is, if it has more than `max` bytes.
+/// The text, or if it has more than `max` bytes, its beginning followed by its length.
 pub fn cut_to(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return Cow::Borrowed(text);
@@ -13,12 +13,12 @@ pub fn cut_to(text: &str, max: usize) -> Cow<'_, str> {
     Cow::Owned(format!("{}... ({} bytes)", head(text, max), text.len()))
 }
 
-/// [`cut_to`] the usual length.
+/// [`cut_to`] with the default length.
 pub fn cut(text: &str) -> Cow<'_, str> {
     cut_to(text, MAX_PIECE)
 }
 
-/// A text of one's own, cut in place.
+/// Like [`cut`], for an owned string.
 pub fn cut_owned(text: String) -> String {
     match cut(&text) {
         Cow::Owned(cut) => cut,

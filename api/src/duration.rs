@@ -15,7 +15,7 @@ pub enum DurationError {
     /// Below zero.
     #[error("the duration must not be negative")]
     Negative,
-    /// Beyond what can be waited for.
+    /// It is longer than a century.
     #[error("the duration is too long")]
     TooLong,
 }

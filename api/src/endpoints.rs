@@ -1,4 +1,4 @@
-//! What an Endpoints object means (core/v1, deprecated since v1.33).
+//! Defaulting and validation of Endpoints (core/v1, deprecated since v1.33).
 
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints};
 
@@ -9,7 +9,7 @@ use crate::names;
 use crate::object::Normalize;
 use crate::service::PROTOCOLS;
 
-/// The warning that goes with every request for Endpoints, reads and deletes included.
+/// The warning for every request for Endpoints, including reads and deletes.
 pub const DEPRECATED: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const CONTROLLER: &str = "endpoint-controller";
@@ -34,14 +34,14 @@ pub fn prepare_update(new: &mut Endpoints, old: &Endpoints) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of Endpoints that shall be created.
+/// Errors of Endpoints that are being created.
 pub fn validate_create(endpoints: &Endpoints) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&endpoints.metadata, Naming::SUBDOMAIN);
     errors.extend(validate_subsets(endpoints));
     errors
 }
 
-/// Errors of an update: those of the change, and all that new Endpoints may have.
+/// Errors of an update, including all those of a create.
 pub fn validate_update(new: &Endpoints, old: &Endpoints) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     errors.extend(validate_create(new));
@@ -128,8 +128,7 @@ fn validate_port(port: &EndpointPort, needs_name: bool, path: &Path) -> FieldErr
     errors
 }
 
-/// Warnings about spellings, besides [`DEPRECATED`]. Endpoints of Kubernetes' own controller are
-/// not looked at.
+/// Warnings about the spelling of addresses, in addition to [`DEPRECATED`]. Endpoints of Kubernetes' own controller are skipped.
 pub fn warnings(new: &Endpoints, _old: Option<&Endpoints>) -> Vec<String> {
     let manager = new.metadata.labels.as_ref().and_then(|l| l.get(MANAGED_BY));
     if manager.is_some_and(|m| m == CONTROLLER) {

@@ -1,4 +1,4 @@
-//! What an EndpointSlice means (`discovery.k8s.io/v1`, KEP-752, KEP-2433 for hints).
+//! Defaulting and validation of EndpointSlices (`discovery.k8s.io/v1`, KEP-752, and KEP-2433 for hints).
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
     }
 }
 
-/// Errors of a slice that shall be created.
+/// Errors of a slice that is being created.
 pub fn validate_create(slice: &EndpointSlice) -> FieldErrors {
     let mut errors = validate_head(slice);
     errors.extend(validate_endpoints(slice, &Path::root("endpoints")));
@@ -104,7 +104,7 @@ fn validate_head(slice: &EndpointSlice) -> FieldErrors {
     errors
 }
 
-/// Errors of an update: the address type stays. Endpoints that stay as they were are not judged anew.
+/// Errors of an update. The address type is immutable, and unchanged endpoints are not validated again.
 pub fn validate_update(new: &EndpointSlice, old: &EndpointSlice) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update_common(&new.metadata, &old.metadata);
     errors.extend(validate_head(new));
@@ -272,8 +272,8 @@ fn validate_port(port: &EndpointPort, path: &Path) -> FieldErrors {
     errors
 }
 
-/// Warnings of a create or an update: odd spellings, and the deprecated address type of a new slice.
-/// Spellings of Kubernetes' own controllers are not looked at.
+/// Warnings of a create or an update, about unusual spellings of addresses and about a new slice's deprecated address type.
+/// Spellings are not checked in the slices of Kubernetes' own controllers.
 pub fn warnings(new: &EndpointSlice, old: Option<&EndpointSlice>) -> Vec<String> {
     let mut out = Vec::new();
     if old.is_none() && new.address_type == "FQDN" {

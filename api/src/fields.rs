@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-/// Why a field selector can not be read; its text is what upstream answers.
+/// Why a field selector cannot be parsed. The messages are upstream's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FieldSelectorError {
     /// A part has no operator.
@@ -15,7 +15,7 @@ pub enum FieldSelectorError {
         /// The part without an operator.
         part: String,
     },
-    /// A backslash stands before something else than `\`, `,` or `=`.
+    /// A backslash precedes a character other than `\`, `,` or `=`.
     #[error("invalid field selector: invalid escape sequence: {0}")]
     Escape(String),
     /// `,` or `=` in a value has to be escaped; the number is its code point.
@@ -24,7 +24,7 @@ pub enum FieldSelectorError {
     /// Objects of this kind can not be selected by this field.
     #[error("field label not supported: {0}")]
     NotSupported(String),
-    /// The kind knows the two fields of metadata only.
+    /// The kind supports only `metadata.name` and `metadata.namespace`.
     #[error(
         "{quoted} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"",
         quoted = crate::bad_value::go_quote(.0)
@@ -51,7 +51,7 @@ pub struct Selector {
 }
 
 impl Selector {
-    /// Reads the text form.
+    /// Parses the text form.
     pub fn parse(text: &str) -> Result<Self, FieldSelectorError> {
         let mut parts = split_parts(text);
         parts.sort_unstable();
@@ -72,8 +72,7 @@ impl Selector {
         Ok(Self { terms })
     }
 
-    /// Checks that objects of `kind` can be selected by all the fields, and replaces old names
-    /// of fields by today's.
+    /// Checks that objects of `kind` can be selected by all the fields, and replaces old field names with the current ones.
     pub fn check(&mut self, kind: &str) -> Result<(), FieldSelectorError> {
         for term in &mut self.terms {
             if kind == "Pod" && term.field == "spec.host" {

@@ -1,7 +1,7 @@
-//! What an IPAddress means (`networking.k8s.io/v1`, KEP-1880).
+//! Defaulting and validation of IPAddresses (`networking.k8s.io/v1`, KEP-1880).
 //!
-//! The generated type can not tell a missing `parentRef` from an empty one, and the answers
-//! differ; so this module has a type of its own, with the same JSON.
+//! k8s-openapi's type cannot distinguish a missing `parentRef` from an empty one, but their errors differ. This module therefore
+//! has its own type, with the same JSON.
 
 use k8s_openapi::api::networking::v1::ParentReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -68,7 +68,7 @@ pub fn prepare_update(new: &mut Address, old: &Address) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of an address that shall be created.
+/// Errors of an address that is being created.
 pub fn validate_create(address: &Address) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&address.metadata, NAMING);
     errors.extend(validate_parent(address));
@@ -112,7 +112,7 @@ struct PrintedParent<'a> {
     name: &'a str,
 }
 
-/// Errors of an update: the parent stays.
+/// Errors of an update. The parent is immutable.
 pub fn validate_update(new: &Address, old: &Address) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update_common(&new.metadata, &old.metadata);
     errors.extend(validate_create(new));

@@ -3,20 +3,40 @@
 //!
 //! Everything is a pure function of API objects, with no I/O, clock or randomness. Allocation is in `service-allocators`.
 //!
-//! A create is `default`, then `prepare_create`, then (elsewhere) allocation, then
-//! `validate_create`. An update is `default`, `prepare_update`, allocation, `validate_update`.
+//! # Creating a Service
+//!
+//! An API server calls [`service::default`] and [`service::prepare_create`], allocates the cluster IPs and node ports, and then
+//! calls [`service::validate_create`]. The errors have the field paths and messages that kube-apiserver returns.
 //!
 //! ```
 //! use k8s_openapi::api::core::v1::Service;
+//! use service_api::service;
 //!
-//! let mut service: Service = serde_json::from_str(
-//!     r#"{"metadata": {"name": "web", "namespace": "shop"}, "spec": {"ports": [{"port": 70000}]}}"#,
-//! )?;
-//! service_api::service::default(&mut service);
-//! let errors = service_api::service::validate_create(&service);
-//! assert!(errors.iter().any(|error| error.to_string().starts_with("spec.ports[0].port: Invalid value")));
+//! let mut web: Service = serde_json::from_value(serde_json::json!({
+//!     "metadata": {"name": "web", "namespace": "shop"},
+//!     "spec": {"ports": [{"port": 70000}]},
+//! }))?;
+//! service::default(&mut web);
+//! service::prepare_create(&mut web);
+//! assert_eq!(service::type_of(service::spec_of(&web)), "ClusterIP");
+//!
+//! let errors = service::validate_create(&web);
+//! assert!(errors.iter().any(|error| error.to_string().starts_with("spec.ports[0].port: Invalid value: 70000")));
 //! # Ok::<(), serde_json::Error>(())
 //! ```
+//!
+//! An update takes the same steps with [`service::prepare_update`] and [`service::validate_update`]. The former copies the
+//! allocated values that the client has omitted from the stored Service.
+//!
+//! # Where to look
+//!
+//! | For | Use |
+//! | --- | --- |
+//! | The rules of each kind | [`service`], [`endpointslice`], [`endpoints`], [`servicecidr`], [`ipaddress`] |
+//! | NodePort, NodePortRange, ServicePool and LoadBalancerPool | [`crds`] |
+//! | Metadata, names and addresses | [`meta`], [`names`], [`address`] |
+//! | Label and field selectors | [`labels`], [`fields`] |
+//! | Field errors, and the `Status` of a response | [`errors`], [`status`] |
 
 pub mod address;
 pub mod bad_value;

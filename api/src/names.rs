@@ -1,7 +1,6 @@
-//! The shapes of names, labels and ports: each function returns what is wrong, in upstream's
-//! words, or nothing.
+//! Validation of names, labels and ports. Each function returns upstream's messages, or nothing if the input is valid.
 //!
-//! Rules: <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>.
+//! The rules are at <https://kubernetes.io/docs/concepts/overview/working-with-objects/names/>.
 
 const LABEL_FORMAT: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const SUBDOMAIN_FORMAT: &str = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
@@ -11,7 +10,7 @@ const CONFIG_MAP_KEY_FORMAT: &str = "[-._a-zA-Z0-9]+";
 
 const QUALIFIED_WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
-/// A function that names the faults of a name.
+/// A function that returns the errors in a name.
 pub type NameRule = fn(&str) -> Vec<String>;
 
 fn too_long(length: usize) -> String {
@@ -98,7 +97,7 @@ fn subdomain(name: &str, length_fault: String) -> Vec<String> {
     faults
 }
 
-/// A name that can stand in a URL path.
+/// A name that can be a segment of a URL path.
 pub fn path_segment(name: &str) -> Vec<String> {
     match name {
         "." => return vec!["may not be '.'".to_owned()],
@@ -236,8 +235,7 @@ pub fn config_map_key(key: &str) -> Vec<String> {
     faults
 }
 
-/// The part of a generated name that the user wrote, made checkable: the dash it may end with
-/// will be followed by the generated part.
+/// Makes a `generateName` that ends in a dash valid as a name, as upstream does. The generated suffix will follow that dash.
 pub fn without_trailing_dash(prefix: &str) -> String {
     if prefix.len() > 1 && prefix.ends_with('-') {
         let mut cut: String = prefix.chars().collect();

@@ -1,6 +1,4 @@
-//! Field paths as upstream writes them: `spec.ports[0].name`, `metadata.annotations[a/b]`.
-//!
-//! Owns nothing but the text; it never looks into an object.
+//! Field paths as upstream writes them, such as `spec.ports[0].name` and `metadata.annotations[a/b]`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! What a ServiceCIDR means (`networking.k8s.io/v1`, KEP-1880).
+//! Defaulting and validation of ServiceCIDRs (`networking.k8s.io/v1`, KEP-1880).
 
 use k8s_openapi::api::networking::v1::{ServiceCIDR, ServiceCIDRStatus};
 use serde::Serialize;
@@ -15,19 +15,19 @@ pub fn default(cidr: &mut ServiceCIDR) {
     cidr.normalize();
 }
 
-/// Prepares a defaulted ServiceCIDR for a create: the status goes.
+/// Prepares a defaulted ServiceCIDR for a create, which clears the status.
 pub fn prepare_create(cidr: &mut ServiceCIDR) {
     meta::prepare_create(&mut cidr.metadata);
     cidr.status = Some(ServiceCIDRStatus::default());
 }
 
-/// Prepares an update of the main resource: the status stays.
+/// Prepares an update of the main resource, which keeps the stored status.
 pub fn prepare_update(new: &mut ServiceCIDR, old: &ServiceCIDR) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status = Some(old.status.clone().unwrap_or_default());
 }
 
-/// Prepares an update of the status subresource: everything else stays.
+/// Prepares an update of the status subresource, which keeps everything else.
 pub fn prepare_status_update(new: &mut ServiceCIDR, old: &ServiceCIDR) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
@@ -50,7 +50,7 @@ struct Spec<'a> {
     cidrs: &'a [String],
 }
 
-/// Errors of a ServiceCIDR that shall be created.
+/// Errors of a ServiceCIDR that is being created.
 pub fn validate_create(cidr: &ServiceCIDR) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&cidr.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(cidr));
@@ -85,7 +85,7 @@ fn is_twice_one_family(list: &[String]) -> bool {
     matches!(list, [a, b] if family(a).is_some() && family(a) == family(b))
 }
 
-/// Errors of an update: CIDRs stay, but one of the other family may be added to a single one.
+/// Errors of an update. The CIDRs are immutable, except that a single one may be joined by one of the other IP family.
 pub fn validate_update(new: &ServiceCIDR, old: &ServiceCIDR) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let path = Path::root("spec").child("cidrs");

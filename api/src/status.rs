@@ -1,6 +1,4 @@
-//! Every `metav1.Status` the API answers with, in upstream's words.
-//!
-//! Owns messages, reasons, details and codes; it never decides *when* to refuse something.
+//! The `metav1.Status` responses of the API, with upstream's messages, reasons, details and codes.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +8,10 @@ use crate::bad_value::go_quote;
 use crate::cut::{cut, cut_to};
 use crate::errors::{self, FieldError, FieldErrors};
 
-/// Most bytes of a message.
+/// The maximum length of a message, in bytes.
 pub const MAX_MESSAGE: usize = 32 << 10;
 
-/// A failure. A message that repeats too much of what was sent is cut.
+/// A failure. A message longer than [`MAX_MESSAGE`] is truncated.
 fn failure(
     code: i32,
     reason: Option<&str>,
@@ -100,7 +98,7 @@ pub fn already_exists(group: &str, resource: &str, name: &str) -> Status {
     failure(409, Some("AlreadyExists"), message, Some(details(group, resource, name)))
 }
 
-/// 409: the write is based on a state that is gone; `message` says which condition failed.
+/// 409: the write is based on an outdated state; `message` says which precondition failed.
 pub fn conflict(group: &str, resource: &str, name: &str, message: &str) -> Status {
     let message = format!(
         "Operation cannot be fulfilled on {} {}: {message}",
@@ -110,13 +108,12 @@ pub fn conflict(group: &str, resource: &str, name: &str, message: &str) -> Statu
     failure(409, Some("Conflict"), message, Some(details(group, resource, name)))
 }
 
-/// The words of a conflict over the resource version.
+/// The message of a conflict over the resource version.
 pub const STALE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// 409: an apply would take fields which other managers own.
-/// `conflicts` are `(manager, field)` pairs such as `("\"tool-a\"", ".spec.selector")`; the
-/// manager is printed as given, those of one manager stand together. Of many the first are listed.
+/// 409: an apply would change fields that other managers own. `conflicts` are `(manager, field)` pairs such as `("\"tool-a\"",
+/// ".spec.selector")`. The manager is printed as given, and the fields of one manager are grouped. A long list is truncated.
 pub fn apply_conflict(conflicts: &[(String, String)]) -> Status {
     let notice = (conflicts.len() > errors::MAX_ERRORS).then(|| StatusCause {
         message: Some(format!(
@@ -162,7 +159,7 @@ fn apply_conflict_message(conflicts: &[(String, String)]) -> String {
     format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.join("\n"))
 }
 
-/// 400: the request makes no sense; `message` says why.
+/// 400: the request is malformed; `message` says why.
 pub fn bad_request(message: impl Into<String>) -> Status {
     failure(400, Some("BadRequest"), message, None)
 }
@@ -183,13 +180,13 @@ pub fn forbidden(group: &str, resource: &str, name: &str, message: &str) -> Stat
     failure(403, Some("Forbidden"), message, Some(details(group, resource, name)))
 }
 
-/// 501: this server does not do that to the object; `message` says why.
+/// 501: this server does not implement the action; `message` says why.
 pub fn not_implemented(resource: &str, name: &str, message: &str) -> Status {
     let message = format!("{resource} {}: {message}", go_quote(name));
     failure(501, Some("NotImplemented"), message, Some(details("", resource, name)))
 }
 
-/// 405: the resource does not know this verb.
+/// 405: the resource does not support this verb.
 pub fn method_not_allowed() -> Status {
     failure(
         405,
@@ -209,7 +206,7 @@ pub fn not_acceptable(available: &[&str]) -> Status {
     failure(406, Some("NotAcceptable"), message, Some(StatusDetails::default()))
 }
 
-/// 406: the shape that the client wants is not one of what it gets; upstream names its Go type.
+/// 406: the object cannot be converted to the form that the client requests. Upstream names its Go type.
 pub fn other_shape(wanted: &str, group: &str, kind: &str) -> Status {
     let package = group.split('.').next().filter(|group| !group.is_empty()).unwrap_or("core");
     failure(406, Some("NotAcceptable"), format!("you requested {wanted} (*{package}.{kind})"), None)
@@ -228,7 +225,7 @@ pub fn unsupported_media_type(accepted: &[&str]) -> Status {
     )
 }
 
-/// 415: the patch has a media type that is no kind of patch.
+/// 415: the media type is not that of a supported kind of patch.
 pub fn unsupported_patch_type() -> Status {
     failure(415, Some("UnsupportedMediaType"), "415: Unsupported Media Type", Some(StatusDetails::default()))
 }
@@ -249,12 +246,12 @@ pub fn request_entity_too_large(limit: usize) -> Status {
     failure(413, Some("RequestEntityTooLarge"), format!("Request entity too large: limit is {limit}"), None)
 }
 
-/// 410: the asked resource version or continue token is too old.
+/// 410: the requested resource version or continue token is too old.
 pub fn gone(message: impl Into<String>) -> Status {
     failure(410, Some("Expired"), message, None)
 }
 
-/// 504: the resource version asked for has not been reached yet.
+/// 504: the requested resource version has not been reached yet.
 pub fn too_large_resource_version(asked: u64, current: u64) -> Status {
     let cause = StatusCause {
         message: Some("Too large resource version".to_owned()),
@@ -273,7 +270,7 @@ pub fn too_large_resource_version(asked: u64, current: u64) -> Status {
     )
 }
 
-/// 503: nothing can be written at the moment; `cause` says why. Reads go on.
+/// 503: nothing can be written at the moment; `cause` says why. Reads still work.
 pub fn store_unavailable(cause: &str) -> Status {
     failure(
         503,
@@ -296,7 +293,7 @@ pub fn internal_error(cause: &str) -> Status {
     )
 }
 
-/// 500 without a reason: what upstream answers when a plain error reaches the client.
+/// 500 without a reason, which upstream returns when a plain error reaches the client.
 pub fn plain_500(message: impl Into<String>) -> Status {
     failure(500, None, message, None)
 }

@@ -1,4 +1,4 @@
-//! What an audit finds, and how a person is told of it.
+//! The findings of an audit, and the messages of their Events.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,58 +7,58 @@ use crate::port::PortRanges;
 use crate::prefix::ServicePrefix;
 use crate::service_key::ServiceKey;
 
-/// One contradiction between Services, allocations and ranges.
+/// One inconsistency between Services, allocations and ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// A Service has an address without an allocation. Allocating it is right.
+    /// A Service has an address that is not allocated. The repair is to allocate it.
     AddressNotAllocated {
         /// The Service.
         service: ServiceKey,
         /// Its address.
         address: IpAddr,
     },
-    /// The allocation of a Service's address belongs to something else. Only a person can decide who keeps it.
+    /// A Service's address is allocated to another object. Only an administrator can decide which of them keeps it.
     AddressOfAnother {
         /// The Service.
         service: ServiceKey,
         /// Its address.
         address: IpAddr,
-        /// The other Service that has it; `None` when it is no Service.
+        /// The other Service, or `None` if the holder is of another kind.
         holder: Option<ServiceKey>,
     },
-    /// No ServiceCIDR gives a Service's address.
+    /// A Service's address is not a usable address of any ServiceCIDR.
     AddressOutOfRange {
         /// The Service.
         service: ServiceKey,
         /// Its address.
         address: IpAddr,
-        /// The range that covers it and gives it to nobody: it is its network or broadcast address.
+        /// The range of which it is the network or broadcast address, if any.
         edge_of: Option<ServicePrefix>,
     },
-    /// A Service's cluster IP is no address.
+    /// A Service's cluster IP is not a valid address.
     AddressNotValid {
         /// The Service.
         service: ServiceKey,
-        /// What stands there.
+        /// The value of the field.
         text: String,
     },
-    /// The allocator took an address for a Service that is gone or does not have it. Freeing it is right.
+    /// An address is allocated to a Service that does not exist or does not have it. The repair is to release it.
     AddressLeaked {
         /// The address.
         address: IpAddr,
         /// The Service that the allocation names.
         parent: ServiceKey,
     },
-    /// The entry of a Service's port is gone. Making it again is right.
+    /// The NodePort object of a Service's port is missing. The repair is to recreate it.
     PortNotAllocated {
         /// The Service.
         service: ServiceKey,
         /// The port.
         port: u16,
-        /// The name of the entry.
+        /// The name of the NodePort object.
         entry: String,
     },
-    /// Two Services hold a port for the same protocol, or at all where they may not share one.
+    /// Two Services hold a port for the same protocol, or for any protocols if ports may not be shared.
     PortOfAnother {
         /// The Service that came later.
         service: ServiceKey,
@@ -73,13 +73,13 @@ pub enum Finding {
         service: ServiceKey,
         /// The port.
         port: u16,
-        /// The ranges that there are.
+        /// The existing ranges.
         ranges: PortRanges,
     },
 }
 
 impl Finding {
-    /// The reason of the Event that tells of it, by upstream's names.
+    /// The reason of its Event, as upstream names it.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::AddressNotAllocated { .. } => "ClusterIPNotAllocated",
@@ -93,7 +93,7 @@ impl Finding {
         }
     }
 
-    /// What whoever puts things right does about it, as upstream says it; `None` where only a person can decide.
+    /// The repair, in upstream's words, or `None` if only an administrator can decide.
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
             Self::AddressNotAllocated { .. } | Self::PortNotAllocated { .. } => Some("repairing"),
@@ -102,7 +102,7 @@ impl Finding {
         }
     }
 
-    /// What is told where it is put right at once.
+    /// The message for a finding that is being repaired.
     pub fn told_repairing(&self) -> String {
         match self.remedy() {
             Some(remedy) => format!("{self}; {remedy}"),
@@ -110,7 +110,7 @@ impl Finding {
         }
     }
 
-    /// The Service whose user should know; `None` when there may be none any more.
+    /// The Service that gets the Event, or `None` if it may no longer exist.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {
             Self::AddressNotAllocated { service, .. }
@@ -125,8 +125,8 @@ impl Finding {
     }
 }
 
-/// The message of the Event, which stands on the Service and so does not name it; [`Finding::remedy`] is what it goes on with
-/// where something is done about it.
+/// The message of the Event. It is attached to the Service, and so does not name it. If the finding is being repaired,
+/// [`Finding::remedy`] follows it.
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,7 +1,7 @@
-//! What contradicts what: Services against allocations and configured ranges.
+//! Compares Services with the allocations and the configured ranges.
 //!
-//! Owns the comparison that every repair pass makes, whoever makes it. Its inputs are small structs, so that tens of
-//! thousands of objects need not be in memory at once. It mends nothing.
+//! The inputs are small structs, so that tens of thousands of whole objects need not be in memory together. The audit only
+//! reports; repairs are up to the caller.
 
 mod finding;
 
@@ -19,26 +19,26 @@ use crate::spec;
 
 pub use finding::Finding;
 
-/// What one Service says it has.
+/// The values in one Service's spec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// The Service.
     pub service: ServiceKey,
     /// Its cluster IPs.
     pub addresses: Vec<IpAddr>,
-    /// What stands among its cluster IPs and is no address.
+    /// Those of its cluster IPs that are not valid addresses.
     pub invalid: Vec<String>,
-    /// Its node ports, its health check node port among them, each once.
+    /// Its distinct node ports, including the health check node port.
     pub ports: Vec<(u16, Protocols)>,
 }
 
 impl Claim {
-    /// What a stored Service holds; one without addresses or ports of the cluster claims nothing.
+    /// The values of a stored Service. The claim is empty if it has no cluster IP and no node port.
     pub fn of(service: &Service) -> Self {
         Self::with_key(spec::key(service), service)
     }
 
-    /// The same of a Service whose key is there already.
+    /// Like [`Self::of`], for a caller that already has the Service's key.
     pub fn with_key(key: ServiceKey, service: &Service) -> Self {
         let spec = spec_of(service);
         let texts: &[String] = if spec::holds_addresses(spec) { cluster_ips(spec) } else { &[] };
@@ -58,30 +58,30 @@ impl Claim {
     }
 }
 
-/// What one IPAddress object says.
+/// The content of one IPAddress object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holding {
     /// The address, which is the object's name.
     pub address: IpAddr,
-    /// The Service that has it; `None` when it is something else.
+    /// The Service that holds it, or `None` if its parent is of another kind.
     pub parent: Option<ServiceKey>,
-    /// Made by the allocator, not by a user: only such a one can leak.
+    /// Whether an allocator created it, and not a user. Only such an address can leak.
     pub managed: bool,
 }
 
 /// What may be allocated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Every range of every ServiceCIDR, ready or not.
+    /// The ranges of all ServiceCIDRs, whether or not they are ready.
     pub ranges: Vec<ServicePrefix>,
-    /// The ranges that node ports may be had from.
+    /// The ranges from which node ports may be allocated.
     pub node_ports: PortRanges,
     /// Whether several Services may hold one port.
     pub port_sharing: PortSharing,
 }
 
 impl Limits {
-    /// Those of a ledger.
+    /// The limits of these allocations.
     pub fn of(ledger: &Allocations) -> Self {
         Self {
             ranges: ledger.addresses.usage().map(|range| range.prefix).collect(),
@@ -91,10 +91,10 @@ impl Limits {
     }
 }
 
-/// Compares what Services claim with what is allocated and with the ranges.
+/// Compares the claims of Services with the allocations and the ranges.
 ///
-/// Claims that come first are in the right. Findings about addresses come in the order of the claims, leaked addresses
-/// after them in their own order, then findings about ports. None for a cluster in order.
+/// Of two conflicting claims, the earlier one wins. Findings about addresses are in the order of the claims. Leaked addresses
+/// follow in ascending order, and findings about ports come last. The result is empty for a consistent cluster.
 pub fn audit(claims: &[Claim], holdings: &[Holding], limits: &Limits) -> Vec<Finding> {
     let holders: HashMap<IpAddr, Option<&ServiceKey>> =
         holdings.iter().map(|holding| (holding.address, holding.parent.as_ref())).collect();

@@ -1,8 +1,7 @@
-//! Which IP families a Service gets: `ipFamilies` and `ipFamilyPolicy`, filled in and checked
-//! against what the cluster has.
+//! Fills in a Service's `ipFamilies` and `ipFamilyPolicy`, and checks them against the cluster's IP families.
 //!
-//! Owns the rules of KEP-563 that need the cluster's configuration. It allocates nothing, and a
-//! Service that it refuses is not to be used any further.
+//! These are the rules of KEP-563 that depend on the cluster's configuration. A Service that they reject may be partly filled
+//! in, and must be discarded.
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::address::parse_lenient;
@@ -19,8 +18,7 @@ const POLICY: &str = "spec.ipFamilyPolicy";
 
 /// The IP families that the cluster is configured for.
 ///
-/// The primary one is what Services get that ask for nothing: the family of the first
-/// `--service-cluster-ip-range`.
+/// Services that request no family get the primary one, which is that of the first `--service-cluster-ip-range`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClusterFamilies {
     primary: Family,
@@ -38,7 +36,7 @@ impl ClusterFamilies {
         Self { primary, dual: true }
     }
 
-    /// The family of Services that ask for none.
+    /// The family of Services that request none.
     pub fn primary(self) -> Family {
         self.primary
     }

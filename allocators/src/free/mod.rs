@@ -1,8 +1,7 @@
-//! A compressed set of taken numbers that also finds the k-th free one.
+//! A compressed set of allocated numbers that also finds the k-th free one.
 //!
-//! Owns which of `0..universe` are taken. It never chooses: a uniform choice among the free
-//! numbers is a random `k` and one [`FreeSet::select_free`], whose cost does not depend on how
-//! full the set is. Nothing probes.
+//! To choose uniformly among the free numbers, draw a random `k` and call [`FreeSet::select_free`]. Its cost does not depend on
+//! how full the set is, because it never probes for a free number.
 
 mod bitmap;
 mod blocks;
@@ -66,7 +65,7 @@ impl FreeSet {
             }
     }
 
-    /// Takes `n`; says whether it was free. Numbers outside of the universe are left alone.
+    /// Takes `n`, and returns whether it was free. A number outside the universe is ignored.
     pub fn insert(&mut self, n: u64) -> bool {
         let changed = n < self.universe
             && match &mut self.form {
@@ -77,7 +76,7 @@ impl FreeSet {
         changed
     }
 
-    /// Frees `n`; says whether it was taken.
+    /// Frees `n`, and returns whether it was taken.
     pub fn remove(&mut self, n: u64) -> bool {
         let changed = n < self.universe
             && match &mut self.form {

@@ -1,8 +1,7 @@
-//! Which cluster IP addresses are taken, and which one comes next.
+//! The ranges of all ServiceCIDRs, the allocated cluster IPs, and the choice of a free one.
 //!
-//! Owns the ranges of all ServiceCIDRs, their state, and the set of taken addresses, inside and
-//! outside of every range. It never knows who holds an address: that is in the IPAddress objects
-//! whose names this set mirrors.
+//! The set of addresses mirrors the names of the IPAddress objects, including those outside every range. It does not record
+//! which Service holds an address.
 
 mod space;
 mod words;
@@ -17,20 +16,20 @@ use crate::error::AddressError;
 use crate::prefix::{Family, PrefixError, ServicePrefix};
 use space::Space;
 
-/// Whether a ServiceCIDR gives addresses away.
+/// Whether addresses are allocated from a ServiceCIDR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RangeState {
-    /// Addresses may be asked for and are chosen automatically.
+    /// Its addresses may be requested, and are chosen automatically.
     Ready,
     /// Its Ready condition is not true.
     NotReady,
-    /// It waits for its last address; nothing new comes from it.
+    /// It is waiting for its last address to be released, and no more are allocated from it.
     Deleting,
 }
 
 impl RangeState {
-    /// The state of a ServiceCIDR object. One without a Ready condition is ready, because the
-    /// controller that writes the condition may not run (as upstream has it).
+    /// The state of a ServiceCIDR object. As upstream, one without a Ready condition is ready, because the controller that
+    /// writes the condition may not be running.
     pub fn of(cidr: &ServiceCIDR) -> Self {
         let conditions = cidr.status.as_ref().and_then(|s| s.conditions.as_ref());
         let ready = conditions.into_iter().flatten().find(|c| c.type_ == "Ready");
@@ -44,20 +43,20 @@ impl RangeState {
     }
 }
 
-/// How full one range is.
+/// The usage of one range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RangeUsage {
     /// The range.
     pub prefix: ServicePrefix,
     /// Whether a ready ServiceCIDR has it.
     pub ready: bool,
-    /// Its usable addresses that are taken.
+    /// The number of its usable addresses that are allocated.
     pub allocated: u64,
-    /// Its usable addresses that are free.
+    /// The number of its usable addresses that are free.
     pub available: u64,
 }
 
-/// All ranges and all taken addresses of both families.
+/// All ranges and all allocated addresses, of both IP families.
 #[derive(Debug, Clone)]
 pub struct AddressLedger {
     v4: Space,
@@ -71,15 +70,15 @@ impl Default for AddressLedger {
 }
 
 impl AddressLedger {
-    /// A ledger without ranges and without taken addresses.
+    /// A ledger without ranges or allocated addresses.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds the ServiceCIDR `name` with its one or two CIDRs, or replaces what it had. Addresses
-    /// that were taken before count in it at once.
+    /// Adds or replaces the ServiceCIDR `name`, which has one or two CIDRs. Addresses that are already allocated count towards
+    /// it immediately.
     ///
-    /// A CIDR that can not be a range is skipped and told; the others are in use.
+    /// A CIDR that is not a valid range is skipped and returned as the error. The others are still used.
     pub fn set_range(&mut self, name: &str, cidrs: &[IpNet], state: RangeState) -> Result<(), PrefixError> {
         let (prefixes, faults): (Vec<_>, Vec<_>) =
             cidrs.iter().map(|net| ServicePrefix::new(*net)).partition(Result::is_ok);
@@ -105,7 +104,7 @@ impl AddressLedger {
         }
     }
 
-    /// Forgets the ServiceCIDR `name`. Its addresses stay taken until they are removed.
+    /// Removes the ServiceCIDR `name`. Its addresses stay allocated until they are removed.
     pub fn remove_range(&mut self, name: &str) {
         self.v4.set_ranges(name, &[], RangeState::Deleting);
         self.v6.set_ranges(name, &[], RangeState::Deleting);
@@ -116,33 +115,32 @@ impl AddressLedger {
         self.space(family).has_ranges()
     }
 
-    /// A free address of `family`, chosen uniformly among the free ones of the upper bands of all
-    /// ready ranges, or of their lower bands when the upper ones are full. Takes nothing.
+    /// Chooses a free address of `family`, without allocating it. The choice is uniform among the upper bands of all ready
+    /// ranges, or among their lower bands if the upper ones are full.
     ///
     /// An address that is in the lower band of any ready range counts as lower.
     pub fn choose(&self, family: Family, rng: &mut impl Rng) -> Result<IpAddr, AddressError> {
         self.space(family).choose(rng).ok_or(AddressError::Full)
     }
 
-    /// Whether a Service may ask for `address`. Takes nothing.
+    /// Checks that a Service may request `address`, without allocating it.
     pub fn check(&self, address: IpAddr) -> Result<(), AddressError> {
         self.space(Family::of(address)).check(address)
     }
 
-    /// What a dry run shows in place of an automatic choice: the network address of the first ready range.
+    /// The address that a dry run returns in place of an automatic choice: the network address of the first ready range.
     pub fn placeholder(&self, family: Family) -> Result<IpAddr, AddressError> {
         self.space(family).first_ready().map(ServicePrefix::base).ok_or(AddressError::Full)
     }
 
-    /// What a dry run checks of an address that is asked for: that it is usable in a ready range,
-    /// not whether it is taken.
+    /// Checks a requested address as a dry run does: it must be usable in a ready range, but may be allocated.
     pub fn check_dry_run(&self, address: IpAddr) -> Result<(), AddressError> {
         let space = self.space(Family::of(address));
         let first = space.first_ready().ok_or(AddressError::NotReady)?;
         if space.is_usable(address) { Ok(()) } else { Err(AddressError::NotInRange(first)) }
     }
 
-    /// Whether `address` is taken, in a range or not.
+    /// Whether `address` is allocated, inside or outside the ranges.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.space(Family::of(address)).contains(address)
     }
@@ -152,12 +150,12 @@ impl AddressLedger {
         self.space(Family::of(address)).is_in_range(address)
     }
 
-    /// Whether a ready range can give `address` away, taken or not.
+    /// Whether `address` is a usable address of a ready range, even if it is allocated.
     pub fn is_usable(&self, address: IpAddr) -> bool {
         self.space(Family::of(address)).is_usable(address)
     }
 
-    /// All taken addresses, in a range or not: IPv4 before IPv6.
+    /// All allocated addresses, inside or outside the ranges, with IPv4 before IPv6.
     pub fn iter(&self) -> impl Iterator<Item = IpAddr> + '_ {
         self.v4.iter().chain(self.v6.iter())
     }
@@ -172,23 +170,24 @@ impl AddressLedger {
         self.space(family).stretches(upper)
     }
 
-    /// Takes `address`, in a range or not; says whether it was free.
+    /// Allocates `address`, even outside the ranges. Returns whether it was free.
     pub fn insert(&mut self, address: IpAddr) -> bool {
         self.space_mut(Family::of(address)).insert(address)
     }
 
-    /// Frees `address`; says whether it was taken.
+    /// Releases `address`. Returns whether it was allocated.
     pub fn remove(&mut self, address: IpAddr) -> bool {
         self.space_mut(Family::of(address)).remove(address)
     }
 
-    /// How full each range is, each CIDR once, IPv4 before IPv6, in the order they were added.
-    /// The cost does not depend on how many addresses there are.
+    /// The usage of each distinct CIDR, with IPv4 before IPv6 and otherwise in the order in which they were added. The cost does
+    /// not depend on the number of addresses.
     pub fn usage(&self) -> impl Iterator<Item = RangeUsage> + '_ {
         self.v4.usage().chain(self.v6.usage())
     }
 
-    /// Taken and free addresses of the lower and of the upper band of a range; `None` when no ServiceCIDR has it.
+    /// The numbers of allocated and free addresses in the lower and upper band of a range, or `None` if no ServiceCIDR has that
+    /// range.
     pub fn fill(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
         self.space(prefix.family()).fill(prefix)
     }

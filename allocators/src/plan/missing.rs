@@ -1,7 +1,7 @@
-//! What a stored Service still lacks, for an API server that gives no values itself.
+//! Plans the values that a stored Service still lacks, for an API server that does not allocate.
 //!
-//! Owns which values are missing, and that what was taken for the Service before comes first. What it has stays, whatever
-//! it is: whether that is right is for [`crate::audit()`].
+//! Values that were allocated for the Service earlier are used first. Those that it already has are kept without a check, which
+//! is the job of [`crate::audit()`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use crate::families;
 use crate::prefix::Family;
 use crate::spec;
 
-/// What was taken for a Service and is not in it: its process ended in between, or the Service lost it.
+/// Values that are allocated to a Service but are not in its spec, for example because a process exited between the two writes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TakenBefore {
     /// Addresses.
@@ -27,10 +27,10 @@ pub struct TakenBefore {
 }
 
 impl Allocations {
-    /// Fills in the families of a Service as its API server would, and nothing that is taken. `old` is what it replaces.
+    /// Fills in the IP families of a Service as its API server would, without allocating. `old` is the Service that it replaces.
     ///
     /// # Errors
-    /// When it asks for families that contradict each other or the cluster.
+    /// If the requested families contradict each other, or the cluster lacks one.
     pub fn settle_families(&self, old: Option<&Service>, new: &mut Service) -> Result<(), PlanError> {
         let mut spec = new.spec.clone().unwrap_or_default();
         let old = old.and_then(|old| old.spec.as_ref());
@@ -39,11 +39,11 @@ impl Allocations {
         Ok(())
     }
 
-    /// Fills in what a stored Service lacks: an address of each of its families, its node ports and its health check node
-    /// port. A Service that lacks nothing, or is refused, stays as it was.
+    /// Fills in what a stored Service lacks: an address of each of its families, its node ports and its health check node port.
+    /// A Service that lacks nothing, or is rejected, is left unchanged.
     ///
     /// # Errors
-    /// When no value is left, or its families can not be had.
+    /// If no value is free, or the cluster lacks one of its families.
     pub fn plan_missing(
         &self,
         service: &mut Service,

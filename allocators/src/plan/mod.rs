@@ -1,8 +1,8 @@
-//! One plan for a whole Service: cluster IPs, node ports and the health check node port.
+//! Plans the cluster IPs, node ports and health check node port of a whole Service.
 //!
-//! Owns the ledger of everything that is taken, and the decision what a Service gets and gives
-//! back on create, update and delete - all or nothing. Planning changes the Service that is
-//! planned and nothing else; only [`Allocations::commit`] changes the ledger. It never writes an object.
+//! A plan says what a create, update or delete allocates and releases, and it succeeds or fails as a whole. Planning changes
+//! only the Service that is passed in. The allocations change when the caller has stored the Service and calls
+//! [`Allocations::commit`].
 
 mod addresses;
 mod missing;
@@ -32,12 +32,12 @@ pub use source::{Source, WholeRanges};
 /// How to plan.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PlanOptions {
-    /// Nothing will be stored: automatic values are upstream's placeholders (the network address
-    /// of the range, ports from 32769 on), and the plan takes and releases nothing.
+    /// Nothing will be stored. Automatic values are upstream's placeholders, which are the network address of the range and
+    /// ports from 32769 on. The plan allocates and releases nothing.
     pub dry_run: bool,
 }
 
-/// A port that a Service holds after the plan, which it did not hold before, or for other protocols.
+/// A port that the plan adds to a Service, or whose protocols it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortClaim {
     /// The port.
@@ -46,7 +46,7 @@ pub struct PortClaim {
     pub protocols: Protocols,
 }
 
-/// What a Service takes and releases. Nothing has happened yet.
+/// The values that a Service allocates and releases once the plan is committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use = "a plan does nothing until it is committed together with the objects it is about"]
 pub struct Plan {
@@ -54,11 +54,11 @@ pub struct Plan {
     pub service: ServiceKey,
     /// Addresses whose IPAddress objects are to be created.
     pub take_addresses: Vec<IpAddr>,
-    /// Addresses whose IPAddress objects are to be deleted, when they belong to the Service.
+    /// Addresses whose IPAddress objects are to be deleted, if they belong to the Service.
     pub release_addresses: Vec<IpAddr>,
-    /// Ports that it comes to hold, ascending.
+    /// The ports to allocate, in ascending order.
     pub take_ports: Vec<PortClaim>,
-    /// Ports that it ceases to hold, ascending.
+    /// The ports to release, in ascending order.
     pub release_ports: Vec<u16>,
 }
 
@@ -74,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// Whether nothing is taken and nothing released.
+    /// Whether it allocates and releases nothing.
     pub fn is_empty(&self) -> bool {
         self.take_addresses.is_empty()
             && self.release_addresses.is_empty()
@@ -101,7 +101,7 @@ pub struct Allocations {
 }
 
 impl Allocations {
-    /// A ledger without address ranges, in which nothing is taken.
+    /// Allocations without address ranges, in which every port is free.
     pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
         Self { addresses: AddressLedger::new(), ports, families }
     }
@@ -114,11 +114,10 @@ impl Allocations {
         }
     }
 
-    /// Plans a Service that is about to be created, and fills in `clusterIP`, `clusterIPs`,
-    /// `ipFamilies`, `ipFamilyPolicy`, node ports and `healthCheckNodePort`.
+    /// Plans a Service that is about to be created, and fills in `clusterIP`, `clusterIPs`, `ipFamilies`, `ipFamilyPolicy`, node
+    /// ports and `healthCheckNodePort`.
     ///
-    /// The Service must have its static defaults; it may be invalid otherwise. When it is refused
-    /// it stays as it was.
+    /// The Service must have been defaulted, but need not be valid. If it is rejected, it is left unchanged.
     pub fn plan_create(
         &self,
         service: &mut Service,
@@ -128,7 +127,7 @@ impl Allocations {
         self.plan_create_from(service, &mut WholeRanges(rng), options)
     }
 
-    /// [`Self::plan_create`] with values from elsewhere than the whole ranges.
+    /// Like [`Self::plan_create`], with values from a [`Source`], such as a pool.
     pub fn plan_create_from(
         &self,
         service: &mut Service,
@@ -140,7 +139,7 @@ impl Allocations {
 
     /// Plans an update of `old` to `new`, and fills in `new` as [`Self::plan_create`] does.
     ///
-    /// Values that `new` leaves out to keep must have been carried over from `old` before.
+    /// First call `service_api::service::prepare_update`, which copies the values that `new` omits from `old`.
     pub fn plan_update(
         &self,
         old: &Service,
@@ -151,7 +150,7 @@ impl Allocations {
         self.plan_update_from(old, new, &mut WholeRanges(rng), options)
     }
 
-    /// [`Self::plan_update`] with values from elsewhere than the whole ranges.
+    /// Like [`Self::plan_update`], with values from a [`Source`], such as a pool.
     pub fn plan_update_from(
         &self,
         old: &Service,
@@ -212,7 +211,7 @@ impl Allocations {
         Ok(())
     }
 
-    /// Plans the removal of `old` from the store: it gives back all it holds.
+    /// Plans the deletion of `old`, which releases all of its values.
     pub fn plan_delete(&self, old: &Service) -> Plan {
         let mut plan = Plan::empty(spec::key(old));
         plan.release_addresses = spec::held_addresses(spec_of(old));
@@ -220,7 +219,7 @@ impl Allocations {
         plan
     }
 
-    /// Does what a plan says. Doing it twice is the same as doing it once.
+    /// Applies a plan. Applying it twice has the same effect as applying it once.
     pub fn commit(&mut self, plan: &Plan) {
         for &address in &plan.release_addresses {
             self.addresses.remove(address);
@@ -236,8 +235,8 @@ impl Allocations {
         }
     }
 
-    /// Takes what a stored Service holds, for a start on stored objects that has no plans to
-    /// commit. Taking something twice is no error; [`crate::audit()`] finds who disagrees.
+    /// Allocates the values of a stored Service, as a process does when it starts. It is not an error if a value is already
+    /// allocated; [`crate::audit()`] finds such conflicts.
     pub fn insert_existing(&mut self, service: &Service) {
         let spec = spec_of(service);
         for address in spec::held_addresses(spec) {
@@ -246,15 +245,15 @@ impl Allocations {
         self.follow_ports(None, Some(service));
     }
 
-    /// Follows a stored change of a Service's ports: from `old` to `new`, either of which may be
-    /// missing. For callers that keep the ledger by watching objects; addresses follow the
-    /// IPAddress objects, by [`AddressLedger::insert`] and [`AddressLedger::remove`].
+    /// Applies a stored change of a Service's ports from `old` to `new`, for callers that watch objects. `None` stands for a
+    /// Service that does not exist. Addresses follow the IPAddress objects instead, through [`AddressLedger::insert`] and
+    /// [`AddressLedger::remove`].
     pub fn follow_ports(&mut self, old: Option<&Service>, new: Option<&Service>) {
         let Some(service) = new.or(old) else { return };
         self.commit(&Self::port_changes(service, old, new));
     }
 
-    /// What a stored change of the ports of `service`, from `old` to `new`, takes and releases.
+    /// The ports that a stored change of `service` from `old` to `new` allocates and releases.
     pub fn port_changes(service: &Service, old: Option<&Service>, new: Option<&Service>) -> Plan {
         let held =
             |s: Option<&Service>| s.and_then(|s| s.spec.as_ref()).map(spec::held_ports).unwrap_or_default();

@@ -1,6 +1,4 @@
-//! Where the values of a plan come from: the whole ranges, or a part of them.
-//!
-//! Owns the seam between the plan for a Service and the choice of a value. A source never takes a value.
+//! Where the values of a plan come from: the whole ranges, or a part of them. A source chooses values but never allocates them.
 
 use std::net::IpAddr;
 
@@ -12,7 +10,7 @@ use crate::ip::AddressLedger;
 use crate::port::{PortError, PortLedger};
 use crate::prefix::Family;
 
-/// Chooses values for one Service, and may refuse those it asks for.
+/// Chooses values for one Service, and may reject those that it requests.
 pub trait Source {
     /// A free address.
     ///
@@ -51,26 +49,26 @@ pub trait Source {
         true
     }
 
-    /// Whether this Service may have the free address that it asks for.
+    /// Checks that this Service may have a free address that it requests.
     ///
     /// # Errors
-    /// Why not.
+    /// If a rule forbids it.
     fn admit_address(&self, address: IpAddr) -> Result<(), AddressError> {
         let _ = address;
         Ok(())
     }
 
-    /// Whether this Service may have the port that it asks for.
+    /// Checks that this Service may have a port that it requests.
     ///
     /// # Errors
-    /// Why not.
+    /// If a rule forbids it.
     fn admit_port(&self, port: u16) -> Result<(), PortError> {
         let _ = port;
         Ok(())
     }
 }
 
-/// Upstream's: any value of any ready range, the upper bands first.
+/// The source that kube-apiserver uses: any value of any ready range, from the upper bands first.
 #[derive(Debug)]
 pub struct WholeRanges<'r, R>(pub &'r mut R);
 

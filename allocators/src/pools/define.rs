@@ -1,7 +1,4 @@
-//! What a ServicePool object says, read once.
-//!
-//! Owns the reading of selectors, parts and reservations, and what is wrong with one pool by itself. It knows no other
-//! pool and nothing that is taken.
+//! Parses the selectors, parts and reservations of one ServicePool, and finds its faults.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,12 +14,12 @@ use crate::plan::Allocations;
 use crate::port::NodePortRange;
 use crate::prefix::{Family, number};
 
-/// What is wrong with a pool.
+/// An error in the definition of a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolFault {
     /// The pool's name.
     pub pool: String,
-    /// What is wrong, as a sentence without its end.
+    /// The description, without a final full stop.
     pub text: String,
 }
 

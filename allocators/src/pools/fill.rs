@@ -1,6 +1,4 @@
-//! How full a pool is.
-//!
-//! Owns the three levels at which somebody is told. It tells nobody.
+//! The usage of a pool, and the levels at which it is reported.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +7,7 @@ use super::Kind;
 /// How far below a threshold the fill must come before that threshold is told of again, in per cent.
 const SLACK: u128 = 5;
 
-/// How full something is.
+/// How full a pool is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Level {
     /// Less than 80 per cent.
@@ -19,7 +17,7 @@ pub enum Level {
     Eighty,
     /// 90 per cent or more.
     Ninety,
-    /// Nothing is left.
+    /// No value is free.
     Full,
 }
 
@@ -35,8 +33,8 @@ impl Level {
         }
     }
 
-    /// The level after `self`: it rises at once, and falls when the fill is 5 per cent below the threshold, so that one
-    /// Service that comes and goes is not told of each time.
+    /// The level that follows `self`. It rises immediately, but falls only when the usage is 5 per cent below the threshold, so
+    /// that a Service that is repeatedly created and deleted does not cause an Event each time.
     #[must_use]
     pub fn next(self, used: u64, free: u64) -> Self {
         let now = Self::of(used, free);
@@ -64,7 +62,7 @@ impl Level {
     }
 }
 
-/// How full one pool is: used and free values of the lower and of the upper band, of each kind that it has.
+/// The numbers of used and free values of one pool, for each kind of value and each band.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolUsage {
     /// The pool's name.

@@ -1,16 +1,16 @@
-//! Parts of the ranges for the Services of a selector.
+//! ServicePools, which assign parts of the ranges to the Services that they select.
 //!
 //! ```text
 //!   ServicePools --> define: parts, reservations, faults
 //!                        |
-//!   taken, given back ---+--> Pools: a set of unavailable values for each part
+//!   allocated, released -+--> Pools: a set of unavailable values for each part
 //!                        |
 //!   a Service, its namespace's labels --> membership --> Chooser: a plan's Source
 //! ```
 //!
-//! Owns which pool a Service belongs to, what each part keeps back (values that are taken, reserved, cooling down or in
-//! flight) and the choice among the rest. It never takes a value and reads no clock: the time is an argument. Without
-//! a pool every choice is that of the whole ranges.
+//! Each part of a pool withholds the values that are allocated, reserved, cooling down or held for a request in flight. A
+//! [`Chooser`] chooses among the rest, but never allocates. The time is always an argument. Without any pool, the choice is the
+//! same as from the whole ranges.
 
 mod chooser;
 mod cooling;
@@ -87,7 +87,7 @@ struct Held {
     until: Seconds,
 }
 
-/// All pools, and what they keep back.
+/// All pools, and the values that they withhold.
 #[derive(Debug, Clone, Default)]
 pub struct Pools {
     /// In the order in which they are asked whether they are for a Service.
@@ -103,8 +103,8 @@ pub struct Pools {
 }
 
 impl Pools {
-    /// The pools of these objects, from which nothing is taken yet. What is wrong with one is in [`Self::faults`], and
-    /// the parts of it that are right are in use.
+    /// The pools of these objects, with no value allocated yet. The faults of a pool are listed by [`Self::faults`], and its
+    /// valid parts are still used.
     pub fn new<'a>(objects: impl IntoIterator<Item = &'a ServicePool>) -> Self {
         let mut pools = Self::default();
         let mut definitions: Vec<(Definition, &ServicePool)> = Vec::new();
@@ -171,8 +171,8 @@ impl Pools {
         }
     }
 
-    /// Takes up what is taken in `ledger`, and what was cooling down and in flight in `before`, the pools as they were
-    /// before one of their objects changed. A value keeps its place where the pool of that name has it still.
+    /// Takes over the allocated values from `ledger`, and the cool-downs and holds from `before`, which are the pools before one
+    /// of their objects changed. A value keeps its state if the pool of the same name still contains it.
     pub fn adopt(&mut self, before: &Self, ledger: &Allocations) {
         for ((kind, key), held) in &before.held {
             self.hold_key(*kind, *key, held.until);
@@ -199,7 +199,7 @@ impl Pools {
         self.all.is_empty()
     }
 
-    /// What is wrong with pools by themselves and with each other.
+    /// The faults of single pools, and the conflicts between pools.
     pub fn faults(&self) -> &[PoolFault] {
         &self.faults
     }
@@ -248,8 +248,8 @@ impl Pools {
         self.all.iter().position(|pool| pool.is_for(labels, namespace)).map(PoolId)
     }
 
-    /// Whether the choice of a value of this kind is any other for the Service than that of the whole ranges: its pool
-    /// has some, or pools keep some from it or for it.
+    /// Whether pools affect the Service's choice of a value of this kind. They do if its own pool has such values, or if any
+    /// pool withholds some from it or reserves some for it.
     pub fn steers(&self, pool: Option<PoolId>, _service: &ServiceKey, kind: Kind) -> bool {
         pool.is_some_and(|id| self.all[id.0].has(kind))
             || self.all.iter().any(|p| (p.exclusive || p.cool_down > 0) && p.has(kind))
@@ -292,7 +292,7 @@ impl Pools {
         }
     }
 
-    /// The value is taken.
+    /// Records that the value is allocated.
     pub fn take(&mut self, value: Value) {
         let (kind, key) = value.locate();
         if let Some(held) = self.held.remove(&(kind, key)) {
@@ -304,7 +304,7 @@ impl Pools {
         self.refresh(kind, key, true);
     }
 
-    /// The value was given back, by `owner` where that is known, at `now`.
+    /// Records that the value was released at `now`, by `owner` if that is known.
     pub fn give_back(&mut self, value: Value, owner: Option<&ServiceKey>, now: Seconds) {
         self.cool(value, Freed::new(owner.cloned(), now));
     }
@@ -320,7 +320,7 @@ impl Pools {
         self.refresh(kind, key, false);
     }
 
-    /// Keeps a chosen value from being chosen again before `until`; taking it ends that.
+    /// Keeps a chosen value from being chosen again before `until`. Allocating it ends the hold.
     pub fn hold(&mut self, value: Value, until: Seconds) {
         let (kind, key) = value.locate();
         self.hold_key(kind, key, until);
@@ -334,7 +334,7 @@ impl Pools {
         self.refresh(kind, key, false);
     }
 
-    /// Forgets what is over at `now`: values in flight that nobody stored, and reservations.
+    /// Ends the holds and the reservations that have expired at `now`.
     pub fn advance(&mut self, now: Seconds, ledger: &Allocations) {
         while let Some(&(until, kind, key)) = self.held_until.first()
             && until <= now
@@ -361,12 +361,12 @@ impl Pools {
         }
     }
 
-    /// How full each pool is, in the order of [`Self::names`].
+    /// The usage of each pool, in the order of [`Self::names`].
     pub fn usage<'a>(&'a self, ledger: &'a Allocations) -> impl Iterator<Item = PoolUsage> + 'a {
         self.names().map(|(id, name)| self.fill(id, name, ledger))
     }
 
-    /// How full the pool of that name is.
+    /// The usage of the pool of this name.
     pub fn usage_of(&self, name: &str, ledger: &Allocations) -> Option<PoolUsage> {
         let (id, name) = self.names().find(|(_, own)| *own == name)?;
         Some(self.fill(id, name, ledger))
@@ -380,7 +380,7 @@ impl Pools {
         PoolUsage { pool: name.to_owned(), kinds: Kind::ALL.into_iter().filter_map(of_kind).collect() }
     }
 
-    /// The pool that a value is part of, by name.
+    /// The name of the pool that contains a value.
     pub fn pool_of(&self, value: Value) -> Option<&str> {
         let (kind, key) = value.locate();
         self.part_of(kind, key).map(|id| self.all[id.0].name.as_str())

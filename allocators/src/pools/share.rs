@@ -1,7 +1,7 @@
-//! The part of the free values that one of several replicas chooses from.
+//! The part of the free values from which one of several replicas chooses.
 //!
-//! Owns how a stretch is dealt out: into as many neighbouring pieces as there are replicas, so that two of them never
-//! choose the same value, however old what they know is. It knows no replica.
+//! Each run of values is divided into as many adjacent pieces as there are replicas. Two replicas therefore never choose the
+//! same value, however outdated their caches are.
 
 use super::Key;
 
@@ -12,7 +12,7 @@ pub struct Share {
     of: u32,
 }
 
-/// A share that there is not.
+/// The index of a share is not below the number of shares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("replica index {index} must be less than the number of replicas, {of}")]
 pub struct ShareError {
@@ -21,7 +21,7 @@ pub struct ShareError {
 }
 
 impl Share {
-    /// All values: for whoever chooses alone.
+    /// All values, for a single replica.
     pub const WHOLE: Self = Self { index: 0, of: 1 };
 
     /// Share number `index`, counted from 0, of `of`.

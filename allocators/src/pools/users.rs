@@ -1,7 +1,7 @@
-//! Who fills the pools: how many values of each the Services of each namespace have.
+//! Counts how many values of each pool each namespace uses.
 //!
-//! Owns the counts. They follow each value that comes and goes, so that the largest are known without going through all
-//! Services. It does not know which pool a value is part of.
+//! The counts are updated for each value that is allocated or released, so finding the largest users needs no pass over all
+//! Services.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -26,7 +26,7 @@ struct Counts {
 }
 
 impl PoolUsers {
-    /// A Service of the namespace came to have a value of the pool.
+    /// Counts a value of the pool that a Service of the namespace has got.
     pub fn add(&mut self, pool: &str, kind: Kind, namespace: &str) {
         if !self.0.contains_key(pool) {
             self.0.insert(pool.into(), OfPool::default());
@@ -37,7 +37,7 @@ impl PoolUsers {
         }
     }
 
-    /// A Service of the namespace has a value of the pool no more.
+    /// Counts a value of the pool that a Service of the namespace has released.
     pub fn remove(&mut self, pool: &str, kind: Kind, namespace: &str) {
         let Some(OfPool { all, kinds }) = self.0.get_mut(pool) else { return };
         all.move_by(namespace, -1);
@@ -47,8 +47,8 @@ impl PoolUsers {
         }
     }
 
-    /// The namespaces that have most of the pool, of all kinds of values or of one, with how many, the largest first and at
-    /// most `most` of them.
+    /// Up to `most` namespaces with their number of the pool's values, largest first. `kind` restricts the count to one kind of
+    /// value.
     pub fn largest(&self, pool: &str, kind: Option<Kind>, most: usize) -> impl Iterator<Item = (&str, u64)> {
         let counts = self.0.get(pool).and_then(|of| kind.map_or(Some(&of.all), |kind| of.kinds.get(&kind)));
         let all = counts.into_iter().flat_map(|counts| &counts.largest);

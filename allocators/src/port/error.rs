@@ -1,21 +1,21 @@
-//! Why a node port is refused, in upstream's words.
+//! Why a node port is rejected. The messages are those of kube-apiserver.
 
 use super::{PortRanges, Protocols, ServiceKey};
 use crate::refusal::PoolRefusal;
 
-/// Why a node port can not be had.
+/// Why a node port cannot be allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
     /// It is outside of the range.
     #[error("provided port is not in the valid range. The range of valid ports is {0}")]
     NotInRange(PortRanges),
-    /// It is taken, for just the protocol that was asked for.
+    /// It is allocated for exactly the requested protocol.
     #[error("provided port is already allocated")]
     Allocated,
-    /// It is taken, and not only for the protocol that was asked for: say by whom and for what.
+    /// It is allocated, but not only for the requested protocol. The message names its holder.
     #[error("provided port is already allocated: Service {owner} holds it for {protocols}")]
     Held {
-        /// Who holds it.
+        /// The Service that holds it.
         owner: ServiceKey,
         /// The protocols it is held for.
         protocols: Protocols,
@@ -23,7 +23,7 @@ pub enum PortError {
     /// No port is left.
     #[error("range is full")]
     Full,
-    /// A pool keeps it.
+    /// A ServicePool withholds it.
     #[error(transparent)]
     Pool(#[from] PoolRefusal),
 }

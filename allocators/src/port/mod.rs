@@ -1,7 +1,4 @@
-//! Which node ports are taken, by which Service and for which protocols.
-//!
-//! Owns the ranges, the free ports of their bands and the holders of each port. It never looks
-//! into a Service: who holds what is told to it.
+//! The node port ranges, the Services that hold each port and their protocols, and the choice of a free port.
 
 mod error;
 pub(crate) mod holds;
@@ -23,7 +20,7 @@ use space::{Class, Space};
 pub use error::PortError;
 pub use range::{NodePortRange, PortRangeError, PortRanges};
 
-/// The name of the range of `--service-node-port-range`, as that of the first ServiceCIDR.
+/// The name of the range that `--service-node-port-range` defines. The default ServiceCIDR has the same name.
 pub const DEFAULT_RANGE: &str = "kubernetes";
 
 /// A set of transport protocols.
@@ -36,8 +33,7 @@ impl Protocols {
 
     const NAMES: [(&'static str, u8); 3] = [("TCP", 1), ("UDP", 2), ("SCTP", 4)];
 
-    /// The one protocol of this name; without a name TCP. A name that the API does not know is a
-    /// protocol of its own, so that it collides with itself only.
+    /// The protocol of this name, or TCP if there is no name. An unknown name conflicts only with unknown names.
     pub fn named(name: &str) -> Self {
         let name = if name.is_empty() { "TCP" } else { name };
         Self(Self::NAMES.iter().find(|(n, _)| *n == name).map_or(8, |(_, bit)| *bit))
@@ -63,10 +59,10 @@ impl fmt::Display for Protocols {
     }
 }
 
-/// Who may share a port number.
+/// Whether Services may share a port number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PortSharing {
-    /// A number belongs to one Service, for all protocols (as upstream has it).
+    /// A number belongs to one Service for all protocols, as upstream.
     #[default]
     WithinService,
     /// Several Services may hold a number, each for protocols of its own.
@@ -101,7 +97,7 @@ impl PortLedger {
         ledger
     }
 
-    /// A ledger without ranges, whose ports nobody can have.
+    /// A ledger without ranges, from which no port can be allocated.
     pub fn without_ranges(sharing: PortSharing) -> Self {
         Self { sharing, space: Space::default(), holders: BTreeMap::new() }
     }
@@ -158,18 +154,18 @@ impl PortLedger {
         excluding.map(|(name, range, _)| (name, range)).min_by_key(|(name, _)| *name)
     }
 
-    /// Adds the range `name`, or replaces what it was. `band` is the size of its lower band, without it what upstream
-    /// has for a range of that size. Ports that were taken before count in it at once.
+    /// Adds or replaces the range `name`. `band` is the size of its lower band, and defaults to upstream's for a range of that
+    /// size. Ports that are already allocated count towards it immediately.
     ///
-    /// Where ranges overlap, `Excluded` counts more than `StaticOnly`, and that more than `Dynamic`; a port in the lower
-    /// band of any of them is lower.
+    /// Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and that over `Dynamic`. A port in the lower band of
+    /// any of them counts as lower.
     pub fn set_range(&mut self, name: &str, range: NodePortRange, role: Role, band: Option<u32>) {
         if self.space.set_range(name, range, role, band) {
             self.refill();
         }
     }
 
-    /// Forgets the range `name`. Its ports stay taken until they are released.
+    /// Removes the range `name`. Its ports stay allocated until they are released.
     pub fn remove_range(&mut self, name: &str) {
         if self.space.remove_range(name) {
             self.refill();
@@ -182,12 +178,12 @@ impl PortLedger {
         }
     }
 
-    /// The first range that ports may be had from; upstream's default one when there is none.
+    /// The first range from which ports may be allocated, or upstream's default range if there is none.
     pub fn range(&self) -> NodePortRange {
         self.space.usable().first().copied().unwrap_or_default()
     }
 
-    /// The ranges that ports may be had from, each once.
+    /// The distinct ranges from which ports may be allocated.
     pub fn ranges(&self) -> PortRanges {
         PortRanges(self.space.usable())
     }
@@ -197,22 +193,22 @@ impl PortLedger {
         self.space.ranges()
     }
 
-    /// Taken and free ports of the lower and of the upper band of the range `name`.
+    /// The numbers of allocated and free ports in the lower and upper band of the range `name`.
     pub fn fill(&self, name: &str) -> Option<[(u64, u64); 2]> {
         self.space.fill(name)
     }
 
-    /// Who may share a port number.
+    /// Whether Services may share a port number.
     pub fn sharing(&self) -> PortSharing {
         self.sharing
     }
 
-    /// Ports of the ranges that are taken.
+    /// The number of allocated ports inside the ranges.
     pub fn allocated(&self) -> u64 {
         self.space.taken()
     }
 
-    /// Ports of the ranges that are free.
+    /// The number of free ports inside the ranges.
     pub fn available(&self) -> u64 {
         self.space.free()
     }
@@ -226,23 +222,23 @@ impl PortLedger {
         format!(": {taken} of the {all} node ports {} are allocated", self.ranges())
     }
 
-    /// Who holds `port`.
+    /// The Services that hold `port`.
     pub fn holders(&self, port: u16) -> &[Holder] {
         self.holders.get(&port).map_or(&[], |h| h.as_slice())
     }
 
-    /// All ports that are held, in a range or not, ascending.
+    /// All allocated ports, inside or outside the ranges, in ascending order.
     pub fn held(&self) -> impl Iterator<Item = (u16, &[Holder])> {
         self.holders.iter().map(|(port, holders)| (*port, holders.as_slice()))
     }
 
-    /// Whether anybody holds `port`.
+    /// Whether `port` is allocated.
     pub fn contains(&self, port: u16) -> bool {
         !self.holders(port).is_empty()
     }
 
-    /// Whether `number` is a port of a range that may be had. It is whatever the object says, so it may be no
-    /// port number at all.
+    /// Checks that `number` is a port that may be allocated. It comes straight from an object, so it need not be a valid port
+    /// number.
     pub fn check_range(&self, number: i32) -> Result<(), PortError> {
         let port = u16::try_from(number).ok();
         match port.and_then(|p| self.space.class(p)) {
@@ -251,8 +247,8 @@ impl PortLedger {
         }
     }
 
-    /// Whether nobody holds `port` in the way of `protocols`. Where Services may share a number,
-    /// the holds of `owner` do not count.
+    /// Checks that no holder of `port` conflicts with `protocols`. If Services may share a number, `owner` does not conflict
+    /// with itself.
     pub fn check_holders(
         &self,
         port: u16,
@@ -272,8 +268,8 @@ impl PortLedger {
         }
     }
 
-    /// A free port, chosen uniformly among the free ones of the upper bands, or of the lower ones when
-    /// the upper are full; none of `except`, which must be ascending. Takes nothing.
+    /// Chooses a free port, without allocating it. The choice is uniform among the upper bands, or among the lower ones if the
+    /// upper ones are full. It skips the ports in `except`, which must be in ascending order.
     pub fn choose(&self, except: &[u16], rng: &mut impl Rng) -> Result<u16, PortError> {
         let mut of = |class: Class| {
             let pieces: SmallVec<[pick::Piece<'_>; 4]> = self.space.pieces(class).collect();
@@ -294,7 +290,7 @@ impl PortLedger {
         self.space.stretches(if upper { Class::Upper } else { Class::Lower })
     }
 
-    /// Makes `owner` hold `port` for exactly `protocols`, whoever else holds it.
+    /// Makes `owner` hold `port` for exactly `protocols`, even if other Services hold it too.
     pub fn hold(&mut self, port: u16, owner: &ServiceKey, protocols: Protocols) {
         let holders = self.holders.entry(port).or_default();
         match holders.iter_mut().find(|h| h.owner == *owner) {
@@ -304,7 +300,7 @@ impl PortLedger {
         self.space.insert(port);
     }
 
-    /// Ends the hold of `owner` on `port`. The port is free when that was the last one.
+    /// Ends the hold of `owner` on `port`. The port is free if no other Service holds it.
     pub fn release(&mut self, port: u16, owner: &ServiceKey) {
         let Some(holders) = self.holders.get_mut(&port) else { return };
         holders.retain(|h| h.owner != *owner);

@@ -1,4 +1,4 @@
-//! The range that node ports are chosen from, as `--service-node-port-range` writes it.
+//! A range of node ports, in the notation of `--service-node-port-range`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ pub struct NodePortRange {
     last: u16,
 }
 
-/// Why a text is no range of ports.
+/// Why a text is not a valid range of ports.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortRangeError {
     /// Neither `first-last` nor `first+count` nor a single port.
@@ -25,7 +25,7 @@ pub enum PortRangeError {
 }
 
 impl NodePortRange {
-    /// 32768-60999: what Linux gives to a node's own connections unless told otherwise.
+    /// 32768-60999, from which Linux takes the source ports of a node's own connections by default.
     pub const LINUX_EPHEMERAL: Self = Self { first: 32768, last: 60999 };
 
     /// The range from `first` to `last`; `None` when `first` is 0 or the range is empty.

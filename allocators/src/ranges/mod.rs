@@ -1,7 +1,7 @@
-//! What the ranges of a cluster look like to somebody who wants to change them.
+//! A report on the ranges of a cluster, for an administrator who wants to change them.
 //!
-//! Owns the counts of each range, who blocks its removal, what lies outside of all, what another range would mean, and
-//! which networks clash. It works on plain objects, from a server or from a file, and changes nothing.
+//! It has the usage of each range, the Services that block its removal or lie outside all ranges, overlaps with other networks,
+//! and the effect of a different range. It works on plain objects, from a server or from a file.
 
 mod clash;
 mod outlook;
@@ -30,7 +30,7 @@ pub use report::{
     Band, CidrReport, Holder, Many, Outlook, PoolReport, PortRangeReport, Report, Shown, Stray,
 };
 
-/// How many of a long list are shown unless all are asked for.
+/// How many items of a long list are shown by default.
 pub const SHOWN: usize = 5;
 
 /// The objects that a report is made of.
@@ -40,7 +40,8 @@ pub struct Objects {
     pub services: Vec<Service>,
     /// All ServiceCIDRs.
     pub cidrs: Vec<ServiceCIDR>,
-    /// All IPAddresses; `None` when they are not known, as on a server that has none. Then the Services' addresses count.
+    /// All IPAddresses, or `None` if they are not known, as on a server without that kind. The Services' addresses are then used
+    /// instead.
     pub addresses: Option<Vec<IPAddress>>,
     /// All nodes.
     pub nodes: Vec<Node>,
@@ -50,20 +51,20 @@ pub struct Objects {
     pub pools: Vec<crds::ServicePool>,
 }
 
-/// What else is asked.
+/// The options of a report.
 #[derive(Debug, Clone)]
 pub struct Questions {
     /// The API server's `--service-node-port-range`; see [`PortLedger::effective`].
     pub node_ports: NodePortRange,
-    /// The ports that a node's own connections take.
+    /// The range from which nodes take the source ports of their own connections.
     pub ephemeral: NodePortRange,
-    /// What if these were the service CIDRs.
+    /// Service CIDRs whose effect is reported.
     pub if_cidrs: Vec<IpNet>,
-    /// What if these were the node ports.
+    /// A node port range whose effect is reported.
     pub if_node_ports: Option<NodePortRange>,
-    /// How many of a long list are shown.
+    /// How many items of a long list are shown.
     pub shown: usize,
-    /// Lists have only what is held in this namespace; counts of ranges are of all.
+    /// Restricts the lists to this namespace. The usage of ranges still counts all namespaces.
     pub namespace: Option<String>,
 }
 
@@ -91,7 +92,7 @@ struct Survey<'a> {
     ledger: Allocations,
 }
 
-/// Looks at a cluster.
+/// Builds the report for a cluster.
 pub fn survey(objects: &Objects, questions: &Questions) -> Report {
     Survey::of(objects, questions).report()
 }

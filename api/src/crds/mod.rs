@@ -1,13 +1,14 @@
-//! Our own kinds: what holds a node port, which ranges there are, and what is given to whom.
+//! The custom resources of this project.
 //!
-//! Owns the Rust types from which the CustomResourceDefinitions under `manifests/crds` are made, and the same rules as
-//! functions for a server that does not run CEL. It never chooses a port or an address and never counts what is taken.
+//! | Kind | Purpose |
+//! | --- | --- |
+//! | [`NodePortRange`] | A range of node ports, as a ServiceCIDR is for addresses |
+//! | [`NodePort`] | An allocated port, as an IPAddress is for an address. Creating the object is the allocation |
+//! | [`ServicePool`] | The cluster IPs and node ports of the Services that it selects |
+//! | [`LoadBalancerPool`] | The load balancer addresses of the Services that it selects |
 //!
-//! ```text
-//!   NodePortRange   as ServiceCIDR: which ports there are, and for what kind of choice
-//!   NodePort        as IPAddress: creating it is taking the port, deleting it gives the port back
-//!   ServicePool     which part of the ranges the Services of a selector get
-//! ```
+//! The CustomResourceDefinitions in `manifests/crds` are generated from these types. Their CEL rules also exist as functions, for a
+//! server that does not run CEL.
 
 pub mod cooling;
 pub mod loadbalancerpool;
@@ -27,7 +28,7 @@ pub use nodeport::{NodePort, NodePortSpec};
 pub use nodeportrange::{NodePortRange, NodePortRangeSpec, NodePortRangeStatus, Role};
 pub use servicepool::{Fallback, Reservation, ServicePool, ServicePoolSpec, ServicePoolStatus};
 
-/// The API group of our kinds.
+/// The API group of the custom resources.
 pub const GROUP: &str = "service-control-plane.io";
 /// Its only version so far.
 pub const VERSION: &str = "v1alpha1";

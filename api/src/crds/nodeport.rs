@@ -1,7 +1,7 @@
-//! What a NodePort means: a port of every node that is taken, and by whom.
+//! NodePort: an allocated node port and its holder.
 //!
-//! Owns its type and its rules. The name is the port; where several Services may share a number, each for protocols of
-//! its own, the protocol follows (`30053-udp`). Creating the object takes the port, deleting it gives it back.
+//! The name is the port. If Services may share a number for different protocols, the protocol follows it, as in `30053-udp`.
+//! Creating the object allocates the port, and deleting it releases the port.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::names;
 use crate::object::Normalize as _;
 use crate::service::{needs_health_check, needs_node_port, ports, protocol, spec_of};
 
-/// What the rule of the name says.
+/// The message of the rule for names.
 const NAME_RULE: &str =
     "must be a port number between 1 and 65535, optionally followed by -tcp, -udp or -sctp";
 
@@ -61,7 +61,7 @@ impl PortParent {
         }
     }
 
-    /// Whether it names a Service, whichever.
+    /// Whether it refers to a Service.
     pub fn is_service(&self) -> bool {
         self.group.is_empty() && self.resource == "services"
     }
@@ -110,7 +110,7 @@ pub struct NodePortSpec {
     pub port_names: Vec<String>,
 }
 
-/// The port that this name of a NodePort means; `None` for what is no name of one.
+/// The port in the name of a NodePort, or `None` if the name is not valid.
 pub fn port_of(name: &str) -> Option<u16> {
     let number = ["-tcp", "-udp", "-sctp"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
     let port: u16 = number.parse().ok().filter(|port| *port != 0)?;
@@ -118,8 +118,8 @@ pub fn port_of(name: &str) -> Option<u16> {
     (port.to_string() == number).then_some(port)
 }
 
-/// The NodePorts of a Service: name and spec of each, by name. Where several Services may share a number, each for
-/// protocols of its own, there is one for each protocol.
+/// The specs of a Service's NodePorts, by name. If Services may share a number for different protocols, there is one for each
+/// protocol.
 pub fn of_service(service: &Service, per_protocol: bool) -> BTreeMap<String, NodePortSpec> {
     let spec = spec_of(service);
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
@@ -169,7 +169,7 @@ pub fn prepare_update(new: &mut NodePort, old: &NodePort) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
 }
 
-/// Errors of a NodePort that shall be created.
+/// Errors of a NodePort that is being created.
 pub fn validate_create(port: &NodePort) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&port.metadata, NAMING);
     errors.extend(validate_spec(&port.spec));
@@ -200,7 +200,7 @@ fn validate_spec(spec: &NodePortSpec) -> FieldErrors {
     errors
 }
 
-/// Errors of an update: the holder stays.
+/// Errors of an update. The holder is immutable.
 pub fn validate_update(new: &NodePort, old: &NodePort) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     if new.spec.parent_ref != old.spec.parent_ref {

@@ -1,7 +1,7 @@
-//! What a NodePortRange means: ports that there are, and for what kind of choice.
+//! NodePortRange: a range of node ports, and how they are allocated.
 //!
-//! Owns its type and its rules. Where ranges overlap, `Excluded` counts more than `StaticOnly`, and that more than
-//! `Dynamic`. The ports of a range stay as they are; another range is another object, as with ServiceCIDRs.
+//! Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and that over `Dynamic`. As with a ServiceCIDR, the
+//! bounds of a range are immutable.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube_derive::{CustomResource, KubeSchema};
@@ -107,26 +107,26 @@ pub fn default(range: &mut NodePortRange) {
     range.metadata.normalize();
 }
 
-/// Prepares a defaulted range for a create: the status goes.
+/// Prepares a defaulted range for a create, which clears the status.
 pub fn prepare_create(range: &mut NodePortRange) {
     meta::prepare_create(&mut range.metadata);
     range.status = None;
 }
 
-/// Prepares an update of the main resource: the status stays.
+/// Prepares an update of the main resource, which keeps the stored status.
 pub fn prepare_update(new: &mut NodePortRange, old: &NodePortRange) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status.clone_from(&old.status);
 }
 
-/// Prepares an update of the status subresource: everything else stays.
+/// Prepares an update of the status subresource, which keeps everything else.
 pub fn prepare_status_update(new: &mut NodePortRange, old: &NodePortRange) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     meta::reset_for_status(&mut new.metadata, &old.metadata);
     new.spec.clone_from(&old.spec);
 }
 
-/// Errors of a range that shall be created.
+/// Errors of a range that is being created.
 pub fn validate_create(range: &NodePortRange) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&range.metadata, Naming::CLUSTER_SUBDOMAIN);
     errors.extend(validate_spec(&range.spec));
@@ -160,7 +160,7 @@ pub(super) fn validate_span(path: &Path, first: i32, last: i32) -> FieldErrors {
     errors
 }
 
-/// Errors of an update: the ports stay; role and band may change.
+/// Errors of an update. The ports are immutable, but the role and the band may change.
 pub fn validate_update(new: &NodePortRange, old: &NodePortRange) -> FieldErrors {
     let mut errors = meta::validate_object_meta_update(&new.metadata, &old.metadata);
     let path = Path::root("spec");

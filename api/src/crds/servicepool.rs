@@ -1,7 +1,7 @@
-//! What a ServicePool means: which part of the ranges the Services of a selector get.
+//! ServicePool: the cluster IPs and node ports of the Services that it selects.
 //!
-//! Owns its type and the rules that concern one pool alone. That pools do not overlap, and that their parts lie in a
-//! range, concerns several objects; the allocators find it and the pool's conditions say it.
+//! This module validates one pool by itself. `service-allocators` finds pools that overlap or lie outside the ranges, and the
+//! pool's conditions report that.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, LabelSelector, Time};
 use kube_derive::{CustomResource, KubeSchema};
@@ -21,7 +21,7 @@ use crate::object::Normalize as _;
 pub const MAX_PARTS: usize = 16;
 /// The most reservations of a pool.
 pub const MAX_RESERVATIONS: usize = 512;
-/// The most values that a pool's status says are cooling down.
+/// The most cooling values that a pool's status lists.
 pub const MAX_COOLING: usize = 512;
 /// The longest cool-down, in seconds: a week.
 pub const MAX_COOL_DOWN: i64 = 7 * 24 * 60 * 60;

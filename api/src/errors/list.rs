@@ -1,14 +1,13 @@
-//! A list of field errors that does not grow without end: a body of a megabyte may have a hundred thousand faults, and
-//! nobody reads more than a few of them.
+//! A list of field errors of bounded length. A body of a megabyte could otherwise have a hundred thousand of them.
 
 use std::ops::Deref;
 
 use super::FieldError;
 
-/// Most errors that an answer lists. One more is kept, as the sign that there are more.
+/// The maximum number of errors in a response. One more is kept, to show that the list is truncated.
 pub const MAX_ERRORS: usize = 100;
 
-/// Errors in the order upstream finds them; those beyond [`MAX_ERRORS`] are dropped as they come.
+/// Errors in the order in which upstream finds them. Those beyond [`MAX_ERRORS`] are dropped.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct FieldErrors(Vec<FieldError>);
 
@@ -25,12 +24,12 @@ impl FieldErrors {
         }
     }
 
-    /// Were there more errors than an answer lists?
+    /// Whether there were more errors than a response lists.
     pub fn is_cut(&self) -> bool {
         self.0.len() > MAX_ERRORS
     }
 
-    /// The errors that an answer lists.
+    /// The errors that a response lists.
     pub fn listed(&self) -> &[FieldError] {
         &self.0[..self.0.len().min(MAX_ERRORS)]
     }

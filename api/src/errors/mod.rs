@@ -1,7 +1,4 @@
-//! Field errors: what is wrong with which field of an object, in upstream's words.
-//!
-//! Owns the kinds of errors, how one is printed, and how a list of them becomes one message.
-//! It does not know any API object.
+//! Field errors, which say what is wrong with a field of an object in upstream's words.
 
 mod list;
 
@@ -78,9 +75,9 @@ pub struct FieldError {
     pub field: String,
     /// What is wrong.
     pub kind: ErrorKind,
-    /// The refused value; not printed for some kinds.
+    /// The rejected value. Some kinds of error do not print it.
     pub bad: BadValue,
-    /// Further words; may be empty.
+    /// Details, which may be empty.
     pub detail: String,
 }
 
@@ -175,8 +172,8 @@ pub(crate) fn cut_notice() -> String {
     format!("there are more errors, of which only the first {MAX_ERRORS} are listed")
 }
 
-/// All errors as one message: a single one bare, several in brackets, equal ones once. Of more than [`MAX_ERRORS`] it has
-/// the first, and says so.
+/// All errors as one message, without duplicates. Several are put in brackets. Beyond [`MAX_ERRORS`], the message says that the
+/// list is truncated.
 pub fn aggregate(errors: &FieldErrors) -> String {
     let mut seen = HashSet::new();
     let mut messages: Vec<String> = errors.listed().iter().map(ToString::to_string).collect();

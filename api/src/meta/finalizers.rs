@@ -1,4 +1,4 @@
-//! Finalizers: their names, and which may be added when.
+//! Validation of finalizers.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::names;
 
 /// The finalizer that keeps dependents alive.
 pub const FINALIZER_ORPHAN: &str = "orphan";
-/// The finalizer that waits for dependents to go first.
+/// The finalizer that waits until the dependents are deleted.
 pub const FINALIZER_FOREGROUND: &str = "foregroundDeletion";
 const FINALIZER_KUBERNETES: &str = "kubernetes";
 
@@ -48,7 +48,7 @@ fn nonstandard(name: &str, path: Path) -> Option<FieldError> {
     (!fits).then(|| invalid(path, name, why))
 }
 
-/// Faults of one name in a list of finalizers of a kind's own, as a namespace's `spec.finalizers`; `path` is named in them.
+/// Errors of one name in a kind's own list of finalizers at `path`, such as a namespace's `spec.finalizers`.
 pub fn validate_finalizer_name(name: &str, path: &Path) -> FieldErrors {
     let mut errors: FieldErrors =
         names::qualified_name(name).into_iter().map(|fault| invalid(path, name, fault)).collect();

@@ -1,4 +1,4 @@
-//! Managed fields, as far as a client may send them, and names of field managers.
+//! Validation of the managed fields that a client sends, and of the names of field managers.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 
@@ -6,7 +6,7 @@ use super::text;
 use crate::bad_value::go_quote;
 use crate::errors::{BadValue, FieldErrors, Path, invalid, too_long};
 
-/// Most bytes of a field manager's name.
+/// The maximum length of a field manager's name, in bytes.
 pub const FIELD_MANAGER_LENGTH: usize = 128;
 const SUBRESOURCE_LENGTH: usize = 256;
 

@@ -22,9 +22,9 @@ use crate::names::{self, NameRule};
 pub use self::finalizers::{FINALIZER_FOREGROUND, FINALIZER_ORPHAN, validate_finalizer_name};
 pub use self::managed_fields::{FIELD_MANAGER_LENGTH, validate_field_manager};
 
-/// The words for a field that no update may change.
+/// The message for a change of an immutable field.
 pub const IMMUTABLE: &str = "field is immutable";
-/// Most bytes that all annotations of an object may have together.
+/// The maximum total size of an object's annotations, in bytes.
 pub const TOTAL_ANNOTATION_SIZE: usize = 256 * 1024;
 const MAX_NAME_LENGTH: usize = 63;
 const GENERATED_LENGTH: usize = 5;
@@ -34,7 +34,7 @@ const GENERATED_LENGTH: usize = 5;
 pub struct Naming {
     /// The rule of `metadata.name`.
     pub rule: NameRule,
-    /// Whether `generateName` may end with a dash that the rule alone would refuse.
+    /// Whether `generateName` may end with a dash that the rule alone would reject.
     pub prefix_may_end_with_dash: bool,
     /// Whether the kind lives in namespaces.
     pub namespaced: bool,
@@ -213,8 +213,8 @@ pub fn validate_object_meta_update_common(new: &ObjectMeta, old: &ObjectMeta) ->
 
 /// Errors of an update of the metadata of a built-in kind.
 ///
-/// Upstream checks the common rules for every kind and once more inside each kind, so that one
-/// fault has several equal causes in the answer (the message names it once).
+/// Upstream checks the common rules once for all kinds and again for each kind. One error therefore has several equal causes in
+/// the response, although the message names it once.
 pub fn validate_object_meta_update(new: &ObjectMeta, old: &ObjectMeta) -> FieldErrors {
     let mut errors = validate_object_meta_update_common(new, old);
     errors.extend(validate_object_meta_update_of_kind(new, old));

@@ -18,9 +18,9 @@ fn fill(field: &mut Option<String>, value: &str) {
     }
 }
 
-/// Fills in what every cluster fills in alike, and drops empty values.
+/// Fills in the defaults that are the same in every cluster, and drops empty values.
 ///
-/// Runs on each object a client sends, on reads of old objects, and on the result of a patch.
+/// Call it for each object that a client sends, for stored objects that are read, and for the result of a patch.
 pub fn default(service: &mut Service) {
     service.normalize();
     let spec = service.spec.get_or_insert_default();

@@ -1,9 +1,8 @@
-//! What a Service means: defaulting, what a create or update may leave out or must drop,
-//! validation, and warnings.
+//! Defaulting, update rules, validation and warnings for Services.
 //!
-//! Choosing addresses, families and ports is not done here; see `service-allocators`.
-//! Rules: Service v1 reference; KEP-563 (dual-stack), KEP-1864 (LB node ports), KEP-2086
-//! (internalTrafficPolicy), KEP-1860 (ipMode), KEP-4444 (trafficDistribution), KEP-5311 (names).
+//! `service-allocators` chooses their addresses, IP families and ports. The rules come from the Service v1 reference, KEP-563
+//! (dual-stack), KEP-1864 (load balancer node ports), KEP-2086 (`internalTrafficPolicy`), KEP-1860 (`ipMode`), KEP-4444
+//! (`trafficDistribution`) and KEP-5311 (names).
 
 mod default;
 mod families;

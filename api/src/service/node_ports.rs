@@ -6,12 +6,11 @@ use k8s_openapi::api::core::v1::{ServicePort, ServiceSpec};
 
 use super::fields::{node_port, ports, protocol, text};
 
-/// Gives ports without a node port the one that the old Service had for them: for a port of the
-/// same name, else for a port of the same number and protocol.
+/// Gives each port without a node port the one that it had in the old Service. Ports are matched by name, and then by number and
+/// protocol.
 ///
-/// A node port that is written out anywhere in `new` is never handed on, and none is handed out
-/// twice, except that one port number with several protocols may share what it shared before.
-/// Upstream looks at the name alone, so that a renamed port loses its node port.
+/// A node port that appears anywhere in `new` is never copied, and none is copied twice, except to protocols of one port number
+/// that shared it before. Upstream matches by name alone, so that a renamed port loses its node port.
 pub fn carry_over_node_ports(new: &mut ServiceSpec, old: &ServiceSpec) {
     let Some(new_ports) = new.ports.as_mut() else {
         return;

@@ -13,7 +13,7 @@ use super::fields::{
 };
 use crate::meta;
 
-/// Prepares a defaulted Service for a create: the status goes, `clusterIPs` follows `clusterIP`.
+/// Prepares a defaulted Service for a create. It clears the status, and sets `clusterIPs` from `clusterIP`.
 pub fn prepare_create(service: &mut Service) {
     meta::prepare_create(&mut service.metadata);
     service.status = Some(empty_status());
@@ -31,8 +31,8 @@ fn empty_status() -> ServiceStatus {
     ServiceStatus { load_balancer: Some(LoadBalancerStatus::default()), ..ServiceStatus::default() }
 }
 
-/// Prepares a defaulted Service for an update of the main resource: carries over what was
-/// allocated, wipes what the new type has no use for, keeps the status.
+/// Prepares a defaulted Service for an update of the main resource. It copies the allocated values and the status from the old
+/// Service, and clears the fields that the new type does not use.
 pub fn prepare_update(new: &mut Service, old: &Service) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.status = Some(old.status.clone().unwrap_or_else(empty_status));
@@ -40,7 +40,7 @@ pub fn prepare_update(new: &mut Service, old: &Service) {
     drop_type_dependent(new, old);
 }
 
-/// Prepares an update of the status subresource: everything but status and metadata stays.
+/// Prepares an update of the status subresource, which keeps the stored spec.
 pub fn prepare_status_update(new: &mut Service, old: &Service) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     new.spec.clone_from(&old.spec);

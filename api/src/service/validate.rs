@@ -25,8 +25,7 @@ const MAX_AFFINITY_SECONDS: i32 = 86_400;
 pub(super) const ONCE_SET: &str = "may not change once set";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
 
-/// Errors of a Service that shall be created: defaulted, prepared, and with its addresses and
-/// ports chosen.
+/// Errors of a Service that is being created. It must have been defaulted and prepared, and have its addresses and ports.
 pub fn validate_create(service: &Service) -> FieldErrors {
     let mut errors = meta::validate_object_meta(&service.metadata, Naming::LABEL);
     errors.extend(validate_content(service));

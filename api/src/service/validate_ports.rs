@@ -15,7 +15,7 @@ use crate::names;
 /// The transport protocols, in the order messages list them.
 pub(crate) const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
-/// Most ports of a Service. Upstream has no such bound; what it cannot store begins at about as many.
+/// The maximum number of ports of a Service. Upstream has no such limit, but cannot store many more.
 pub const MAX_PORTS: usize = 10_000;
 
 /// Errors of `spec.ports` that do not depend on what is allocated.

@@ -10,11 +10,9 @@ use super::validate::TOPOLOGY_HINTS;
 use crate::address::{cidr_warnings, ip_warnings};
 use crate::errors::Path;
 
-/// Warnings of a create or an update, in upstream's order. `old` is the stored Service of an
-/// update.
+/// Warnings of a create or an update, in upstream's order. `old` is the stored Service of an update.
 ///
-/// An update that changes nothing but the status can only be one of the status subresource, and
-/// there only the status is looked at.
+/// An update that changes only the status must be one of the status subresource, so only its status is checked.
 pub fn warnings(new: &Service, old: Option<&Service>) -> Vec<String> {
     if let Some(old) = old
         && old.spec == new.spec
