@@ -39,10 +39,10 @@ pub use plan::{Assignment, Problem, Reason};
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
 pub use range::AddressRange;
 pub use request::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, POOL_RECORDS, condition, ingress, is_load_balancer, is_served,
-    recorded_pools, virtual_addresses,
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress, is_load_balancer,
+    is_served, recorded_pools, virtual_addresses,
 };
-pub use usage::{Fault, Usage};
+pub use usage::{Fault, Usage, Withheld};
 
 use crate::pools::{PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;
@@ -115,6 +115,8 @@ pub struct LoadBalancers {
     holders: Index<IpAddr>,
     requesters: Index<IpAddr>,
     sharers: Index<String>,
+    /// Addresses for which another host answers, and until when they are chosen last.
+    avoided: BTreeMap<IpAddr, Seconds>,
 }
 
 impl LoadBalancers {
@@ -151,6 +153,7 @@ impl LoadBalancers {
 
     /// Frees the addresses whose reservation has expired. Call it before planning.
     pub fn advance(&mut self, now: Seconds) {
+        self.avoided.retain(|_, until| now < *until);
         if self.values.first_expiry().is_some_and(|until| until <= now) {
             self.set_pools(self.pools().cloned().collect(), self.exclusions.clone(), now);
         }
@@ -166,6 +169,16 @@ impl LoadBalancers {
         let requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
         let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
         self.set_claim(&key_of(service), claim, now)
+    }
+
+    /// Makes an address the last choice until a time, because a host outside the cluster uses it.
+    pub fn avoid(&mut self, address: IpAddr, until: Seconds) {
+        self.avoided.insert(address, until);
+    }
+
+    /// Whether [`Self::avoid`] applies to an address.
+    pub fn is_avoided(&self, address: IpAddr, now: Seconds) -> bool {
+        self.avoided.get(&address).is_some_and(|until| now < *until)
     }
 
     /// Forgets a Service. Returns whether that freed an address.

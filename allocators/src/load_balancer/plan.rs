@@ -172,9 +172,15 @@ impl Planner<'_> {
             let sharing = self.all.claims.get(other).map(|claim| &claim.sharing);
             let Some(sharing) = sharing.filter(|other| other.key.is_some() && other.key == self.sharing.key)
             else {
-                let message = format!(
-                    "{address} is used by Service {other}; to share it, give both the same allow-shared-ip annotation"
-                );
+                let own = self.all.addresses(&self.key);
+                let is_swap =
+                    own.iter().any(|held| self.all.requesters.get(held).any(|requester| requester == other));
+                let remedy = if is_swap && !own.contains(&address) {
+                    "to swap their addresses, first let one of the two request a free address"
+                } else {
+                    "to share it, give both the same allow-shared-ip annotation"
+                };
+                let message = format!("{address} is used by Service {other}; {remedy}");
                 return problem(Reason::AddressInUse, message);
             };
             if let Some(conflict) = self.sharing.conflict(sharing) {
@@ -238,6 +244,7 @@ impl Planner<'_> {
         }
         let pools = self.usable_pools(family)?;
         let previous = pools.iter().flat_map(|(id, _)| values.released_by(*id, &self.key, kind));
+        let previous = previous.filter(|address| !self.all.is_avoided(*address, self.now));
         let sharers = self.sharing.key.iter().flat_map(|key| self.all.sharers.get(key));
         let shared = sharers
             .filter_map(|other| self.all.claims.get(other))
@@ -251,18 +258,31 @@ impl Planner<'_> {
                     .filter(move |one| self.is_last_resort(pool, *one) == last_resort)
             })
         };
-        let mut candidates = previous.chain(shared).chain(free(false)).chain(free(true));
-        candidates.find(|address| self.check_new(*address).is_ok()).map_or_else(
-            || {
-                let names =
-                    pools.iter().map(|(_, pool)| pool.to_string()).take(5).collect::<Vec<_>>().join(" or ");
-                problem(
-                    Reason::PoolFull,
-                    format!("no {} address is free in {names}; add addresses to it", family.as_str()),
-                )
-            },
-            Ok,
-        )
+        let is_avoided = |address: &IpAddr| self.all.is_avoided(*address, self.now);
+        let mut candidates = previous
+            .chain(shared)
+            .chain(free(false).chain(free(true)).filter(|address| !is_avoided(address)))
+            .chain(
+                self.all
+                    .avoided
+                    .keys()
+                    .copied()
+                    .filter(of_family)
+                    .filter(|address| pools.iter().any(|(_, pool)| pool.contains(*address))),
+            );
+        candidates
+            .find(|address| self.check_new(*address).is_ok())
+            .ok_or_else(|| self.pool_full(&pools, family))
+    }
+
+    fn pool_full(&self, pools: &[(PoolId, &Pool)], family: Family) -> Problem {
+        let describe = |(_, pool): &(PoolId, &Pool)| {
+            let withheld = self.all.withheld(pool, family, self.now);
+            if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld})") }
+        };
+        let names = pools.iter().take(5).map(describe).collect::<Vec<_>>().join(" or ");
+        let message = format!("no {} address is free in {names}; add addresses to it", family.as_str());
+        Problem { reason: Reason::PoolFull, message }
     }
 
     /// Whether another Service requests the address, or it may be a subnet's own. MetalLB's pools have a switch for those.
@@ -287,7 +307,9 @@ impl Planner<'_> {
             narrow(&selects, format!("the requested pool {quoted} does not select this Service"))?;
             narrow(&has_family, format!("the requested pool {quoted} has no {family} addresses"))?;
         } else {
-            narrow(&|_| true, "there is no pool; create a LoadBalancerPool".to_owned())?;
+            let message = "there is no pool; create a LoadBalancerPool, or set --metallb-namespace to the namespace \
+                           of MetalLB's IPAddressPools";
+            narrow(&|_| true, message.to_owned())?;
             narrow(&selects, "no pool selects this Service; check the pools' selectors".to_owned())?;
             narrow(&has_family, format!("no pool that selects this Service has {family} addresses"))?;
             let message = "the pools that select this Service have autoAssign: false; name one in the annotation \

@@ -60,6 +60,11 @@ pub fn condition<'a>(service: &'a Service, type_: &str) -> Option<&'a Condition>
     service.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == type_)
 }
 
+/// Whether a Service requests an address or a pool.
+pub fn has_request(service: &Service) -> bool {
+    Request::of(service).is_ok_and(|request| !request.addresses.is_empty() || request.pool.is_some())
+}
+
 /// The names of the pools from which the addresses were assigned.
 pub fn recorded_pools(service: &Service) -> impl Iterator<Item = &str> {
     annotation(service, POOL_RECORDS).into_iter().flat_map(|names| names.split(','))

@@ -174,6 +174,52 @@ fn reservations_and_cool_down_withhold_addresses_until_they_end() {
     assert_eq!([599, 600].map(|now| assign_at(&mut all, now, "db", &none)), ["PoolFull", "10.0.0.2"]);
 }
 
+fn message(all: &LoadBalancers, name: &str, fields: &Json, now: Seconds) -> String {
+    let service = service(name, fields);
+    all.plan(&service, all.addresses(&key_of(&service)), &Labels::new(), now).problem.unwrap().message
+}
+
+#[test]
+fn a_full_pool_counts_its_reserved_and_cooling_addresses() {
+    let reservations = json!([{"address": "10.0.0.1", "namespace": "shop", "name": "till"}]);
+    let mut all = with(own(
+        &json!({"lan": {"addresses": ["10.0.0.1-10.0.0.3"], "coolDownSeconds": 600, "reservations": reservations}}),
+    ));
+    for name in ["a", "b"] {
+        assign(&mut all, name, &json!({}));
+    }
+    all.remove_service(&ServiceKey::new("shop", "a"), 60);
+    assert_eq!(
+        message(&all, "c", &json!({}), 61),
+        "no IPv4 address is free in LoadBalancerPool lan (1 reserved and 1 cooling down, of which the first is available \
+         at 1970-01-01T00:11:00Z); add addresses to it"
+    );
+    let withheld = |now| all.usage(PoolKind::LoadBalancerPool, "lan", now).unwrap().withheld_v4.count();
+    assert_eq!([withheld(659), withheld(660)], [2, 1]);
+}
+
+#[test]
+fn services_that_request_each_others_addresses_learn_how_to_swap() {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
+    for (name, last) in [("a", 1), ("b", 2), ("a", 2), ("b", 1)] {
+        assign(&mut all, name, &request(last));
+    }
+    assert!(message(&all, "a", &request(2), 0).contains("first let one of the two request a free address"));
+    let steps = [("a", 3), ("b", 1), ("a", 2)].map(|(name, last)| assign(&mut all, name, &request(last)));
+    assert_eq!(steps, ["10.0.0.3", "10.0.0.1", "10.0.0.2"]);
+}
+
+#[test]
+fn an_address_of_another_host_is_chosen_last_for_a_while() {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.4"]}})));
+    all.avoid([10, 0, 0, 1].into(), 100);
+    all.avoid([10, 0, 0, 2].into(), 200);
+    let steps = [(0, "a"), (100, "b"), (100, "c"), (100, "d")];
+    let assigned = steps.map(|(now, name)| assign_at(&mut all, now, name, &json!({})));
+    assert_eq!(assigned, ["10.0.0.3", "10.0.0.1", "10.0.0.4", "10.0.0.2"]);
+}
+
 #[test]
 fn metallb_pools_keep_their_own_order_and_advertisements() {
     let pools = objects(&json!({

@@ -1,15 +1,17 @@
 //! How full a pool is, and what is wrong with it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::IpAddr;
 
+use k8s_openapi::jiff::Timestamp;
 use service_api::crds::Fill;
 use service_api::crds::servicepool::{CoolingValue, MAX_COOLING};
 
 use super::LoadBalancers;
 use super::pool::{Pool, PoolKind};
 use crate::pools::{Kind, PoolId, Seconds};
-use crate::prefix::number;
+use crate::prefix::{Family, number};
 
 /// Something that keeps a part of a pool from being used. The rest of the pool applies.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +23,35 @@ pub struct Fault {
     pub message: String,
 }
 
+/// The addresses of one IP family that no Service holds, but that a new Service cannot get.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Withheld {
+    /// How many are reserved.
+    pub reserved: u64,
+    /// How many others are cooling down.
+    pub cooling: u64,
+    /// When the first of them becomes available.
+    pub first_available: Option<Seconds>,
+}
+
+impl Withheld {
+    /// How many there are.
+    pub const fn count(&self) -> u64 {
+        self.reserved + self.cooling
+    }
+}
+
+impl fmt::Display for Withheld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} reserved and {} cooling down", self.reserved, self.cooling)?;
+        match self.first_available.and_then(|second| Timestamp::from_second(second).ok()) {
+            Some(time) => write!(f, ", of which the first is available at {time}"),
+            None => Ok(()),
+        }
+    }
+}
+
 /// The state of one pool.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
@@ -29,6 +60,10 @@ pub struct Usage {
     pub v4: Option<Fill>,
     /// Its IPv6 addresses, if it lists any.
     pub v6: Option<Fill>,
+    /// The part of the free IPv4 addresses that a new Service cannot get.
+    pub withheld_v4: Withheld,
+    /// The same for IPv6.
+    pub withheld_v6: Withheld,
     /// How many addresses the Services of each namespace hold.
     pub namespaces: BTreeMap<String, i64>,
     /// The addresses that are cooling down, latest first.
@@ -45,7 +80,38 @@ impl LoadBalancers {
         let mut namespaces = BTreeMap::new();
         let [v4, v6] = [Kind::V4, Kind::V6].map(|kind| self.fill(*id, pool, kind, &mut namespaces));
         let cooling_down = self.values.cooling_down(&pool.to_string(), now, MAX_COOLING);
-        Some(Usage { v4, v6, namespaces, cooling_down, faults: self.faults(index) })
+        let [withheld_v4, withheld_v6] =
+            [Family::V4, Family::V6].map(|family| self.withheld(pool, family, now));
+        Some(Usage { v4, v6, withheld_v4, withheld_v6, namespaces, cooling_down, faults: self.faults(index) })
+    }
+
+    pub(super) fn withheld(&self, pool: &Pool, family: Family, now: Seconds) -> Withheld {
+        let unheld = |text: &str| {
+            let address: IpAddr = text.parse().ok()?;
+            let is_in_pool =
+                self.pool_of(address).is_some_and(|own| own.kind == pool.kind && own.name == pool.name);
+            (is_in_pool && Family::of(address) == family && self.holders(address).next().is_none())
+                .then_some(address)
+        };
+        let reservations = pool.reservations.iter().filter_map(|reservation| {
+            let end = reservation.until.as_ref().map(|until| until.0.as_second());
+            Some((unheld(reservation.address.as_deref()?)?, end))
+        });
+        // Each address with the time at which it becomes available.
+        let mut ends: BTreeMap<IpAddr, Option<Seconds>> = reservations.collect();
+        let reserved = ends.len();
+        for released in self.values.cooling_down(&pool.to_string(), now, usize::MAX) {
+            if let Some(address) = unheld(&released.value) {
+                let cooled = released.since.saturating_add(pool.cool_down);
+                let end = ends.entry(address).or_insert(Some(cooled));
+                *end = end.map(|end| end.max(cooled));
+            }
+        }
+        Withheld {
+            reserved: reserved as u64,
+            cooling: (ends.len() - reserved) as u64,
+            first_available: ends.into_values().flatten().min(),
+        }
     }
 
     fn fill(

@@ -2,7 +2,7 @@
 //! balancers have reported, which `docs/decisions/0025-load-balancer-addresses.md` lists.
 
 use serde_json::{Value, json};
-use service_allocators::load_balancer::ASSIGNED_CONDITION;
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};
 use service_tests::account::Account;
 use service_tests::api_server::{ApiServer, ranges};
 use service_tests::beside::{Beside, EVENTS, OWN, SERVICES};
@@ -251,6 +251,91 @@ async fn cases_12_20_sharing_conflicts_and_other_controllers_are_reported() {
     }
     let run = start(run.kill().await.unwrap(), &["--load-balancer-class=example.com/other"]).await;
     until(&run.server, "classed", "192.0.2.1 Assigned").await;
+    run.stop().await.unwrap();
+}
+
+/// Writes the announcers' condition.
+async fn report(server: &ApiServer, name: &str, reason: &str) {
+    let path = format!("{SERVICES}/{name}");
+    let service = server.send("GET", &path, &Value::Null).await.unwrap();
+    let status = if reason == "Announced" { "True" } else { "False" };
+    let announced = json!({"type": ANNOUNCED_CONDITION, "status": status, "reason": reason, "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    let conditions = [condition(&service, ASSIGNED_CONDITION), &announced];
+    server
+        .send("PATCH", &format!("{path}/status"), &json!({"status": {"conditions": conditions}}))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn only_an_automatic_address_that_never_worked_is_replaced_after_a_conflict() {
+    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.20"]})).await;
+    create(&server, "adopted", json!({})).await;
+    write_ingress(&server, "adopted", json!([{"ip": "192.0.2.1"}])).await;
+    let run = start(server, &[]).await;
+    let server = &run.server;
+    create(server, "requested", json!({"loadBalancerIP": "192.0.2.2"})).await;
+    create(server, "worked", json!({})).await;
+    let kept = [
+        ("adopted", "192.0.2.1 Assigned"),
+        ("requested", "192.0.2.2 Assigned"),
+        ("worked", "192.0.2.3 Assigned"),
+    ];
+    for (name, expected) in kept {
+        until(server, name, expected).await;
+    }
+    report(server, "worked", "Announced").await;
+    for (name, _) in kept {
+        report(server, name, "AddressConflict").await;
+    }
+
+    create(server, "new", json!({})).await;
+    for last in 4..=9 {
+        let service = until(server, "new", &format!("192.0.2.{last} Assigned")).await;
+        assert_eq!(condition(&service, ANNOUNCED_CONDITION), &Value::Null);
+        report(server, "new", "AddressConflict").await;
+    }
+    create(server, "next", json!({})).await;
+    until(server, "next", "192.0.2.10 Assigned").await;
+    for (name, expected) in kept.into_iter().chain([("new", "192.0.2.9 Assigned")]) {
+        until(server, name, expected).await;
+    }
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_request_replaces_the_addresses_of_a_removed_load_balancer_and_a_host_name_freezes_nothing() {
+    let server = prepared(ApiServer::start(BINARY).await.unwrap()).await;
+    add_pool(&server, "lan", json!({"addresses": ["192.0.2.1-192.0.2.3"], "coolDownSeconds": 600})).await;
+    create(&server, "web", json!({})).await;
+    write_ingress(&server, "web", json!([{"ip": "192.0.2.11"}, {"ip": "192.0.2.12"}])).await;
+    let run = start(server, &[]).await;
+    let server = &run.server;
+    assert!(
+        until_event(server, EVENTS, "web", "OtherController").await.contains("request an address or a pool")
+    );
+    let request = async |address: &str| {
+        server
+            .send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"loadBalancerIP": address}}))
+            .await
+            .unwrap();
+        until(server, "web", &format!("{address} Assigned")).await
+    };
+    request("192.0.2.1").await;
+
+    let name = json!({"hostname": "web.example.org"});
+    write_ingress(server, "web", json!([{"ip": "192.0.2.1"}, name])).await;
+    assert_eq!(request("192.0.2.2").await["status"]["loadBalancer"]["ingress"][1], name);
+
+    request("192.0.2.3").await;
+    let pool = until_pool(server, "lan", "Filling", "Full").await;
+    let message = condition(&pool, "Filling")["message"].as_str().unwrap();
+    assert!(
+        message.contains("1 of 3 IPv4 addresses are used, with 0 reserved and 2 cooling down"),
+        "{message}"
+    );
     run.stop().await.unwrap();
 }
 

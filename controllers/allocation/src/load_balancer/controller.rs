@@ -191,12 +191,12 @@ impl Reconciler<ObjectName> for Pools {
         attempt.decided(|| format!("{}, {}", said[0].in_words(), said[1].message));
         attempt.hold_back(POOL_INTERVAL);
         if let Some(object) = own {
-            self.apply(attempt, &object, events, pool::own_status(&object, &usage, said, now)).await
+            self.apply(attempt, &object, events, pool::own_status(&object, &usage, said, now)).await?;
         } else if let Some(object) = metallb {
-            self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await
-        } else {
-            Ok(None)
+            self.apply(attempt, &object, events, pool::metallb_status(&object, &usage)).await?;
         }
+        let next = [usage.withheld_v4, usage.withheld_v6].iter().filter_map(|one| one.first_available).min();
+        Ok(next.map(|at| Duration::from_secs((at - now.as_second()).max(1).unsigned_abs())))
     }
 }
 

@@ -27,6 +27,9 @@ use service_controllers_runtime::report::trigger::Event;
 use super::metrics::LoadBalancerMetrics;
 use super::plan::ownership::{Ownership, other_manager};
 
+/// For how long an address is chosen last after another host has answered for it.
+const AVOID: Seconds = 3600;
+
 type Watched<K> = WatchEvent<Lenient<K>>;
 
 /// A Service without its managed fields, and the other field manager of its load balancer status.
@@ -111,6 +114,9 @@ impl State {
                 }
                 None => Ownership::of(new),
             };
+            for address in ownership.addresses.iter().filter(|_| ownership.should_replace(new)) {
+                self.caches.allocator.avoid(*address, Timestamp::now().as_second() + AVOID);
+            }
             self.caches.ownership.insert(name.clone(), ownership);
         }
         let new = new.as_ref().map(|(new, _)| &**new);

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::load_balancer::{ASSIGNED_CONDITION, condition, ingress, virtual_addresses};
+use service_allocators::load_balancer::{
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition, ingress, virtual_addresses,
+};
 use service_allocators::pools::Seconds;
 
 /// How long after its last write another controller is still reported.
@@ -11,6 +13,8 @@ const RIVAL_REPORTED: Seconds = 300;
 /// After this many overwrites, an address is put back only once the other controller has been quiet for [`TRUCE`].
 const OVERWRITES: u32 = 3;
 const TRUCE: Seconds = 60;
+/// How often a Service gets other addresses because of a conflict. With proxy ARP, every address seems to have one.
+const REPLACEMENTS: u32 = 5;
 
 /// What is remembered of a Service beyond its stored state.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +25,9 @@ pub(crate) struct Ownership {
     /// version of the Service settles it.
     pub(crate) pending: Option<Vec<IpAddr>>,
     pub(crate) rival: Option<Rival>,
+    /// Whether this process chose all of the addresses, and no announcer has held one. No client can depend on them yet.
+    is_untried: bool,
+    replacements: u32,
 }
 
 /// Another writer of a status that was ours.
@@ -58,15 +65,31 @@ impl Ownership {
     pub(crate) fn observe(&mut self, old: &Service, new: &Service, manager: Option<&str>, now: Seconds) {
         let has_condition = |service| condition(service, ASSIGNED_CONDITION).is_some();
         let lost_condition = has_condition(old) && !has_condition(new);
+        // A DNS controller may add an entry that has only a host name.
+        let ips = |service| ingress(service).iter().filter(|entry| entry.ip.is_some());
+        let is_announced =
+            condition(new, ANNOUNCED_CONDITION).is_some_and(|announced| announced.status == "True");
         if let Some(stored) =
             self.pending.take().filter(|pending| *pending == virtual_addresses(new) && !lost_condition)
         {
+            if stored != self.addresses {
+                self.replacements += u32::from(self.is_untried);
+                self.is_untried |= self.addresses.is_empty() && stored != virtual_addresses(old);
+            }
             self.addresses = stored;
-        } else if lost_condition || (ingress(old) != ingress(new) && !self.addresses.is_empty()) {
+        } else if lost_condition || (ips(old).ne(ips(new)) && !self.addresses.is_empty()) {
             let earlier = self.rival.take().filter(|rival| now < rival.forgotten_at());
             let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
             self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last: now });
         }
+        self.is_untried &= !is_announced;
+    }
+
+    /// Whether another host answers for an address that the Service can still exchange without harm.
+    pub(crate) fn should_replace(&self, service: &Service) -> bool {
+        let has_conflict =
+            condition(service, ANNOUNCED_CONDITION).is_some_and(|own| own.reason == "AddressConflict");
+        has_conflict && self.is_untried && self.replacements < REPLACEMENTS
     }
 
     /// Records the planned addresses. Returns whether they are new.

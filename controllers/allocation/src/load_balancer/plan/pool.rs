@@ -31,10 +31,13 @@ pub(crate) fn conditions<'a>(
         }
         None => said("Ready", true, "InUse", "the pool is in use".to_owned()),
     };
-    let levels = [("IPv4", usage.v4), ("IPv6", usage.v6)].into_iter().filter_map(|(family, fill)| {
+    let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
+    let levels = families.into_iter().filter_map(|(family, fill, withheld)| {
         let Fill { used, free } = fill?;
-        let text = format!("{used} of {} {family} addresses are used", used.saturating_add(free));
-        Some((before.next(used.unsigned_abs(), free.unsigned_abs()), text))
+        let others = if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
+        let text = format!("{used} of {} {family} addresses are used{others}", used.saturating_add(free));
+        let available = free.unsigned_abs().saturating_sub(withheld.count());
+        Some((before.next(used.unsigned_abs() + withheld.count(), available), text))
     });
     let empty = || (Level::Full, "the pool has no addresses".to_owned());
     let (level, text) = levels.rev().max_by_key(|(level, _)| *level).unwrap_or_else(empty);

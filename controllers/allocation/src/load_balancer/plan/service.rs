@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{
     ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind, condition,
-    ingress, recorded_pools, virtual_addresses,
+    has_request, ingress, recorded_pools, virtual_addresses,
 };
 use service_allocators::pools::Seconds;
 
@@ -51,14 +51,26 @@ pub(crate) fn decide(
     namespace: &Labels,
     now: Timestamp,
 ) -> Decision {
-    let (stored, second) = (virtual_addresses(service), now.as_second());
+    let stored = virtual_addresses(service);
+    let second = now.as_second();
     let rival = ownership.rival.as_ref().filter(|rival| second < rival.forgotten_at());
     let truce = rival.and_then(|rival| rival.truce_until(second));
     let other = || describe_other(manager.or(rival.and_then(|rival| rival.manager.as_deref())));
     let is_ours = |address: &IpAddr| ownership.addresses.contains(address) || all.pool_of(*address).is_some();
-    let is_foreign = stored.len() < ingress(service).len() || !stored.iter().all(is_ours);
-    if is_foreign || truce.is_some() {
-        let message = format!("{}; its addresses are left alone", other());
+    let (with_ip, host_names): (Vec<_>, Vec<_>) =
+        ingress(service).iter().partition(|entry| entry.ip.is_some());
+    // Next to our addresses, a host name comes from a DNS controller. Alone, it is that of a cloud's load balancer.
+    let is_only_named = with_ip.is_empty() && !host_names.is_empty() && ownership.addresses.is_empty();
+    let is_foreign = is_only_named || stored.len() < with_ip.len() || !stored.iter().all(is_ours);
+    let fresh = || all.plan(service, &[], namespace, second);
+    // A request that our pools can meet says which controller the Service is meant for.
+    let takes_over = is_foreign && has_request(service) && !fresh().addresses.is_empty();
+    if (is_foreign && !takes_over) || truce.is_some() {
+        let message = format!(
+            "{}; its addresses are left alone. If that controller is gone, request an address or a pool, or clear \
+             status.loadBalancer",
+            other()
+        );
         if condition(service, ASSIGNED_CONDITION).is_none()
             && ownership.addresses.is_empty()
             && rival.is_none()
@@ -70,8 +82,14 @@ pub(crate) fn decide(
         return Decision { recheck_at: truce, is_contested: truce.is_some(), ..decision };
     }
 
-    let remembered = if stored.is_empty() { &ownership.addresses } else { &stored };
-    let assignment = all.plan(service, ownership.pending.as_ref().unwrap_or(remembered), namespace, second);
+    let remembered = if stored.is_empty() || takes_over { &ownership.addresses } else { &stored };
+    let current = ownership.pending.as_ref().unwrap_or(remembered);
+    let is_shared = stored.iter().any(|address| all.holders(*address).nth(1).is_some());
+    let is_usable = |address: &IpAddr| !stored.contains(address) && !all.is_avoided(*address, second);
+    let replacement = (ownership.should_replace(service) && *current == stored && !is_shared)
+        .then(fresh)
+        .filter(|other| other.addresses.len() >= stored.len() && other.addresses.iter().all(is_usable));
+    let assignment = replacement.unwrap_or_else(|| all.plan(service, current, namespace, second));
     let addresses = assignment.addresses;
     let said = match (assignment.problem, rival) {
         (Some(problem), _) if addresses.is_empty() => (problem.reason.as_str(), problem.message),
@@ -88,9 +106,17 @@ pub(crate) fn decide(
         }
     };
     let mut decision = with_status(service, !addresses.is_empty(), said, now);
-    if addresses != stored {
-        let entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
-        decision.patch.get_or_insert_default()["status"]["loadBalancer"] = json!({"ingress": entries});
+    if addresses != stored || takes_over {
+        let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
+        entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
+        let status = &mut decision.patch.get_or_insert_default()["status"];
+        status["loadBalancer"] = json!({"ingress": entries});
+        // A conflict that the announcers reported must not be taken for one of the new addresses.
+        if ownership.should_replace(service)
+            && let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut)
+        {
+            conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
+        }
     }
     // The record tells a request for another pool from a change of the pools, so only a new address replaces it.
     let pools: Vec<_> = addresses.iter().filter_map(|address| all.pool_of(*address)).collect();
