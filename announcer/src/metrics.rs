@@ -17,6 +17,8 @@ pub struct AnnouncerMetrics {
     takeovers: Counter,
     pub(crate) malformed_packets: Counter,
     pub(crate) peers: Gauge,
+    pub(crate) blocked_peers: Gauge,
+    pub(crate) without_endpoints: Gauge,
 }
 
 impl AnnouncerMetrics {
@@ -41,6 +43,16 @@ impl AnnouncerMetrics {
             new.malformed_packets.clone(),
         );
         registry.register("peers", "Other nodes whose heartbeats arrive", new.peers.clone());
+        registry.register(
+            "blocked_peers",
+            "Other nodes that answer probes although their heartbeats do not arrive",
+            new.blocked_peers.clone(),
+        );
+        registry.register(
+            "addresses_without_endpoints",
+            "Unannounced addresses whose Services have the Local policy and no endpoints",
+            new.without_endpoints.clone(),
+        );
         for state in ["announced", "standby", "conflict", "unannounced"] {
             new.count(state, 0);
         }
@@ -59,7 +71,9 @@ impl AnnouncerMetrics {
                 Some(Standing::Held { interfaces, .. }) => ("announced", &interfaces[..]),
                 Some(Standing::HeldBy(_)) => ("standby", &[][..]),
                 Some(Standing::Conflict(_)) => ("conflict", &[][..]),
-                Some(Standing::Electing | Standing::Vacant { .. }) => ("unannounced", &[][..]),
+                Some(Standing::Electing | Standing::Vacant { .. } | Standing::Abandoned) => {
+                    ("unannounced", &[][..])
+                }
             };
             self.count(state, change);
             for interface in interfaces {

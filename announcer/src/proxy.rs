@@ -1,31 +1,80 @@
-//! Waits for this node's proxy. Without its rules, the node would attract traffic that it cannot deliver.
+//! The health checks of this node's proxy. Without its rules, the node would attract traffic that it cannot deliver.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use service_controllers_runtime::readiness::Pending;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-const RETRY: Duration = Duration::from_millis(250);
-const TIMEOUT: Duration = Duration::from_secs(5);
+use crate::plan::rank::ProxyState;
 
-/// Returns once `/healthz` succeeds. Later failures do not matter, because the rules outlast the proxy.
-pub(crate) async fn until_healthy(address: SocketAddr) {
-    let mut has_logged = false;
-    while let Err(error) = timeout(TIMEOUT, check(address)).await.unwrap_or_else(|late| Err(late.into())) {
-        if !std::mem::replace(&mut has_logged, true) {
-            tracing::info!(%address, %error, "waiting for this node's proxy to become healthy");
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the start or restart of a proxy may take.
+const RESTART: Duration = Duration::from_secs(10);
+/// How often, and for how long, a health check node port is tried.
+const ENDPOINT_INTERVAL: Duration = Duration::from_millis(50);
+const ENDPOINT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Reports each change of the proxy's state, and never returns. `starting` ends when the proxy is healthy or overdue.
+pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl Fn(ProxyState)) {
+    let mut starting = Some(starting);
+    let mut last_healthy = Instant::now();
+    let mut has_responded = false;
+    let mut reported = None;
+    loop {
+        let response = timeout(TIMEOUT, is_healthy(address)).await.unwrap_or_else(|late| Err(late.into()));
+        has_responded |= response.is_ok();
+        let is_overdue = last_healthy.elapsed() >= RESTART;
+        let state = match response {
+            Ok(true) => ProxyState::Healthy,
+            _ if has_responded && is_overdue => ProxyState::Failed,
+            _ => ProxyState::Unknown,
+        };
+        if state == ProxyState::Healthy {
+            last_healthy = Instant::now();
         }
-        sleep(RETRY).await;
+        let has_started = (state == ProxyState::Healthy || is_overdue) && starting.take().is_some();
+        if has_started && state == ProxyState::Unknown {
+            tracing::info!(%address, "no proxy responds on this node, so any node whose proxy does is preferred");
+        }
+        if reported.replace(state) != Some(state) {
+            let error =
+                response.err().map_or_else(|| "it reports a failure".to_owned(), |error| error.to_string());
+            match state {
+                ProxyState::Healthy => tracing::info!(%address, "this node's proxy is healthy"),
+                ProxyState::Unknown => {
+                    tracing::info!(%address, error, "waiting for this node's proxy to become healthy")
+                }
+                ProxyState::Failed => {
+                    tracing::warn!(%address, error, "this node's proxy is unhealthy, so other nodes take over its addresses");
+                }
+            }
+            report(state);
+        }
+        sleep(INTERVAL).await;
     }
 }
 
-async fn check(address: SocketAddr) -> io::Result<()> {
+/// Waits briefly until these health check node ports report a local endpoint. A port that does not respond cannot tell.
+pub(crate) async fn until_endpoints_are_served(ports: &[SocketAddr]) {
+    let wait = async {
+        for port in ports {
+            while matches!(is_healthy(*port).await, Ok(false)) {
+                sleep(ENDPOINT_INTERVAL).await;
+            }
+        }
+    };
+    let _ = timeout(ENDPOINT_PATIENCE, wait).await;
+}
+
+async fn is_healthy(address: SocketAddr) -> io::Result<bool> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").await?;
     let mut status = [0; "HTTP/1.0 200".len()];
     stream.read_exact(&mut status).await?;
-    status.ends_with(b" 200").then_some(()).ok_or_else(|| io::Error::other(status.escape_ascii().to_string()))
+    Ok(status.ends_with(b" 200"))
 }

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::core::v1::Namespace;
 use service_client::leadership::Leadership;
 use service_controllers_runtime::client::KubeApi;
@@ -19,6 +20,7 @@ use crate::error::Error;
 use crate::metrics::AnnouncerMetrics;
 use crate::node::{self, Input};
 use crate::plan::model::{ClusterId, NodeId};
+use crate::plan::rank::ProxyState;
 use crate::plan::timers::Timers;
 
 const API_QPS: f64 = 100.0;
@@ -38,7 +40,7 @@ pub struct Settings {
     pub metallb_namespace: Option<String>,
     /// Whether nodes with the label `node.kubernetes.io/exclude-from-external-load-balancers` announce too.
     pub ignore_exclude_label: bool,
-    /// The health check of this node's proxy, which must pass once before this process takes an address.
+    /// The health check of this node's proxy, which is part of its rank. A node whose proxy is healthy is preferred.
     pub proxy_healthz: Option<SocketAddr>,
     /// The timers of the election.
     pub timers: Timers,
@@ -73,13 +75,15 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let (report_sender, reports) = mpsc::unbounded_channel();
     let identity = (cluster_id, NodeId::of(&settings.node_name));
     let malformed = settings.metrics.malformed_packets.clone();
-    let packets = node::start(identity, settings.timers, malformed, input_receiver, report_sender)?;
+    let packets =
+        node::start(identity, settings.timers, malformed, (&inputs, input_receiver), report_sender)?;
 
     // The watches outlive `shutdown`, because the handover needs them.
     let stop = CancellationToken::new();
     let _stop_on_return = stop.clone().drop_guard();
     let api = KubeApi::new(client, API_QPS, API_BURST, Leadership::without_election());
-    let (metrics, failures) = (&settings.runtime_metrics, Arc::default());
+    let metrics = &settings.runtime_metrics;
+    let failures = Arc::default();
     let mut runtime = Runtime::new(api, metrics, &Told::default(), &failures, &settings.readiness, &stop);
     runtime.retry_on_new_credentials(settings.renewed);
     let scope = Scope {
@@ -89,29 +93,44 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
         ignore_exclude_label: settings.ignore_exclude_label,
     };
     let cluster = Cluster::add_to(&mut runtime, scope, settings.metrics);
+    // If the thread has ended, `packets` says why.
+    let send = |input| _ = inputs.send(input);
+    let proxy = settings.proxy_healthz.map(|address| {
+        send(Input::Proxy(ProxyState::Unknown));
+        crate::proxy::follow(address, settings.readiness.wait_for("proxy"), |state| send(Input::Proxy(state)))
+    });
+    let follow_proxy = async {
+        OptionFuture::from(proxy).await;
+        std::future::pending::<()>().await;
+    };
+    let has_started = CancellationToken::new();
     let follow_cluster = async {
         runtime.caches_filled().await;
-        if let Some(address) = settings.proxy_healthz {
-            crate::proxy::until_healthy(address).await;
+        has_started.cancel();
+        tokio::select! {
+            result = runtime.run(&stop) => result,
+            () = cluster.exchange(&inputs, reports, metrics.watches().health().clone(), starting) => Ok(()),
         }
-        runtime.spawn(cluster.exchange(
-            inputs.clone(),
-            reports,
-            metrics.watches().health().clone(),
-            starting,
-        ));
-        runtime.run(&stop).await
+    };
+    let packets = async {
+        packets.await?;
+        if has_started.is_cancelled() {
+            // `follow_cluster` ends when it has written the last conditions.
+            std::future::pending::<()>().await;
+        }
+        Ok(())
     };
     let leave = async {
         shutdown.cancelled().await;
-        // If the thread has ended, `packets` says why.
-        let _ = inputs.send(Input::Leave);
+        send(Input::Leave);
         std::future::pending::<()>().await;
     };
     tokio::select! {
+        biased;
         result = packets => result,
         result = node::follow_interfaces(&inputs) => result.map_err(Error::Interfaces),
         result = follow_cluster => Ok(result?),
+        () = follow_proxy => Ok(()),
         () = leave => Ok(()),
     }
 }

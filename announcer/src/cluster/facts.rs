@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, condition, is_served, virtual_addresses,
+    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, condition, is_served, recorded_pools, virtual_addresses,
 };
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
@@ -34,6 +34,9 @@ pub(super) struct ServiceFacts {
     pub(super) labels: Labels,
     pub(super) addresses: Vec<IpAddr>,
     pub(super) is_local: bool,
+    pub(super) health_check_port: Option<u16>,
+    /// The names of the pools from which the addresses were assigned.
+    pub(super) pools: Vec<String>,
     /// Whether load-balancer-controller vouches for the addresses, even if no pool contains them any more.
     pub(super) is_assigned: bool,
     pub(super) announced: Option<Condition>,
@@ -55,6 +58,8 @@ impl Scope {
                 .filter(|address| is_unicast(*address))
                 .collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
+            health_check_port: spec_of(&service).health_check_node_port.and_then(|port| port.try_into().ok()),
+            pools: recorded_pools(&service).map(str::to_owned).collect(),
             is_assigned: condition(&service, ASSIGNED_CONDITION)
                 .is_some_and(|assigned| assigned.status == "True"),
             announced: condition(&service, ANNOUNCED_CONDITION).cloned(),
@@ -65,17 +70,19 @@ impl Scope {
     }
 
     pub(super) fn node(&self, node: Node) -> NodeFacts {
-        let (labels, status) = (node.metadata.labels.unwrap_or_default(), node.status.unwrap_or_default());
-        let is_unavailable = status
-            .conditions
-            .iter()
-            .flatten()
-            .any(|one| one.type_ == "NetworkUnavailable" && one.status == "True");
+        let labels = node.metadata.labels.unwrap_or_default();
+        let status = node.status.unwrap_or_default();
+        let is_true = |type_| {
+            let found = status.conditions.iter().flatten().find(|one| one.type_ == type_);
+            found.map(|one| one.status == "True")
+        };
+        let is_unavailable = is_true("NetworkUnavailable") == Some(true);
         NodeFacts {
             id: NodeId::of(&node.metadata.name.unwrap_or_default()),
             addresses: status.addresses.iter().flatten().filter_map(|one| one.address.parse().ok()).collect(),
             is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
             is_cordoned: node.spec.is_some_and(|spec| spec.unschedulable == Some(true)),
+            is_ready: is_true("Ready") != Some(false),
             labels,
         }
     }

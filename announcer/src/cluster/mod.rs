@@ -14,7 +14,8 @@ use service_controllers_runtime::controller::ControllerId;
 use service_controllers_runtime::readiness::Pending;
 use service_controllers_runtime::startup::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 pub(crate) use facts::Scope;
 use state::State;
@@ -22,9 +23,13 @@ use writer::ConditionWriter;
 
 use crate::metrics::AnnouncerMetrics;
 use crate::node::{Input, Report};
+use crate::proxy::until_endpoints_are_served;
 
 const CONCURRENCY: usize = 4;
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an exiting process tries to correct the conditions of the addresses that it abandons.
+const LAST_WRITES: Duration = Duration::from_secs(10);
+const LAST_WRITES_POLL: Duration = Duration::from_millis(20);
 
 /// The caches of one announcer.
 pub(crate) struct Cluster(Arc<Mutex<State>>);
@@ -51,39 +56,68 @@ impl Cluster {
     }
 
     /// Sends changes to the election, and applies its reports. Call it when the caches are filled.
-    /// `starting` ends when this process has joined the election.
+    /// `starting` ends when this process has joined the election. It returns after the election has ended.
     pub(crate) async fn exchange(
         self,
-        inputs: UnboundedSender<Input>,
+        inputs: &UnboundedSender<Input>,
         mut reports: UnboundedReceiver<Report>,
         health: WatchHealth,
         starting: Pending,
     ) {
+        // If the thread has ended, `reports` closes.
+        let send = |input| _ = inputs.send(input);
+        let send_changes = |is_first: bool| {
+            let state = &mut *self.0.lock();
+            state.take_nodes().map(Input::Nodes).into_iter().for_each(send);
+            let changes = state.take_changes();
+            if is_first || !changes.is_empty() {
+                send(Input::Addresses(changes));
+            }
+        };
         let mut starting = Some(starting);
         let changed = Arc::clone(&self.0.lock().changed);
         self.0.lock().warn_of_unknown_node();
-        let (mut health_checks, mut was_stale) = (interval(HEALTH_INTERVAL), false);
+        let mut was_stale = false;
+        let mut health_checks = interval(HEALTH_INTERVAL);
         health_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut input = Some(Input::Addresses(self.0.lock().take_changes()));
-        while input.is_none_or(|input| inputs.send(input).is_ok()) {
-            input = tokio::select! {
-                () = changed.notified() => {
-                    let changes = self.0.lock().take_changes();
-                    (!changes.is_empty()).then_some(Input::Addresses(changes))
-                }
-                report = reports.recv() => {
-                    let Some(report) = report else { return };
-                    if matches!(report, Report::Membership(now) if now.has_joined) && starting.take().is_some() {
-                        tracing::info!("joined the election");
+        let mut endpoint_checks = JoinSet::new();
+        send_changes(true);
+        loop {
+            tokio::select! {
+                () = changed.notified() => send_changes(false),
+                report = reports.recv() => match report {
+                    Some(Report::Standings(standings)) => self.0.lock().set_standings(standings),
+                    Some(Report::Membership(membership)) => {
+                        if membership.has_joined && starting.take().is_some() {
+                            tracing::info!("joined the election");
+                        }
+                        self.0.lock().set_membership(membership);
                     }
-                    self.0.lock().apply(report);
-                    None
+                    Some(Report::NewEndpoints(address, ports)) => {
+                        endpoint_checks.spawn(async move {
+                            until_endpoints_are_served(&ports).await;
+                            address
+                        });
+                    }
+                    Some(Report::Failure { interface, error }) => {
+                        tracing::warn!(interface, %error, "cannot listen on an interface");
+                    }
+                    None => break,
+                },
+                Some(checked) = endpoint_checks.join_next() => {
+                    checked.map(Input::EndpointsServed).into_iter().for_each(send);
                 }
                 _ = health_checks.tick() => {
                     let is_stale = health.failures().iter().any(|failure| failure.stale);
-                    (std::mem::replace(&mut was_stale, is_stale) != is_stale).then_some(Input::Stale(is_stale))
+                    if std::mem::replace(&mut was_stale, is_stale) != is_stale {
+                        send(Input::Stale(is_stale));
+                    }
                 }
-            };
+            }
+        }
+        let deadline = Instant::now() + LAST_WRITES;
+        while !was_stale && Instant::now() < deadline && self.0.lock().has_outdated_condition() {
+            sleep(LAST_WRITES_POLL).await;
         }
     }
 }

@@ -1,11 +1,12 @@
 //! The caches. A watch event marks the addresses that it affects, and only their candidates are computed again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{Advertisement, Pool};
 use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::{IPAddressPool, L2Advertisement};
@@ -16,14 +17,15 @@ use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue};
 use service_controllers_runtime::report::trigger::Event;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::facts::{self, Scope, ServiceFacts, SliceFacts};
 use crate::metrics::AnnouncerMetrics;
-use crate::node::Report;
 use crate::plan::candidates::{Eligible, Endpoint, NodeFacts, Obstacle, User, eligible};
-use crate::plan::condition::{AddressState, Verdict, Writer, verdict};
+use crate::plan::condition::{AddressState, NO_ADVERTISEMENT, NO_ANNOUNCER, Verdict, Writer, verdict};
 use crate::plan::model::{Membership, NodeId, Standing};
+use crate::wire::frame::PORT;
 
 type Watched<K> = WatchEvent<Lenient<K>>;
 
@@ -31,6 +33,23 @@ type Watched<K> = WatchEvent<Lenient<K>>;
 struct Tracked {
     eligible: Result<Eligible, Obstacle>,
     standing: Standing,
+    /// The advertisements of the last pool that contained it. They still apply when that pool shrinks or is deleted.
+    advertisements: Option<Vec<Advertisement>>,
+    was_announced: bool,
+}
+
+impl Tracked {
+    fn has_no_endpoints(&self) -> bool {
+        self.eligible == Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false })
+    }
+}
+
+/// The last condition that this process wrote for a Service.
+pub(super) struct Written {
+    pub(super) verdict: Verdict,
+    /// How often in a row.
+    pub(super) count: u8,
+    pub(super) time: Instant,
 }
 
 /// What the condition of a Service should be.
@@ -57,8 +76,10 @@ pub(super) struct State {
     slices_by_service: BTreeSet<(ObjectName, ObjectName)>,
     tracked: BTreeMap<IpAddr, Tracked>,
     membership: Membership,
-    /// The last condition that this process wrote for each Service, and how often in a row.
-    pub(super) written: BTreeMap<ObjectName, (Verdict, u8)>,
+    pub(super) written: BTreeMap<ObjectName, Written>,
+    /// The Nodes as the election knows them.
+    node_ids: Option<BTreeSet<NodeId>>,
+    have_nodes_changed: bool,
     outdated: BTreeSet<IpAddr>,
     are_all_outdated: bool,
     changes: Vec<(IpAddr, Option<Eligible>)>,
@@ -84,6 +105,8 @@ impl State {
             tracked: BTreeMap::new(),
             membership: Membership::default(),
             written: BTreeMap::new(),
+            node_ids: None,
+            have_nodes_changed: true,
             outdated: BTreeSet::new(),
             are_all_outdated: false,
             changes: Vec::new(),
@@ -112,8 +135,8 @@ impl State {
 
     pub(super) fn slice_event(&mut self, event: Watched<EndpointSlice>) {
         for (name, old) in self.slices.apply(event, facts::slice) {
-            let (old, new) =
-                (old.map(|old| old.service), self.slices.get(&name).map(|new| new.service.clone()));
+            let old = old.map(|old| old.service);
+            let new = self.slices.get(&name).map(|new| new.service.clone());
             if let Some(service) = &old {
                 self.slices_by_service.remove(&(service.clone(), name.clone()));
             }
@@ -129,6 +152,7 @@ impl State {
     pub(super) fn node_event(&mut self, event: Watched<Node>) {
         if !self.nodes.apply(event, |node| Some(self.scope.node(node))).is_empty() {
             self.are_all_outdated = true;
+            self.have_nodes_changed = true;
             self.changed.notify_one();
         }
     }
@@ -152,7 +176,8 @@ impl State {
 
     fn pools_changed(&mut self, is_change: bool) {
         if is_change {
-            (self.pools, self.are_all_outdated) = (None, true);
+            self.pools = None;
+            self.are_all_outdated = true;
             self.changed.notify_one();
         }
     }
@@ -165,6 +190,15 @@ impl State {
                 "no Node has this name, so this process announces nothing; check --node-name"
             );
         }
+    }
+
+    /// The Nodes, if one was added or deleted since the last call.
+    pub(super) fn take_nodes(&mut self) -> Option<BTreeSet<NodeId>> {
+        if !std::mem::take(&mut self.have_nodes_changed) {
+            return None;
+        }
+        let ids = self.nodes.values().map(|node| node.id).collect();
+        (self.node_ids.as_ref() != Some(&ids)).then(|| self.node_ids.insert(ids).clone())
     }
 
     /// The addresses whose candidates have changed since the last call.
@@ -182,21 +216,27 @@ impl State {
             self.outdated.extend(self.services_by_address.iter().map(|(address, _)| *address));
         }
         for address in std::mem::take(&mut self.outdated) {
-            let new = self.eligible(address);
-            if self.tracked.get(&address).map(|old| &old.eligible) == new.as_ref() {
-                continue;
-            }
-            self.changes.push((address, new.clone().map(Result::unwrap_or_default)));
-            let old = self.tracked.remove(&address).map(|old| old.standing);
-            let standing = new.is_some().then(|| match &old {
+            let old = self.tracked.remove(&address);
+            let mut new = self.track(address, old.as_ref());
+            let eligible = new.as_ref().map(|new| new.eligible.clone());
+            if old.as_ref().map(|old| &old.eligible) != eligible.as_ref() {
+                self.changes.push((address, eligible.map(Result::unwrap_or_default)));
                 // The cause of the vacancy may be gone.
-                None | Some(Standing::Vacant { .. }) => Standing::Electing,
-                Some(standing) => standing.clone(),
-            });
-            self.record(address, old.as_ref(), standing.as_ref());
-            self.tracked.extend(
-                new.zip(standing).map(|(eligible, standing)| (address, Tracked { eligible, standing })),
-            );
+                if let Some(new) = new.as_mut().filter(|new| matches!(new.standing, Standing::Vacant { .. }))
+                {
+                    new.standing = Standing::Electing;
+                }
+                self.record(
+                    address,
+                    old.as_ref().map(|old| &old.standing),
+                    new.as_ref().map(|new| &new.standing),
+                );
+                let count = |tracked: &Option<Tracked>| {
+                    i64::from(tracked.as_ref().is_some_and(Tracked::has_no_endpoints))
+                };
+                self.metrics.without_endpoints.inc_by(count(&new) - count(&old));
+            }
+            self.tracked.extend(new.map(|new| (address, new)));
         }
     }
 
@@ -206,23 +246,69 @@ impl State {
             .filter_map(|(_, name)| self.services.get_key_value(name))
     }
 
-    /// Who may announce an address, or `None` if it is not ours.
-    fn eligible(&self, address: IpAddr) -> Option<Result<Eligible, Obstacle>> {
+    /// What the caches say about an address, or `None` if it is not ours.
+    fn track(&self, address: IpAddr, old: Option<&Tracked>) -> Option<Tracked> {
         let pool = self.pools.iter().flatten().find(|pool| pool.contains(address));
         let services: Vec<_> =
             self.users(address).filter(|(_, service)| pool.is_some() || service.is_assigned).collect();
-        let seed = xxh3_64(services.first()?.0.to_string().as_bytes());
+        let (_, first) = services.first()?;
+        let stored = first.announced.as_ref();
+        let of_recorded_pool = || {
+            let is_recorded = |pool: &&Pool| {
+                first.pools.contains(&pool.name)
+                    && pool.ranges.iter().any(|range| range.first.is_ipv4() == address.is_ipv4())
+            };
+            self.pools.iter().flatten().find(is_recorded).map(|pool| pool.advertisements.clone())
+        };
+        let advertisements = (pool.map(|pool| pool.advertisements.clone()))
+            .or_else(|| old?.advertisements.clone())
+            .or_else(of_recorded_pool)
+            .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
+        let was_announced = old.map_or_else(
+            || stored.is_some_and(|stored| stored.status == "True" || stored.reason == NO_ANNOUNCER),
+            |old| old.was_announced,
+        );
+        let eligible = self.eligible(address, &services, advertisements.as_deref());
+        Some(Tracked {
+            eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
+            standing: old.map_or(Standing::Electing, |old| old.standing.clone()),
+            advertisements,
+            was_announced,
+        })
+    }
+
+    /// Who may announce an address. If its advertisements are unknown, any node may, but only in the address's own subnet.
+    fn eligible(
+        &self,
+        address: IpAddr,
+        services: &[(&ObjectName, &ServiceFacts)],
+        advertisements: Option<&[Advertisement]>,
+    ) -> Result<Eligible, Obstacle> {
         if let Some((name, _)) = self.nodes.iter().find(|(_, node)| node.addresses.contains(&address)) {
-            return Some(Err(Obstacle::NodeAddress(name.to_string())));
+            return Err(Obstacle::NodeAddress(name.to_string()));
         }
         let users = services.iter().map(|(name, service)| User {
             labels: &service.labels,
             local_endpoints: service.is_local.then(|| self.endpoints(name, address)),
         });
-        let anywhere = [Advertisement::default()];
-        let advertisements = pool.map_or(&anywhere[..], |pool| &pool.advertisements);
+        let users: Vec<_> = users.collect();
         let own = NodeId::of(&self.scope.node_name);
-        Some(eligible(&users.collect::<Vec<_>>(), advertisements, self.nodes.values(), (own, seed)))
+        let seed = services.first().map_or(0, |(name, _)| xxh3_64(name.to_string().as_bytes()));
+        let anywhere = [Advertisement::default()];
+        let mut found =
+            eligible(&users, advertisements.unwrap_or(&anywhere), self.nodes.values(), (own, seed))?;
+        found.interfaces.needs_subnet = advertisements.is_none() && found.interfaces.automatic;
+
+        let own_node = self.nodes.get(&ObjectName::new("", self.scope.node_name.as_str()));
+        let own_ip =
+            own_node.and_then(|node| node.addresses.iter().find(|ip| ip.is_ipv4() == address.is_ipv4()));
+        for (user, (_, service)) in users.iter().zip(services) {
+            if user.local_endpoints.as_ref().is_some_and(|all| all.get(&own) == Some(&Endpoint::Ready)) {
+                let port = own_ip.zip(service.health_check_port);
+                found.health_checks.extend(port.map(|(ip, port)| SocketAddr::new(*ip, port)));
+            }
+        }
+        Ok(found)
     }
 
     /// The best endpoint of a Service on each node, in the IP family of `address`.
@@ -241,26 +327,39 @@ impl State {
         best
     }
 
-    pub(super) fn apply(&mut self, report: Report) {
-        match report {
-            Report::Standings(standings) => {
-                for (address, new) in standings {
-                    let Some(tracked) = self.tracked.get_mut(&address) else { continue };
-                    let old = std::mem::replace(&mut tracked.standing, new.clone());
-                    self.record(address, Some(&old), Some(&new));
-                }
-            }
-            Report::Membership(membership) => {
-                self.metrics.peers.set(membership.peers.try_into().unwrap_or(i64::MAX));
-                self.membership = membership;
-                // A node that was cut off may have overwritten conditions, and has now stopped.
-                self.written.values_mut().for_each(|(_, count)| *count = 0);
-                self.enqueue_all(Event::NodeChanged);
-            }
-            Report::Failure { interface, error } => {
-                tracing::warn!(interface, %error, "cannot listen on an interface");
-            }
+    pub(super) fn set_standings(&mut self, standings: Vec<(IpAddr, Standing)>) {
+        for (address, new) in standings {
+            let Some(tracked) = self.tracked.get_mut(&address) else { continue };
+            let old = std::mem::replace(&mut tracked.standing, new.clone());
+            self.record(address, Some(&old), Some(&new));
         }
+    }
+
+    pub(super) fn set_membership(&mut self, membership: Membership) {
+        if membership.blocked_peers > 0 && self.membership.blocked_peers == 0 {
+            tracing::warn!(
+                "another node answers probes, but its heartbeats do not arrive, so planned moves cannot work; let \
+                 broadcasts to UDP port {PORT} pass between the nodes"
+            );
+        }
+        self.metrics.peers.set(membership.peers.try_into().unwrap_or(i64::MAX));
+        self.metrics.blocked_peers.set(membership.blocked_peers.try_into().unwrap_or(i64::MAX));
+        self.membership = membership;
+        // A node that was cut off may have overwritten conditions, and has now stopped.
+        self.written.values_mut().for_each(|written| written.count = 0);
+        self.enqueue_all(Event::NodeChanged);
+    }
+
+    /// Whether a Service still says that this process announces an address that it has abandoned.
+    pub(super) fn has_outdated_condition(&self) -> bool {
+        self.written.iter().any(|(name, written)| {
+            let Some(service) = self.services.get(name) else { return false };
+            let first = service.addresses.iter().find_map(|address| self.tracked.get(address));
+            let is_own =
+                |stored: &Condition| stored.status == "True" && stored.message == written.verdict.message;
+            first.is_some_and(|first| first.standing == Standing::Abandoned)
+                && service.announced.as_ref().is_some_and(is_own)
+        })
     }
 
     /// Passes a new standing on to the log, the metrics and the writer.
@@ -287,14 +386,14 @@ impl State {
     /// Call [`Self::refresh`] first.
     pub(super) fn wanted(&self, name: &ObjectName, service: &ServiceFacts) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
-            let Tracked { eligible, standing } = self.tracked.get(&address)?;
+            let Tracked { eligible, standing, .. } = self.tracked.get(&address)?;
             Some(AddressState { address, obstacle: eligible.as_ref().err(), standing })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {
             return Wanted::Absent;
         }
-        let own_message = self.written.get(name).map(|(verdict, _)| &verdict.message);
+        let own_message = self.written.get(name).map(|written| &written.verdict.message);
         let writer = Writer {
             node_name: &self.scope.node_name,
             membership: self.membership,
@@ -319,6 +418,7 @@ impl State {
 /// An object without the metadata that a write of its status changes.
 fn unversioned<K: kube::Resource>(mut object: K) -> K {
     let meta = object.meta_mut();
-    (meta.resource_version, meta.managed_fields) = (None, None);
+    meta.resource_version = None;
+    meta.managed_fields = None;
     object
 }

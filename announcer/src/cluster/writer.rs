@@ -14,14 +14,19 @@ use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
 use service_controllers_runtime::report::note::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
+use tokio::time::Instant;
 
-use super::state::{State, Wanted};
-use crate::plan::condition::{ADDRESS_CONFLICT, ANNOUNCED, Verdict};
+use super::state::{State, Wanted, Written};
+use crate::plan::condition::{ANNOUNCED, Verdict};
 
 /// The shortest time between two writes of a Service.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often in a row the same condition is written. Nodes that cannot hear each other would otherwise never stop.
-const MAX_WRITES: u8 = 3;
+const MAX_WRITES: u8 = 4;
+/// The limit for a doubtful condition is lower, so that the node that can serve the address has the last word.
+const MAX_DOUBTFUL_WRITES: u8 = 2;
+/// After this long, a write no longer counts against these limits.
+const FORGET_WRITES: Duration = Duration::from_mins(1);
 
 pub(super) struct ConditionWriter {
     pub(super) state: Arc<Mutex<State>>,
@@ -48,19 +53,23 @@ impl Reconciler<ObjectName> for ConditionWriter {
         attempt.hold_back(WRITE_INTERVAL);
         let Some(verdict) = verdict else { return Ok(None) };
         let message = verdict.message.clone();
-        attempt.event(match verdict.reason {
-            ANNOUNCED if verdict.is_contested => ObjectEvent::warning(&service, ADDRESS_CONFLICT, message),
-            ANNOUNCED => ObjectEvent::normal(&service, ANNOUNCED, message),
-            reason => ObjectEvent::warning(&service, reason, message),
+        attempt.event(match (verdict.reason, verdict.warning) {
+            (ANNOUNCED, None) => ObjectEvent::normal(&service, ANNOUNCED, message),
+            (ANNOUNCED, Some(reason)) | (reason, _) => ObjectEvent::warning(&service, reason, message),
         });
         let state = &mut *self.state.lock();
-        let count =
-            state.written.remove(name).filter(|(last, _)| *last == verdict).map_or(0, |(_, count)| count);
+        let count = recent_writes(state, name, &verdict) + 1;
         if state.services.contains_key(name) {
-            state.written.insert(name.clone(), (verdict, count + 1));
+            state.written.insert(name.clone(), Written { verdict, count, time: Instant::now() });
         }
         Ok(None)
     }
+}
+
+/// How often in a row this process has recently written a condition.
+fn recent_writes(state: &State, name: &ObjectName, verdict: &Verdict) -> u8 {
+    let last = state.written.get(name).filter(|last| last.time.elapsed() < FORGET_WRITES);
+    last.filter(|last| last.verdict.message == verdict.message).map_or(0, |last| last.count)
 }
 
 impl ConditionWriter {
@@ -72,7 +81,7 @@ impl ConditionWriter {
         let stored = service.announced.as_ref();
         let (condition, verdict) = match state.wanted(name, service) {
             Wanted::Unchanged => {
-                state.written.entry(name.clone()).and_modify(|(_, count)| *count = 0);
+                state.written.entry(name.clone()).and_modify(|written| written.count = 0);
                 return None;
             }
             Wanted::Absent => {
@@ -85,14 +94,12 @@ impl ConditionWriter {
                     stored.reason == verdict.reason && stored.message == verdict.message
                 }) {
                     // After an upgrade, the condition of the previous process counts as this one's.
-                    state.written.entry(name.clone()).or_insert((verdict, 0));
+                    let count = recent_writes(state, name, &verdict);
+                    state.written.insert(name.clone(), Written { verdict, count, time: Instant::now() });
                     return None;
                 }
-                if state
-                    .written
-                    .get(name)
-                    .is_some_and(|(last, count)| *last == verdict && *count >= MAX_WRITES)
-                {
+                let limit = if verdict.is_doubtful { MAX_DOUBTFUL_WRITES } else { MAX_WRITES };
+                if recent_writes(state, name, &verdict) >= limit {
                     return None;
                 }
                 let since = same_status

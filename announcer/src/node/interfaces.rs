@@ -1,4 +1,4 @@
-//! Follows the node's Ethernet interfaces and default routes.
+//! Follows the node's Ethernet interfaces, and its routes to subnets and gateways.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -35,7 +35,7 @@ pub(crate) async fn follow_interfaces(inputs: &UnboundedSender<Input>) -> io::Re
     let follow = async {
         let mut known = None;
         loop {
-            let interfaces = read(&default_routes(&handle).await.map_err(io::Error::other)?)?;
+            let interfaces = read(&routes(&handle).await.map_err(io::Error::other)?)?;
             if known.as_ref() != Some(&interfaces) {
                 // If the thread has ended, its own result says why.
                 let _ = inputs.send(Input::Interfaces(known.insert(interfaces).clone()));
@@ -56,32 +56,69 @@ fn is_relevant(message: &NetlinkMessage<RouteNetlinkMessage>) -> bool {
     match &message.payload {
         NetlinkPayload::InnerMessage(
             RouteNetlinkMessage::NewRoute(route) | RouteNetlinkMessage::DelRoute(route),
-        ) => is_default(route),
+        ) => is_default(route) || subnet_route(route).is_some(),
         _ => true,
     }
 }
 
-fn is_default(RouteMessage { header, .. }: &RouteMessage) -> bool {
-    header.destination_prefix_length == 0
-        && header.table == RouteHeader::RT_TABLE_MAIN
-        && header.kind == RouteType::Unicast
+fn is_main(RouteMessage { header, .. }: &RouteMessage) -> bool {
+    header.table == RouteHeader::RT_TABLE_MAIN && header.kind == RouteType::Unicast
 }
 
-/// The interfaces and next hops of each family's default route with the lowest metric.
-async fn default_routes(handle: &Handle) -> Result<Vec<(LinkId, IpAddr)>, rtnetlink::Error> {
+fn is_default(route: &RouteMessage) -> bool {
+    is_main(route) && route.header.destination_prefix_length == 0
+}
+
+/// The destination and interface of a route that the kernel has added for an interface's subnet, or that replaces one.
+fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
+    let mut destination = None;
+    let mut link = None;
+    for attribute in &route.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(address)) => {
+                destination = Some(IpAddr::from(*address))
+            }
+            RouteAttribute::Destination(RouteAddress::Inet6(address)) => {
+                destination = Some(IpAddr::from(*address))
+            }
+            RouteAttribute::Oif(index) => link = Some(*index),
+            RouteAttribute::Gateway(_) => return None,
+            _ => {}
+        }
+    }
+    let subnet = IpNet::new(destination?, route.header.destination_prefix_length).ok()?;
+    // Network plugins add a host route for each pod.
+    (is_main(route) && subnet.prefix_len() < subnet.max_prefix_len()).then_some((subnet, link?))
+}
+
+/// The routes of the main table that matter here.
+#[derive(Default)]
+struct Routes {
+    /// The interfaces and next hops of each family's default route with the lowest metric.
+    default: Vec<(LinkId, IpAddr)>,
+    /// The interface that the kernel uses for each subnet.
+    subnets: BTreeMap<IpNet, LinkId>,
+}
+
+async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
     let families = [
         (RouteMessageBuilder::<Ipv4Addr>::new().build(), IpAddr::from(Ipv4Addr::UNSPECIFIED)),
         (RouteMessageBuilder::<Ipv6Addr>::new().build(), IpAddr::from(Ipv6Addr::UNSPECIFIED)),
     ];
-    let mut hops = Vec::new();
+    let mut found = Routes::default();
     for (request, unspecified) in families {
         let family = request.header.address_family;
         // A kernel without IPv6 answers with the routes of all other families.
         let is_wanted = |route: &RouteMessage| {
-            std::future::ready(is_default(route) && route.header.address_family == family)
+            let is_used = is_default(route) || subnet_route(route).is_some();
+            std::future::ready(is_used && route.header.address_family == family)
         };
         let routes: Vec<_> =
             handle.route().get(request).execute().try_filter(is_wanted).try_collect().await?;
+        // The kernel lists the routes to one destination in its order of preference.
+        for (subnet, link) in routes.iter().filter_map(subnet_route) {
+            found.subnets.entry(subnet).or_insert(link);
+        }
         let metric = |route: &&RouteMessage| {
             route
                 .attributes
@@ -96,21 +133,25 @@ async fn default_routes(handle: &Handle) -> Result<Vec<(LinkId, IpAddr)>, rtnetl
             });
             found.unwrap_or(unspecified)
         };
-        let Some(route) = routes.iter().min_by_key(metric) else { continue };
+        let Some(route) = routes.iter().filter(|route| is_default(route)).min_by_key(metric) else {
+            continue;
+        };
         for attribute in &route.attributes {
             match attribute {
-                RouteAttribute::Oif(index) => hops.push((*index, gateway(&route.attributes))),
+                RouteAttribute::Oif(index) => found.default.push((*index, gateway(&route.attributes))),
                 RouteAttribute::MultiPath(paths) => {
-                    hops.extend(paths.iter().map(|path| (path.interface_index, gateway(&path.attributes))));
+                    found
+                        .default
+                        .extend(paths.iter().map(|path| (path.interface_index, gateway(&path.attributes))));
                 }
                 _ => {}
             }
         }
     }
-    Ok(hops)
+    Ok(found)
 }
 
-fn read(default_routes: &[(LinkId, IpAddr)]) -> io::Result<Vec<(Interface, LinkAddr)>> {
+fn read(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
     let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
     let mut subnets: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
     for entry in &entries {
@@ -130,7 +171,13 @@ fn read(default_routes: &[(LinkId, IpAddr)]) -> io::Result<Vec<(Interface, LinkA
             mac: Mac(link.addr()?),
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
             subnets: subnets.remove(&*entry.interface_name).unwrap_or_default(),
-            gateways: default_routes.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
+            routed: routes
+                .subnets
+                .iter()
+                .filter(|(_, link)| **link == index)
+                .map(|(subnet, _)| *subnet)
+                .collect(),
+            gateways: routes.default.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
         };
         Some((interface, link))
     });

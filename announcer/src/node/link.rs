@@ -110,13 +110,14 @@ impl Link {
 
 /// The addresses from which this process sends on an interface.
 pub(super) fn station(cluster: ClusterId, interface: &Interface) -> Station {
-    let [m0, m1, m2, m3, m4, m5] = interface.mac.0;
-    let link_local = Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, m0 ^ 2, m1, m2, 0xff, 0xfe, m3, m4, m5]);
-    let mut station = Station { cluster, mac: interface.mac, ipv4: Ipv4Addr::UNSPECIFIED, ipv6: link_local };
+    let mut station =
+        Station { cluster, mac: interface.mac, ipv4: Ipv4Addr::UNSPECIFIED, ipv6: Ipv6Addr::UNSPECIFIED };
     for subnet in interface.subnets.iter().rev() {
         match subnet.addr() {
             IpAddr::V4(address) => station.ipv4 = address,
-            IpAddr::V6(address) if address.is_unicast_link_local() => station.ipv6 = address,
+            IpAddr::V6(address) if address.is_unicast_link_local() || station.ipv6.is_unspecified() => {
+                station.ipv6 = address;
+            }
             IpAddr::V6(_) => {}
         }
     }

@@ -1,12 +1,14 @@
 //! What the thread that handles packets receives and reports.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 use nix::sys::socket::LinkAddr;
 
 use crate::plan::candidates::Eligible;
 use crate::plan::interfaces::Interface;
-use crate::plan::model::{Membership, Standing};
+use crate::plan::model::{Families, Forward, Membership, NodeId, Standing};
+use crate::plan::rank::ProxyState;
 
 /// A message to the thread.
 #[derive(Debug)]
@@ -17,6 +19,13 @@ pub(crate) enum Input {
     Interfaces(Vec<(Interface, LinkAddr)>),
     /// Whether the caches may be outdated.
     Stale(bool),
+    Nodes(BTreeSet<NodeId>),
+    Proxy(ProxyState),
+    /// The response to [`Report::NewEndpoints`].
+    EndpointsServed(IpAddr),
+    CanForward(Families),
+    /// The forwarding rules that the kernel has now.
+    Installed(Vec<Forward>),
     /// Hand the addresses over, and end.
     Leave,
 }
@@ -26,6 +35,8 @@ pub(crate) enum Input {
 pub(crate) enum Report {
     Standings(Vec<(IpAddr, Standing)>),
     Membership(Membership),
+    /// No planned move brings this address here until these health check node ports report the new local endpoints.
+    NewEndpoints(IpAddr, Vec<SocketAddr>),
     /// An interface cannot be used, or not fully.
     Failure {
         interface: String,

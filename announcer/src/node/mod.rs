@@ -1,5 +1,6 @@
 //! The announcer's side of the kernel: interfaces, sockets, and the thread that handles packets.
 
+mod forwarder;
 mod groups;
 mod interfaces;
 mod link;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::net::IpAddr;
+use std::sync::mpsc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,13 +14,15 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::forwarder;
 use super::link::{Link, MAX_FRAME_BYTES, station};
 use super::messages::{Input, Report};
 use crate::error::Error;
 use crate::plan::candidates::Eligible;
-use crate::plan::election::{Election, Notice, Output};
+use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Heartbeat, LinkId, NodeId, ProcessId};
+use crate::plan::model::{ClusterId, Forward, Heartbeat, LinkId, NodeId, ProcessId, Standing};
+use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
 use crate::wire::frame::{Question, Statement, solicited_node};
 
@@ -31,11 +34,12 @@ pub(crate) fn start(
     (cluster, node): (ClusterId, NodeId),
     timers: Timers,
     malformed: Counter,
-    inputs: UnboundedReceiver<Input>,
+    (input_sender, inputs): (&UnboundedSender<Input>, UnboundedReceiver<Input>),
     reports: UnboundedSender<Report>,
 ) -> Result<impl Future<Output = Result<(), Error>>, Error> {
     let [.., r0, r1, r2, r3] = RandomState::new().hash_one(node.0).to_be_bytes();
     let own = ProcessId { node, instance: u32::from_be_bytes([r0, r1, r2, r3]) };
+    let forwarder = forwarder::start(own.instance, input_sender.downgrade()).map_err(Error::Thread)?;
     let (done, result) = oneshot::channel();
     let run = move || {
         let responder = Responder {
@@ -48,6 +52,7 @@ pub(crate) fn start(
             links: BTreeMap::new(),
             failed: BTreeSet::new(),
             malformed,
+            forwarder,
             reports,
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -57,18 +62,26 @@ pub(crate) fn start(
     Ok(async { result.await.unwrap_or_else(|_| Err(io::Error::other("it panicked"))).map_err(Error::Thread) })
 }
 
+/// An address that takes part in the election.
+struct Known {
+    eligible: Eligible,
+    /// The interfaces that were chosen for it.
+    chosen: Vec<(LinkId, Attachment)>,
+    awaits_proxy: bool,
+}
+
 struct Responder {
     cluster: ClusterId,
     election: Election,
     started: Instant,
-    /// Each address with the interfaces that were chosen for it.
-    addresses: BTreeMap<IpAddr, (Eligible, Vec<LinkId>)>,
+    addresses: BTreeMap<IpAddr, Known>,
     interfaces: Vec<Interface>,
     bind_addresses: BTreeMap<LinkId, LinkAddr>,
     links: BTreeMap<LinkId, Link>,
     /// The interfaces whose failure has been reported.
     failed: BTreeSet<LinkId>,
     malformed: Counter,
+    forwarder: mpsc::Sender<Vec<Forward>>,
     reports: UnboundedSender<Report>,
 }
 
@@ -88,6 +101,8 @@ impl Responder {
                 }
             }
             if let Some(farewell) = self.election.farewell(now) {
+                let abandoned = self.election.held().map(|address| (address, Standing::Abandoned));
+                self.report(Report::Standings(abandoned.collect()));
                 return self.broadcast(&farewell);
             }
             let next = if has_more { now } else { self.election.next_step() };
@@ -112,7 +127,9 @@ impl Responder {
 
     /// Passes the waiting frames to the election. Returns the questions among them, and whether more frames may wait.
     fn receive(&mut self) -> (Vec<(LinkId, Question)>, bool) {
-        let (mut questions, mut has_more, mut buffer) = (Vec::new(), false, [0; MAX_FRAME_BYTES]);
+        let mut questions = Vec::new();
+        let mut has_more = false;
+        let mut buffer = [0; MAX_FRAME_BYTES];
         for (&index, link) in &self.links {
             for count in 1..=BATCH {
                 let Some(frame) = link.receive(&mut buffer) else { break };
@@ -121,21 +138,22 @@ impl Responder {
                     self.malformed.inc();
                     continue;
                 };
-                let (now, is_remote) = (self.now(), received.source != link.station.mac);
+                let now = self.now();
+                let is_remote = received.source != link.station.mac;
                 if is_remote {
                     self.election.hear_link(index, now);
                 }
-                if let Some(heartbeat) = received.heartbeat {
-                    self.election.hear_heartbeat(index, heartbeat, now);
+                if let Some((from, heartbeat)) = received.heartbeat {
+                    self.election.hear_heartbeat(index, from, heartbeat, now);
                 }
-                match received.statement {
-                    Some(Statement { address, holder: Some(holder), .. }) => {
-                        self.election.hear_holder(index, address, holder, now);
+                if let Some(Statement { address, mac, holder }) = received.statement {
+                    if is_remote || holder.is_some() {
+                        self.election.hear_answer(index, address, mac, holder, now);
                     }
-                    Some(Statement { address, mac, .. }) if is_remote => {
-                        self.election.hear_rival(index, address, mac, now);
+                    let is_gateway = self.interface(index).is_some_and(|one| one.gateways.contains(&address));
+                    if is_gateway && received.question.is_none() {
+                        self.election.hear_gateway(index);
                     }
-                    _ => {}
                 }
                 questions.extend(received.question.map(|question| (index, question)));
             }
@@ -153,18 +171,23 @@ impl Responder {
         for heartbeat in &output.heartbeats {
             self.broadcast(heartbeat);
         }
-        for interface in self.interfaces.iter().filter(|_| output.probes_gateways) {
+        for interface in output.gateway_probes.iter().filter_map(|index| self.interface(*index)) {
             let Some(link) = self.links.get(&interface.index) else { continue };
             for gateway in interface.gateways.iter().filter(|gateway| !gateway.is_unspecified()) {
-                link.send(&link.station.probe(*gateway));
+                link.send(&link.station.probe(*gateway, None));
             }
         }
         for (index, address, notice) in output.notices {
             let Some(link) = self.links.get(&index) else { continue };
             link.send(&match notice {
-                Notice::Probe => link.station.probe(address),
+                Notice::Probe => link.station.probe(address, None),
+                Notice::ProbeHost(mac) => link.station.probe(address, Some(mac)),
                 Notice::Announce(holder) => link.station.announcement(address, holder),
             });
+        }
+        if let Some(forwards) = output.forwards {
+            // If the thread has failed, planned moves proceed without their rules after a timeout.
+            let _ = self.forwarder.send(forwards);
         }
         if !output.standings.is_empty() {
             let name = |index| Some(self.interface(index)?.name.clone());
@@ -191,14 +214,8 @@ impl Responder {
             Input::Addresses(changes) => {
                 let mut changed = Vec::new();
                 for (address, eligible) in changes {
-                    if let Some(mut eligible) = eligible {
-                        // A holder that is no longer a candidate answers where it did, until a successor takes over.
-                        if let Some((before, _)) = self.addresses.remove(&address)
-                            && eligible.interfaces == Allowed::default()
-                        {
-                            eligible.interfaces = before.interfaces;
-                        }
-                        self.addresses.insert(address, (eligible, Vec::new()));
+                    if let Some(eligible) = eligible {
+                        self.set_eligible(address, eligible);
                         changed.push(address);
                     } else {
                         self.addresses.remove(&address);
@@ -213,51 +230,87 @@ impl Responder {
                     all.iter().map(|(interface, address)| (interface.index, *address)).collect();
                 let mut interfaces: Vec<_> = all.into_iter().map(|(interface, _)| interface).collect();
                 remember_failed(&mut interfaces, &self.interfaces);
+                let is_renamed =
+                    |new: &Interface| self.interface(new.index).is_some_and(|old| old.name != new.name);
+                if interfaces.iter().any(is_renamed) {
+                    self.election.report_again();
+                }
                 self.interfaces = interfaces;
                 self.update(&self.addresses.keys().copied().collect::<Vec<_>>());
             }
-            Input::Stale(is_stale) => self.election.set_stale(is_stale),
+            Input::Stale(is_stale) => self.election.set_stale(is_stale, self.now()),
+            Input::Nodes(nodes) => self.election.set_nodes(nodes),
+            Input::Proxy(state) => self.election.set_proxy(state),
+            Input::EndpointsServed(address) => {
+                self.addresses.entry(address).and_modify(|known| known.awaits_proxy = false);
+                self.set_up(address);
+            }
+            Input::CanForward(families) => self.election.set_can_forward(families),
+            Input::Installed(forwards) => self.election.set_installed(&forwards),
             Input::Leave => self.election.leave(self.now()),
         }
+    }
+
+    fn set_eligible(&mut self, address: IpAddr, mut eligible: Eligible) {
+        let mut awaits_proxy = false;
+        if let Some(before) = self.addresses.remove(&address) {
+            // A holder that is no longer a candidate answers where it did, until a successor takes over.
+            if eligible.interfaces == Allowed::default() {
+                eligible.interfaces = before.eligible.interfaces;
+            }
+            let is_new =
+                eligible.health_checks.iter().any(|port| !before.eligible.health_checks.contains(port));
+            if is_new {
+                self.report(Report::NewEndpoints(address, eligible.health_checks.clone()));
+            }
+            awaits_proxy = is_new || before.awaits_proxy;
+        }
+        self.addresses.insert(address, Known { eligible, chosen: Vec::new(), awaits_proxy });
     }
 
     /// Chooses the interfaces of these addresses, and passes the addresses to the election.
     fn update(&mut self, changed: &[IpAddr]) {
         for address in changed {
-            if let Some((eligible, chosen)) = self.addresses.get_mut(address) {
-                *chosen = eligible
-                    .interfaces
-                    .choose(*address, &self.interfaces)
-                    .iter()
-                    .map(|one| one.index)
-                    .collect();
+            if let Some(known) = self.addresses.get_mut(address) {
+                known.chosen = known.eligible.interfaces.choose(*address, &self.interfaces);
             }
         }
         self.update_links();
-        let now = self.now();
-        self.election.set_links(&self.links.keys().copied().collect(), now);
-        for (address, (eligible, chosen)) in
-            changed.iter().filter_map(|address| self.addresses.get_key_value(address))
-        {
-            let links = chosen.iter().copied().filter(|index| self.links.contains_key(index)).collect();
-            self.election.set_address(*address, &eligible.candidates, links, now);
+        self.election.set_links(&self.links.keys().copied().collect(), self.now());
+        for address in changed {
+            self.set_up(*address);
         }
+    }
+
+    fn set_up(&mut self, address: IpAddr) {
+        let Some(known) = self.addresses.get(&address) else { return };
+        let open = known.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
+        let setup = Setup {
+            candidates: known.eligible.candidates.clone(),
+            links: open.clone().map(|(index, _)| *index).collect(),
+            attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
+            was_announced: known.eligible.was_announced,
+            awaits_proxy: known.awaits_proxy,
+        };
+        self.election.set_address(address, setup, self.now());
     }
 
     /// Listens on the interfaces of all addresses and of the default routes, so that nodes without an address are heard too.
     fn update_links(&mut self) {
         let mut groups: BTreeMap<LinkId, BTreeSet<_>> = BTreeMap::new();
-        for (address, (_, chosen)) in &self.addresses {
-            for index in chosen {
+        for (address, known) in &self.addresses {
+            for (index, _) in &known.chosen {
                 let groups = groups.entry(*index).or_default();
                 if let IpAddr::V6(address) = address {
                     groups.insert(solicited_node(*address));
                 }
             }
         }
-        let (mut before, now) = (std::mem::take(&mut self.links), self.now());
+        let mut before = std::mem::take(&mut self.links);
+        let now = self.now();
         for interface in self.interfaces.iter().filter(|interface| interface.has_carrier) {
-            let (index, station) = (interface.index, station(self.cluster, interface));
+            let index = interface.index;
+            let station = station(self.cluster, interface);
             // A link stays open without addresses, because opening it again would delay the next election.
             let is_used =
                 groups.contains_key(&index) || !interface.gateways.is_empty() || before.contains_key(&index);

@@ -2,13 +2,14 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use service_allocators::load_balancer::{Advertisement, Labels};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::interfaces::Allowed;
 use super::model::{Candidate, NodeId};
+use super::rank::Placement;
 
 /// What matters of a Node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +20,7 @@ pub(crate) struct NodeFacts {
     /// Its network is unavailable, or a label excludes it from load balancers.
     pub(crate) is_excluded: bool,
     pub(crate) is_cordoned: bool,
+    pub(crate) is_ready: bool,
 }
 
 /// The best endpoint of a Service on a node.
@@ -44,7 +46,10 @@ pub(crate) enum Obstacle {
     NodeAddress(String),
     NoAdvertisement,
     NoEligibleNode,
-    NoLocalEndpoint,
+    /// `is_on_ineligible_node` says whether there are endpoints, but only on nodes that may not announce.
+    NoLocalEndpoint {
+        is_on_ineligible_node: bool,
+    },
 }
 
 /// Who may announce an address.
@@ -54,6 +59,10 @@ pub(crate) struct Eligible {
     pub(crate) candidates: Vec<Candidate>,
     /// The interfaces that this node may use.
     pub(crate) interfaces: Allowed,
+    /// The health check node ports of the `Local` Services that have a ready endpoint on this node.
+    pub(crate) health_checks: Vec<SocketAddr>,
+    /// Whether an announcer had held the address when this process first saw it.
+    pub(crate) was_announced: bool,
 }
 
 /// The candidates for an address. Addresses with the same `seed` have the same order, so they tend to stay together.
@@ -70,7 +79,8 @@ pub(crate) fn eligible<'a>(
     if applying.is_empty() {
         return Err(Obstacle::NoAdvertisement);
     }
-    let (mut interfaces, mut selected) = (Allowed::default(), Vec::new());
+    let mut interfaces = Allowed::default();
+    let mut selected = Vec::new();
     for node in nodes.filter(|node| !node.is_excluded) {
         let mut weight = None;
         for advertisement in applying.iter().filter(|one| one.selects_node(&node.labels)) {
@@ -80,24 +90,29 @@ pub(crate) fn eligible<'a>(
                 interfaces.named.extend_from_slice(advertisement.interfaces());
             }
         }
-        selected.extend(weight.map(|weight| (node, weight, local_score(users, node.id))));
+        let Some(weight) = weight else { continue };
+        let endpoints = users.iter().filter_map(|user| user.local_endpoints.as_ref()?.get(&node.id));
+        let ready = endpoints.clone().filter(|endpoint| **endpoint == Endpoint::Ready).count();
+        let placement = Placement {
+            is_node_ready: node.is_ready,
+            ready_services: ready.try_into().unwrap_or(u8::MAX),
+            is_schedulable: !node.is_cordoned,
+            weight,
+        };
+        selected.push((endpoints.count(), Candidate { node: node.id, placement }));
     }
-    let best = selected.iter().map(|(_, _, score)| *score).max().ok_or(Obstacle::NoEligibleNode)?;
-    if best == (0, 0) && users.iter().all(|user| user.local_endpoints.is_some()) {
-        return Err(Obstacle::NoLocalEndpoint);
+    // The candidates are the nodes that can serve the most `Local` Services. A Service without endpoints therefore does not
+    // take a shared address away from the others.
+    let most = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
+    if most == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
+        let is_on_ineligible_node =
+            users.iter().flat_map(|user| &user.local_endpoints).any(|all| !all.is_empty());
+        return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
     }
-    selected.retain(|(_, _, score)| *score == best);
-    selected.sort_by_cached_key(|(node, weight, _)| {
-        (node.is_cordoned, Reverse(*weight), xxh3_64_with_seed(&node.id.0.to_be_bytes(), seed))
+    let mut candidates: Vec<_> =
+        selected.into_iter().filter(|(served, _)| *served == most).map(|(_, candidate)| candidate).collect();
+    candidates.sort_by_cached_key(|candidate| {
+        (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });
-    let candidates =
-        selected.iter().map(|(node, ..)| Candidate { node: node.id, is_cordoned: node.is_cordoned });
-    Ok(Eligible { candidates: candidates.collect(), interfaces })
-}
-
-/// How many of the Services with the `Local` policy a node can serve at all, and how many with a ready endpoint. A Service
-/// without endpoints therefore does not take a shared address away from the others.
-fn local_score(users: &[User<'_>], node: NodeId) -> (usize, usize) {
-    let endpoints = users.iter().filter_map(|user| user.local_endpoints.as_ref()?.get(&node));
-    (endpoints.clone().count(), endpoints.filter(|endpoint| **endpoint == Endpoint::Ready).count())
+    Ok(Eligible { candidates, interfaces, ..Eligible::default() })
 }

@@ -5,10 +5,18 @@
 use std::net::IpAddr;
 
 use super::candidates::Obstacle;
-use super::model::{Membership, NodeId, Standing};
+use super::model::{Host, Lack, Membership, NodeId, Standing};
 
 pub(crate) const ANNOUNCED: &str = "Announced";
 pub(crate) const ADDRESS_CONFLICT: &str = "AddressConflict";
+pub(crate) const NO_ADVERTISEMENT: &str = "NoAdvertisement";
+pub(crate) const NO_ANNOUNCER: &str = "NoAnnouncer";
+/// The reason of the Event about a holder that may be unable to serve its address.
+const DEGRADED: &str = "AnnouncerDegraded";
+
+const EXCLUSIONS: &str = "fails the node selectors, has the condition NetworkUnavailable, or has the label \
+    node.kubernetes.io/exclude-from-external-load-balancers (kubeadm sets it on control plane nodes, and \
+    --ignore-exclude-lb ignores it)";
 
 /// One address of a Service.
 #[derive(Debug)]
@@ -23,8 +31,10 @@ pub(crate) struct AddressState<'a> {
 pub(crate) struct Verdict {
     pub(crate) reason: &'static str,
     pub(crate) message: String,
-    /// Whether another host answers for an address that is announced.
-    pub(crate) is_contested: bool,
+    /// The reason of a warning Event about an address that is announced.
+    pub(crate) warning: Option<&'static str>,
+    /// Whether a process that this one cannot hear may know better.
+    pub(crate) is_doubtful: bool,
 }
 
 /// The process that decides.
@@ -41,7 +51,7 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
     let first = addresses.first()?;
     let Membership { peers, has_link, is_reporter, .. } = writer.membership;
     let writes = match first.standing {
-        Standing::Held { .. } => true,
+        Standing::Held { .. } | Standing::Abandoned => true,
         Standing::Electing | Standing::HeldBy(_) => false,
         Standing::Vacant { has_candidate } if first.obstacle.is_none() && writer.is_announced_elsewhere => {
             // A node that lacks a link, or lacks an interface and hears nobody, would not hear the holder either.
@@ -60,9 +70,15 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
             .find(|reason| *reason != ANNOUNCED)
             .unwrap_or(ANNOUNCED),
         message: parts.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; "),
-        is_contested: addresses
-            .iter()
-            .any(|state| matches!(state.standing, Standing::Held { rival: Some(_), .. })),
+        warning: addresses.iter().find_map(|state| match state.standing {
+            Standing::Held { rival: Some(_), .. } => Some(ADDRESS_CONFLICT),
+            Standing::Held { lack: Some(Lack::Reception | Lack::Proxy), .. } => Some(DEGRADED),
+            _ => None,
+        }),
+        is_doubtful: match first.standing {
+            Standing::Held { is_doubtful, .. } => *is_doubtful,
+            _ => peers == 0,
+        },
     })
 }
 
@@ -71,37 +87,53 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
     let (reason, cause) = match (state.obstacle, state.standing) {
         (Some(Obstacle::NodeAddress(node)), _) => (ADDRESS_CONFLICT, format!("it is an address of Node {node}")),
         (Some(Obstacle::NoAdvertisement), _) => {
-            ("NoAdvertisement", "no L2Advertisement selects both its pool and this Service".to_owned())
+            (NO_ADVERTISEMENT, "no L2Advertisement selects both its pool and this Service".to_owned())
         }
-        (Some(Obstacle::NoEligibleNode), _) => (
-            "NoEligibleNode",
-            "every node fails the node selectors, has the condition NetworkUnavailable, or has the label \
-             node.kubernetes.io/exclude-from-external-load-balancers"
-                .to_owned(),
-        ),
-        (Some(Obstacle::NoLocalEndpoint), _) => (
+        (Some(Obstacle::NoEligibleNode), _) => ("NoEligibleNode", format!("every node {EXCLUSIONS}")),
+        (Some(Obstacle::NoLocalEndpoint { is_on_ineligible_node: true }), _) => (
             "NoLocalEndpoint",
-            "externalTrafficPolicy is Local, and no eligible node has an endpoint that serves".to_owned(),
+            format!("externalTrafficPolicy is Local, and every node with an endpoint {EXCLUSIONS}"),
         ),
+        (Some(Obstacle::NoLocalEndpoint { .. }), _) => {
+            ("NoLocalEndpoint", "externalTrafficPolicy is Local, and no node has an endpoint that serves".to_owned())
+        }
         (None, Standing::Electing) => return None,
-        (None, Standing::Held { interfaces, rival }) => {
-            let rival = rival.map(|mac| format!(", but the host {mac} answers for it too")).unwrap_or_default();
+        (None, Standing::Held { interfaces, rival, lack, .. }) => {
+            let lack = match lack {
+                None => "",
+                Some(Lack::Reception) => ", although it receives nothing there, not even from the gateway",
+                Some(Lack::Proxy) => ", although its Service proxy fails its health check",
+                Some(Lack::Subnet) => ", the interface of its default route, because it has none in that subnet",
+            };
+            let rival = rival.map(|host| format!(", but {}", describe_host(host, "answers for it too", writer)));
+            let rival = rival.unwrap_or_default();
             let interfaces = interfaces.join(", ");
-            return Some((ANNOUNCED, format!("node {} announces {address} on {interfaces}{rival}", writer.node_name)));
+            let node = writer.node_name;
+            return Some((ANNOUNCED, format!("node {node} announces {address} on {interfaces}{lack}{rival}")));
+        }
+        (None, Standing::Abandoned) => {
+            (NO_ANNOUNCER, format!("the announcer on node {} stopped, and no other took over", writer.node_name))
         }
         (None, Standing::HeldBy(node)) => {
             return Some((ANNOUNCED, format!("node {} announces {address}", (writer.name_of)(*node)?)));
         }
-        (None, Standing::Conflict(mac)) => (ADDRESS_CONFLICT, format!("the host {mac} already answers for it")),
+        (None, Standing::Conflict(host)) => (ADDRESS_CONFLICT, describe_host(*host, "already answers for it", writer)),
         (None, Standing::Vacant { has_candidate: true }) => (
             "NoInterface",
             "no eligible node has carrier on an interface that the pool names, that is in the address's subnet, or that \
-             has the default route"
+             has the default route; for IPv6, the interface also needs an IPv6 address"
                 .to_owned(),
         ),
         (None, Standing::Vacant { has_candidate: false }) => {
-            ("NoEligibleNode", "no announcer is heard from any eligible node".to_owned())
+            ("NoEligibleNode", format!("no announcer is heard from any eligible node; a node is not eligible if it {EXCLUSIONS}"))
         }
     };
     Some((reason, format!("{address} is not announced: {cause}")))
+}
+
+fn describe_host(host: Host, action: &str, writer: &Writer<'_>) -> String {
+    let hint = host.node.and_then(writer.name_of).map(|node| {
+        format!(" (that is node {node}: stop another load balancer there, or set strictARP for kube-proxy's IPVS mode)")
+    });
+    format!("the host {} {action}{}", host.mac, hint.unwrap_or_default())
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::model::{LinkId, Mac};
+use super::rank::Attachment;
 
 /// An Ethernet interface of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +16,8 @@ pub(crate) struct Interface {
     pub(crate) has_carrier: bool,
     /// Its addresses, each with its prefix length.
     pub(crate) subnets: Vec<IpNet>,
+    /// The subnets that the kernel routes through it. Of several interfaces in one subnet, only one has that subnet here.
+    pub(crate) routed: Vec<IpNet>,
     /// The next hops of the preferred default routes that use it. A route without one has the unspecified address.
     pub(crate) gateways: Vec<IpAddr>,
 }
@@ -25,22 +28,57 @@ pub(crate) struct Allowed {
     pub(crate) named: Vec<String>,
     /// Those whose subnet contains the address, or else that of the default route.
     pub(crate) automatic: bool,
+    /// Rules out the default route, for an address whose pool is no longer known.
+    pub(crate) needs_subnet: bool,
+}
+
+impl Interface {
+    /// The prefix length of its most specific route to an address.
+    fn route_to(&self, address: IpAddr) -> Option<u8> {
+        self.routed.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
+    }
+
+    fn has_subnet_of(&self, address: IpAddr) -> bool {
+        self.subnets.iter().any(|subnet| subnet.contains(&address))
+    }
+
+    fn attachment(&self, address: IpAddr) -> Option<Attachment> {
+        if self.has_subnet_of(address) {
+            Some(Attachment::Attached)
+        } else if self.gateways.iter().any(|gateway| gateway.is_ipv4() == address.is_ipv4()) {
+            Some(Attachment::DefaultRoute)
+        } else {
+            (!self.gateways.is_empty()).then_some(Attachment::OtherFamily)
+        }
+    }
 }
 
 impl Allowed {
     /// The interfaces for an address, with or without carrier. A failed link is not replaced by an unrelated one.
-    pub(crate) fn choose<'a>(&self, address: IpAddr, all: &'a [Interface]) -> Vec<&'a Interface> {
-        let rules: [&dyn Fn(&Interface) -> bool; 3] = [
-            &|one| one.subnets.iter().any(|subnet| subnet.contains(&address)),
-            &|one| one.gateways.iter().any(|gateway| gateway.is_ipv4() == address.is_ipv4()),
-            &|one| !one.gateways.is_empty(),
-        ];
-        let automatic = rules.into_iter().find(|rule| self.automatic && all.iter().any(rule));
-        let chosen = all
-            .iter()
-            .filter(|one| self.named.contains(&one.name) || automatic.is_some_and(|rule| rule(one)));
-        // The kernel answers for an interface's own address.
-        chosen.filter(|one| one.subnets.iter().all(|subnet| subnet.addr() != address)).collect()
+    pub(crate) fn choose(&self, address: IpAddr, all: &[Interface]) -> Vec<(LinkId, Attachment)> {
+        // An interface without even a link-local address has IPv6 turned off.
+        let usable =
+            all.iter().filter(|one| address.is_ipv4() || one.subnets.iter().any(|own| own.addr().is_ipv6()));
+        let best = usable.clone().filter_map(|one| one.attachment(address)).max();
+        let automatic =
+            best.filter(|best| self.automatic && (*best == Attachment::Attached || !self.needs_subnet));
+        let attachment = |one: &Interface| {
+            if self.named.contains(&one.name) {
+                Some(Attachment::Attached)
+            } else {
+                automatic.filter(|_| one.attachment(address) == automatic)
+            }
+        };
+        let allowed: Vec<_> = usable.filter_map(|one| Some((one, attachment(one)?))).collect();
+        // Of several interfaces in the subnet, the reverse path filter accepts packets only on the one with the route.
+        let best_route = allowed.iter().filter_map(|(one, _)| one.route_to(address)).max();
+        allowed
+            .into_iter()
+            .filter(|(one, _)| !one.has_subnet_of(address) || one.route_to(address) == best_route)
+            // The kernel answers for an interface's own address.
+            .filter(|(one, _)| one.subnets.iter().all(|subnet| subnet.addr() != address))
+            .map(|(one, attachment)| (one.index, attachment))
+            .collect()
     }
 }
 

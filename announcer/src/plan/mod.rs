@@ -5,6 +5,7 @@ pub(crate) mod condition;
 pub(crate) mod election;
 pub(crate) mod interfaces;
 pub(crate) mod model;
+pub(crate) mod rank;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;

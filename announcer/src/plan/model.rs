@@ -1,10 +1,11 @@
 //! What announcers tell each other, and what the election takes and reports.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::rank::{Health, Placement, Rank};
 use super::timers::Millis;
 
 /// The index of a network interface.
@@ -41,6 +42,31 @@ impl fmt::Display for Mac {
     }
 }
 
+/// The addresses of another announcer's interface.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Neighbour {
+    pub(crate) mac: Mac,
+    /// Unspecified if the interface has none.
+    pub(crate) ipv4: Ipv4Addr,
+    /// Unspecified if the interface has none, or the announcer is of release 0.2.
+    pub(crate) ipv6: Ipv6Addr,
+}
+
+/// A rule that passes packets of unknown TCP connections on to the previous holder of their destination address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Forward {
+    pub(crate) address: IpAddr,
+    pub(crate) link: LinkId,
+    pub(crate) next_hop: IpAddr,
+}
+
+/// The IP families for which this process can install a [`Forward`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Families {
+    pub(crate) ipv4: bool,
+    pub(crate) ipv6: bool,
+}
+
 /// A process that answers for an address. Of two holders, the greater one keeps it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Holder {
@@ -53,7 +79,7 @@ pub(crate) struct Holder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Keep,
-    /// Its node is cordoned, so a candidate that is not cordoned should take over.
+    /// It is cordoned, cut off or without a proxy. Only announcers of release 0.2, which know no ranks, act on this.
     Offer,
     /// It is stopping or no longer a candidate, so any candidate should take over.
     Release,
@@ -65,6 +91,8 @@ pub(crate) enum Claim {
     Holds {
         term: u32,
         intent: Intent,
+        /// `None` from an announcer of release 0.2.
+        rank: Option<Rank>,
     },
     /// A host that is no announcer answers for it.
     Conflict(Mac),
@@ -84,6 +112,8 @@ pub(crate) enum Stage {
 pub(crate) struct Heartbeat {
     pub(crate) sender: ProcessId,
     pub(crate) stage: Stage,
+    /// `None` from an announcer of release 0.2.
+    pub(crate) health: Option<Health>,
     /// How long the sender counts as alive.
     pub(crate) lifetime: Millis,
     /// The receivers should reply with their claims.
@@ -105,14 +135,31 @@ pub(crate) struct Page {
 
 impl Page {
     /// With IPv6 addresses, this many claims make a packet of less than 1,280 bytes.
-    pub(crate) const CAPACITY: usize = 50;
+    pub(crate) const CAPACITY: usize = 40;
 }
 
 /// A node that may announce an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub(crate) node: NodeId,
-    pub(crate) is_cordoned: bool,
+    pub(crate) placement: Placement,
+}
+
+/// A host that answers for an address without being one of this cluster's announcers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Host {
+    pub(crate) mac: Mac,
+    /// The node whose interface has this MAC address.
+    pub(crate) node: Option<NodeId>,
+}
+
+/// Why the holder of an address may be unable to serve it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lack {
+    /// The gateway used to answer on the link, and now nothing arrives there.
+    Reception,
+    Proxy,
+    Subnet,
 }
 
 /// The outcome of the election of an address, as one process sees it.
@@ -122,11 +169,16 @@ pub(crate) enum Standing<Link = String> {
     /// This process answers. `rival` is another host that answers too.
     Held {
         interfaces: Vec<Link>,
-        rival: Option<Mac>,
+        rival: Option<Host>,
+        lack: Option<Lack>,
+        /// Whether a better holder may exist that this process cannot hear.
+        is_doubtful: bool,
     },
+    /// This process answered, and is exiting without a successor.
+    Abandoned,
     HeldBy(NodeId),
     /// Another host answers, so no announcer does.
-    Conflict(Mac),
+    Conflict(Host),
     /// Nobody answers. `has_candidate` says whether an announcer runs on one of the candidates.
     Vacant {
         has_candidate: bool,
@@ -138,11 +190,13 @@ impl<Link> Standing<Link> {
     pub(crate) fn with_names(self, name: impl FnMut(Link) -> Option<String>) -> Standing {
         match self {
             Self::Electing => Standing::Electing,
-            Self::Held { interfaces, rival } => {
-                Standing::Held { interfaces: interfaces.into_iter().filter_map(name).collect(), rival }
+            Self::Held { interfaces, rival, lack, is_doubtful } => {
+                let interfaces = interfaces.into_iter().filter_map(name).collect();
+                Standing::Held { interfaces, rival, lack, is_doubtful }
             }
+            Self::Abandoned => Standing::Abandoned,
             Self::HeldBy(node) => Standing::HeldBy(node),
-            Self::Conflict(mac) => Standing::Conflict(mac),
+            Self::Conflict(host) => Standing::Conflict(host),
             Self::Vacant { has_candidate } => Standing::Vacant { has_candidate },
         }
     }
@@ -155,6 +209,8 @@ pub(crate) struct Membership {
     pub(crate) has_joined: bool,
     /// The number of other nodes that it hears.
     pub(crate) peers: usize,
+    /// The number of nodes that answer its probes although their heartbeats do not arrive.
+    pub(crate) blocked_peers: usize,
     /// Whether it has a link on which it could hear them.
     pub(crate) has_link: bool,
     /// Whether it writes the conditions of the Services that have no holder.

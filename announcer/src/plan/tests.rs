@@ -6,7 +6,8 @@ use service_allocators::load_balancer::{Advertisement, Labels, Pool};
 use super::candidates::{Endpoint, NodeFacts, Obstacle, User, eligible};
 use super::condition::{AddressState, Writer, verdict};
 use super::interfaces::{Allowed, Interface, remember_failed};
-use super::model::{Mac, Membership, NodeId, Standing};
+use super::model::{Host, Mac, Membership, NodeId, Standing};
+use super::rank::Attachment;
 use super::timers::{Timers, TimersError};
 
 /// The candidates among nodes 0 to 2, each of which has its number as the label `n`.
@@ -20,6 +21,7 @@ fn candidates(
         addresses: Vec::new(),
         is_excluded: false,
         is_cordoned: false,
+        is_ready: true,
     });
     let labels = Labels::new();
     let users = services.iter().map(|endpoints| User {
@@ -42,11 +44,12 @@ fn advertisements(specs: &[Value]) -> Vec<Advertisement> {
 fn a_local_address_prefers_ready_endpoints_and_serves_most_of_its_services() {
     use Endpoint::{Ready, Terminating};
     let of = |services: &[Option<&[(u64, Endpoint)]>]| candidates(services, &[Advertisement::default()]);
-    assert_eq!(of(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1]));
+    assert_eq!(of(&[Some(&[(0, Terminating), (1, Ready)])]), Ok(vec![1, 0]));
     assert_eq!(of(&[Some(&[(0, Terminating)])]), Ok(vec![0]));
     assert_eq!(of(&[Some(&[(0, Ready), (1, Ready)]), Some(&[(1, Terminating), (2, Ready)])]), Ok(vec![1]));
     assert_eq!(of(&[Some(&[(2, Ready)]), Some(&[])]), Ok(vec![2]));
-    assert_eq!(of(&[Some(&[(7, Ready)])]), Err(Obstacle::NoLocalEndpoint));
+    assert_eq!(of(&[Some(&[(7, Ready)])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: true }));
+    assert_eq!(of(&[Some(&[])]), Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false }));
     assert_eq!(of(&[Some(&[]), None]).map(|all| all.len()), Ok(3));
 }
 
@@ -64,29 +67,58 @@ fn advertisements_add_up_and_order_the_nodes_by_preference() {
     assert_eq!(of(&[json!({"serviceSelectors": [node("1")]})]), Err(Obstacle::NoAdvertisement));
 }
 
-#[test]
-fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_it_fails() {
-    let interface = |index: u32, subnet: &str, gateways: &[&str]| Interface {
+/// An interface through which the kernel routes its subnets.
+fn interface(index: u32, addresses: &[&str], gateways: &[&str]) -> Interface {
+    let subnets: Vec<ipnet::IpNet> = addresses.iter().map(|address| address.parse().unwrap()).collect();
+    Interface {
         index,
         name: format!("eth{index}"),
         mac: Mac([2; 6]),
         has_carrier: true,
-        subnets: vec![subnet.parse().unwrap()],
+        routed: subnets.iter().map(ipnet::IpNet::trunc).collect(),
+        subnets,
         gateways: gateways.iter().map(|gateway| gateway.parse().unwrap()).collect(),
-    };
-    let before = [interface(0, "192.0.2.5/24", &["192.0.2.1"]), interface(1, "fd00::5/64", &[])];
+    }
+}
+
+fn chosen(all: &[Interface], address: &str, named: &[&str], automatic: bool) -> Vec<(u32, Attachment)> {
+    let named = named.iter().map(ToString::to_string).collect();
+    Allowed { named, automatic, needs_subnet: false }.choose(address.parse().unwrap(), all)
+}
+
+#[test]
+fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_it_fails() {
+    use Attachment::{Attached, DefaultRoute, OtherFamily};
+    let before =
+        [interface(0, &["192.0.2.5/24", "fe80::1/64"], &["192.0.2.1"]), interface(1, &["fd00::5/64"], &[])];
     let mut all = before.clone();
-    (all[1].has_carrier, all[1].subnets) = (false, Vec::new());
+    all[1] = Interface { has_carrier: false, ..interface(1, &[], &[]) };
     remember_failed(&mut all, &before);
-    let chosen = |address: &str, named: &[&str], automatic| {
-        let allowed = Allowed { named: named.iter().map(ToString::to_string).collect(), automatic };
-        allowed.choose(address.parse().unwrap(), &all).iter().map(|one| one.index).collect::<Vec<_>>()
-    };
-    assert_eq!(chosen("fd00::9", &[], true), [1]);
-    assert_eq!(chosen("fd01::9", &[], true), [0]);
-    assert_eq!(chosen("192.0.2.9", &["eth1", "missing"], false), [1]);
-    assert_eq!(chosen("192.0.2.9", &["eth1"], true), [0, 1]);
-    assert!(chosen("192.0.2.5", &[], true).is_empty());
+    assert_eq!(chosen(&all, "fd00::9", &[], true), [(1, Attached)]);
+    assert_eq!(chosen(&all, "fd01::9", &[], true), [(0, OtherFamily)]);
+    assert_eq!(chosen(&all, "10.0.0.9", &[], true), [(0, DefaultRoute)]);
+    assert_eq!(chosen(&all, "192.0.2.9", &["eth1", "missing"], false), [(1, Attached)]);
+    assert_eq!(chosen(&all, "192.0.2.9", &["eth1"], true), [(0, Attached), (1, Attached)]);
+    assert_eq!(chosen(&all, "192.0.2.5", &[], true), []);
+    let without_pool = Allowed { named: Vec::new(), automatic: true, needs_subnet: true };
+    assert_eq!(without_pool.choose([10, 0, 0, 9].into(), &all), []);
+}
+
+#[test]
+fn an_interface_without_ipv6_is_not_used_for_ipv6() {
+    let all = [interface(0, &["192.0.2.5/24"], &["192.0.2.1"])];
+    assert_eq!(chosen(&all, "fd00::9", &["eth0"], true), []);
+}
+
+#[test]
+fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
+    let all = [
+        Interface { routed: Vec::new(), ..interface(0, &["192.0.2.5/24"], &[]) },
+        interface(1, &["192.0.2.6/24"], &[]),
+    ];
+    assert_eq!(chosen(&all, "192.0.2.9", &[], true), [(1, Attachment::Attached)]);
+    assert_eq!(chosen(&all, "192.0.2.9", &["eth0", "eth1"], false), [(1, Attachment::Attached)]);
+    assert_eq!(chosen(&all, "192.0.2.9", &["eth0"], false), [(0, Attachment::Attached)]);
 }
 
 #[test]
@@ -97,16 +129,21 @@ fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
             obstacle: None,
             standing,
         });
-        let membership = Membership { has_joined: true, peers, has_link, is_reporter };
+        let membership = Membership { has_joined: true, peers, blocked_peers: 0, has_link, is_reporter };
         let writer =
             Writer { node_name: "n1", membership, is_announced_elsewhere: true, name_of: &|_| Some("n2") };
         verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
     };
-    let (held, other) = (Standing::Held { interfaces: Vec::new(), rival: None }, Standing::HeldBy(NodeId(2)));
+    let held = Standing::Held { interfaces: Vec::new(), rival: None, lack: None, is_doubtful: false };
+    let other = Standing::HeldBy(NodeId(2));
+    assert_eq!(reason(&[Standing::Abandoned], 0, true, false), Some("NoAnnouncer"));
     assert_eq!(reason(&[held.clone(), other.clone()], 1, true, false), Some("Announced"));
     assert_eq!(reason(&[other, held.clone()], 1, true, true), None);
     assert_eq!(reason(&[held.clone(), Standing::Electing], 1, true, true), None);
-    assert_eq!(reason(&[held, Standing::Conflict(Mac([2; 6]))], 1, true, false), Some("AddressConflict"));
+    assert_eq!(
+        reason(&[held, Standing::Conflict(Host { mac: Mac([2; 6]), node: None })], 1, true, false),
+        Some("AddressConflict")
+    );
     let [no_interface, no_node] = [true, false].map(|has_candidate| [Standing::Vacant { has_candidate }]);
     assert_eq!(reason(&no_interface, 1, true, true), Some("NoInterface"));
     assert_eq!(reason(&no_interface, 1, true, false), None);

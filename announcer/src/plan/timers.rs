@@ -53,6 +53,11 @@ impl Timers {
         self.interval.max(1000)
     }
 
+    /// How long a link may be silent before this node assumes that it cannot receive there.
+    pub(crate) fn silence(self) -> Millis {
+        self.idle_interval() * 9 / 2
+    }
+
     /// How long an address may have no holder before that is reported.
     pub(crate) const fn vacancy(self) -> Millis {
         self.timeout + 20 * self.interval

@@ -7,12 +7,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use etherparse::icmpv6::NeighborAdvertisementHeader;
 use etherparse::{
-    ArpEthIpv4Packet, ArpOperation, ArpPacket, EtherType, Ethernet2Header, Icmpv6Slice, Icmpv6Type, IpNumber,
-    Ipv4Slice, Ipv6Slice, PacketBuilder, UdpSlice,
+    ArpEthIpv4Packet, ArpHardwareId, ArpOperation, ArpPacket, EtherType, Ethernet2Header, Icmpv6Slice,
+    Icmpv6Type, IpNumber, Ipv4Slice, Ipv6Slice, PacketBuilder, UdpSlice,
 };
 
 use super::{Malformed, heartbeat, require, take};
-use crate::plan::model::{ClusterId, Heartbeat, Holder, Mac};
+use crate::plan::model::{ClusterId, Heartbeat, Holder, Mac, Neighbour};
 
 /// The UDP port of heartbeats.
 pub(crate) const PORT: u16 = 10267;
@@ -31,7 +31,7 @@ pub(crate) struct Received {
     pub(crate) source: Mac,
     pub(crate) question: Option<Question>,
     pub(crate) statement: Option<Statement>,
-    pub(crate) heartbeat: Option<Heartbeat>,
+    pub(crate) heartbeat: Option<(Neighbour, Heartbeat)>,
 }
 
 /// A host asks who has an address.
@@ -58,7 +58,7 @@ pub(crate) struct Station {
     pub(crate) mac: Mac,
     /// The source of heartbeats. It may be unspecified.
     pub(crate) ipv4: Ipv4Addr,
-    /// The source of neighbour solicitations.
+    /// The source of neighbour solicitations. It may be unspecified.
     pub(crate) ipv6: Ipv6Addr,
 }
 
@@ -85,7 +85,7 @@ impl Station {
         match ethernet.ether_type {
             EtherType::ARP => self.read_arp(payload, &mut received)?,
             EtherType::IPV6 => self.read_ndp(payload, &mut received)?,
-            EtherType::IPV4 => received.heartbeat = self.read_heartbeat(payload)?,
+            EtherType::IPV4 => received.heartbeat = self.read_heartbeat(received.source, payload)?,
             _ => {}
         }
         // A switch floods frames for a station that it does not know, such as a failed holder.
@@ -96,7 +96,11 @@ impl Station {
     }
 
     fn read_arp(&self, payload: &[u8], received: &mut Received) -> Result<(), Malformed> {
-        let packet = ArpPacket::from_slice(payload).map_err(|_| Malformed)?;
+        let mut packet = ArpPacket::from_slice(payload).map_err(|_| Malformed)?;
+        // Linux accepts both hardware types on Ethernet.
+        if packet.hw_addr_type == ArpHardwareId::IEEE802 {
+            packet.hw_addr_type = ArpHardwareId::ETHERNET;
+        }
         let arp = packet.try_eth_ipv4().map_err(|_| Malformed)?;
         let (sender, target, mac) = (arp.sender_ipv4_addr(), arp.target_ipv4_addr(), Mac(arp.sender_mac));
         if arp.operation != ArpOperation::REQUEST && arp.operation != ArpOperation::REPLY {
@@ -155,14 +159,16 @@ impl Station {
         Ok(())
     }
 
-    fn read_heartbeat(&self, payload: &[u8]) -> Result<Option<Heartbeat>, Malformed> {
+    fn read_heartbeat(&self, mac: Mac, payload: &[u8]) -> Result<Option<(Neighbour, Heartbeat)>, Malformed> {
         let packet = Ipv4Slice::from_slice(payload).map_err(|_| Malformed)?;
         let (header, payload) = (packet.header().to_header(), packet.payload());
         require(header.time_to_live == ON_LINK && payload.ip_number == IpNumber::UDP && !payload.fragmented)?;
         let udp = UdpSlice::from_slice(payload.payload).map_err(|_| Malformed)?;
         let checksum = udp.to_header().calc_checksum_ipv4(&header, udp.payload());
         require(udp.destination_port() == PORT && checksum.is_ok_and(|checksum| checksum == udp.checksum()))?;
-        heartbeat::decode(self.cluster, udp.payload())
+        let ipv4 = header.source.into();
+        let decoded = heartbeat::decode(self.cluster, udp.payload())?;
+        Ok(decoded.map(|(heartbeat, ipv6)| (Neighbour { mac, ipv4, ipv6 }, heartbeat)))
     }
 
     /// Heartbeats use IPv4 also on a link without IPv4 addresses, because they bypass the kernel's IP stack.
@@ -170,23 +176,28 @@ impl Station {
         let builder = PacketBuilder::ethernet2(self.mac.0, BROADCAST.0)
             .ipv4(self.ipv4.octets(), Ipv4Addr::BROADCAST.octets(), ON_LINK)
             .udp(PORT, PORT);
-        let payload = heartbeat::encode(self.cluster, heartbeat);
+        let payload = heartbeat::encode(self.cluster, heartbeat, self.ipv6);
         let mut frame = vec![0; builder.size(payload.len())];
         // This fails only for a payload of more than 64 KiB.
         let _ = builder.write_to_slice(&mut frame, &payload);
         frame
     }
 
-    /// Asks who has an address, without changing what any neighbour has cached for it.
-    pub(crate) fn probe(&self, address: IpAddr) -> Vec<u8> {
+    /// Asks one host or all hosts who has an address, without changing what any neighbour has cached for it.
+    pub(crate) fn probe(&self, address: IpAddr, host: Option<Mac>) -> Vec<u8> {
         match address {
-            IpAddr::V4(address) => {
-                self.arp(ArpOperation::REQUEST, Ipv4Addr::UNSPECIFIED, (BROADCAST, address), None)
-            }
+            IpAddr::V4(address) => self.arp(
+                ArpOperation::REQUEST,
+                Ipv4Addr::UNSPECIFIED,
+                (host.unwrap_or(BROADCAST), address),
+                None,
+            ),
             IpAddr::V6(address) => {
                 let group = solicited_node(address);
                 let body = [&address.octets()[..], &[SOURCE_MAC_OPTION, 1], &self.mac.0].concat();
-                self.ndp(Icmpv6Type::NeighborSolicitation, self.ipv6, (multicast_mac(group), group), &body)
+                // With the address itself as its destination, the host's kernel would try to forward the packet.
+                let to = (host.unwrap_or(multicast_mac(group)), group);
+                self.ndp(Icmpv6Type::NeighborSolicitation, self.ipv6, to, &body)
             }
         }
     }
@@ -226,7 +237,7 @@ impl Station {
             operation,
             sender_mac: self.mac.0,
             sender_ipv4: sender.octets(),
-            target_mac: if to.0 == BROADCAST { [0; 6] } else { to.0.0 },
+            target_mac: if operation == ArpOperation::REQUEST { [0; 6] } else { to.0.0 },
             target_ipv4: to.1.octets(),
         };
         let signature = holder.map(|holder| heartbeat::signature(self.cluster, holder)).unwrap_or_default();

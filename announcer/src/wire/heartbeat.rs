@@ -2,22 +2,34 @@
 //!
 //! ```text
 //! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
+//!            [rank... ipv6:16]
 //! claim:     family:1 address:4|16 kind:1 (term:4 | mac:6)
+//! rank:      attachment:1 flags:1 ready_services:1 weight:4
 //! signature: cluster:8 node:8 instance:4 term:4
 //! ```
 //!
-//! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat.
+//! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat. Release 0.2 thus ignores
+//! the last line, which the flag `RANKED` announces. It has one rank for each held address, and the sender's IPv6 address.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
 use bytes::{Buf as _, BufMut as _};
 
 use super::{Malformed, require, take};
 use crate::plan::model::{Claim, ClusterId, Heartbeat, Holder, Intent, Mac, NodeId, Page, ProcessId, Stage};
+use crate::plan::rank::{Attachment, Health, Placement, Rank};
 
 const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
+const RANKED: u8 = 4;
+/// These two flags appear both in a heartbeat and in a rank.
+const HAS_PROXY: u8 = 8;
+const IS_FRESH: u8 = 16;
+/// The other flags of a rank.
+const RECEIVES: u8 = 1;
+const IS_NODE_READY: u8 = 2;
+const IS_SCHEDULABLE: u8 = 4;
 /// No valid timers give a longer lifetime.
 const MAX_LIFETIME: u32 = 60_000;
 
@@ -45,7 +57,19 @@ pub(super) fn signer(cluster: ClusterId, mut input: &[u8]) -> Option<Holder> {
     Some(Holder { term: input.try_get_u32().ok()?, process })
 }
 
-pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat) -> Vec<u8> {
+const fn flag(is_set: bool, bit: u8) -> u8 {
+    if is_set { bit } else { 0 }
+}
+
+const fn health_flags(health: Health) -> u8 {
+    flag(health.has_proxy, HAS_PROXY) | flag(health.is_fresh, IS_FRESH)
+}
+
+const fn health_of(flags: u8) -> Health {
+    Health { has_proxy: flags & HAS_PROXY != 0, is_fresh: flags & IS_FRESH != 0 }
+}
+
+pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     put_sender(&mut out, cluster, heartbeat.sender);
     out.put_u8(match heartbeat.stage {
@@ -53,13 +77,58 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat) -> Vec<u8> {
         Stage::Running => 1,
         Stage::Leaving => 2,
     });
-    out.put_u8(
-        (u8::from(heartbeat.wants_reply) * WANTS_REPLY) | (u8::from(heartbeat.has_yielded) * HAS_YIELDED),
-    );
+    let health = heartbeat.health.map_or(0, |health| RANKED | health_flags(health));
+    out.put_u8(flag(heartbeat.wants_reply, WANTS_REPLY) | flag(heartbeat.has_yielded, HAS_YIELDED) | health);
     out.put_u32(heartbeat.lifetime.try_into().unwrap_or(MAX_LIFETIME));
     out.put_u32(heartbeat.generation);
     out.put_u16(heartbeat.page.as_ref().map_or(0, |page| page.count));
-    let Some(page) = &heartbeat.page else { return out };
+    if let Some(page) = &heartbeat.page {
+        put_page(&mut out, page);
+    }
+    if heartbeat.health.is_some() {
+        for (_, claim) in heartbeat.page.iter().flat_map(|page| &page.claims) {
+            if let Claim::Holds { rank: Some(rank), .. } = claim {
+                put_rank(&mut out, *rank);
+            }
+        }
+        out.extend(ipv6.octets());
+    }
+    out
+}
+
+fn put_rank(out: &mut Vec<u8>, rank: Rank) {
+    let placement = rank.placement;
+    out.put_u8(match rank.attachment {
+        Attachment::OtherFamily => 0,
+        Attachment::DefaultRoute => 1,
+        Attachment::Attached => 2,
+    });
+    let node = flag(placement.is_node_ready, IS_NODE_READY) | flag(placement.is_schedulable, IS_SCHEDULABLE);
+    out.put_u8(flag(rank.receives, RECEIVES) | health_flags(rank.health) | node);
+    out.put_u8(placement.ready_services);
+    out.put_i32(placement.weight);
+}
+
+fn get_rank(input: &mut &[u8]) -> Result<Rank, Malformed> {
+    let [attachment, flags, ready_services] = take(input)?;
+    Ok(Rank {
+        attachment: match attachment {
+            0 => Attachment::OtherFamily,
+            1 => Attachment::DefaultRoute,
+            _ => Attachment::Attached,
+        },
+        receives: flags & RECEIVES != 0,
+        health: health_of(flags),
+        placement: Placement {
+            is_node_ready: flags & IS_NODE_READY != 0,
+            ready_services,
+            is_schedulable: flags & IS_SCHEDULABLE != 0,
+            weight: input.try_get_i32()?,
+        },
+    })
+}
+
+fn put_page(out: &mut Vec<u8>, page: &Page) {
     out.put_u16(page.index);
     out.put_u8(page.claims.len().try_into().unwrap_or(u8::MAX));
     for (address, claim) in &page.claims {
@@ -68,7 +137,7 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat) -> Vec<u8> {
             IpAddr::V6(address) => out.extend([6].into_iter().chain(address.octets())),
         }
         match claim {
-            Claim::Holds { term, intent } => {
+            Claim::Holds { term, intent, .. } => {
                 out.put_u8(match intent {
                     Intent::Keep => 0,
                     Intent::Offer => 1,
@@ -79,11 +148,13 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat) -> Vec<u8> {
             Claim::Conflict(mac) => out.extend([3].into_iter().chain(mac.0)),
         }
     }
-    out
 }
 
-/// The heartbeat, unless it is of another cluster.
-pub(super) fn decode(cluster: ClusterId, mut input: &[u8]) -> Result<Option<Heartbeat>, Malformed> {
+/// The heartbeat and its sender's IPv6 address, unless it is of another cluster.
+pub(super) fn decode(
+    cluster: ClusterId,
+    mut input: &[u8],
+) -> Result<Option<(Heartbeat, Ipv6Addr)>, Malformed> {
     let input = &mut input;
     require(take(input)? == MAGIC)?;
     let (sender_cluster, sender) = get_sender(input)?;
@@ -96,18 +167,33 @@ pub(super) fn decode(cluster: ClusterId, mut input: &[u8]) -> Result<Option<Hear
         2 => Stage::Leaving,
         _ => return Err(Malformed),
     };
-    let (flags, lifetime, generation) = (input.try_get_u8()?, input.try_get_u32()?, input.try_get_u32()?);
+    let flags = input.try_get_u8()?;
+    let lifetime = input.try_get_u32()?;
+    let generation = input.try_get_u32()?;
     require(lifetime <= MAX_LIFETIME)?;
     let count = input.try_get_u16()?;
-    Ok(Some(Heartbeat {
+    let mut page = (count > 0).then(|| page(input, count)).transpose()?;
+    let health = (flags & RANKED != 0).then(|| health_of(flags));
+    let mut ipv6 = Ipv6Addr::UNSPECIFIED;
+    if health.is_some() {
+        for (_, claim) in page.iter_mut().flat_map(|page| &mut page.claims) {
+            if let Claim::Holds { rank, .. } = claim {
+                *rank = Some(get_rank(input)?);
+            }
+        }
+        ipv6 = take::<16>(input)?.into();
+    }
+    let heartbeat = Heartbeat {
         sender,
         stage,
+        health,
         lifetime: lifetime.into(),
         wants_reply: flags & WANTS_REPLY != 0,
         has_yielded: flags & HAS_YIELDED != 0,
         generation,
-        page: (count > 0).then(|| page(input, count)).transpose()?,
-    }))
+        page,
+    };
+    Ok(Some((heartbeat, ipv6)))
 }
 
 fn page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
@@ -129,5 +215,5 @@ fn claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
         3 => return Ok((address, Claim::Conflict(Mac(take(input)?)))),
         _ => return Err(Malformed),
     };
-    Ok((address, Claim::Holds { term: input.try_get_u32()?, intent }))
+    Ok((address, Claim::Holds { term: input.try_get_u32()?, intent, rank: None }))
 }

@@ -1,7 +1,8 @@
-//! Reads and writes Ethernet frames: ARP, neighbour discovery and heartbeats.
+//! Reads and writes Ethernet frames: ARP, neighbour discovery and heartbeats. It also writes nftables transactions.
 
 pub(crate) mod frame;
 mod heartbeat;
+pub(crate) mod nftables;
 #[cfg(test)]
 mod tests;
 

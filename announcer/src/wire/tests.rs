@@ -6,8 +6,11 @@ use proptest::test_runner::RngSeed;
 
 use super::frame::{Statement, Station};
 use super::{Malformed, heartbeat};
-use crate::plan::election::Election;
-use crate::plan::model::{Claim, ClusterId, Heartbeat, Holder, Intent, Mac, NodeId, Page, ProcessId, Stage};
+use crate::plan::election::{Election, Setup};
+use crate::plan::model::{
+    Claim, ClusterId, Heartbeat, Holder, Intent, Mac, Neighbour, NodeId, Page, ProcessId, Stage,
+};
+use crate::plan::rank::{Attachment, Health, Placement, Rank};
 use crate::plan::timers::Timers;
 
 const CLUSTER: ClusterId = ClusterId(7);
@@ -30,27 +33,61 @@ fn addresses() -> impl Strategy<Value = IpAddr> {
     ]
 }
 
+fn neighbour(number: u8) -> Neighbour {
+    let Station { mac, ipv4, ipv6, .. } = station(number);
+    Neighbour { mac, ipv4, ipv6 }
+}
+
+fn healths() -> impl Strategy<Value = Health> {
+    any::<[bool; 2]>().prop_map(|[has_proxy, is_fresh]| Health { has_proxy, is_fresh })
+}
+
+fn ranks() -> impl Strategy<Value = Rank> {
+    let attachments =
+        prop::sample::select(&[Attachment::OtherFamily, Attachment::DefaultRoute, Attachment::Attached]);
+    (attachments, healths(), any::<([bool; 3], u8, i32)>()).prop_map(
+        |(attachment, health, ([receives, is_node_ready, is_schedulable], ready_services, weight))| {
+            let placement = Placement { is_node_ready, ready_services, is_schedulable, weight };
+            Rank { attachment, receives, health, placement }
+        },
+    )
+}
+
 fn heartbeats() -> impl Strategy<Value = Heartbeat> {
     let intents = prop_oneof![Just(Intent::Keep), Just(Intent::Offer), Just(Intent::Release)];
     let claims = prop_oneof![
-        (any::<u32>(), intents).prop_map(|(term, intent)| Claim::Holds { term, intent }),
+        (any::<u32>(), intents, ranks()).prop_map(|(term, intent, rank)| Claim::Holds {
+            term,
+            intent,
+            rank: Some(rank)
+        }),
         any::<[u8; 6]>().prop_map(|mac| Claim::Conflict(Mac(mac))),
     ];
     let pages = (0..3_u16, 1..3_u16, prop::collection::vec((addresses(), claims), 0..=Page::CAPACITY))
         .prop_map(|(index, more, claims)| Page { index, count: index + more, claims });
     let stages = prop_oneof![Just(Stage::Starting), Just(Stage::Running), Just(Stage::Leaving)];
-    (any::<(u64, u32, bool, bool, u32)>(), stages, 0..=60_000_u64, prop::option::of(pages)).prop_map(
-        |((node, instance, wants_reply, has_yielded, generation), stage, lifetime, page)| {
-            let sender = ProcessId { node: NodeId(node), instance };
-            Heartbeat { sender, stage, lifetime, wants_reply, has_yielded, generation, page }
-        },
-    )
+    (any::<(u64, u32, bool, bool, u32)>(), stages, 0..=60_000_u64, prop::option::of(pages), healths())
+        .prop_map(
+            |((node, instance, wants_reply, has_yielded, generation), stage, lifetime, page, health)| {
+                let sender = ProcessId { node: NodeId(node), instance };
+                Heartbeat {
+                    sender,
+                    stage,
+                    health: Some(health),
+                    lifetime,
+                    wants_reply,
+                    has_yielded,
+                    generation,
+                    page,
+                }
+            },
+        )
 }
 
 fn frames() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         heartbeats().prop_map(|heartbeat| station(1).heartbeat(&heartbeat)),
-        addresses().prop_map(|address| station(1).probe(address)),
+        addresses().prop_map(|address| station(1).probe(address, None)),
         addresses().prop_map(|address| station(1).announcement(address, HOLDER)),
         prop::collection::vec(any::<u8>(), 1..200),
     ]
@@ -64,6 +101,37 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
     bytes
 }
 
+#[test]
+fn a_heartbeat_of_release_0_2_is_read_and_ranks_only_add_a_flag_and_a_trailer() {
+    let released: &[&[u8]] = &[
+        b"SCA1",
+        &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
+        &[1, 1, 0, 0, 1, 44, 0, 0, 0, 2, 0, 1],
+        &[0, 0, 1, 4, 192, 0, 2, 100, 1, 0, 0, 0, 3],
+    ];
+    let mut released = released.concat();
+    let (mut read, ipv6) = heartbeat::decode(CLUSTER, &released).unwrap().unwrap();
+    assert_eq!((read.sender, read.lifetime, read.health), (HOLDER.process, 300, None));
+    assert!(ipv6.is_unspecified());
+    let claim = &mut read.page.as_mut().unwrap().claims[0].1;
+    assert_eq!(*claim, Claim::Holds { term: 3, intent: Intent::Offer, rank: None });
+
+    let health = Health { has_proxy: false, is_fresh: false };
+    let rank =
+        Rank { attachment: Attachment::Attached, receives: true, health, placement: Placement::default() };
+    *claim = Claim::Holds { term: 3, intent: Intent::Offer, rank: Some(rank) };
+    read.health = Some(health);
+    released[25] |= 4;
+    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&released));
+}
+
+#[test]
+fn arp_with_the_hardware_type_of_ieee_802_is_answered() {
+    let mut frame = station(1).probe([192, 0, 2, 100].into(), None);
+    frame[15] = 6;
+    assert!(station(2).read(&frame).unwrap().question.is_some());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -71,13 +139,15 @@ proptest! {
     fn a_heartbeat_is_read_as_written_and_only_by_its_cluster(heartbeat in heartbeats()) {
         let frame = station(1).heartbeat(&heartbeat);
         prop_assert!(frame.len() <= 1280);
-        prop_assert_eq!(station(2).read(&frame).unwrap().heartbeat, Some(heartbeat));
+        prop_assert_eq!(station(2).read(&frame).unwrap().heartbeat, Some((neighbour(1), heartbeat)));
         prop_assert_eq!(Station { cluster: ClusterId(8), ..station(2) }.read(&frame).unwrap().heartbeat, None);
     }
 
     #[test]
-    fn a_probe_gets_a_signed_answer(address in addresses()) {
-        let probe = station(2).read(&station(1).probe(address)).unwrap();
+    fn a_probe_gets_a_signed_answer(address in addresses(), is_unicast: bool) {
+        let frame = station(1).probe(address, is_unicast.then_some(station(2).mac));
+        prop_assert_eq!(station(3).read(&frame).unwrap().question.is_none(), is_unicast);
+        let probe = station(2).read(&frame).unwrap();
         prop_assert_eq!(probe.statement, None);
         let answer = station(2).answer(probe.question.unwrap(), HOLDER);
         let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER) };
@@ -100,13 +170,14 @@ proptest! {
     /// Checksums would stop these before they reach the parser.
     #[test]
     fn a_damaged_heartbeat_is_dropped_or_harmless(beat in heartbeats(), edits: [(Index, u8); 3], length: Option<Index>) {
-        if let Ok(Some(read)) = heartbeat::decode(CLUSTER, &damage(heartbeat::encode(CLUSTER, &beat), &edits, length)) {
-            prop_assert_eq!(heartbeat::decode(CLUSTER, &heartbeat::encode(CLUSTER, &read)), Ok(Some(read.clone())));
+        let encoded = heartbeat::encode(CLUSTER, &beat, station(1).ipv6);
+        if let Ok(Some((read, ipv6))) = heartbeat::decode(CLUSTER, &damage(encoded, &edits, length)) {
+            prop_assert_eq!(heartbeat::decode(CLUSTER, &heartbeat::encode(CLUSTER, &read, ipv6)), Ok(Some((read.clone(), ipv6))));
             let mut election = Election::new(HOLDER.process, Timers::default(), 0);
             for (address, _) in read.page.iter().flat_map(|page| &page.claims) {
-                election.set_address(*address, &[], vec![1], 0);
+                election.set_address(*address, Setup { links: vec![1], ..Setup::default() }, 0);
             }
-            election.hear_heartbeat(1, read, 0);
+            election.hear_heartbeat(1, neighbour(1), read, 0);
             prop_assert!(election.advance(10).notices.is_empty());
         }
     }
@@ -130,7 +201,7 @@ proptest! {
 
     #[test]
     fn a_forwarded_packet_is_malformed(heartbeat in heartbeats(), hops in 0..255_u8) {
-        let (mut heartbeat, mut probe) = (station(1).heartbeat(&heartbeat), station(1).probe("fd00::1".parse().unwrap()));
+        let (mut heartbeat, mut probe) = (station(1).heartbeat(&heartbeat), station(1).probe("fd00::1".parse().unwrap(), None));
         (heartbeat[22], probe[21]) = (hops, hops);
         prop_assert_eq!([station(2).read(&heartbeat), station(2).read(&probe)], [Err(Malformed), Err(Malformed)]);
     }

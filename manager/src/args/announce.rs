@@ -25,7 +25,7 @@ pub(crate) struct AnnounceArgs {
     /// Also announce from nodes with the label node.kubernetes.io/exclude-from-external-load-balancers.
     #[arg(long, env = "SCM_IGNORE_EXCLUDE_LB")]
     pub(crate) ignore_exclude_lb: bool,
-    /// Take no address until /healthz of this node's proxy, usually at 127.0.0.1:10256, has succeeded once.
+    /// Address of /healthz of this node's proxy, usually 127.0.0.1:10256. Nodes whose proxy is healthy are preferred.
     #[arg(long, env = "SCM_PROXY_HEALTHZ_ADDRESS", value_name = "IP:PORT")]
     pub(crate) proxy_healthz_address: Option<SocketAddr>,
     /// Time between the heartbeats of a node that announces an address.

@@ -1,5 +1,6 @@
 //! `announce`: starts and stops the announcer of one node, with its secure port.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -61,15 +62,27 @@ async fn connect_and_serve(
     // The port is shared with the process that this one replaces, so it is bound only when it can be served at once.
     let ServingArgs { bind_address, secure_port, authorization_always_allow_paths, .. } = args.serving;
     let admin = admin::bind_shared(bind_address, secure_port, certificate.server_config()?)?;
+    // The kernel prefers a socket with the exact address. Without this one, a previous process that listens on 127.0.0.1
+    // would answer all of the kubelet's probes, and a broken replacement would seem ready.
+    let mut ports = Vec::new();
+    if bind_address.is_unspecified() {
+        let port = admin.address().port();
+        ports.push(admin::bind_shared(Ipv4Addr::LOCALHOST.into(), port, certificate.server_config()?)?);
+    }
     tracing::info!(address = %admin.address(), "metrics and readiness");
-    let shown = Shown {
-        readiness: settings.readiness.clone(),
-        metrics: Arc::new(RwLock::new(registry)),
-        verbosity,
-        access: Arc::new(Access::new(client.clone(), authorization_always_allow_paths)),
-        page: None,
-    };
-    tokio::spawn(admin.serve(shown, tokio_util::sync::CancellationToken::new()));
+    ports.push(admin);
+    let metrics = Arc::new(RwLock::new(registry));
+    let access = Arc::new(Access::new(client.clone(), authorization_always_allow_paths));
+    for port in ports {
+        let shown = Shown {
+            readiness: settings.readiness.clone(),
+            metrics: Arc::clone(&metrics),
+            verbosity: verbosity.clone(),
+            access: Arc::clone(&access),
+            page: None,
+        };
+        tokio::spawn(port.serve(shown, tokio_util::sync::CancellationToken::new()));
+    }
     tokio::spawn(certificate.keep_fresh());
     Ok(client)
 }

@@ -4,20 +4,27 @@
 //! nothing changes, it only sends heartbeats and does not look at the addresses.
 
 mod address;
+mod links;
 mod peers;
+mod round;
 #[cfg(test)]
 mod simulation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-pub(crate) use address::Notice;
-use address::{Address, Round};
+use address::Address;
+pub(crate) use address::Setup;
+use links::Links;
 use peers::Peers;
+pub(crate) use round::Notice;
+use round::Round;
 
 use super::model::{
-    Candidate, Claim, Heartbeat, Holder, LinkId, Mac, Membership, Page, ProcessId, Stage, Standing,
+    Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId, Page, ProcessId,
+    Stage, Standing,
 };
+use super::rank::{Health, ProxyState};
 use super::timers::{Millis, Timers};
 
 /// The shortest time between two rounds, and how many addresses may send in one. Larger bursts overflow socket buffers.
@@ -25,6 +32,8 @@ const ROUND_GAP: Millis = 4;
 const ROUND_BUDGET: usize = 100;
 /// The time between announcements of an address that does not move. They repair faults that no announcer has noticed.
 const REFRESH: Millis = 60_000;
+/// How much later than this one another node may recover from an outage of the API server, because of its backoff.
+const RECOVERY: Millis = 60_000;
 
 /// What a step of the election sends and reports.
 #[derive(Debug, Default)]
@@ -32,8 +41,10 @@ pub(crate) struct Output {
     /// To be sent on every link.
     pub(crate) heartbeats: Vec<Heartbeat>,
     pub(crate) notices: Vec<(LinkId, IpAddr, Notice)>,
-    /// Whether to probe the gateways, whose answer shows that this node is not cut off.
-    pub(crate) probes_gateways: bool,
+    /// The links on which to probe the gateway, whose answer shows that this node is not cut off.
+    pub(crate) gateway_probes: Vec<LinkId>,
+    /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
+    pub(crate) forwards: Option<Vec<Forward>>,
     pub(crate) standings: Vec<(IpAddr, Standing<LinkId>)>,
     pub(crate) membership: Option<Membership>,
 }
@@ -45,10 +56,16 @@ pub(crate) struct Election {
     timers: Timers,
     stage: Stage,
     is_stale: bool,
+    /// Until then, this node's fresh cache is no reason to replace a holder.
+    recovers_until: Millis,
+    proxy: ProxyState,
+    can_forward: Families,
+    forwards: Vec<Forward>,
+    /// The cluster's Nodes, once they are known.
+    nodes: Option<BTreeSet<NodeId>>,
     peers: Peers,
     addresses: BTreeMap<IpAddr, Address>,
-    /// The links with carrier, and when another host was last heard on each.
-    links: BTreeMap<LinkId, Option<Millis>>,
+    links: Links,
     membership: Membership,
     /// Until then, this process only listens.
     listens_until: Millis,
@@ -80,9 +97,14 @@ impl Election {
             timers,
             stage: Stage::Starting,
             is_stale: false,
+            recovers_until: now,
+            proxy: ProxyState::Healthy,
+            can_forward: Families::default(),
+            forwards: Vec::new(),
+            nodes: None,
             peers: Peers::default(),
             addresses: BTreeMap::new(),
-            links: BTreeMap::new(),
+            links: Links::default(),
             membership: Membership::default(),
             listens_until: now + timers.timeout,
             leaves_at: None,
@@ -96,32 +118,59 @@ impl Election {
 
     /// Sets the links with carrier on which heartbeats are exchanged.
     pub(crate) fn set_links(&mut self, links: &BTreeSet<LinkId>, now: Millis) {
-        if self.links.extract_if(.., |link, _| !links.contains(link)).count() > 0 {
-            self.changed();
-        }
-        if self.links.len() < links.len() {
-            self.links = links.iter().map(|link| (*link, self.links.get(link).copied().flatten())).collect();
+        if self.links.set(links, now) {
             self.listens_until = now + self.timers.timeout;
             self.sender.wants_reply = true;
             self.send_list_soon();
-            self.changed();
         }
+        self.changed();
     }
 
-    /// Sets the candidates of an address, in order of preference, and the links on which this node would answer.
-    pub(crate) fn set_address(
-        &mut self,
-        address: IpAddr,
-        candidates: &[Candidate],
-        links: Vec<LinkId>,
-        now: Millis,
-    ) {
-        let known = self.addresses.entry(address).or_default();
-        if links.iter().any(|link| !known.links.contains(link)) {
-            known.announce_again(now);
-        }
-        known.set(candidates, links);
+    pub(crate) fn set_address(&mut self, address: IpAddr, setup: Setup, now: Millis) {
+        self.addresses.entry(address).or_default().set(setup, now);
         self.changed();
+    }
+
+    /// Sets the cluster's Nodes. Other senders take no part in the election.
+    pub(crate) fn set_nodes(&mut self, mut nodes: BTreeSet<NodeId>) {
+        nodes.insert(self.own.node);
+        self.peers.retain(&nodes);
+        self.nodes = Some(nodes);
+        self.changed();
+    }
+
+    /// An outdated cache may lack a new Node, so then every sender counts.
+    fn is_node(&self, node: NodeId) -> bool {
+        self.is_stale || self.nodes.as_ref().is_none_or(|nodes| nodes.contains(&node))
+    }
+
+    pub(crate) const fn set_proxy(&mut self, proxy: ProxyState) {
+        self.proxy = proxy;
+        self.changed();
+    }
+
+    pub(crate) const fn set_can_forward(&mut self, families: Families) {
+        self.can_forward = families;
+        self.changed();
+    }
+
+    /// Records that the kernel has these rules, so that the moves that wait for them can proceed.
+    pub(crate) fn set_installed(&mut self, rules: &[Forward]) {
+        for rule in rules {
+            self.addresses.entry(rule.address).and_modify(|known| known.set_installed(*rule));
+        }
+        self.changed();
+    }
+
+    /// Reports the held addresses again, as after an interface was renamed.
+    pub(crate) fn report_again(&mut self) {
+        self.addresses.values_mut().for_each(Address::report_again);
+        self.changed();
+    }
+
+    /// The addresses for which this process answers.
+    pub(crate) fn held(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().filter(|(_, known)| known.term().is_some()).map(|(address, _)| *address)
     }
 
     pub(crate) fn remove_address(&mut self, address: IpAddr) {
@@ -131,7 +180,7 @@ impl Election {
 
     /// Tells the neighbours on a link again, as after its carrier was briefly lost.
     pub(crate) fn announce_again(&mut self, link: LinkId, now: Millis) {
-        for known in self.addresses.values_mut().filter(|known| known.links.contains(&link)) {
+        for known in self.addresses.values_mut().filter(|known| known.is_on(link)) {
             known.announce_again(now);
         }
         self.changed();
@@ -146,7 +195,10 @@ impl Election {
     }
 
     /// Sets whether the candidates may be outdated, because the API server cannot be watched.
-    pub(crate) const fn set_stale(&mut self, is_stale: bool) {
+    pub(crate) const fn set_stale(&mut self, is_stale: bool, now: Millis) {
+        if self.is_stale && !is_stale {
+            self.recovers_until = now + RECOVERY;
+        }
         self.is_stale = is_stale;
         self.changed();
     }
@@ -176,17 +228,28 @@ impl Election {
 
     /// This process as the holder, if it answers for an address on this link.
     pub(crate) fn answer(&self, link: LinkId, address: IpAddr) -> Option<Holder> {
-        let known = self.addresses.get(&address).filter(|known| known.links.contains(&link))?;
+        let known = self.addresses.get(&address).filter(|known| known.is_on(link))?;
         Some(Holder { term: known.term()?, process: self.own })
     }
 
     /// Records that a frame from another host has arrived.
     pub(crate) fn hear_link(&mut self, link: LinkId, now: Millis) {
-        self.links.entry(link).and_modify(|heard| *heard = Some(now));
+        self.links.hear(link, now);
     }
 
-    pub(crate) fn hear_heartbeat(&mut self, link: LinkId, heartbeat: Heartbeat, now: Millis) {
-        if heartbeat.sender == self.own {
+    /// Records that a link's gateway has answered a probe.
+    pub(crate) fn hear_gateway(&mut self, link: LinkId) {
+        self.links.hear_gateway(link);
+    }
+
+    pub(crate) fn hear_heartbeat(
+        &mut self,
+        link: LinkId,
+        from: Neighbour,
+        heartbeat: Heartbeat,
+        now: Millis,
+    ) {
+        if heartbeat.sender == self.own || !self.is_node(heartbeat.sender.node) {
             return;
         }
         if heartbeat.wants_reply {
@@ -198,7 +261,7 @@ impl Election {
             self.send_list_soon();
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
         }
-        let news = self.peers.hear(link, heartbeat, now);
+        let news = self.peers.hear(link, from, heartbeat, now);
         if news.has_yielded {
             self.announce_again(link, now);
         } else if news.is_change {
@@ -206,21 +269,30 @@ impl Election {
         }
     }
 
-    /// Records that an announcer has answered for an address.
-    pub(crate) fn hear_holder(&mut self, link: LinkId, address: IpAddr, holder: Holder, now: Millis) {
-        let known = self.addresses.get_mut(&address).filter(|known| known.links.contains(&link));
-        if let Some(known) = known.filter(|_| holder.process != self.own) {
-            known.hear_holder(holder, self.own, self.timers, now);
-            self.changed();
+    /// Records that a host has answered for an address. `signer` is present if it says that it is an announcer of this cluster.
+    pub(crate) fn hear_answer(
+        &mut self,
+        link: LinkId,
+        address: IpAddr,
+        mac: Mac,
+        signer: Option<Holder>,
+        now: Millis,
+    ) {
+        let holder = signer.filter(|holder| self.is_node(holder.process.node));
+        let Some(known) = self.addresses.get_mut(&address).filter(|known| known.is_on(link)) else { return };
+        match holder {
+            Some(holder) if holder.process == self.own => return,
+            Some(holder) => {
+                known.hear_holder(holder, self.own, self.timers, now);
+                self.peers.hear_answer(holder.process.node, now);
+            }
+            None => {
+                // The announcer of a deleted Node still yields to a higher term.
+                known.remember_term(signer.map_or(0, |signer| signer.term));
+                known.hear_rival(mac, now);
+            }
         }
-    }
-
-    /// Records that a host that is no announcer of this cluster has answered for an address.
-    pub(crate) fn hear_rival(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
-        if let Some(known) = self.addresses.get_mut(&address).filter(|known| known.links.contains(&link)) {
-            known.hear_rival(mac, now);
-            self.changed();
-        }
+        self.changed();
     }
 
     /// When to call [`Self::advance`] again, if nothing arrives before.
@@ -234,9 +306,16 @@ impl Election {
         if now > self.next_step + self.timers.interval {
             // This process was stalled. If the whole machine was, its peers had no chance to be heard.
             self.peers.extend_to(now + self.timers.interval);
+            self.links.resume(now);
         }
         if self.peers.expire(now) {
             self.changed();
+        }
+        if self.links.update(self.timers, now) {
+            self.changed();
+        }
+        if self.holds_any() {
+            output.gateway_probes = self.links.take_quiet(self.timers, now);
         }
         if now >= self.next_refresh {
             self.next_refresh = now + REFRESH;
@@ -269,10 +348,13 @@ impl Election {
             timers: self.timers,
             peers: &self.peers,
             stage: if is_listening { Stage::Starting } else { self.stage },
-            is_stale: self.is_stale,
+            health: self.health(),
+            proxy: self.proxy,
+            trusts_cache: !self.is_stale && now >= self.recovers_until,
+            can_forward: self.can_forward,
             awaits_replacement,
             connected_since: self.peers.connected_since(self.own.node),
-            last_heard: &|link| self.links.get(&link).copied().flatten(),
+            links: &self.links,
             budget: ROUND_BUDGET,
             notices: Vec::new(),
             next: match (is_listening, awaits_replacement) {
@@ -283,20 +365,29 @@ impl Election {
             wants_witness: false,
             has_yielded: false,
         };
+        round.is_due(self.recovers_until);
         let mut claims = Vec::new();
+        let mut forwards = Vec::new();
         for (&address, known) in &mut self.addresses {
             output.standings.extend(known.advance(address, &mut round).map(|standing| (address, standing)));
             claims.extend(known.claim().map(|claim| (address, claim)));
+            forwards.extend(known.forward());
         }
         let Round { stage, notices, next, wants_witness, has_yielded, .. } = round;
-        (output.notices, output.probes_gateways) = (notices, wants_witness);
-        (self.last_round, self.next_round) = (now, next.max(now + ROUND_GAP));
+        output.notices = notices;
+        self.last_round = now;
+        self.next_round = next.max(now + ROUND_GAP);
+        if forwards != self.forwards {
+            self.forwards.clone_from(&forwards);
+            output.forwards = Some(forwards);
+        }
 
         let nodes: BTreeSet<_> = self.peers.running().map(|process| process.node).collect();
         let membership = Membership {
             has_joined: stage == Stage::Running,
             peers: nodes.iter().filter(|node| **node != self.own.node).count(),
-            has_link: !self.links.is_empty(),
+            blocked_peers: self.peers.blocked(now),
+            has_link: self.links.ids().next().is_some(),
             is_reporter: stage == Stage::Running && self.peers.running().all(|other| other > self.own),
         };
         if membership.has_joined != self.membership.has_joined {
@@ -309,18 +400,28 @@ impl Election {
             self.sender.yielded_until = now + 3 * self.timers.idle_interval();
         }
         if wants_witness {
+            output.gateway_probes = self.links.ids().collect();
             self.sender.wants_reply = true;
             self.send_list_soon();
         }
         if claims != self.sender.claims {
-            (self.sender.claims, self.sender.generation) = (claims, self.sender.generation.wrapping_add(1));
+            self.sender.claims = claims;
+            self.sender.generation = self.sender.generation.wrapping_add(1);
             self.send_list_soon();
         }
     }
 
+    fn health(&self) -> Health {
+        Health { has_proxy: self.proxy == ProxyState::Healthy, is_fresh: !self.is_stale }
+    }
+
+    fn holds_any(&self) -> bool {
+        self.sender.claims.iter().any(|(_, claim)| matches!(claim, Claim::Holds { .. }))
+    }
+
     /// The time between heartbeats, and their lifetime.
     fn pace(&self) -> (Millis, Millis) {
-        if self.sender.claims.iter().any(|(_, claim)| matches!(claim, Claim::Holds { .. })) {
+        if self.holds_any() {
             (self.timers.interval, self.timers.timeout)
         } else {
             (self.timers.idle_interval(), self.timers.timeout.max(3 * self.timers.idle_interval()))
@@ -334,6 +435,7 @@ impl Election {
                 Stage::Running if !self.membership.has_joined => Stage::Starting,
                 stage => stage,
             },
+            health: Some(self.health()),
             lifetime: self.pace().1,
             wants_reply: self.sender.wants_reply,
             has_yielded: now < self.sender.yielded_until,
@@ -347,11 +449,13 @@ impl Election {
             return Vec::new();
         }
         let heartbeat = self.heartbeat(now);
-        (self.sender.next_beat, self.sender.wants_reply) = (now + self.pace().0, false);
+        self.sender.next_beat = now + self.pace().0;
+        self.sender.wants_reply = false;
         if now < self.sender.next_list {
             return vec![heartbeat];
         }
-        (self.sender.last_list, self.sender.next_list) = (now, now + self.timers.idle_interval());
+        self.sender.last_list = now;
+        self.sender.next_list = now + self.timers.idle_interval();
         let count = self.sender.claims.len().div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
         let mut chunks = self.sender.claims.chunks(Page::CAPACITY);
         let pages =

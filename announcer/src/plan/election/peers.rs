@@ -1,18 +1,24 @@
 //! The other announcers: on which links they are heard, and what they claim.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::plan::model::{Claim, Heartbeat, Holder, Intent, LinkId, Mac, NodeId, Page, ProcessId, Stage};
+use crate::plan::model::{
+    Claim, Heartbeat, Holder, Intent, LinkId, Mac, Neighbour, NodeId, Page, ProcessId, Stage,
+};
+use crate::plan::rank::{Attachment, Health, Rank};
 use crate::plan::timers::Millis;
 
 /// Limits on what heartbeats can make this process store.
 const MAX_PEERS: usize = 10_000;
 const MAX_PAGES: u16 = 2000;
+/// How long a node must answer probes without a heartbeat before its heartbeats count as blocked.
+const BLOCKED_AFTER: Millis = 5000;
 
 #[derive(Debug)]
 struct Peer {
     stage: Stage,
+    health: Option<Health>,
     since: Millis,
     /// When its last heartbeat on each link expires.
     links: BTreeMap<LinkId, Millis>,
@@ -30,11 +36,18 @@ struct Peer {
 pub(super) struct PeerClaim {
     pub(super) holder: Holder,
     pub(super) intent: Intent,
+    pub(super) rank: Option<Rank>,
     pub(super) is_leaving: bool,
     /// Whether the peer is heard on a link on which this process would answer.
     pub(super) is_on_link: bool,
     /// Whether the peer has not changed its claims since.
     pub(super) is_current: bool,
+}
+
+impl PeerClaim {
+    pub(super) fn is_less_attached_than(self, attachment: Attachment) -> bool {
+        self.rank.is_some_and(|rank| rank.attachment < attachment)
+    }
 }
 
 /// What a heartbeat changed.
@@ -46,16 +59,28 @@ pub(super) struct News {
 
 /// The processes whose last heartbeat has not expired.
 #[derive(Debug, Default)]
-pub(super) struct Peers(BTreeMap<ProcessId, Peer>);
+pub(super) struct Peers {
+    alive: BTreeMap<ProcessId, Peer>,
+    /// The interfaces of other nodes, and when each sent its last heartbeat. They stay known after it has expired.
+    neighbours: BTreeMap<(NodeId, LinkId), (Neighbour, Millis)>,
+    /// The first and the latest answer of each node since its last heartbeat.
+    answering: BTreeMap<NodeId, (Millis, Millis)>,
+}
 
 impl Peers {
-    pub(super) fn hear(&mut self, link: LinkId, heartbeat: Heartbeat, now: Millis) -> News {
-        let Heartbeat { sender, stage, lifetime, has_yielded, generation, page, .. } = heartbeat;
-        if self.0.len() >= MAX_PEERS && !self.0.contains_key(&sender) {
+    pub(super) fn hear(&mut self, link: LinkId, from: Neighbour, heartbeat: Heartbeat, now: Millis) -> News {
+        let Heartbeat { sender, stage, health, lifetime, has_yielded, generation, page, .. } = heartbeat;
+        if self.alive.len() >= MAX_PEERS && !self.alive.contains_key(&sender) {
             return News::default();
         }
-        let peer = self.0.entry(sender).or_insert_with(|| Peer {
+        if self.neighbours.len() >= MAX_PEERS {
+            self.neighbours.pop_first();
+        }
+        self.neighbours.insert((sender.node, link), (from, now));
+        self.answering.remove(&sender.node);
+        let peer = self.alive.entry(sender).or_insert_with(|| Peer {
             stage,
+            health,
             since: now,
             links: BTreeMap::new(),
             has_yielded: false,
@@ -69,9 +94,12 @@ impl Peers {
             is_change: is_new_link || peer.stage != stage,
             has_yielded: has_yielded && !peer.has_yielded,
         };
-        (peer.stage, peer.has_yielded) = (stage, has_yielded);
+        peer.stage = stage;
+        peer.health = health;
+        peer.has_yielded = has_yielded;
         if peer.generation != generation {
-            (peer.generation, peer.is_current) = (generation, false);
+            peer.generation = generation;
+            peer.is_current = false;
             peer.pages.clear();
         }
         if let Some(page) = page.filter(|page| !peer.is_current && page.count <= MAX_PAGES) {
@@ -80,17 +108,50 @@ impl Peers {
             if peer.pages.len() >= count {
                 peer.claims =
                     std::mem::take(&mut peer.pages).into_values().flat_map(|page| page.claims).collect();
-                (peer.is_current, news.is_change) = (true, true);
+                peer.is_current = true;
+                news.is_change = true;
             }
         }
         news
+    }
+
+    /// Records that a node has answered for an address.
+    pub(super) fn hear_answer(&mut self, node: NodeId, now: Millis) {
+        self.answering.retain(|_, (_, latest)| now < *latest + BLOCKED_AFTER);
+        if self.answering.len() < MAX_PEERS {
+            self.answering.entry(node).or_insert((now, now)).1 = now;
+        }
+    }
+
+    /// The number of nodes that keep answering although no heartbeat of theirs arrives.
+    pub(super) fn blocked(&self, now: Millis) -> usize {
+        let is_blocked = |(first, latest): &&(Millis, Millis)| {
+            first + BLOCKED_AFTER <= *latest && now < latest + BLOCKED_AFTER
+        };
+        self.answering.values().filter(is_blocked).count()
+    }
+
+    /// Forgets the processes of all other nodes.
+    pub(super) fn retain(&mut self, nodes: &BTreeSet<NodeId>) {
+        self.alive.retain(|process, _| nodes.contains(&process.node));
+        self.neighbours.retain(|(node, _), _| nodes.contains(node));
+    }
+
+    /// A node's interface on a link, and when it sent its last heartbeat.
+    pub(super) fn neighbour(&self, node: NodeId, link: LinkId) -> Option<(Neighbour, Millis)> {
+        self.neighbours.get(&(node, link)).copied()
+    }
+
+    /// The node that has sent heartbeats from a MAC address.
+    pub(super) fn node_of(&self, mac: Mac) -> Option<NodeId> {
+        self.neighbours.iter().find(|(_, (neighbour, _))| neighbour.mac == mac).map(|((node, _), _)| *node)
     }
 
     /// Forgets expired heartbeats, and returns whether there were any.
     pub(super) fn expire(&mut self, now: Millis) -> bool {
         let has_expired = self.next_expiry().is_some_and(|expiry| expiry <= now);
         if has_expired {
-            self.0.retain(|_, peer| {
+            self.alive.retain(|_, peer| {
                 peer.links.retain(|_, expiry| *expiry > now);
                 !peer.links.is_empty()
             });
@@ -99,52 +160,58 @@ impl Peers {
     }
 
     pub(super) fn next_expiry(&self) -> Option<Millis> {
-        self.0.values().flat_map(|peer| peer.links.values().copied()).min()
+        self.alive.values().flat_map(|peer| peer.links.values().copied()).min()
     }
 
     /// Keeps every peer alive until `time` at least.
     pub(super) fn extend_to(&mut self, time: Millis) {
-        for expiry in self.0.values_mut().flat_map(|peer| peer.links.values_mut()) {
+        for expiry in self.alive.values_mut().flat_map(|peer| peer.links.values_mut()) {
             *expiry = time.max(*expiry);
         }
     }
 
-    /// The strongest claim to hold an address, for which this process would answer on `links`.
-    pub(super) fn holder(&self, address: IpAddr, links: &[LinkId]) -> Option<PeerClaim> {
-        let claims = self.0.iter().filter_map(|(&process, peer)| {
-            let Claim::Holds { term, intent } = *peer.claims.get(&address)? else { return None };
+    /// The claims to hold an address, for which this process would answer on `links`.
+    pub(super) fn claims(&self, address: IpAddr, links: &[LinkId]) -> Vec<PeerClaim> {
+        let claims = self.alive.iter().filter_map(|(&process, peer)| {
+            let Claim::Holds { term, intent, rank } = *peer.claims.get(&address)? else { return None };
             Some(PeerClaim {
                 holder: Holder { term, process },
                 intent,
+                rank,
                 is_leaving: peer.stage == Stage::Leaving,
                 is_on_link: links.iter().any(|link| peer.links.contains_key(link)),
                 is_current: peer.is_current,
             })
         });
-        claims.max_by_key(|claim| claim.holder)
+        claims.collect()
     }
 
-    /// A host that a peer has found to answer for an address.
-    pub(super) fn conflict(&self, address: IpAddr) -> Option<Mac> {
-        self.0.values().find_map(|peer| match peer.claims.get(&address)? {
-            Claim::Conflict(mac) => Some(*mac),
+    /// The hosts that peers have found to answer for an address, each with the node that found it.
+    pub(super) fn conflicts(&self, address: IpAddr) -> impl Iterator<Item = (NodeId, Mac)> {
+        self.alive.iter().filter_map(move |(process, peer)| match peer.claims.get(&address)? {
+            Claim::Conflict(mac) => Some((process.node, *mac)),
             Claim::Holds { .. } => None,
         })
     }
 
+    /// The health that a process has reported.
+    pub(super) fn health(&self, process: ProcessId) -> Option<Health> {
+        self.alive.get(&process)?.health
+    }
+
     /// The processes of a node that are in this stage.
     pub(super) fn on(&self, node: NodeId, stage: Stage) -> impl Iterator<Item = ProcessId> {
-        let all = self.0.range(ProcessId { node, instance: 0 }..=ProcessId { node, instance: u32::MAX });
+        let all = self.alive.range(ProcessId { node, instance: 0 }..=ProcessId { node, instance: u32::MAX });
         all.filter(move |(_, peer)| peer.stage == stage).map(|(process, _)| *process)
     }
 
     /// The running processes, in ascending order.
     pub(super) fn running(&self) -> impl Iterator<Item = ProcessId> {
-        self.0.iter().filter(|(_, peer)| peer.stage == Stage::Running).map(|(process, _)| *process)
+        self.alive.iter().filter(|(_, peer)| peer.stage == Stage::Running).map(|(process, _)| *process)
     }
 
     /// Since when another node than `own` has been heard without interruption.
     pub(super) fn connected_since(&self, own: NodeId) -> Option<Millis> {
-        self.0.iter().filter(|(process, _)| process.node != own).map(|(_, peer)| peer.since).min()
+        self.alive.iter().filter(|(process, _)| process.node != own).map(|(_, peer)| peer.since).min()
     }
 }

@@ -121,8 +121,9 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
 
     other_host("del");
     let first = site.holder("web", address).await;
-    other_host("add");
+    // Its first holder would give the address back.
     site.announcers.remove(&first).unwrap().kill().await.unwrap();
+    other_host("add");
     site.until_condition("web", &format!("but the host {} answers for it too", mac.trim())).await;
     assert!(site.condition("web").await.starts_with("True Announced"));
     eventually("two answers", async || (answering(address).await.len() == 2).then_some(())).await;
@@ -162,6 +163,18 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
         site.condition("node").await.is_empty().then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn probes_reach_a_new_process_that_listens_on_all_addresses() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    site.start_announcers("--bind-address=127.0.0.1").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    site.create_service("web", json!({})).await;
+    until_metric("n1", "takeovers_total 1").await;
+    let _new = site.announcer("n1", "--bind-address=0.0.0.0").await;
+    until_metric("n1", "takeovers_total 0").await;
 }
 
 #[tokio::test]

@@ -9,10 +9,7 @@ use tokio::time::sleep;
 
 use super::lan::{V4, V6, answering, build, only_answering, reached};
 use super::site::{POOLS, Server, Site, fetch, until_metric};
-use crate::node::{sh, until};
-
-/// Longer than the failover timeout of the tests, with the turns and probes that follow it.
-const ELECTION: Duration = Duration::from_secs(3);
+use crate::node::{sh, until, until_logged};
 
 /// Waits until both addresses of `web` reach a node that `is_wanted`, on the link and through the router.
 async fn reached_everywhere(is_wanted: impl Fn(&str) -> bool) {
@@ -37,7 +34,8 @@ async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_m
     sh(&format!("ip link set {first} nomaster"));
     reached_everywhere(|node| node != first).await;
     until_metric(&first, "peers 0").await;
-    sleep(ELECTION).await;
+    // The isolated node holds both addresses, whichever it had before.
+    until_metric(&first, "addresses{state=\"announced\"} 2").await;
     let second = reached("far", V4, |_| true).await;
 
     sh(&format!("ip link set {first} master lan"));
@@ -50,15 +48,17 @@ async fn cases_04_05_traffic_resumes_when_the_holder_is_cut_off_and_its_return_m
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_or_a_pause() {
-    let site = Site::start(Server::Lab, 3).await;
-    site.holder("web", V4).await;
+    let mut site = Site::start(Server::Lab, 3).await;
+    let first = site.holder("web", V4).await;
     sh(
         "nft 'table bridge block { chain pre { type filter hook prerouting priority 0; udp dport 10267 drop; }; }'",
     );
     for node in &site.nodes {
         until_metric(node, "peers 0").await;
     }
-    sleep(ELECTION).await;
+    for (_, standby) in site.announcers.iter_mut().filter(|(node, _)| **node != first) {
+        until_logged(standby, "UDP port 10267").await;
+    }
     for address in [V4, V6] {
         only_answering(address, &site.holder("web", address).await).await;
     }
@@ -88,6 +88,24 @@ async fn case_06_one_node_answers_with_heartbeats_blocked_and_after_a_partition_
 }
 
 #[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_holder_whose_broadcasts_are_lost_is_found_by_unicast() {
+    let site = Site::start(Server::Lab, 2).await;
+    let holder = site.holder("web", V4).await;
+    site.holder("web", V6).await;
+    let standby = site.nodes.iter().find(|node| **node != holder).unwrap();
+    let takeovers = async || {
+        let metrics = fetch(standby, "/metrics").await;
+        metrics.lines().find(|line| line.starts_with("service_announcer_takeovers_total")).unwrap().to_owned()
+    };
+    let before = takeovers().await;
+    sh("nft 'table bridge block { chain pre { type filter hook prerouting priority 0; \
+        ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 drop; }; }'");
+    until_metric(standby, "blocked_peers 1").await;
+    assert_eq!(takeovers().await, before);
+}
+
+#[tokio::test]
 #[ignore = "needs root, kube-apiserver and network tools"]
 async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop() {
     let mut site = Site::start(Server::KubeApiserver, 3).await;
@@ -97,7 +115,15 @@ async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop(
     assert_eq!(service["status"]["conditions"].as_array().unwrap().len(), 2, "{service}");
 
     site.control_plane.clear();
-    sleep(ELECTION).await;
+    for node in &site.nodes {
+        eventually(&format!("a failed watch on {node}"), async || {
+            let metrics = fetch(node, "/metrics").await;
+            let mut ages =
+                metrics.lines().filter(|line| line.starts_with("service_controller_watch_stale_seconds"));
+            ages.any(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() > 2.0).then_some(())
+        })
+        .await;
+    }
     only_answering(V4, &first).await;
     assert_eq!(fetch(&first, "/readyz").await.trim(), "ok");
     sh(&format!("ip link set {first} nomaster"));

@@ -67,14 +67,21 @@ pub(super) fn serve(node: &str, port: u16) {
     });
 }
 
-fn socket(address: &str, port: u16) -> SocketAddr {
+pub(super) fn socket(address: &str, port: u16) -> SocketAddr {
     SocketAddr::new(address.parse().unwrap(), port)
 }
 
 /// Waits until a connection from a host reaches a node that `is_wanted`, and returns that node.
 pub(super) async fn reached(from: &'static str, address: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-    let target = socket(address, 80);
-    eventually(&format!("a connection from {from} to the right holder of {address}"), async || {
+    reached_on_port(from, socket(address, 80), is_wanted).await
+}
+
+pub(super) async fn reached_on_port(
+    from: &'static str,
+    target: SocketAddr,
+    is_wanted: impl Fn(&str) -> bool,
+) -> String {
+    eventually(&format!("a connection from {from} to the right holder of {target}"), async || {
         let attempt = inside(from, move || exchange(&target.to_string(), "", 1).ok());
         tokio::task::spawn_blocking(|| attempt.join().unwrap()).await.unwrap().filter(|node| is_wanted(node))
     })
@@ -83,15 +90,15 @@ pub(super) async fn reached(from: &'static str, address: &str, is_wanted: impl F
 
 /// The switch ports from which the client gets an answer when it asks for an address.
 pub(super) async fn answering(address: &str) -> Vec<String> {
-    let client = sh("ip netns exec client cat /sys/class/net/eth0/address");
+    let client = sh("ip netns exec client sh -c 'cat /sys/class/net/eth*/address' | paste -sd,");
     let answer = match address.parse().unwrap() {
         IpAddr::V4(_) => "arp operation reply arp saddr ip",
         IpAddr::V6(_) => "icmpv6 type nd-neighbor-advert ip6 saddr",
     };
     sh(&format!(
         "nft 'table bridge watch; delete table bridge watch; table bridge watch {{ set ports {{ type ifname; flags dynamic; }}; \
-         chain pre {{ type filter hook prerouting priority 0; ether daddr {} {answer} {address} add @ports {{ iifname }}; }}; }}'
-        ip -n client neigh flush dev eth0",
+         chain pre {{ type filter hook prerouting priority 0; ether daddr {{ {} }} {answer} {address} add @ports {{ iifname }}; }}; }}'
+        ip -n client neigh flush all",
         client.trim(),
     ));
     let target = socket(address, 9);
@@ -100,6 +107,12 @@ pub(super) async fn answering(address: &str) -> Vec<String> {
         .unwrap();
     tokio::time::sleep(Duration::from_millis(250)).await;
     sh("nft list set bridge watch ports").split('"').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+/// The switch port that answers for an address, if exactly one does.
+pub(super) async fn sole_answer(address: &str) -> Option<String> {
+    let [port] = answering(address).await.try_into().ok()?;
+    Some(port)
 }
 
 /// Waits until exactly this port answers, and checks that no other joins it.

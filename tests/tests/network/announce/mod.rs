@@ -1,7 +1,9 @@
 //! `announce` with real packets, next to load-balancer-controller. The numbers are those of the cases from user reports.
 
 mod conditions;
+mod connections;
 mod failures;
 mod lan;
 mod moves;
+mod ranks;
 mod site;

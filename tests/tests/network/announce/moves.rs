@@ -1,30 +1,11 @@
 //! Planned moves, which must lose no new connection.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use service_tests::eventually::eventually;
 
-use super::lan::{Traffic, V4, answering, only_answering, reached, serve};
-use super::site::{SLICES, Server, Site, fetch, until_metric};
-use crate::node::{exchange, inside, until_logged};
-
-/// Sets the endpoints of a Service, each as a node and "ready" or "terminating". They listen on port 8080 of their node.
-async fn set_endpoints(site: &Site, service: &str, endpoints: &[(&str, &str)]) {
-    let endpoint = |(node, state): &(&str, &str)| {
-        let conditions =
-            json!({"ready": *state == "ready", "serving": true, "terminating": *state == "terminating"});
-        json!({"addresses": [format!("192.0.2.1{}", &node[1..])], "nodeName": node, "conditions": conditions})
-    };
-    let slice = json!({
-        "metadata": {"name": service, "labels": {"kubernetes.io/service-name": service}},
-        "addressType": "IPv4",
-        "ports": [{"name": "", "port": 8080}],
-        "endpoints": endpoints.iter().map(endpoint).collect::<Value>(),
-    });
-    let path = format!("{SLICES}/{service}");
-    let (method, path) =
-        if site.get(&path).await["code"] == 404 { ("POST", SLICES) } else { ("PATCH", &*path) };
-    site.send(method, path, slice).await;
-}
+use super::lan::{Traffic, V4, answering, only_answering, reached, reached_on_port, serve, socket};
+use super::site::{Server, Site, fetch, until_metric};
+use crate::node::until_logged;
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
@@ -71,23 +52,26 @@ async fn case_10_a_local_address_follows_its_pods_without_a_refused_connection()
     assert!(answering(V4).await.is_empty());
 
     serve("n1", 8080);
-    set_endpoints(&site, "web", &[("n1", "ready")]).await;
+    site.set_endpoints("web", &[("n1", "ready")]).await;
     assert_eq!(site.holder("web", V4).await, "n1");
     let until_served_by = async |node: &str| {
-        let connect = || inside("client", || exchange(&format!("{V4}:81"), "", 1).ok()).join().unwrap();
-        eventually(&format!("a connection to {node}"), async || connect().filter(|name| name == node)).await;
+        for from in ["client", "far"] {
+            reached_on_port(from, socket(V4, 81), |name| name == node).await;
+        }
     };
     until_served_by("n1").await;
     let traffic = Traffic::start(V4, 81);
-    // A terminating pod keeps the address until another is ready.
-    set_endpoints(&site, "web", &[("n1", "terminating")]).await;
+    // Without NET_ADMIN, a terminating pod keeps the address for as long as it serves.
+    site.set_endpoints("web", &[("n1", "terminating")]).await;
     only_answering(V4, "n1").await;
     serve("n2", 8080);
-    set_endpoints(&site, "web", &[("n1", "terminating"), ("n2", "ready")]).await;
+    site.set_endpoints("web", &[("n1", "terminating"), ("n2", "ready")]).await;
+    only_answering(V4, "n1").await;
+    site.set_endpoints("web", &[("n2", "ready")]).await;
     site.until_condition("web", "node n2").await;
-    set_endpoints(&site, "web", &[("n2", "ready")]).await;
     until_served_by("n2").await;
     assert_eq!(traffic.finish().await, ["n1", "n2"]);
+    assert_eq!(site.announcers["n2"].output().matches("capability NET_ADMIN").count(), 1);
     only_answering(V4, "n2").await;
 }
 
@@ -101,16 +85,16 @@ async fn case_11_a_shared_address_has_one_holder_while_the_pods_of_one_service_r
         let metadata = json!({"annotations": {"metallb.io/allow-shared-ip": "key"}});
         let spec =
             json!({"externalTrafficPolicy": "Local", "selector": {"app": "both"}, "ports": [{"port": port}]});
-        set_endpoints(&site, name, &[("n1", "ready"), ("n2", "ready")]).await;
+        site.set_endpoints(name, &[("n1", "ready"), ("n2", "ready")]).await;
         site.create_service(name, json!({"metadata": metadata, "spec": spec})).await;
     }
     let first = site.holder("one", V4).await;
     assert_eq!(site.holder("two", V4).await, first);
 
-    set_endpoints(&site, "two", &[]).await;
+    site.set_endpoints("two", &[]).await;
     only_answering(V4, &first).await;
     let other = if first == "n1" { "n2" } else { "n1" };
-    set_endpoints(&site, "two", &[(other, "ready"), ("n3", "ready")]).await;
+    site.set_endpoints("two", &[(other, "ready"), ("n3", "ready")]).await;
     only_answering(V4, other).await;
     eventually("the same condition on both Services", async || {
         let expected = format!("True Announced: node {other} announces {V4} on eth0");

@@ -23,7 +23,7 @@ use super::lan;
 use crate::node::{BINARY, inside, sh, until_logged};
 
 pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
-pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(super) const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
 /// Slower than the default, so that a stall of a loaded machine is not taken for a failure.
 const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
@@ -37,6 +37,8 @@ pub(super) enum Server {
 pub(super) struct Site {
     pub(super) nodes: Vec<String>,
     pub(super) announcers: BTreeMap<String, Process>,
+    /// Whether new announcers get the capability that keeps connections in a planned move.
+    pub(super) has_net_admin: bool,
     client: Client,
     /// The announcers reach the API server through it, also while their link is cut.
     pub(super) proxy: Proxy,
@@ -83,6 +85,7 @@ impl Site {
         let mut site = Self {
             nodes,
             announcers: BTreeMap::new(),
+            has_net_admin: false,
             client: Client::new(target),
             proxy,
             control_plane,
@@ -134,21 +137,28 @@ impl Site {
 
     /// Runs the binary on a node, through a program such as `setpriv` if the `prefix` names one.
     pub(super) fn spawn(&self, node: &str, prefix: &str, arguments: &str) -> Process {
-        let (dir, mut command) = (self.dir.path(), Command::new("ip"));
-        command.args(["netns", "exec", node]).args(prefix.split_whitespace()).arg(BINARY);
+        self.spawn_program(node, &format!("{prefix} {BINARY}"), arguments)
+    }
+
+    pub(super) fn spawn_program(&self, node: &str, program: &str, arguments: &str) -> Process {
+        let dir = self.dir.path();
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", node]).args(program.split_whitespace());
         command.args(arguments.split_whitespace()).arg("--kubeconfig").arg(dir.join("kubeconfig"));
         Process::start(command, &dir.join(format!("{node}-{}", dir.read_dir().unwrap().count()))).unwrap()
     }
 
-    /// Starts an announcer whose only capability is `NET_RAW`.
+    /// Starts an announcer whose only capabilities are `NET_RAW` and perhaps `NET_ADMIN`.
     pub(super) async fn announcer(&self, node: &str, flags: &str) -> Process {
         let arguments =
             format!("announce --node-name={node} {TIMERS} --authorization-always-allow-paths=/* {flags}");
-        let mut process =
-            self.spawn(node, "setpriv --bounding-set=-all,+net_raw --inh-caps=-all", &arguments);
+        let (capabilities, mask) =
+            if self.has_net_admin { ("+net_raw,+net_admin", 3) } else { ("+net_raw", 2) };
+        let prefix = format!("setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");
+        let mut process = self.spawn(node, &prefix, &arguments);
         until_logged(&mut process, "metrics and readiness").await;
         let status = std::fs::read_to_string(format!("/proc/{}/status", process.id().unwrap())).unwrap();
-        assert!(status.contains("CapPrm:\t0000000000002000"), "{status}");
+        assert!(status.contains(&format!("CapPrm:\t000000000000{mask}000")), "{status}");
         process
     }
 
@@ -194,6 +204,28 @@ impl Site {
         self.send("POST", SERVICES, service).await;
     }
 
+    /// Sets the endpoints of a Service in both IP families, each as a host and "ready" or "terminating". They use its port 8080.
+    pub(super) async fn set_endpoints(&self, service: &str, endpoints: &[(&str, &str)]) {
+        for (family, prefix) in [("IPv4", "192.0.2.1"), ("IPv6", "fd00:1::1")] {
+            let endpoint = |(host, state): &(&str, &str)| {
+                let conditions = json!({"ready": *state == "ready", "serving": true, "terminating": *state == "terminating"});
+                let address = format!("{prefix}{}", host.strip_prefix('n').unwrap_or_default());
+                json!({"addresses": [address], "nodeName": host, "conditions": conditions})
+            };
+            let name = format!("{service}-{}", family.to_lowercase());
+            let slice = json!({
+                "metadata": {"name": name, "labels": {"kubernetes.io/service-name": service}},
+                "addressType": family,
+                "ports": [{"name": "", "port": 8080}],
+                "endpoints": endpoints.iter().map(endpoint).collect::<Value>(),
+            });
+            let path = format!("{SLICES}/{name}");
+            let (method, path) =
+                if self.get(&path).await["code"] == 404 { ("POST", SLICES) } else { ("PATCH", &*path) };
+            self.send(method, path, slice).await;
+        }
+    }
+
     pub(super) async fn patch_node(&self, node: &str, patch: Value) {
         self.send("PATCH", &format!("/api/v1/nodes/{node}"), patch).await;
     }
@@ -224,7 +256,7 @@ impl Site {
     /// The node that the condition of a Service names, once no other answers for the address.
     pub(super) async fn holder(&self, service: &str, address: &str) -> String {
         eventually(&format!("one holder of {address}, which the condition names"), async || {
-            let [node] = lan::answering(address).await.try_into().ok()?;
+            let node = lan::sole_answer(address).await?;
             let condition = self.condition(service).await;
             (condition.starts_with("True") && condition.contains(&format!("node {node} announces {address}")))
                 .then_some(node)

@@ -1,0 +1,111 @@
+//! The step of the process that answers for an address.
+
+use std::net::IpAddr;
+
+use super::{Address, Hold, RIVAL_PROBE, should_offer};
+use crate::plan::election::peers::PeerClaim;
+use crate::plan::election::round::{Notice, Round};
+use crate::plan::model::{Holder, Intent, Stage};
+use crate::plan::timers::Millis;
+
+/// When the announcements of a series are sent. RFC 4861 allows three for IPv6, at least a second apart.
+const ARP_SERIES: &[Millis] = &[0, 200, 1000, 2000, 3500, 5000];
+const NDP_SERIES: &[Millis] = &[0, 1000, 5000];
+
+impl Address {
+    /// Returns `None` if this process stops answering.
+    pub(super) fn hold(
+        &mut self,
+        address: IpAddr,
+        mut hold: Hold,
+        claims: &[PeerClaim],
+        round: &mut Round<'_>,
+    ) -> Option<Hold> {
+        if self.setup.links.is_empty() || self.setup.candidates.is_empty() {
+            return None;
+        }
+        let is_candidate = self.placement(round.own.node).is_some();
+        hold.rank = self.rank(round);
+        hold.intent = if !is_candidate || (round.stage == Stage::Leaving && !round.awaits_replacement) {
+            Intent::Release
+        } else if should_offer(hold.rank, round) {
+            Intent::Offer
+        } else {
+            Intent::Keep
+        };
+        if self.must_yield(&mut hold, claims, round) {
+            // Only in a planned move have the neighbours heard the winner last.
+            round.has_yielded |= hold.intent == Intent::Keep || hold.beaten_by.is_none();
+            self.is_overruled = true;
+            return None;
+        }
+        hold.releasing_since = (!is_candidate).then(|| hold.releasing_since.unwrap_or(round.now));
+        if hold.releasing_since.is_some_and(|since| round.is_due(since + round.timers.handover())) {
+            return None;
+        }
+        // A second holder would have been heard by now. Peers from before an isolation take a while to expire.
+        let connected_since =
+            round.connected_since.map(|since| since.max(hold.taken + round.timers.silence()));
+        if hold.term == 0 && connected_since.is_some_and(|since| round.is_due(since + round.timers.vacancy()))
+        {
+            hold.term = self.next_term(None);
+        }
+        self.announce(address, &mut hold, round);
+        self.probe_rivals(address, &mut hold, round);
+        Some(hold)
+    }
+
+    /// Settles a conflict with other holders. On one link the higher term wins, so a better attached holder raises its term.
+    fn must_yield(&mut self, hold: &mut Hold, claims: &[PeerClaim], round: &mut Round<'_>) -> bool {
+        let is_releasing = hold.intent == Intent::Release;
+        let mut is_ignored = false;
+        for other in claims.iter().filter(|other| other.is_current) {
+            let is_stronger = other.holder > Holder { term: hold.term, process: round.own };
+            let receives = other.rank.is_none_or(|rank| rank.receives);
+            if other.is_less_attached_than(hold.rank.attachment) && !is_releasing {
+                if is_stronger {
+                    hold.term = self.next_term(Some(other.holder));
+                    hold.beaten_by.take_if(|winner| winner.process == other.holder.process);
+                    hold.restart_series(round.now);
+                }
+            } else if is_stronger {
+                // A claim from another link counts only if this process is of no use on its own.
+                if other.is_on_link || is_releasing || (receives && !hold.rank.receives) {
+                    return true;
+                }
+            } else {
+                is_ignored |= other.is_on_link && receives && other.intent != Intent::Release;
+            }
+        }
+        // A weaker holder that receives frames and persists gets none from this node, and so neither do the clients.
+        if is_ignored && hold.ignored_since.is_none() {
+            hold.must_repeat = hold.series_began + round.timers.timeout < round.now;
+        }
+        hold.ignored_since = is_ignored.then(|| hold.ignored_since.unwrap_or(round.now));
+        hold.beaten_by.is_some()
+            || hold.ignored_since.is_some_and(|since| round.is_due(since + 2 * round.timers.silence()))
+    }
+
+    fn announce(&self, address: IpAddr, hold: &mut Hold, round: &mut Round<'_>) {
+        let series = if address.is_ipv4() { ARP_SERIES } else { NDP_SERIES };
+        let next = series.get(hold.series_sent).map(|delay| hold.series_began + delay);
+        if next.or(hold.must_repeat.then_some(round.now)).is_some_and(|time| round.may_send_at(time)) {
+            let holder = Holder { term: hold.term, process: round.own };
+            round.send(address, &self.setup.links, Notice::Announce(holder));
+            hold.series_sent += 1;
+            hold.must_repeat = false;
+        }
+    }
+
+    /// Finds out whether a second host still answers, or the earlier user of the address has returned.
+    fn probe_rivals(&mut self, address: IpAddr, hold: &mut Hold, round: &mut Round<'_>) {
+        self.rival = self.rival.filter(|rival| round.now < rival.heard + 3 * RIVAL_PROBE);
+        hold.earlier_user = hold.earlier_user.filter(|(_, until)| round.now < *until);
+        if (self.rival.is_some() || hold.earlier_user.is_some())
+            && round.may_send_at(hold.probed + RIVAL_PROBE)
+        {
+            round.send(address, &self.setup.links, Notice::Probe);
+            hold.probed = round.now;
+        }
+    }
+}

@@ -1,0 +1,401 @@
+//! The election of one address. `holder` has the step of the process that answers for it, and `candidate` that of the others.
+//!
+//! ```text
+//! Standby -> Waiting (for its turn) -> Probing (nobody holds it) -----> Holding
+//!                                   `> Preparing (a planned move) --^
+//! ```
+
+mod candidate;
+mod holder;
+
+use std::net::IpAddr;
+
+use super::peers::{PeerClaim, Peers};
+use super::round::Round;
+use crate::plan::model::{
+    Candidate, Claim, Forward, Holder, Host, Intent, Lack, LinkId, Mac, NodeId, ProcessId, Stage, Standing,
+};
+use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
+use crate::plan::timers::{Millis, Timers};
+
+/// For this long after its holder is gone, an address is taken over even if another host answers for it.
+const ESTABLISHED: Millis = 30_000;
+/// The time between two probes of an address for which a host answers without heartbeats.
+const PROBE_AGAIN: Millis = 1000;
+/// The time between two probes of a host that answers for a held address. It is forgotten after three.
+const RIVAL_PROBE: Millis = 3000;
+/// The shortest time between two defences of an address against such a host, as in RFC 5227.
+const DEFEND: Millis = 10_000;
+/// For how long after a planned move its connections are passed on to the previous holder.
+const FORWARDING: Millis = 3_600_000;
+/// Real terms stay far below this. A higher one is not remembered, because no term could follow it for long.
+const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
+
+/// What the cluster and this node's interfaces say about an address.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Setup {
+    /// In order of preference.
+    pub(crate) candidates: Vec<Candidate>,
+    /// The links with carrier on which this process would answer.
+    pub(crate) links: Vec<LinkId>,
+    pub(crate) attachment: Attachment,
+    /// Whether an announcer held it before this process knew it.
+    pub(crate) was_announced: bool,
+    /// Whether this node's proxy has yet to show that it has rules for a new local endpoint.
+    pub(crate) awaits_proxy: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+enum Phase {
+    #[default]
+    Standby,
+    Waiting {
+        since: Millis,
+    },
+    Probing {
+        sent: u8,
+        next: Millis,
+    },
+    Preparing {
+        since: Millis,
+        next_probe: Millis,
+    },
+    Holding(Hold),
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Hold {
+    term: u32,
+    intent: Intent,
+    rank: Rank,
+    taken: Millis,
+    releasing_since: Option<Millis>,
+    /// When the current series of announcements began, and how many of them were sent.
+    series_began: Millis,
+    series_sent: usize,
+    /// Whether a single announcement is due, outside a series.
+    must_repeat: bool,
+    defended: Millis,
+    probed: Millis,
+    /// A stronger holder whose ARP or NDP message has arrived.
+    beaten_by: Option<Holder>,
+    /// Since when a weaker holder has ignored this one.
+    ignored_since: Option<Millis>,
+    /// The host that had the address before this process took it, and until when it gets the address back.
+    earlier_user: Option<(Mac, Millis)>,
+}
+
+impl Hold {
+    const fn restart_series(&mut self, now: Millis) {
+        self.series_began = now;
+        self.series_sent = 0;
+    }
+}
+
+/// Another host that answers for the address.
+#[derive(Debug, Clone, Copy)]
+struct Rival {
+    mac: Mac,
+    heard: Millis,
+}
+
+/// The connections that a previous holder still serves.
+#[derive(Debug, Clone, Copy)]
+struct Forwarding {
+    node: NodeId,
+    rule: Forward,
+    since: Millis,
+    is_installed: bool,
+    /// Whether the planned move took place.
+    is_used: bool,
+}
+
+/// What one process knows about one address.
+#[derive(Debug, Default)]
+pub(super) struct Address {
+    setup: Setup,
+    standing: Option<Standing<LinkId>>,
+    phase: Phase,
+    highest_term: u32,
+    last_holder: Option<NodeId>,
+    last_attachment: Attachment,
+    /// Since when no announcer holds it.
+    vacant_since: Option<Millis>,
+    /// Since when the present candidates could have taken it.
+    electing_since: Option<Millis>,
+    /// Since when this process has tried to fill a vacancy.
+    competing_since: Option<Millis>,
+    /// The holder that this process outranks, and since when.
+    outranks: Option<(ProcessId, Millis)>,
+    /// Whether this process has lost the address since its candidates last changed, so that its cache may be wrong.
+    is_overruled: bool,
+    /// A peer that answered for it, and until when that counts as holding it.
+    answered: Option<(Holder, Millis)>,
+    last_answer: Option<Millis>,
+    /// When this process may probe again although it is no candidate.
+    next_check: Millis,
+    rival: Option<Rival>,
+    /// The host that kept the announcers from taking it.
+    blocked_by: Option<Mac>,
+    forwarding: Option<Forwarding>,
+}
+
+impl Address {
+    pub(super) fn set(&mut self, setup: Setup, now: Millis) {
+        // A vacancy is reported again, and new candidates first get the time to fill it.
+        if self.standing.take_if(|standing| matches!(standing, Standing::Vacant { .. })).is_some() {
+            self.electing_since = None;
+        }
+        if setup.links.iter().any(|link| !self.is_on(*link)) {
+            self.announce_again(now);
+        }
+        self.is_overruled &= setup.candidates == self.setup.candidates;
+        self.setup = setup;
+    }
+
+    /// Whether this process would answer on a link.
+    pub(super) fn is_on(&self, link: LinkId) -> bool {
+        self.setup.links.contains(&link)
+    }
+
+    pub(super) const fn term(&self) -> Option<u32> {
+        match self.phase {
+            Phase::Holding(Hold { term, beaten_by: None, .. }) => Some(term),
+            _ => None,
+        }
+    }
+
+    pub(super) fn claim(&self) -> Option<Claim> {
+        match self.phase {
+            Phase::Holding(Hold { term, intent, rank, .. }) => {
+                Some(Claim::Holds { term, intent, rank: Some(rank) })
+            }
+            _ => self.rival.map(|rival| Claim::Conflict(rival.mac)),
+        }
+    }
+
+    pub(super) fn forward(&self) -> Option<Forward> {
+        self.forwarding.map(|forwarding| forwarding.rule)
+    }
+
+    /// Records that the kernel has a rule.
+    pub(super) fn set_installed(&mut self, rule: Forward) {
+        if let Some(forwarding) = &mut self.forwarding {
+            forwarding.is_installed |= forwarding.rule == rule;
+        }
+    }
+
+    /// Makes the next round report the standing even if it is unchanged.
+    pub(super) fn report_again(&mut self) {
+        self.standing.take_if(|standing| matches!(standing, Standing::Held { .. }));
+    }
+
+    /// Starts a new series of announcements, if this process holds the address.
+    pub(super) const fn announce_again(&mut self, now: Millis) {
+        if let Phase::Holding(hold) = &mut self.phase {
+            hold.restart_series(now);
+        }
+    }
+
+    /// Sends one announcement, if this process holds the address and would have heard of a successor.
+    pub(super) const fn refresh(&mut self) {
+        if let Phase::Holding(hold) = &mut self.phase {
+            hold.must_repeat |= hold.rank.receives;
+        }
+    }
+
+    pub(super) fn remember_term(&mut self, term: u32) {
+        if term < PLAUSIBLE_TERM {
+            self.highest_term = self.highest_term.max(term);
+        }
+    }
+
+    /// A term above every remembered one, and above that of a holder that is being replaced.
+    fn next_term(&mut self, replaced: Option<Holder>) -> u32 {
+        let term = self.highest_term.max(replaced.map_or(0, |holder| holder.term)).saturating_add(1);
+        self.remember_term(term);
+        term
+    }
+
+    /// Another announcer has answered for the address.
+    pub(super) fn hear_holder(&mut self, other: Holder, own: ProcessId, timers: Timers, now: Millis) {
+        self.remember_term(other.term);
+        self.last_answer = Some(now);
+        match &mut self.phase {
+            Phase::Holding(hold) if other > (Holder { term: hold.term, process: own }) => {
+                hold.beaten_by = Some(other);
+            }
+            Phase::Holding(hold) => return hold.restart_series(now),
+            _ => {}
+        }
+        let was_asked = matches!(self.phase, Phase::Probing { .. });
+        let valid = if was_asked { PROBE_AGAIN.max(timers.timeout) } else { timers.timeout };
+        self.answered = Some((other, now + valid));
+    }
+
+    /// A host that is no announcer has answered for the address.
+    pub(super) fn hear_rival(&mut self, mac: Mac, now: Millis) {
+        if let Phase::Holding(hold) = &mut self.phase {
+            if hold.earlier_user.is_some_and(|(user, until)| user == mac && now < until) {
+                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
+                self.last_holder = None;
+                self.rival = None;
+            } else if now >= hold.defended + DEFEND {
+                hold.defended = now;
+                hold.must_repeat = true;
+            }
+        }
+        // Of several hosts, always the same one is reported.
+        let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
+        self.rival = known.or(Some(Rival { mac, heard: now }));
+        if !self.is_established(now) {
+            self.blocked_by = Some(mac);
+            if matches!(self.phase, Phase::Probing { .. }) {
+                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
+            }
+        }
+    }
+
+    fn is_established(&self, now: Millis) -> bool {
+        self.last_holder.is_some() && self.vacant_since.is_none_or(|since| now < since + ESTABLISHED)
+    }
+
+    /// Whether a running peer could take the address over.
+    pub(super) fn has_successor(&self, peers: &Peers) -> bool {
+        self.setup
+            .candidates
+            .iter()
+            .any(|candidate| peers.on(candidate.node, Stage::Running).next().is_some())
+    }
+
+    /// The placement of a node, if it is a candidate.
+    fn placement(&self, node: NodeId) -> Option<Placement> {
+        self.setup
+            .candidates
+            .iter()
+            .find(|candidate| candidate.node == node)
+            .map(|candidate| candidate.placement)
+    }
+
+    /// This node's rank.
+    fn rank(&self, round: &Round<'_>) -> Rank {
+        Rank {
+            attachment: self.setup.attachment,
+            receives: round.links.receives(&self.setup.links),
+            health: round.health,
+            placement: self.placement(round.own.node).unwrap_or_default(),
+        }
+    }
+
+    /// Advances the election, and returns the standing if it has changed.
+    pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<Standing<LinkId>> {
+        let claims = round.peers.claims(address, &self.setup.links);
+        let claim = claims.iter().copied().max_by_key(|claim| (claim.is_on_link, claim.holder));
+        self.remember_term(claim.map_or(0, |claim| claim.holder.term));
+        if self.answered.is_some_and(|(answered, until)| {
+            let is_listed = claim.is_some_and(|claim| claim.is_on_link && claim.holder >= answered);
+            is_listed || round.is_due(until)
+        }) {
+            self.answered = None;
+        }
+        if let Phase::Holding(hold) = self.phase {
+            self.phase = self.hold(address, hold, &claims, round).map_or(Phase::Standby, Phase::Holding);
+        }
+        if !matches!(self.phase, Phase::Holding(_)) {
+            self.notice_return_to_host(address, claim, round);
+            self.phase = self.compete(address, claim, round);
+        }
+        self.forwarding = self.forwarding.filter(|forwarding| self.is_needed(*forwarding, claim, round));
+        let standing = self.current_standing(address, claim, round);
+        (self.standing.as_ref() != Some(&standing)).then(|| self.standing.insert(standing).clone())
+    }
+
+    /// If the last holder reports a conflict, it has given the address back. That is no failure that calls for a successor.
+    fn notice_return_to_host(&mut self, address: IpAddr, claim: Option<PeerClaim>, round: &Round<'_>) {
+        if claim.is_none()
+            && let Some((_, mac)) =
+                round.peers.conflicts(address).find(|(node, _)| Some(*node) == self.last_holder)
+        {
+            self.last_holder = None;
+            self.blocked_by = Some(mac);
+        }
+    }
+
+    /// A rule stays when the address moves on, so that connections survive a second move. It goes when its target holds the
+    /// address again, so rules never form a cycle.
+    fn is_needed(&self, forwarding: Forwarding, claim: Option<PeerClaim>, round: &mut Round<'_>) -> bool {
+        let is_target_holding = claim.is_some_and(|claim| claim.holder.process.node == forwarding.node);
+        let has_purpose = match self.phase {
+            Phase::Preparing { .. } => true,
+            Phase::Holding(_) => forwarding.is_used,
+            _ => forwarding.is_used && !is_target_holding,
+        };
+        // Packets for a node that is gone would vanish, and their clients would hang instead of getting a reset.
+        let heard = round.peers.neighbour(forwarding.node, forwarding.rule.link).map(|(_, heard)| heard);
+        let end = heard.map(|heard| (heard + round.timers.silence()).min(forwarding.since + FORWARDING));
+        has_purpose && self.is_on(forwarding.rule.link) && end.is_some_and(|end| !round.is_due(end))
+    }
+
+    fn current_standing(
+        &mut self,
+        address: IpAddr,
+        claim: Option<PeerClaim>,
+        round: &mut Round<'_>,
+    ) -> Standing<LinkId> {
+        let peers = round.peers;
+        let host = |mac| Host { mac, node: peers.node_of(mac) };
+        let rival = self.rival.map(|rival| rival.mac);
+        if let Phase::Holding(Hold { rank, .. }) = self.phase {
+            self.set_holder(round.own.node, rank.attachment);
+            let is_attached = rank.attachment == Attachment::Attached;
+            let lack = if round.links.is_cut_off(&self.setup.links) {
+                Some(Lack::Reception)
+            } else if round.proxy == ProxyState::Failed {
+                Some(Lack::Proxy)
+            } else {
+                (!is_attached).then_some(Lack::Subnet)
+            };
+            let interfaces = self.setup.links.clone();
+            let is_doubtful = !is_attached || !rank.receives;
+            return Standing::Held { interfaces, rival: rival.map(host), lack, is_doubtful };
+        }
+        let holder = claim.map(|claim| claim.holder).max(self.answered.map(|(holder, _)| holder));
+        if let Some(Holder { process, .. }) = holder {
+            let attachment = claim.and_then(|claim| claim.rank).map(|rank| rank.attachment);
+            self.electing_since = None;
+            // A holder that fell back to its default route is no evidence that the address is free on its own link.
+            if !claim.is_some_and(|claim| claim.is_less_attached_than(self.setup.attachment)) {
+                self.set_holder(process.node, attachment.unwrap_or(self.setup.attachment));
+            }
+            return Standing::HeldBy(process.node);
+        }
+        self.vacant_since.get_or_insert(round.now);
+        let since = *self.electing_since.get_or_insert(round.now);
+        let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| mac));
+        if let Some(mac) = conflict.filter(|_| !self.is_established(round.now)) {
+            self.electing_since = None;
+            return Standing::Conflict(host(mac));
+        }
+        let is_competing = !matches!(self.phase, Phase::Standby);
+        let patience = if self.setup.candidates.is_empty() { 0 } else { self.longest_election(round) };
+        if !is_competing && round.stage != Stage::Starting && round.is_due(since + patience) {
+            let is_candidate = self.placement(round.own.node).is_some();
+            return Standing::Vacant { has_candidate: is_candidate || self.has_successor(peers) };
+        }
+        // A holder whose heartbeats are blocked is probed again and again, which is no news.
+        self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(_))).unwrap_or(Standing::Electing)
+    }
+
+    const fn set_holder(&mut self, node: NodeId, attachment: Attachment) {
+        self.last_holder = Some(node);
+        self.last_attachment = attachment;
+        self.vacant_since = None;
+        self.electing_since = None;
+        self.blocked_by = None;
+    }
+}
+
+/// Whether announcers of release 0.2 should take an address from a holder with this rank.
+fn should_offer(rank: Rank, round: &Round<'_>) -> bool {
+    !rank.placement.is_schedulable || !rank.receives || round.proxy == ProxyState::Failed
+}

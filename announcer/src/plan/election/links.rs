@@ -1,0 +1,96 @@
+//! Whether frames from other hosts arrive on the links of this node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::plan::model::LinkId;
+use crate::plan::timers::{Millis, Timers};
+
+#[derive(Debug, Default)]
+struct Link {
+    last_heard: Option<Millis>,
+    /// When the link was opened, a frame arrived, or this process resumed after a stall.
+    quiet_since: Millis,
+    is_silent: bool,
+    has_gateway_answered: bool,
+    gateway_probed: Millis,
+}
+
+/// The links with carrier.
+#[derive(Debug, Default)]
+pub(super) struct Links(BTreeMap<LinkId, Link>);
+
+impl Links {
+    /// Replaces the links, and returns whether one is new.
+    pub(super) fn set(&mut self, links: &BTreeSet<LinkId>, now: Millis) -> bool {
+        self.0.retain(|id, _| links.contains(id));
+        let has_new = self.0.len() < links.len();
+        for id in links {
+            self.0.entry(*id).or_insert_with(|| Link { quiet_since: now, ..Link::default() });
+        }
+        has_new
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = LinkId> {
+        self.0.keys().copied()
+    }
+
+    pub(super) fn hear(&mut self, id: LinkId, now: Millis) {
+        if let Some(link) = self.0.get_mut(&id) {
+            link.last_heard = Some(now);
+            link.quiet_since = now;
+        }
+    }
+
+    pub(super) fn hear_gateway(&mut self, id: LinkId) {
+        self.0.entry(id).and_modify(|link| link.has_gateway_answered = true);
+    }
+
+    /// Does not count the time before a stall of this process as silence.
+    pub(super) fn resume(&mut self, now: Millis) {
+        for link in self.0.values_mut().filter(|link| !link.is_silent) {
+            link.quiet_since = now;
+        }
+    }
+
+    /// Decides which links are silent, and returns whether that has changed.
+    pub(super) fn update(&mut self, timers: Timers, now: Millis) -> bool {
+        let mut has_changed = false;
+        for link in self.0.values_mut() {
+            let is_silent = now >= link.quiet_since + timers.silence();
+            has_changed |= std::mem::replace(&mut link.is_silent, is_silent) != is_silent;
+        }
+        has_changed
+    }
+
+    /// The links whose gateway should be probed now, to tell a quiet link from one on which nothing can arrive.
+    pub(super) fn take_quiet(&mut self, timers: Timers, now: Millis) -> Vec<LinkId> {
+        let mut quiet = Vec::new();
+        for (id, link) in &mut self.0 {
+            if now >= link.quiet_since + timers.silence() / 3
+                && now >= link.gateway_probed + timers.idle_interval()
+            {
+                link.gateway_probed = now;
+                quiet.push(*id);
+            }
+        }
+        quiet
+    }
+
+    fn of(&self, ids: &[LinkId]) -> impl Iterator<Item = &Link> {
+        ids.iter().filter_map(|id| self.0.get(id))
+    }
+
+    /// Whether another host has been heard on one of these links since a time.
+    pub(super) fn is_heard_since(&self, ids: &[LinkId], time: Millis) -> bool {
+        self.of(ids).any(|link| link.last_heard >= Some(time))
+    }
+
+    pub(super) fn receives(&self, ids: &[LinkId]) -> bool {
+        self.of(ids).any(|link| !link.is_silent)
+    }
+
+    /// Whether these links are silent although a gateway used to answer there.
+    pub(super) fn is_cut_off(&self, ids: &[LinkId]) -> bool {
+        !self.receives(ids) && self.of(ids).any(|link| link.has_gateway_answered)
+    }
+}

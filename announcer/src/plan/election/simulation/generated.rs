@@ -1,0 +1,163 @@
+//! Random topologies and faults. If any node could serve an address, its clients must be served within a bound.
+//!
+//! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays one.
+
+use std::net::IpAddr;
+use std::ops::Range;
+
+use rand::RngExt as _;
+
+use super::world::{LAN, SIDE, Service, World, ipv4, ipv6};
+use crate::plan::candidates::Endpoint;
+use crate::plan::model::{NodeId, Standing};
+use crate::plan::timers::Millis;
+
+/// The longest outage that one fault may cause.
+const BOUND: Millis = 15_000;
+const FAULTS: usize = 8;
+
+fn seeds() -> Range<u64> {
+    let text = std::env::var("ELECTION_SEEDS").unwrap_or_else(|_| "100".to_owned());
+    let (first, end) = text.split_once("..").unwrap_or(("0", &text));
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+/// Every fourth cluster mixes releases. Without ranks, only the faults that release 0.2 could handle apply.
+const fn is_mixed(seed: u64) -> bool {
+    seed % 4 == 3
+}
+
+/// Every fourth cluster has foreign hosts. It has no link faults, behind which such a host cannot be told from none.
+const fn has_rivals(seed: u64) -> bool {
+    seed % 4 == 1
+}
+
+fn topology(seed: u64) -> World {
+    let mut world = World::new(seed, 2 + seed % 5, 0);
+    world.has_gateway = world.random.random_bool(0.8);
+    for node in world.nodes.values_mut() {
+        node.is_unranked = is_mixed(seed) && world.random.random();
+        node.has_side_link = is_mixed(seed) || world.random.random();
+        node.lacks_ipv6 = world.random.random_bool(0.2);
+        node.cannot_forward = world.random.random_bool(0.2);
+    }
+    for link in [LAN, SIDE] {
+        for address in [ipv4(link, 1), ipv4(link, 2), ipv6(link, 1)] {
+            let has_rival = has_rivals(seed) && world.random.random_bool(0.3);
+            world.services.insert(address, Service { link, endpoints: None, has_rival });
+        }
+        move_endpoints(&mut world, ipv4(link, 2));
+    }
+    world
+}
+
+fn move_endpoints(world: &mut World, address: IpAddr) {
+    let states = [None, None, Some(Endpoint::Ready), Some(Endpoint::Terminating)];
+    let endpoints =
+        world.nodes.keys().filter_map(|node| Some((*node, states[world.random.random_range(0..4)]?)));
+    let endpoints: Vec<_> = endpoints.collect();
+    world.set_endpoints(address, &endpoints);
+}
+
+/// Starts or ends a fault, and describes it.
+fn inject(world: &mut World, seed: u64) -> String {
+    let node = world.random.random_range(0..world.nodes.len() as u64);
+    let pause = world.now + world.random.random_range(400..3000);
+    let kinds = if is_mixed(seed) {
+        7
+    } else if has_rivals(seed) {
+        9
+    } else {
+        14
+    };
+    let kind = world.random.random_range(0..kinds);
+    match kind {
+        0 => world.kill(node),
+        1 => world.terminate(node),
+        2 => world.start_all(),
+        3 => world.on(node).for_each(|process| process.paused_until = pause),
+        4 => world.edit_node(node, |node| node.is_cordoned ^= true),
+        5 => move_endpoints(world, ipv4(LAN, 2)),
+        6 => move_endpoints(world, ipv4(SIDE, 2)),
+        7 => world.edit_node(node, |node| node.has_dead_proxy ^= true),
+        8 => world.edit_node(node, |node| node.is_stale ^= true),
+        9 => world.edit_node(node, |node| node.is_deaf ^= true),
+        10 => world.edit_node(node, |node| node.is_mute ^= true),
+        11 => world.edit_node(node, |node| node.lacks_side_address ^= true),
+        12 => world.edit_node(node, |node| node.is_cut ^= true),
+        _ => world.edit_node(node, |node| node.weight ^= 1),
+    }
+    format!("fault {kind} on node {node} at {}", world.now)
+}
+
+/// Whether a node would deliver a client's connection to a pod.
+fn delivers(world: &World, number: u64, address: IpAddr) -> bool {
+    let node = &world.nodes[&number];
+    let service = &world.services[&address];
+    world.is_connected(number)
+        && (service.link == LAN || (node.has_side_link && !node.lacks_side_address))
+        && (address.is_ipv4() || !node.lacks_ipv6)
+        && !node.has_dead_proxy
+        && service.endpoints.as_ref().is_none_or(|all| all.contains_key(&NodeId(number)))
+}
+
+fn check(world: &World, address: IpAddr) -> Result<(), &'static str> {
+    if world.services[&address].has_rival {
+        return if world.holders(address).is_empty() {
+            Ok(())
+        } else {
+            Err("it was taken from another host")
+        };
+    }
+    let with_api = || world.processes.values().filter(|process| !world.nodes[&process.node].is_stale);
+    let could_be_served = with_api().any(|process| delivers(world, process.node, address));
+    if world.is_reached(address) && delivers(world, world.cache[&address], address) {
+        return Ok(());
+    }
+    if could_be_served {
+        return Err("its clients are not served");
+    }
+    // These processes write a true condition without any remark.
+    let mut confident = with_api().filter(|process| {
+        matches!(process.standings[&address], Standing::Held { lack: None, is_doubtful: false, .. })
+    });
+    // A node that hears other nodes cannot know that a partition or a one-way fault hides it from the clients.
+    let cannot_know = |node: u64| world.nodes[&node].is_cut || world.nodes[&node].is_mute;
+    if confident.any(|process| !cannot_know(process.node)) {
+        return Err("it is reported as announced, but not served");
+    }
+    Ok(())
+}
+
+fn run(seed: u64) -> Result<(), String> {
+    let mut world = topology(seed);
+    let mut history = Vec::new();
+    world.settle();
+    for _ in 0..FAULTS {
+        for address in world.services.keys() {
+            check(&world, *address).map_err(|problem| {
+                let standings: Vec<_> =
+                    world.processes.values().map(|one| (one.node, &one.standings[address])).collect();
+                let cached = world.cache.get(address);
+                format!(
+                    "seed {seed}: {address}: {problem}\n{history:?}\n{standings:?}\n{cached:?}\n{:?}",
+                    world.nodes
+                )
+            })?;
+        }
+        history.push(inject(&mut world, seed));
+        world.run(BOUND);
+    }
+    Ok(())
+}
+
+#[test]
+fn clients_are_served_whenever_a_node_could_serve_them() {
+    let failures: Vec<_> = seeds().filter_map(|seed| run(seed).err()).collect();
+    assert!(
+        failures.is_empty(),
+        "{} seeds failed:\n{}",
+        failures.len(),
+        failures[..failures.len().min(8)].join("\n\n")
+    );
+}

@@ -1,0 +1,380 @@
+//! Chosen faults and planned moves.
+
+use std::net::IpAddr;
+
+use rand::RngExt as _;
+
+use super::world::{LAN, RIVAL, SETTLE, SIDE, Service, World, ipv4, neighbour};
+use crate::plan::candidates::Endpoint::{Ready, Terminating};
+use crate::plan::election::REFRESH;
+use crate::plan::model::{
+    Claim, Forward, Heartbeat, Host, Intent, Lack, NodeId, Page, ProcessId, Stage, Standing,
+};
+
+fn first_address() -> IpAddr {
+    ipv4(LAN, 0)
+}
+
+/// A world with one address, and the node that holds it.
+fn with_holder(nodes: u64) -> (World, u64) {
+    let world = World::settled(0, nodes, 1);
+    let holder = world.cache[&first_address()];
+    (world, holder)
+}
+
+fn set_rival(world: &mut World, has_rival: bool) {
+    world.services.get_mut(&first_address()).unwrap().has_rival = has_rival;
+}
+
+#[test]
+fn after_any_faults_each_address_has_one_holder_and_the_link_falls_silent() {
+    for seed in 0..60 {
+        let nodes = 2 + seed % 4;
+        let mut world = World::new(seed, nodes, 4);
+        world.has_gateway = seed % 3 != 0;
+        world.start_all();
+        world.run(seed % 2 * SETTLE);
+        for _ in 0..12 {
+            let node = world.random.random_range(0..nodes);
+            let resume = world.now + world.random.random_range(50..2000);
+            match world.random.random_range(0..9) {
+                0 => world.loss = world.random.random_range(0.0..0.6),
+                1 => world.edit_node(node, |node| node.is_cut = true),
+                2 => world.edit_nodes(|node| node.is_cut = false),
+                3 => world.on(node).for_each(|process| process.paused_until = resume),
+                4 => world.kill(node),
+                5 => world.start(node),
+                6 => world.terminate(node),
+                7 => world.blocks_heartbeats ^= true,
+                _ => world.edit_node(node, |node| node.is_cordoned ^= true),
+            }
+            let time = world.random.random_range(1..1500);
+            world.run(time);
+        }
+        world.loss = 0.0;
+        world.blocks_heartbeats = false;
+        world.edit_nodes(|node| node.is_cut = false);
+        world.run(SETTLE);
+        world.settle();
+        assert!(world.services.keys().all(|address| world.holders(*address).len() == 1), "seed {seed}");
+        // A holder that was cut off together with its peers cannot know that the gateway has learned another.
+        world.run(if world.is_consistent() { 0 } else { REFRESH });
+        assert!(world.is_consistent(), "seed {seed}");
+        let notices = world.notices;
+        world.run_without_gap(5000);
+        assert!(world.notices <= notices + world.services.len(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_failed_holder_is_replaced_in_time_and_its_return_moves_nothing() {
+    for (seed, nodes, addresses) in (0..24).map(|seed| (seed, 2 + seed % 3, 6)).chain([(0, 2, 1000)]) {
+        let mut world = World::settled(seed, nodes, addresses);
+        let failed = world.cache[&first_address()];
+        let held = world.cache.values().filter(|node| **node == failed).count();
+        world.edit_node(failed, |node| node.is_cut = true);
+        if seed % 2 == 1 {
+            world.kill(failed);
+        }
+        world.run(450);
+        assert!(world.is_consistent(), "seed {seed}");
+        world.run(SETTLE);
+        world.edit_node(failed, |node| node.is_cut = false);
+        world.start_all();
+        world.run(SETTLE);
+        assert!(world.is_consistent(), "seed {seed}");
+        assert_eq!(world.moves, held, "seed {seed}");
+    }
+}
+
+#[test]
+fn blocked_heartbeats_light_loss_and_a_stall_of_all_nodes_move_nothing() {
+    for seed in 0..12 {
+        let mut world = World::settled(seed, 2 + seed % 3, 4);
+        let resume = world.now + 5000;
+        match seed / 4 {
+            0 => world.blocks_heartbeats = true,
+            1 => world.loss = 0.02,
+            _ => world.processes.values_mut().for_each(|one| one.paused_until = resume + 20 * one.node),
+        }
+        world.run_checking(20_000, |world| assert!(world.is_consistent(), "seed {seed}"));
+        assert_eq!(world.moves, 0);
+        let is_reported = world.processes.values().any(|process| process.blocked_peers > 0);
+        assert_eq!(is_reported, world.blocks_heartbeats, "seed {seed}");
+    }
+}
+
+#[test]
+fn ten_minutes_of_lost_broadcasts_move_nothing() {
+    for (seed, nodes, loss) in [(0, 2, 0.2), (1, 3, 0.2), (2, 3, 0.5), (3, 2, 1.0)] {
+        let mut world = World::settled(seed, nodes, 3);
+        world.has_gateway = nodes > 2;
+        world.broadcast_loss = loss;
+        world.run_checking(600_000, |world| assert!(world.is_consistent(), "seed {seed} at {}", world.now));
+    }
+}
+
+#[test]
+fn nodes_that_never_hear_a_heartbeat_still_elect_one_holder_and_know_it() {
+    let mut world = World::new(0, 3, 4);
+    world.blocks_heartbeats = true;
+    world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
+    world.settle();
+    assert!(world.is_consistent());
+    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2)); 2]);
+    world.services.get_mut(&ipv4(LAN, 1)).unwrap().endpoints = None;
+    world.update_all();
+    world.kill(world.cache[&first_address()]);
+    world.run(1500);
+    assert!(world.is_consistent());
+}
+
+#[test]
+fn planned_moves_leave_no_gap_and_pass_connections_on_before_they_announce() {
+    let moves: [fn(&mut World, u64); 5] = [
+        |world, holder| world.terminate(holder),
+        |world, holder| world.edit_node(holder, |node| node.is_excluded = true),
+        |world, holder| world.edit_node(holder, |node| node.is_cordoned = true),
+        |world, holder| {
+            world.set_endpoints(first_address(), &[(holder, Terminating), ((holder + 1) % 3, Ready)])
+        },
+        |world, holder| {
+            world.edit_node((holder + 1) % 3, |node| node.weight = 1);
+            world.run(9900);
+            assert_eq!(world.moves, 0);
+        },
+    ];
+    for (index, begin) in moves.into_iter().enumerate() {
+        let (mut world, holder) = with_holder(3);
+        let rule =
+            Forward { address: first_address(), link: LAN, next_hop: neighbour(holder, LAN).ipv4.into() };
+        begin(&mut world, holder);
+        world.run_checking(500, |world| {
+            assert!(!world.holders(first_address()).is_empty(), "move {index}");
+            let successors = world.processes.values().filter(|process| process.node != holder);
+            for process in
+                successors.filter(|process| process.election.answer(LAN, first_address()).is_some())
+            {
+                assert_eq!(process.forwards, [rule], "move {index}");
+            }
+        });
+        assert!(world.is_consistent(), "move {index}");
+        assert_eq!(world.moves, 1, "move {index}");
+        world.kill(holder);
+        world.run(5000);
+        assert!(world.processes.values().all(|process| process.forwards.is_empty()), "move {index}");
+    }
+}
+
+#[test]
+fn forwarding_rules_follow_a_chain_of_moves_but_form_no_cycle() {
+    let mut world = World::new(0, 3, 1);
+    world.set_endpoints(first_address(), &[(0, Ready)]);
+    world.settle();
+    let mut move_to = |node| {
+        world.set_endpoints(first_address(), &[(node, Ready)]);
+        world.run_without_gap(1000);
+        world.processes.values().map(|process| process.forwards.len()).collect::<Vec<_>>()
+    };
+    assert_eq!([move_to(1), move_to(2), move_to(0)], [[0, 1, 0], [0, 1, 1], [1, 0, 1]]);
+    world.run(3_600_000);
+    assert!(world.processes.values().all(|process| process.forwards.is_empty()));
+}
+
+#[test]
+fn without_forwarding_a_terminating_pod_keeps_its_address_while_it_serves() {
+    let (mut world, holder) = with_holder(2);
+    world.edit_nodes(|node| node.cannot_forward = true);
+    world.set_endpoints(first_address(), &[(holder, Terminating), (1 - holder, Ready)]);
+    world.run_without_gap(30_000);
+    assert_eq!(world.moves, 0);
+    world.set_endpoints(first_address(), &[(1 - holder, Ready)]);
+    world.run_without_gap(500);
+    assert_eq!(world.holders(first_address()), [1 - holder]);
+}
+
+#[test]
+fn an_upgrade_moves_nothing_even_if_the_old_process_is_stopped_early() {
+    for (seed, nodes) in [(0, 1), (1, 2), (2, 3)] {
+        let mut world = World::settled(seed, nodes, 6);
+        let new = world.spawn(0);
+        world.run(200);
+        world.terminate(0);
+        world.run_without_gap(3000);
+        // Its second link comes up late, so it still has to listen.
+        world.nodes.get_mut(&0).unwrap().has_side_link = true;
+        world.update(new);
+        world.run_without_gap(1000);
+        assert!(world.is_consistent() && world.on(0).count() == 1, "{nodes} nodes");
+        assert_eq!(world.moves, 0);
+    }
+}
+
+#[test]
+fn a_fault_of_every_node_and_the_restart_of_a_proxy_move_nothing() {
+    let (mut world, holder) = with_holder(3);
+    world.edit_node(holder, |node| node.has_dead_proxy = true);
+    world.run_without_gap(9000);
+    world.edit_node(holder, |node| node.has_dead_proxy = false);
+    world.run_without_gap(5000);
+    world.edit_nodes(|node| {
+        node.is_cordoned = true;
+        node.has_dead_proxy = true;
+    });
+    world.edit_nodes(|node| node.is_stale = true);
+    world.run_without_gap(30_000);
+    assert!(
+        world
+            .standings(first_address())
+            .iter()
+            .any(|one| matches!(one, Standing::Held { lack: Some(Lack::Proxy), .. }))
+    );
+    // The holder is the last to reach the API server again.
+    world.edit_node((holder + 1) % 3, |node| node.is_stale = false);
+    world.run_without_gap(40_000);
+    world.edit_nodes(|node| node.is_stale = false);
+    world.run_without_gap(40_000);
+    assert_eq!(world.moves, 0);
+}
+
+#[test]
+fn a_node_without_a_proxy_takes_nothing_from_a_cordoned_one() {
+    let (mut world, holder) = with_holder(2);
+    world.edit_node(1 - holder, |node| node.has_dead_proxy = true);
+    world.edit_node(holder, |node| node.is_cordoned = true);
+    world.run_without_gap(30_000);
+    assert_eq!(world.moves, 0);
+}
+
+#[test]
+fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
+    let address = ipv4(SIDE, 0);
+    let mut world = World::new(0, 3, 0);
+    world.services.insert(address, Service { link: SIDE, endpoints: None, has_rival: false });
+    world.edit_node(0, |node| node.has_side_link = true);
+    world.start(1);
+    world.start(2);
+    world.run(SETTLE);
+    world.start(0);
+    world.run(5000);
+    assert!(world.is_consistent());
+    world.edit_node(0, |node| node.is_cordoned = true);
+    world.run_without_gap(SETTLE);
+    let resume = world.now + 3000;
+    world.on(0).for_each(|process| process.paused_until = resume);
+    world.run_without_gap(SETTLE);
+    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0)); 2]);
+}
+
+#[test]
+fn a_stale_node_takes_only_an_address_that_would_go_unanswered() {
+    let (mut world, holder) = with_holder(2);
+    world.edit_node(1 - holder, |node| node.is_stale = true);
+    world.edit_node(holder, |node| node.is_excluded = true);
+    world.run(5000);
+    assert_eq!(world.holders(first_address()), [holder]);
+    world.terminate(holder);
+    world.run_without_gap(500);
+    assert_eq!(world.holders(first_address()), [1 - holder]);
+}
+
+#[test]
+fn a_holder_that_does_not_know_that_its_cache_is_stale_is_replaced_once() {
+    let mut world = World::new(0, 2, 1);
+    world.set_endpoints(first_address(), &[(0, Ready)]);
+    world.settle();
+    world.edit_node(0, |node| {
+        node.is_stale = true;
+        node.seems_fresh = true;
+    });
+    world.set_endpoints(first_address(), &[(1, Ready)]);
+    world.run_without_gap(11_000);
+    assert_eq!(world.holders(first_address()), [1]);
+    world.run_without_gap(60_000);
+    assert_eq!(world.moves, 1);
+}
+
+#[test]
+fn a_claim_from_another_link_or_from_a_host_that_is_no_node_moves_nothing() {
+    for (link, sender) in [(SIDE, 2), (LAN, 9)] {
+        let mut world = World::new(0, 3, 1);
+        world.edit_nodes(|node| node.has_side_link = true);
+        world.start(0);
+        world.start(1);
+        world.run(SETTLE);
+        let holder = world.cache[&first_address()];
+        let claim = Claim::Holds { term: u32::MAX, intent: Intent::Keep, rank: None };
+        let heartbeat = Heartbeat {
+            sender: ProcessId { node: NodeId(sender), instance: 0 },
+            stage: Stage::Running,
+            health: None,
+            lifetime: 3000,
+            wants_reply: false,
+            has_yielded: false,
+            generation: 0,
+            page: Some(Page { index: 0, count: 1, claims: vec![(first_address(), claim)] }),
+        };
+        for process in world.processes.values_mut() {
+            process.election.set_nodes((0..3).map(NodeId).collect());
+            process.election.hear_heartbeat(link, neighbour(sender, link), heartbeat.clone(), world.now);
+        }
+        world.run_checking(5000, |world| assert_eq!(world.holders(first_address()), [holder]));
+        for cordoned in [holder, 1 - holder] {
+            world.edit_nodes(|node| node.is_cordoned = false);
+            world.edit_node(cordoned, |node| node.is_cordoned = true);
+            world.run_without_gap(1000);
+            assert_eq!(world.holders(first_address()), [1 - cordoned]);
+        }
+    }
+}
+
+#[test]
+fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
+    let mut world = World::new(0, 2, 1);
+    set_rival(&mut world, true);
+    world.settle();
+    world.edit_node(0, |node| node.is_deaf = true);
+    world.run(60_000);
+    assert!(world.cache.is_empty());
+}
+
+#[test]
+fn another_host_blocks_a_new_address_but_not_a_working_one() {
+    let host = Host { mac: RIVAL, node: None };
+    let rivals = |world: &World| {
+        let rival =
+            |one: &Standing<_>| if let Standing::Held { rival, .. } = one { Some(*rival) } else { None };
+        world.standings(first_address()).into_iter().filter_map(rival).collect::<Vec<_>>()
+    };
+    let mut world = World::new(0, 3, 1);
+    world.start_all();
+    // A short absence of the host changes nothing.
+    for (has_rival, time) in [(true, SETTLE), (false, 7000), (true, SETTLE)] {
+        set_rival(&mut world, has_rival);
+        world.run_checking(time, |world| assert!(world.holders(first_address()).is_empty()));
+    }
+    assert_eq!(world.standings(first_address()), [&Standing::Conflict(host); 3]);
+    set_rival(&mut world, false);
+    world.run(SETTLE);
+    assert!(world.is_consistent());
+
+    // After a longer one, it gets the address back.
+    set_rival(&mut world, true);
+    world.run(4000);
+    world.run_checking(60_000, |world| assert!(world.holders(first_address()).is_empty()));
+    set_rival(&mut world, false);
+    world.run(SETTLE + 300_000);
+
+    set_rival(&mut world, true);
+    world.kill(world.cache[&first_address()]);
+    world.run(SETTLE);
+    assert!(world.is_consistent());
+    assert_eq!(rivals(&world), [Some(host)]);
+    // RFC 5227 allows one defence in 10 s. The other notices are probes, one in 3 s.
+    let notices = world.notices;
+    world.run_without_gap(30_000);
+    assert!(world.notices - notices <= 10 + 3 + 1, "{}", world.notices - notices);
+    set_rival(&mut world, false);
+    world.run_without_gap(15_000);
+    assert_eq!(rivals(&world), [None]);
+}

@@ -1,0 +1,480 @@
+//! Two links, the nodes on them, and the neighbour caches that decide where the traffic of each address goes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use service_allocators::load_balancer::{Advertisement, Labels};
+
+use crate::plan::candidates::{Endpoint, NodeFacts, User, eligible};
+use crate::plan::election::{Election, Notice, Setup};
+use crate::plan::interfaces::{Allowed, Interface};
+use crate::plan::model::{
+    Candidate, Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Neighbour, NodeId, ProcessId,
+    Standing,
+};
+use crate::plan::rank::ProxyState;
+use crate::plan::timers::{Millis, Timers};
+
+/// The link of every node's default route, and a second one without a gateway.
+pub(super) const LAN: LinkId = 1;
+pub(super) const SIDE: LinkId = 2;
+pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
+/// Long enough for every election, and for the announcements that follow it.
+pub(super) const SETTLE: Millis = 15_000;
+
+/// An IPv4 address in the subnet of a link.
+pub(super) fn ipv4(link: LinkId, index: u32) -> IpAddr {
+    Ipv4Addr::from_bits(0x0a00_0000 + (link << 16) + index).into()
+}
+
+pub(super) fn ipv6(link: LinkId, index: u32) -> IpAddr {
+    Ipv6Addr::from_bits((0xfd00 << 112) + (u128::from(link) << 64) + u128::from(index)).into()
+}
+
+/// The addresses of a node on a link.
+pub(super) fn neighbour(node: u64, link: LinkId) -> Neighbour {
+    let number = u8::try_from(node).unwrap();
+    let link = u8::try_from(link).unwrap();
+    Neighbour {
+        mac: Mac([2, 0, 0, 0, 0, number]),
+        ipv4: Ipv4Addr::new(10, link, 255, number),
+        ipv6: Ipv6Addr::new(0xfd00, 0, 0, link.into(), 1, 0, 0, number.into()),
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Node {
+    pub(super) has_side_link: bool,
+    /// Its interface on the second link has carrier, but no address.
+    pub(super) lacks_side_address: bool,
+    pub(super) lacks_ipv6: bool,
+    pub(super) has_dead_proxy: bool,
+    /// It cannot reach the API server, so its cache stays as it is.
+    pub(super) is_stale: bool,
+    /// It has not noticed that yet.
+    pub(super) seems_fresh: bool,
+    pub(super) is_cordoned: bool,
+    pub(super) is_excluded: bool,
+    pub(super) weight: i32,
+    /// The switch drops all frames to it, or from it.
+    pub(super) is_deaf: bool,
+    pub(super) is_mute: bool,
+    /// It is on the other side of a partition from the clients and the gateway.
+    pub(super) is_cut: bool,
+    /// It neither sends nor reads ranks, like release 0.2.
+    pub(super) is_unranked: bool,
+    pub(super) cannot_forward: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Service {
+    /// The link of its clients.
+    pub(super) link: LinkId,
+    /// The nodes of its endpoints, if it has the `Local` policy.
+    pub(super) endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    /// Whether a foreign host answers for its address.
+    pub(super) has_rival: bool,
+}
+
+#[derive(Clone)]
+enum Frame {
+    Heartbeat(Heartbeat),
+    Probe(usize, IpAddr),
+    Signed(IpAddr, Holder),
+    Rival(IpAddr),
+    Gateway,
+}
+
+pub(super) struct Process {
+    pub(super) node: u64,
+    pub(super) election: Election,
+    /// Each frame with its link, and its sender if that is a node.
+    inbox: Vec<(LinkId, Option<u64>, Frame)>,
+    pub(super) paused_until: Millis,
+    candidates: BTreeMap<IpAddr, Vec<Candidate>>,
+    pub(super) standings: BTreeMap<IpAddr, Standing<LinkId>>,
+    pub(super) forwards: Vec<Forward>,
+    pub(super) blocked_peers: usize,
+}
+
+pub(super) struct World {
+    pub(super) random: StdRng,
+    pub(super) now: Millis,
+    pub(super) nodes: BTreeMap<u64, Node>,
+    pub(super) services: BTreeMap<IpAddr, Service>,
+    pub(super) processes: BTreeMap<usize, Process>,
+    started: usize,
+    pub(super) loss: f64,
+    pub(super) broadcast_loss: f64,
+    pub(super) blocks_heartbeats: bool,
+    pub(super) has_gateway: bool,
+    /// The node to which the clients send the traffic of each address. Only an announcement changes it.
+    pub(super) cache: BTreeMap<IpAddr, u64>,
+    /// How often an entry of the cache has changed.
+    pub(super) moves: usize,
+    pub(super) notices: usize,
+}
+
+impl World {
+    /// Healthy nodes without processes, and IPv4 addresses on the first link.
+    pub(super) fn new(seed: u64, nodes: u64, addresses: u32) -> Self {
+        let service = Service { link: LAN, endpoints: None, has_rival: false };
+        Self {
+            random: StdRng::seed_from_u64(seed),
+            now: 0,
+            nodes: (0..nodes).map(|node| (node, Node::default())).collect(),
+            services: (0..addresses).map(|index| (ipv4(LAN, index), service.clone())).collect(),
+            processes: BTreeMap::new(),
+            started: 0,
+            loss: 0.0,
+            broadcast_loss: 0.0,
+            blocks_heartbeats: false,
+            has_gateway: true,
+            cache: BTreeMap::new(),
+            moves: 0,
+            notices: 0,
+        }
+    }
+
+    pub(super) fn settled(seed: u64, nodes: u64, addresses: u32) -> Self {
+        let mut world = Self::new(seed, nodes, addresses);
+        world.settle();
+        assert!(world.is_consistent());
+        world
+    }
+
+    /// Starts the missing processes, and lets them elect.
+    pub(super) fn settle(&mut self) {
+        self.start_all();
+        let phase = self.random.random_range(0..1000);
+        self.run(SETTLE + phase);
+        self.moves = 0;
+    }
+
+    pub(super) fn start_all(&mut self) {
+        for node in self.nodes.keys().copied().collect::<Vec<_>>() {
+            if self.on(node).count() == 0 {
+                self.start(node);
+            }
+        }
+    }
+
+    /// Starts a process whose caches are still empty.
+    pub(super) fn spawn(&mut self, node: u64) -> usize {
+        let own = ProcessId { node: NodeId(node), instance: self.random.random() };
+        let mut election = Election::new(own, Timers::default(), self.now);
+        election.set_links(&[LAN].into(), self.now);
+        self.started += 1;
+        let process = Process {
+            node,
+            election,
+            inbox: Vec::new(),
+            paused_until: 0,
+            candidates: BTreeMap::new(),
+            standings: BTreeMap::new(),
+            forwards: Vec::new(),
+            blocked_peers: 0,
+        };
+        self.processes.insert(self.started, process);
+        self.started
+    }
+
+    pub(super) fn start(&mut self, node: u64) {
+        let id = self.spawn(node);
+        self.update(id);
+    }
+
+    pub(super) fn on(&mut self, node: u64) -> impl Iterator<Item = &mut Process> {
+        self.processes.values_mut().filter(move |process| process.node == node)
+    }
+
+    pub(super) fn kill(&mut self, node: u64) {
+        self.processes.retain(|_, process| process.node != node);
+    }
+
+    /// Tells the oldest process of a node to stop.
+    pub(super) fn terminate(&mut self, node: u64) {
+        let now = self.now;
+        self.on(node).take(1).for_each(|process| process.election.leave(now));
+    }
+
+    pub(super) fn edit_node(&mut self, node: u64, edit: impl FnOnce(&mut Node)) {
+        edit(self.nodes.get_mut(&node).unwrap());
+        self.update_all();
+    }
+
+    pub(super) fn edit_nodes(&mut self, edit: impl FnMut(&mut Node)) {
+        self.nodes.values_mut().for_each(edit);
+        self.update_all();
+    }
+
+    /// Gives a Service the `Local` policy and these endpoints.
+    pub(super) fn set_endpoints(&mut self, address: IpAddr, endpoints: &[(u64, Endpoint)]) {
+        let endpoints = endpoints.iter().map(|(node, endpoint)| (NodeId(*node), *endpoint));
+        self.services.get_mut(&address).unwrap().endpoints = Some(endpoints.collect());
+        self.update_all();
+    }
+
+    pub(super) fn update_all(&mut self) {
+        for id in self.processes.keys().copied().collect::<Vec<_>>() {
+            self.update(id);
+        }
+    }
+
+    pub(super) fn candidates(&self, address: IpAddr) -> Vec<Candidate> {
+        let facts = self.nodes.iter().map(|(number, node)| NodeFacts {
+            id: NodeId(*number),
+            labels: Labels::new(),
+            addresses: Vec::new(),
+            is_excluded: node.is_excluded,
+            is_cordoned: node.is_cordoned,
+            is_ready: true,
+        });
+        let facts: Vec<_> = facts.collect();
+        let user =
+            User { labels: &Labels::new(), local_endpoints: self.services[&address].endpoints.clone() };
+        let seed = xxhash_rust::xxh3::xxh3_64(address.to_string().as_bytes());
+        let found = eligible(&[user], &[Advertisement::default()], facts.iter(), (NodeId(0), seed));
+        let mut candidates = found.unwrap_or_default().candidates;
+        for candidate in &mut candidates {
+            candidate.placement.weight = self.nodes[&candidate.node.0].weight;
+        }
+        candidates.sort_by_key(|candidate| std::cmp::Reverse(candidate.placement));
+        candidates
+    }
+
+    fn interfaces(&self, number: u64) -> Vec<Interface> {
+        let node = &self.nodes[&number];
+        let interface = |link| {
+            let own = neighbour(number, link);
+            let mut subnets =
+                vec![IpNet::new(own.ipv4.into(), 16).unwrap(), IpNet::new(own.ipv6.into(), 64).unwrap()];
+            subnets.retain(|subnet| subnet.addr().is_ipv4() || !node.lacks_ipv6);
+            subnets.retain(|_| link == LAN || !node.lacks_side_address);
+            Interface {
+                index: link,
+                name: format!("eth{link}"),
+                mac: own.mac,
+                has_carrier: true,
+                routed: subnets.clone(),
+                subnets,
+                gateways: if link == LAN { vec![ipv4(LAN, 0xfffe)] } else { Vec::new() },
+            }
+        };
+        [LAN, SIDE].into_iter().filter(|link| *link == LAN || node.has_side_link).map(interface).collect()
+    }
+
+    /// Passes the state of its node and of the cluster to a process.
+    pub(super) fn update(&mut self, id: usize) {
+        let number = self.processes[&id].node;
+        let node = &self.nodes[&number];
+        let interfaces = self.interfaces(number);
+        let current = self.services.keys().map(|address| (*address, self.candidates(*address))).collect();
+        let process = self.processes.get_mut(&id).unwrap();
+        if !node.is_stale || process.candidates.is_empty() {
+            process.candidates = current;
+        }
+        let election = &mut process.election;
+        election.set_links(&interfaces.iter().map(|interface| interface.index).collect(), self.now);
+        election.set_stale(node.is_stale && !node.seems_fresh, self.now);
+        election.set_proxy(if node.has_dead_proxy { ProxyState::Failed } else { ProxyState::Healthy });
+        election.set_can_forward(Families { ipv4: !node.cannot_forward, ipv6: !node.cannot_forward });
+        for (address, candidates) in &process.candidates {
+            let chosen = Allowed { automatic: true, ..Allowed::default() }.choose(*address, &interfaces);
+            let setup = Setup {
+                candidates: candidates.clone(),
+                links: chosen.iter().map(|(link, _)| *link).collect(),
+                attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
+                was_announced: self.cache.contains_key(address),
+                awaits_proxy: false,
+            };
+            election.set_address(*address, setup, self.now);
+        }
+        election.start();
+    }
+
+    /// Delivers a frame of a process to all others on a link, or to those that are `addressed`.
+    fn send(&mut self, from: (usize, u64), link: LinkId, addressed: Option<&BTreeSet<usize>>, frame: &Frame) {
+        let sender = &self.nodes[&from.1];
+        let loss = if addressed.is_some() { self.loss } else { self.loss.max(self.broadcast_loss) };
+        let is_blocked = sender.is_mute || (self.blocks_heartbeats && matches!(frame, Frame::Heartbeat(_)));
+        for (id, process) in self.processes.iter_mut().filter(|(id, _)| **id != from.0) {
+            let node = &self.nodes[&process.node];
+            let is_reached =
+                (link == LAN || node.has_side_link) && sender.is_cut == node.is_cut && !node.is_deaf;
+            let arrives =
+                process.node == from.1 || (is_reached && !is_blocked && !self.random.random_bool(loss));
+            if arrives && addressed.is_none_or(|addressed| addressed.contains(id)) {
+                let mut frame = frame.clone();
+                if let Frame::Heartbeat(heartbeat) = &mut frame
+                    && (sender.is_unranked || node.is_unranked)
+                {
+                    remove_ranks(heartbeat);
+                }
+                process.inbox.push((link, Some(from.1), frame));
+            }
+        }
+    }
+
+    fn step(&mut self, id: usize) {
+        let now = self.now;
+        let process = self.processes.get_mut(&id).unwrap();
+        let number = process.node;
+        let node = self.nodes[&number].clone();
+        let election = &mut process.election;
+        let mut questions = Vec::new();
+        for (link, from, frame) in std::mem::take(&mut process.inbox) {
+            if from != Some(number) {
+                election.hear_link(link, now);
+            }
+            let sender = neighbour(from.unwrap_or_default(), link);
+            match frame {
+                Frame::Heartbeat(heartbeat) => election.hear_heartbeat(link, sender, heartbeat, now),
+                Frame::Probe(asker, address) => questions.push((link, asker, address)),
+                Frame::Signed(address, holder) => {
+                    election.hear_answer(link, address, sender.mac, Some(holder), now)
+                }
+                Frame::Rival(address) => election.hear_answer(link, address, RIVAL, None, now),
+                Frame::Gateway => election.hear_gateway(link),
+            }
+        }
+        let output = election.advance(now);
+        let farewell = election.farewell(now);
+        let answers = questions.into_iter().filter_map(|(link, asker, address)| {
+            Some((
+                link,
+                Some(BTreeSet::from([asker])),
+                Frame::Signed(address, election.answer(link, address)?),
+            ))
+        });
+        let mut frames: Vec<_> = answers.collect();
+        if let Some(forwards) = output.forwards {
+            election.set_installed(&forwards);
+            process.forwards = forwards;
+        }
+        process.standings.extend(output.standings);
+        process.blocked_peers = output.membership.map_or(process.blocked_peers, |now| now.blocked_peers);
+        let reaches_hosts = !node.is_cut && !node.is_mute;
+        let gets_replies = reaches_hosts && !node.is_deaf;
+        let mut replies = Vec::new();
+        if output.gateway_probes.contains(&LAN) && self.has_gateway && gets_replies {
+            replies.push((LAN, None, Frame::Gateway));
+        }
+        self.notices += output.notices.len();
+        for (link, address, notice) in output.notices {
+            let service = &self.services[&address];
+            match notice {
+                Notice::Probe => {
+                    if gets_replies && service.has_rival && link == service.link {
+                        replies.push((link, None, Frame::Rival(address)));
+                    }
+                    frames.push((link, None, Frame::Probe(id, address)));
+                }
+                Notice::ProbeHost(mac) => {
+                    let addressed =
+                        self.processes.iter().filter(|(_, one)| neighbour(one.node, link).mac == mac);
+                    frames.push((
+                        link,
+                        Some(addressed.map(|(id, _)| *id).collect()),
+                        Frame::Probe(id, address),
+                    ));
+                }
+                Notice::Announce(holder) => {
+                    let is_lost = self.random.random_bool(self.loss.max(self.broadcast_loss));
+                    if reaches_hosts && link == service.link && !is_lost {
+                        self.moves += usize::from(self.cache.insert(address, number) != Some(number));
+                    }
+                    frames.push((link, None, Frame::Signed(address, holder)));
+                }
+            }
+        }
+        self.processes.get_mut(&id).unwrap().inbox.extend(replies);
+        if farewell.is_some() {
+            self.processes.remove(&id);
+        }
+        for heartbeat in output.heartbeats.into_iter().chain(farewell) {
+            if node.has_side_link {
+                frames.push((SIDE, None, Frame::Heartbeat(heartbeat.clone())));
+            }
+            frames.push((LAN, None, Frame::Heartbeat(heartbeat)));
+        }
+        for (link, addressed, frame) in frames {
+            self.send((id, number), link, addressed.as_ref(), &frame);
+        }
+    }
+
+    /// Runs for a time, and calls `check` whenever something has happened.
+    pub(super) fn run_checking(&mut self, time: Millis, mut check: impl FnMut(&Self)) {
+        let end = self.now + time;
+        let due = |process: &Process| {
+            if process.inbox.is_empty() { process.election.next_step() } else { 0 }.max(process.paused_until)
+        };
+        let mut is_first = true;
+        while self.now < end {
+            for id in self.processes.keys().copied().collect::<Vec<_>>() {
+                let process = &self.processes[&id];
+                if due(process) <= self.now || (is_first && process.paused_until <= self.now) {
+                    self.step(id);
+                }
+            }
+            is_first = false;
+            check(self);
+            self.now = self.processes.values().map(due).min().unwrap_or(end).clamp(self.now + 1, end);
+        }
+    }
+
+    pub(super) fn run(&mut self, time: Millis) {
+        self.run_checking(time, |_| {});
+    }
+
+    /// Runs for a time in which a node must answer for each address at every moment.
+    pub(super) fn run_without_gap(&mut self, time: Millis) {
+        self.run_checking(time, |world| {
+            for address in world.services.keys() {
+                assert!(
+                    !world.holders(*address).is_empty(),
+                    "no node answers for {address} at {}",
+                    world.now
+                );
+            }
+        });
+    }
+
+    /// The nodes of the processes that would answer a client.
+    pub(super) fn holders(&self, address: IpAddr) -> Vec<u64> {
+        let link = self.services[&address].link;
+        let holding =
+            self.processes.values().filter(|process| process.election.answer(link, address).is_some());
+        holding.map(|process| process.node).filter(|node| self.is_connected(*node)).collect()
+    }
+
+    pub(super) fn is_connected(&self, node: u64) -> bool {
+        let node = &self.nodes[&node];
+        !node.is_cut && !node.is_deaf && !node.is_mute
+    }
+
+    /// Whether an address has one holder, to which the clients send its traffic.
+    pub(super) fn is_reached(&self, address: IpAddr) -> bool {
+        self.cache.get(&address).is_some_and(|node| self.holders(address) == [*node])
+    }
+
+    pub(super) fn is_consistent(&self) -> bool {
+        self.services.keys().all(|address| self.is_reached(*address))
+    }
+
+    pub(super) fn standings(&self, address: IpAddr) -> Vec<&Standing<LinkId>> {
+        self.processes.values().map(|process| &process.standings[&address]).collect()
+    }
+}
+
+fn remove_ranks(heartbeat: &mut Heartbeat) {
+    heartbeat.health = None;
+    for (_, claim) in heartbeat.page.iter_mut().flat_map(|page| &mut page.claims) {
+        if let Claim::Holds { rank, .. } = claim {
+            *rank = None;
+        }
+    }
+}

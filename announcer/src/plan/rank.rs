@@ -1,0 +1,74 @@
+//! How well a node can serve an address. Fields are compared in the order of their declaration, and greater is better.
+
+use super::timers::{Millis, Timers};
+
+/// How a node reaches the network of an address.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Attachment {
+    /// It falls back to the interface of the other IP family's default route.
+    OtherFamily,
+    /// It falls back to the interface of its default route.
+    DefaultRoute,
+    /// It has an interface in the address's subnet, or one that the pool names.
+    #[default]
+    Attached,
+}
+
+/// The part of a rank that is the same for all addresses of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Health {
+    /// Its Service proxy passes its health check, or no check is configured.
+    pub(crate) has_proxy: bool,
+    /// Its watches of the API server work.
+    pub(crate) is_fresh: bool,
+}
+
+/// The part of a rank that follows from the cluster's objects.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Placement {
+    pub(crate) is_node_ready: bool,
+    /// How many of the address's Services have the `Local` policy and a ready endpoint on the node.
+    pub(crate) ready_services: u8,
+    pub(crate) is_schedulable: bool,
+    /// The weight of MetalLB's `preferredNodeSelectors`.
+    pub(crate) weight: i32,
+}
+
+/// A node with a higher rank takes an address over. Equal ranks never do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank {
+    pub(crate) attachment: Attachment,
+    /// Frames from other hosts arrive on the address's link.
+    pub(crate) receives: bool,
+    pub(crate) health: Health,
+    pub(crate) placement: Placement,
+}
+
+impl Rank {
+    /// How long a node must keep this rank before it replaces a holder. `None` unless it outranks the holder.
+    ///
+    /// A difference that often passes by itself, such as the restart of a proxy, has the longest delay.
+    pub(crate) fn delay_over(self, holder: Self, timers: Timers) -> Option<Millis> {
+        let own = self.placement;
+        let other = holder.placement;
+        if self <= holder {
+            None
+        } else if own.ready_services > other.ready_services || (own.is_schedulable && !other.is_schedulable) {
+            Some(0)
+        } else if (self.attachment, self.receives) > (holder.attachment, holder.receives) {
+            Some(timers.idle_interval())
+        } else {
+            Some(timers.handover())
+        }
+    }
+}
+
+/// What the health check of this node's Service proxy has shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProxyState {
+    Healthy,
+    /// The proxy is starting or restarting, or the cluster has no proxy with a health check.
+    Unknown,
+    /// It has responded before, and has now been unhealthy for longer than a restart takes.
+    Failed,
+}

@@ -1,0 +1,124 @@
+//! Established TCP connections survive a planned move.
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
+use rstest::rstest;
+use serde_json::json;
+use service_tests::{eventually::eventually, require};
+
+use super::lan::{V4, V6, sole_answer};
+use super::site::{Server, Site};
+use crate::node::{BINARY, inside, sh, until};
+
+const CONNECTIONS_PER_ADDRESS: usize = 50;
+const PORT: u16 = 81;
+const LOCAL: [&str; 2] = [V4, V6];
+const CLUSTER: [&str; 2] = ["192.0.2.101", "fd00:1::101"];
+
+/// Responds to each line with the host's name, for as long as the connection lasts.
+fn serve_lines(host: &'static str) {
+    let listener = inside(host, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
+    let respond = move |mut stream: TcpStream| {
+        let mut buffer = [0; 4096];
+        while let Ok(length @ 1..) = stream.read(&mut buffer) {
+            if buffer[..length].contains(&b'\n') {
+                let _ = stream.write_all(&host.as_bytes()[..2]);
+            }
+        }
+    };
+    thread::spawn(move || {
+        while let Ok((stream, _)) = listener.accept() {
+            thread::spawn(move || respond(stream));
+        }
+    });
+}
+
+/// Sends a line of this length, and returns the first two letters of the name of the host that responds.
+fn ask(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
+    stream.write_all(&[vec![b'x'; length], vec![b'\n']].concat())?;
+    let mut name = [0; 2];
+    stream.read_exact(&mut name)?;
+    Ok(String::from_utf8_lossy(&name).into_owned())
+}
+
+/// Retries until a new connection reaches a host.
+async fn connect(address: &str, host: &str) -> TcpStream {
+    let target = SocketAddr::new(address.parse().unwrap(), PORT);
+    let attempt = move || {
+        let stream = TcpStream::connect_timeout(&target, Duration::from_secs(1)).ok()?;
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stream.set_write_timeout(Some(Duration::from_secs(20))).unwrap();
+        Some((ask(&stream, 1).ok()?, stream))
+    };
+    eventually(&format!("a connection to {host} through {address}"), async || {
+        let (name, stream) =
+            tokio::task::spawn_blocking(move || inside("client", attempt).join().unwrap()).await.unwrap()?;
+        host.starts_with(&name).then_some(stream)
+    })
+    .await
+}
+
+#[rstest]
+#[case::our_proxy(Server::Lab, false)]
+#[case::kube_proxy(Server::KubeApiserver, true)]
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver, kube-proxy and network tools"]
+async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[case] is_kube_proxy: bool) {
+    let mut site = Site::without_announcers(server, 2).await;
+    site.has_net_admin = true;
+    for node in site.nodes.clone() {
+        let (program, mode) = if is_kube_proxy {
+            (require::variable("KUBE_PROXY_BINARY"), "--proxy-mode=nftables")
+        } else {
+            (BINARY.to_owned(), "proxy")
+        };
+        let flags = format!("{mode} --hostname-override={node} --conntrack-max-per-core=0");
+        let proxy = site.spawn_program(&node, &program, &flags);
+        site.control_plane.push(Box::new(proxy));
+    }
+    site.start_announcers("--proxy-healthz-address=127.0.0.1:10256").await;
+    site.create_pool(json!({"addresses": ["192.0.2.100/31", "fd00:1::100/127"]})).await;
+    ["n1", "n2", "router"].into_iter().for_each(serve_lines);
+    site.set_endpoints("local", &[("n1", "ready")]).await;
+    site.set_endpoints("cluster", &[("router", "ready")]).await;
+    for (name, policy, addresses) in [("local", "Local", LOCAL), ("cluster", "Cluster", CLUSTER)] {
+        let metadata = json!({"annotations": {"metallb.io/loadBalancerIPs": addresses.join(",")}});
+        let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": policy, "ports": [{"port": PORT}]});
+        site.create_service(name, json!({"metadata": metadata, "spec": spec})).await;
+    }
+    let mut streams = Vec::new();
+    for (addresses, host) in [(LOCAL, "n1"), (CLUSTER, "router")] {
+        for address in addresses.repeat(CONNECTIONS_PER_ADDRESS) {
+            streams.push((address, host, connect(address, host).await));
+        }
+    }
+
+    site.set_endpoints("local", &[("n1", "terminating"), ("n2", "ready")]).await;
+    for address in LOCAL {
+        connect(address, "n2").await;
+    }
+    let first = site.holder("cluster", CLUSTER[0]).await;
+    site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
+    for address in CLUSTER {
+        let is_moved = async || (sole_answer(address).await? != first).then_some(());
+        eventually("the move after the cordon", is_moved).await;
+        connect(address, "router").await;
+    }
+    let check = move || {
+        for (index, (address, host, stream)) in streams.iter().enumerate() {
+            let length = if index % CONNECTIONS_PER_ADDRESS < 2 { 2 << 20 } else { 1 };
+            let name = ask(stream, length)
+                .unwrap_or_else(|error| panic!("connection {index} to {address}: {error}"));
+            assert!(host.starts_with(&name), "{name}");
+        }
+    };
+    tokio::task::spawn_blocking(check).await.unwrap();
+
+    let tables = || sh("ip netns exec n2 nft list tables").matches("service-announcer").count();
+    assert_eq!(tables(), 2);
+    site.announcers.remove("n2").unwrap().kill().await.unwrap();
+    until("the removal of the rules after a crash", || tables() == 0).await;
+}

@@ -1,0 +1,154 @@
+//! An address is on a node that can serve it, also if a worse node is alive and heard.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde_json::json;
+
+use super::lan::{V4, V6, build, only_answering, reached};
+use super::site::{POOLS, Server, Site, until_metric};
+use crate::node::{inside, sh, until_logged};
+
+const SIDE: &str = "203.0.113.100";
+
+/// Serves a proxy's health check on a node, and returns the switch for its result.
+fn health_check(node: &str) -> Arc<AtomicBool> {
+    let listener = inside(node, || TcpListener::bind("127.0.0.1:10256").unwrap()).join().unwrap();
+    let is_healthy = Arc::new(AtomicBool::new(true));
+    let switch = Arc::clone(&is_healthy);
+    std::thread::spawn(move || {
+        while let Ok((mut stream, _)) = listener.accept() {
+            let status = if is_healthy.load(Ordering::Relaxed) { 200 } else { 503 };
+            let response = format!("HTTP/1.0 {status} \r\n\r\n");
+            let _ = stream.read(&mut [0; 100]).and_then(|_| stream.write_all(response.as_bytes()));
+        }
+    });
+    switch
+}
+
+/// Connects these nodes and the client to a second switch.
+fn add_side_network(numbers: &str) {
+    build(&format!(
+        "ip link add side up type bridge; plug client eth1 side client-eth1 203.0.113.2/24 fd00:3::2/64
+        for n in {numbers}; do plug n$n eth1 side n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done"
+    ));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_node_in_the_subnet_beats_one_that_falls_back_to_its_default_route() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    add_side_network("1");
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{SIDE}/32")]})).await;
+    site.create_service("web", json!({})).await;
+    let on = |node| format!("node {node} announces {SIDE} on eth1");
+    site.until_condition("web", &on("n1")).await;
+
+    site.announcers["n1"].signal("STOP").await.unwrap();
+    site.until_condition("web", "on eth0, the interface of its default route").await;
+    site.patch_node("n1", json!({"spec": {"unschedulable": true}})).await;
+    site.announcers["n1"].signal("CONT").await.unwrap();
+    site.until_condition("web", &on("n1")).await;
+    until_metric("n2", "addresses{state=\"standby\"} 1").await;
+    reached("client", SIDE, |node| node == "n1").await;
+
+    // The holder loses its address, as when a DHCP lease ends.
+    site.patch_node("n1", json!({"spec": {"unschedulable": false}})).await;
+    build("plug n2 eth1 side n2-eth1 203.0.113.12/24 fd00:3::12/64; ip -n n1 -4 addr flush dev eth1");
+    reached("client", SIDE, |node| node == "n2").await;
+    site.until_condition("web", &on("n2")).await;
+    sh("ip -n n2 link set eth1 down; ip -n n2 link set eth1 name side0 up");
+    site.until_condition("web", "on side0").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_deleted() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    add_side_network("1 2");
+    sh("for n in 1 2; do ip -n n$n -4 addr flush dev eth1; done");
+    site.start_announcers("").await;
+    let selector = json!({"matchLabels": {"name": "n2"}});
+    site.create_pool(
+        json!({"addresses": [format!("{SIDE}/32")], "interfaces": ["eth1"], "nodeSelector": selector}),
+    )
+    .await;
+    site.create_service("web", json!({})).await;
+    only_answering(SIDE, "n2-eth1").await;
+
+    site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"addresses": ["203.0.113.200/32"]}})).await;
+    site.announcers.clear();
+    site.start_announcers("").await;
+    only_answering(SIDE, "n2-eth1").await;
+    site.send("DELETE", &format!("{POOLS}/lan"), json!({})).await;
+    only_answering(SIDE, "n2-eth1").await;
+
+    // New processes cannot know the interface, and do not guess.
+    site.announcers.clear();
+    site.start_announcers("").await;
+    site.until_condition("web", "False NoInterface").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn only_a_node_with_ipv6_answers_for_it_and_only_on_the_interface_with_the_route() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    build(
+        "ip netns exec n1 sh -c 'echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6'
+        plug n2 eth1 lan n2-eth1 192.0.2.22/24 fd00:1::22/64",
+    );
+    site.patch_node("n2", json!({"spec": {"unschedulable": true}})).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
+    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
+    only_answering(V4, "n1").await;
+    only_answering(V6, "n2").await;
+    assert!(site.announcers.remove("n1").unwrap().terminate().await.unwrap().success());
+    only_answering(V4, "n2").await;
+    sh("ip -n n2 route del 192.0.2.0/24 dev eth0");
+    only_answering(V4, "n2-eth1").await;
+
+    assert!(site.announcers.remove("n2").unwrap().terminate().await.unwrap().success());
+    assert!(site.condition("web").await.starts_with("False NoAnnouncer"));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_holder_with_a_dead_proxy_or_without_reception_is_replaced() {
+    let mut site = Site::without_announcers(Server::Lab, 3).await;
+    let checks = ["n1", "n2", "n3"].map(|node| (node, health_check(node)));
+    site.start_announcers("--proxy-healthz-address=127.0.0.1:10256").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    site.create_service("web", json!({})).await;
+    let first = site.holder("web", V4).await;
+
+    checks.iter().for_each(|(node, is_healthy)| is_healthy.store(*node != first, Ordering::Relaxed));
+    let second = reached("client", V4, |node| node != first).await;
+    until_logged(site.announcers.get_mut(&first).unwrap(), "this node's proxy is unhealthy").await;
+
+    sh(&format!(
+        "nft 'table bridge block {{ chain post {{ type filter hook postrouting priority 0; oifname {second} drop; }}; }}'"
+    ));
+    let third = reached("client", V4, |node| node != second).await;
+    assert_ne!(third, first);
+    assert_eq!(site.holder("web", V4).await, third);
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_holder_without_the_api_server_is_replaced_when_its_pod_moves() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    site.set_endpoints("web", &[("n1", "ready")]).await;
+    site.create_service("web", json!({"spec": {"externalTrafficPolicy": "Local"}})).await;
+    assert_eq!(site.holder("web", V4).await, "n1");
+
+    sh("ip -n n1 link set lo down");
+    site.set_endpoints("web", &[("n2", "ready")]).await;
+    only_answering(V4, "n2").await;
+    site.until_condition("web", "node n2 announces").await;
+}
