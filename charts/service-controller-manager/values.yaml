@@ -91,6 +91,10 @@ loadBalancer:
   announcer:
     # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
     # securePort: 10267
+    # The health check of kube-proxy or of our proxy. Addresses leave a node on which it fails.
+    # proxyHealthzAddress: 127.0.0.1:10256
+    # Grants NET_ADMIN, with which established TCP connections survive when an address moves as planned.
+    keepConnections: true
     # kubeadm excludes control plane nodes from load balancers. To announce from them too, add --ignore-exclude-lb.
     extraArgs: []
     # updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}

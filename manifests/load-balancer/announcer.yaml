@@ -1,4 +1,4 @@
-# One announcer on each node, in the node's network namespace. It changes no address, route or packet rule.
+# One announcer on each node, in the node's network namespace. It changes no address or route.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -37,6 +37,8 @@ spec:
             - --metallb-namespace=metallb-system
             - --bind-address=127.0.0.1
             - --secure-port=10267
+            # The health check of kube-proxy, or of our proxy. It does no harm if no node has one.
+            - --proxy-healthz-address=127.0.0.1:10256
           env:
             - name: NODE_NAME
               valueFrom:
@@ -49,7 +51,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              add: [NET_RAW]
+              # NET_ADMIN is optional. With it, established connections survive when an address moves as planned.
+              add: [NET_RAW, NET_ADMIN]
           livenessProbe:
             httpGet: {host: 127.0.0.1, path: /livez, port: 10267, scheme: HTTPS}
             periodSeconds: 10

@@ -138,13 +138,14 @@ spec:
             summary: "The announcer on {{ $labels.instance }} does not respond, so that node may be unable to take over an address"
             description: "Check the pod {{ $labels.pod }}, and that Prometheus can reach that port."
         - alert: LoadBalancerAddressesUnannounced
-          expr: max(service_announcer_addresses{state="unannounced"}) > 0
+          # A Service with the Local policy that is scaled to zero needs no announcer.
+          expr: max(service_announcer_addresses{state="unannounced"} - ignoring (state) service_announcer_addresses_without_endpoints) > 0
           for: 5m
           labels:
             severity: critical
           annotations:
             summary: "No node answers for {{ $value }} LoadBalancer addresses"
-            description: "`kubectl describe service` shows the cause in the condition service-control-plane.io/Announced."
+            description: "`service-controller-manager check -A` names the Services, and the cause from their condition service-control-plane.io/Announced."
         - alert: LoadBalancerAddressConflict
           expr: max(service_announcer_addresses{state="conflict"}) > 0
           for: 5m
@@ -153,6 +154,14 @@ spec:
           annotations:
             summary: "Another host answers for {{ $value }} LoadBalancer addresses"
             description: "Their Services have the Event AddressConflict. Stop that host from using them, or give the Services other addresses."
+        - alert: AnnouncerHeartbeatsBlocked
+          expr: max(service_announcer_blocked_peers) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "The announcers' heartbeats are blocked, so addresses do not leave a node that is drained or cannot serve them"
+            description: "Let broadcasts to UDP port 10267 pass between the nodes, in the switches and the hypervisor."
         - alert: LoadBalancerAddressAnnouncedTwice
           expr: count by (address) (group by (address, instance) (service_announcer_announced == 1)) > 1
           for: 2m

@@ -294,6 +294,8 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("loadBalancer.metallbNamespace=lb", ANNOUNCER, "~/containers/0/args/2", json!("--metallb-namespace=lb"))]
 #[case("loadBalancer.controller.replicas=1", LOAD_BALANCER, "/spec/replicas", json!(1))]
 #[case("monitoring.enabled=true", ANNOUNCER, "~/containers/0/args/1", json!("--bind-address=0.0.0.0"))]
+#[case("loadBalancer.announcer.keepConnections=false", ANNOUNCER, "~/containers/0/securityContext/capabilities/add", json!(["NET_RAW"]))]
+#[case("loadBalancer.announcer.proxyHealthzAddress=[::1]:9", ANNOUNCER, "~/containers/0/args/4", json!("--proxy-healthz-address=[::1]:9"))]
 #[case("loadBalancer.announcer.securePort=9", ANNOUNCER, "~/containers/0/readinessProbe/httpGet/port", json!(9))]
 #[case("loadBalancer.announcer.extraArgs[0]=--secure-port=9", ANNOUNCER, "~/containers/0/livenessProbe/httpGet/port", json!(9))]
 #[case("loadBalancer.announcer.securePort=9", "Service/service-announcer-metrics", "/spec/ports/0/targetPort", json!(9))]

@@ -21,7 +21,10 @@ fn a_second_announcer_fits_on_a_node_and_neither_is_privileged() {
     assert_eq!(spec["updateStrategy"]["rollingUpdate"], json!({"maxSurge": 1, "maxUnavailable": 0}));
     let container = &spec["template"]["spec"]["containers"][0];
     assert_eq!([&container["ports"], &container["resources"]["limits"]["cpu"]], [&Value::Null; 2]);
-    assert_eq!(container["securityContext"]["capabilities"], json!({"drop": ["ALL"], "add": ["NET_RAW"]}));
+    assert_eq!(
+        container["securityContext"]["capabilities"],
+        json!({"drop": ["ALL"], "add": ["NET_RAW", "NET_ADMIN"]})
+    );
 
     let monitoring = objects(&read("manifests/load-balancer/monitoring.yaml"));
     let service = monitoring.iter().find(|object| object["metadata"]["name"] == "service-announcer-metrics");
