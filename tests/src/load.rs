@@ -28,6 +28,13 @@ pub struct Shot {
     pub body: Bytes,
 }
 
+impl Shot {
+    /// A request with a JSON body.
+    pub fn json(method: http::Method, path: &str, body: &serde_json::Value) -> Self {
+        Self { method, path: path.to_owned(), body: body.to_string().into() }
+    }
+}
+
 /// A load that went wrong.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {

@@ -182,6 +182,11 @@ impl RealServer {
         self.processes.first()?.id()
     }
 
+    /// The IDs of all its processes, including etcd.
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
+        self.processes.iter().filter_map(Process::id)
+    }
+
     /// Ends the processes in order.
     pub async fn stop(self) -> Result<(), LaunchError> {
         for process in self.processes {

@@ -6,6 +6,7 @@ mod encodings;
 mod explained;
 mod faults;
 mod health;
+mod matrix;
 mod metrics;
 mod order;
 mod permissions;

@@ -1,0 +1,119 @@
+//! What was measured in a cell, and whether that meets the goal.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::cell::Cell;
+
+/// How much later than upstream we may publish a change.
+const TOLERANCE: Duration = Duration::from_secs(1);
+
+/// The header of the Markdown table whose rows are [`Outcome`]s.
+pub const HEADER: &str = "\
+| Cell | Side | Unready pod: slice, Endpoints | Added pod: slice, Endpoints | Deleted slice | Requests (affected) | Exits | Missed |
+| --- | --- | --- | --- | --- | --- | --- | --- |";
+
+/// The time until the unready pod left the slice and the Endpoints, until the added pod was in each, and until the mirror of
+/// the deleted Endpoints was gone. `None` means that it did not happen.
+pub type Delays = [Option<Duration>; 5];
+
+/// What one controller manager did, from the start of the fault until both sides had recovered.
+#[derive(Clone, Debug)]
+pub struct Measurement {
+    /// The time until each change was published.
+    pub delays: Delays,
+    /// All of its requests, including those for the Lease.
+    pub requests: usize,
+    /// The requests and open watches that the fault affected.
+    pub affected: usize,
+    /// How often its process exited.
+    pub exits: usize,
+}
+
+/// A part of the goal that a cell misses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Miss {
+    /// We published a change over a second later than upstream.
+    Time,
+    /// We sent over 1.5 times as many requests.
+    Requests,
+    /// Our leader exited more often.
+    Exits,
+}
+
+/// Both sides of a cell.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// The cell.
+    pub cell: Cell,
+    /// Our controllers.
+    pub ours: Measurement,
+    /// kube-controller-manager.
+    pub upstream: Measurement,
+}
+
+impl Outcome {
+    /// Whether either side sent a request that the fault affects. Otherwise the cell shows nothing.
+    pub const fn is_exercised(&self) -> bool {
+        self.ours.affected + self.upstream.affected > 0
+    }
+
+    /// The parts of the goal that it misses.
+    pub fn misses(&self) -> Vec<Miss> {
+        let Self { ours, upstream, .. } = self;
+        let is_late = ours.delays.into_iter().zip(upstream.delays).any(|(ours, upstream)| {
+            upstream.is_some_and(|upstream| ours.is_none_or(|ours| ours > upstream + TOLERANCE))
+        });
+        let checks = [
+            (Miss::Time, is_late),
+            (Miss::Requests, 2 * ours.requests > 3 * upstream.requests),
+            (Miss::Exits, ours.exits > upstream.exits),
+        ];
+        checks.into_iter().filter_map(|(miss, is_missed)| is_missed.then_some(miss)).collect()
+    }
+}
+
+impl fmt::Display for Measurement {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [unready_slice, unready_endpoints, added_slice, added_endpoints, deleted] = self
+            .delays
+            .map(|delay| delay.map_or("never".to_owned(), |delay| format!("{:.2} s", delay.as_secs_f64())));
+        let Self { requests, affected, exits, .. } = self;
+        write!(formatter, "{unready_slice}, {unready_endpoints} | {added_slice}, {added_endpoints} | ")?;
+        write!(formatter, "{deleted} | {requests} ({affected}) | {exits}")
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let misses: Vec<String> = self.misses().iter().map(|miss| format!("{miss:?}")).collect();
+        writeln!(formatter, "| {} | ours | {} | {} |", self.cell, self.ours, misses.join(", "))?;
+        write!(formatter, "| | upstream | {} | |", self.upstream)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rstest::rstest;
+
+    use super::*;
+
+    fn measurement(last_delay_ms: Option<u64>, requests: usize, exits: usize) -> Measurement {
+        let fast = Some(Duration::ZERO);
+        Measurement {
+            delays: [fast, fast, fast, fast, last_delay_ms.map(Duration::from_millis)],
+            requests,
+            affected: 1,
+            exits,
+        }
+    }
+
+    #[rstest]
+    #[case(measurement(Some(3000), 15, 1), &[])]
+    #[case(measurement(Some(3001), 15, 1), &[Miss::Time])]
+    #[case(measurement(None, 16, 2), &[Miss::Time, Miss::Requests, Miss::Exits])]
+    fn a_cell_misses_only_beyond_the_goal(#[case] ours: Measurement, #[case] misses: &[Miss]) {
+        let cell = Cell::all().unwrap().remove(0);
+        assert_eq!(Outcome { cell, ours, upstream: measurement(Some(2000), 10, 1) }.misses(), misses);
+    }
+}
