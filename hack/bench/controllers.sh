@@ -2,7 +2,8 @@
 # Measures the EndpointSlice and Endpoints controllers.
 #
 # Usage: hack/bench/controllers.sh                                   against kube-controller-manager, on one kube-apiserver
-#        hack/bench/controllers.sh backlog                           only its last figure: an unready pod behind 600 Services
+#        hack/bench/controllers.sh backlog                           only one of its figures: an unready pod behind 600 Services
+#        hack/bench/controllers.sh takeover                          only another: a takeover with 200 changed Services
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)
@@ -20,7 +21,7 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --example bench_controllers --example bench_upstream --example bench_wire
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ $1 != backlog ]]; then exec "$BENCH_EXAMPLES/bench_controllers" "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ $1 != backlog && $1 != takeover ]]; then exec "$BENCH_EXAMPLES/bench_controllers" "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -36,4 +37,5 @@ turns() {
 }
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream"
-turns | "$BENCH_EXAMPLES/bench_upstream" backlog
+[[ ${1:-} == takeover ]] || turns | "$BENCH_EXAMPLES/bench_upstream" backlog
+[[ ${1:-} == backlog ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream" takeover

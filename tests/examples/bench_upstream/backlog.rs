@@ -6,7 +6,7 @@ use std::{
 };
 
 use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use service_tests::{
     api_server::ranges,
     crowd::Crowd,
@@ -19,7 +19,7 @@ use service_tests::{
 use tokio::time::sleep;
 
 use crate::scenario::{CONNECTIONS, QUIET, revision, spawn};
-use crate::{Outcome, median, parse};
+use crate::{Outcome, parse, print_medians};
 
 const QUEUED: usize = 600;
 /// The Service whose first pod becomes unready.
@@ -34,15 +34,11 @@ struct Backlog {
     changes: usize,
 }
 
-fn shot(method: Method, path: &str, body: &Value) -> Shot {
-    Shot { method, path: path.to_owned(), body: body.to_string().into() }
-}
-
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
     let (server, dir) = (RealServer::start(assets, &ranges()).await?, tempfile::tempdir()?);
     std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&server.target.url()))?;
     let mut backlog = Backlog::create(&server).await?;
-    let mut turns: Vec<(String, f64)> = Vec::new();
+    let mut turns = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
         let (name, command) = parse(&line)?;
@@ -50,15 +46,9 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
         let (wait, ahead) = backlog.turn().await.map_err(|error| format!("{error}\n{}", process.output()))?;
         process.kill().await?;
         eprintln!("{name}: {wait:.0?}, behind {ahead} slices");
-        turns.push((name.to_owned(), wait.as_secs_f64() * 1e3));
+        turns.push((name.to_owned(), wait));
     }
-    println!("\n| An unready pod behind {QUEUED} Services | Time until it leaves, ms |\n| --- | --- |");
-    let of = |name: &str| median(turns.iter().filter(|turn| turn.0 == name).map(|turn| turn.1));
-    for (index, (name, _)) in turns.iter().enumerate() {
-        if turns[..index].iter().all(|turn| turn.0 != *name) {
-            println!("| {name} | {:.1} ({:.3}) |", of(name), of(name) / of(&turns[0].0));
-        }
-    }
+    print_medians(&format!("An unready pod behind {QUEUED} Services"), "Time until it leaves", &turns);
     // An open watch would delay the shutdown.
     drop(backlog);
     Ok(server.stop().await?)
@@ -68,15 +58,17 @@ impl Backlog {
     /// Creates the victim, and one pod that all queued Services select.
     async fn create(server: &RealServer) -> Outcome<Self> {
         let (target, labels) = (&server.target, json!({"app": "shared"}));
-        let namespace = shot(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "backlog"}}));
+        let namespace =
+            Shot::json(Method::POST, "/api/v1/namespaces", &json!({"metadata": {"name": "backlog"}}));
         let pod = json!({"metadata": {"name": "shared", "labels": labels},
             "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "x"}]}});
         let services = (0..QUEUED).map(|number| {
             let service = json!({"metadata": {"name": format!("s{number}")},
                 "spec": {"selector": labels, "ports": [{"port": 80}]}});
-            shot(Method::POST, &format!("{NAMESPACE}/services"), &service)
+            Shot::json(Method::POST, &format!("{NAMESPACE}/services"), &service)
         });
-        let objects = services.chain([shot(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
+        let objects =
+            services.chain([Shot::json(Method::POST, &format!("{NAMESPACE}/pods"), &pod)]).collect();
         for shots in VICTIM.setup().into_iter().chain([vec![namespace], objects]) {
             fire_all(target, shots, CONNECTIONS).await?;
         }
@@ -114,7 +106,10 @@ impl Backlog {
         let ip = format!("10.1.0.{}", 1 + self.changes % 2);
         let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
             "conditions": [{"type": "Ready", "status": "True"}]}});
-        Ok(self.gun.fire(&shot(Method::PATCH, &format!("{NAMESPACE}/pods/shared/status"), &status)).await?)
+        Ok(self
+            .gun
+            .fire(&Shot::json(Method::PATCH, &format!("{NAMESPACE}/pods/shared/status"), &status))
+            .await?)
     }
 
     /// Returns the time from sending the pod's status until its slice shows it.

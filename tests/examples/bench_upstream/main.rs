@@ -2,14 +2,16 @@
 //!
 //! Each line of standard input is `NAME: COMMAND`, and runs one turn. After the last, a table shows the medians for each
 //! name, and their ratios to those of the first name. Filling the server takes minutes, so keep the input open while tuning.
-//! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services.
+//! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services, and with `takeover`,
+//! what a change of leader costs.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 mod backlog;
 mod relay;
 mod scenario;
+mod takeover;
 
-use std::{error::Error, process::ExitCode};
+use std::{error::Error, process::ExitCode, time::Duration};
 
 use scenario::{CROWD, Cost, MEASURES, PER_SECOND, PHASES, Scenario, UPDATES};
 use service_tests::api_server::ASSETS;
@@ -31,11 +33,26 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
+/// Prints a table with the median of each name's turns, and its ratio to that of the first name.
+fn print_medians(title: &str, measure: &str, turns: &[(String, Duration)]) {
+    println!("\n| {title} | {measure}, ms |\n| --- | --- |");
+    let of = |name: &str| {
+        median(turns.iter().filter(|turn| turn.0 == name).map(|turn| turn.1.as_secs_f64() * 1e3))
+    };
+    for (index, (name, _)) in turns.iter().enumerate() {
+        if turns[..index].iter().all(|turn| turn.0 != *name) {
+            println!("| {name} | {:.1} ({:.3}) |", of(name), of(name) / of(&turns[0].0));
+        }
+    }
+}
+
 async fn run() -> Outcome<()> {
     let assets = std::env::var_os(ASSETS)
         .ok_or(format!("set {ASSETS} to a directory with etcd and kube-apiserver"))?;
-    if std::env::args().nth(1).is_some_and(|mode| mode == "backlog") {
-        return backlog::compare(assets.as_ref()).await;
+    match std::env::args().nth(1).as_deref() {
+        Some("backlog") => return backlog::compare(assets.as_ref()).await,
+        Some("takeover") => return takeover::compare(assets.as_ref()).await,
+        _ => {}
     }
     let mut scenario = Scenario::start(assets.as_ref()).await?;
     eprintln!("kube-apiserver is ready at {}", scenario.server.target.url());

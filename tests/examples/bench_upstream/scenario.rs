@@ -45,11 +45,19 @@ pub(crate) struct Scenario {
     turns: usize,
 }
 
-/// Starts a controller manager with the file `kubeconfig` in `dir`.
+/// Starts a controller manager without an election, with the file `kubeconfig` in `dir`.
 pub(crate) fn spawn(command: &str, dir: &Path) -> Outcome<Process> {
-    let flags = "--controllers=endpointslice-controller,endpoints-controller --leader-elect=false --bind-address=127.0.0.1 --secure-port=0";
+    spawn_with(command, "--leader-elect=false", dir)
+}
+
+/// The same with the given flags for the election.
+pub(crate) fn spawn_with(command: &str, election: &str, dir: &Path) -> Outcome<Process> {
+    let flags = "--controllers=endpointslice-controller,endpoints-controller --bind-address=127.0.0.1 --secure-port=0";
     let mut shell = Command::new("sh");
-    shell.arg("-c").arg(format!("exec {command} {flags} --kubeconfig=\"$0\"")).arg(dir.join("kubeconfig"));
+    shell
+        .arg("-c")
+        .arg(format!("exec {command} {flags} {election} --kubeconfig=\"$0\""))
+        .arg(dir.join("kubeconfig"));
     Ok(Process::start(shell, &dir.join("log"))?)
 }
 

@@ -1,0 +1,145 @@
+//! The cost of a takeover: the leader is killed, and a pod that many Services select changes before the standby leads.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use http::Method;
+use serde_json::{Value, json};
+use service_tests::api_server::ranges;
+use service_tests::crowd::Crowd;
+use service_tests::http::Client;
+use service_tests::launch::kubeconfig_text;
+use service_tests::load::{Shot, fire_all};
+use service_tests::published::Published;
+use service_tests::real_server::RealServer;
+use service_tests::usage;
+use tokio::time::{sleep, timeout};
+
+use crate::scenario::{CONNECTIONS, QUIET, spawn_with};
+use crate::{Outcome, parse, print_medians};
+
+const CHANGED: usize = 200;
+/// The other pods of the namespace, which a list of the changed pod has to pass.
+const OTHERS: Crowd = Crowd { name: "others", services: 1, pods: 1000, namespaces: 1 };
+const NAMESPACE: &str = "crowd-0";
+const ELECTION: &str = "--leader-elect-resource-namespace=default --leader-elect-resource-name=takeover";
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/takeover";
+const PATIENCE: Duration = Duration::from_mins(5);
+
+struct Takeover<'a> {
+    server: &'a RealServer,
+    client: Client,
+    published: [Published; 2],
+    changes: usize,
+}
+
+pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
+    let server = RealServer::start(assets, &ranges()).await?;
+    let mut takeover = Takeover::create(&server).await?;
+    let mut times = Vec::new();
+    let mut cpu_times = Vec::new();
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let (name, command) = parse(&line)?;
+        let (time, cpu) = timeout(PATIENCE, takeover.turn(command))
+            .await
+            .map_err(|_| format!("`{command}` is stuck"))??;
+        eprintln!("{name}: {time:.1?}, with {cpu:.1?} of CPU");
+        times.push((name.to_owned(), time));
+        cpu_times.push((name.to_owned(), cpu));
+    }
+    let title = format!("A takeover with {CHANGED} changed Services");
+    print_medians(&title, "Time from getting the Lease", &times);
+    print_medians(&title, "CPU of kube-apiserver and etcd", &cpu_times);
+    // An open watch would delay the shutdown.
+    drop(takeover);
+    Ok(server.stop().await?)
+}
+
+impl<'a> Takeover<'a> {
+    async fn create(server: &'a RealServer) -> Outcome<Self> {
+        let labels = json!({"app": "shared"});
+        let pod = json!({"metadata": {"name": "shared", "labels": labels},
+            "spec": {"nodeName": "node-0", "containers": [{"name": "c", "image": "x"}]}});
+        let mut objects = vec![Shot::json(Method::POST, &path("pods"), &pod)];
+        objects.extend((0..CHANGED).map(|number| {
+            let service = json!({"metadata": {"name": format!("s{number}")},
+                "spec": {"selector": labels, "ports": [{"port": 80}]}});
+            Shot::json(Method::POST, &path("services"), &service)
+        }));
+        let others = (0..OTHERS.all_pods()).map(|pod| OTHERS.creation(pod)).collect();
+        for shots in [OTHERS.ground(), others, objects] {
+            fire_all(&server.target, shots, CONNECTIONS).await?;
+        }
+        let published = Published::follow_both(&server.target, NAMESPACE).await?;
+        Ok(Self { server, client: Client::new(server.target.clone()), published, changes: 0 })
+    }
+
+    /// Returns the time from the change of leader until everything is published, and the server's CPU time in between.
+    async fn turn(&mut self, command: &str) -> Outcome<(Duration, Duration)> {
+        // Otherwise the first process would wait for the Lease of the previous turn to expire.
+        self.client.call("DELETE", LEASE, &Value::Null).await?;
+        let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
+        for dir in &dirs {
+            std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&self.server.target.url()))?;
+        }
+        let leader = spawn_with(command, ELECTION, dirs[0].path())?;
+        let address = self.change_shared_pod().await?;
+        self.until_published(&address).await?;
+        let standby = spawn_with(command, ELECTION, dirs[1].path())?;
+        // Our standby fills its caches meanwhile. Upstream's starts only when it leads.
+        sleep(3 * QUIET).await;
+
+        let first_holder = self.holder().await?;
+        leader.kill().await?;
+        let address = self.change_shared_pod().await?;
+        self.client.get("/debug/pprof/heap?gc=1").await?;
+        // The measurement starts at the last poll that found the old holder, so that it misses no work.
+        let mut before = (Instant::now(), self.server_cpu()?);
+        loop {
+            let polled = (Instant::now(), self.server_cpu()?);
+            if self.holder().await? != first_holder {
+                break;
+            }
+            before = polled;
+            sleep(Duration::from_millis(20)).await;
+        }
+        self.until_published(&address).await?;
+        let cost = (before.0.elapsed(), self.server_cpu()?.saturating_sub(before.1));
+        standby.kill().await?;
+        Ok(cost)
+    }
+
+    /// Gives the pod a new address, and returns it.
+    async fn change_shared_pod(&mut self) -> Outcome<String> {
+        self.changes += 1;
+        let ip = format!("10.1.0.{}", 1 + self.changes % 2);
+        let status = json!({"status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}],
+            "conditions": [{"type": "Ready", "status": "True"}]}});
+        fire_all(
+            &self.server.target,
+            vec![Shot::json(Method::PATCH, &path("pods/shared/status"), &status)],
+            1,
+        )
+        .await?;
+        Ok(ip)
+    }
+
+    async fn until_published(&self, address: &str) -> Outcome<()> {
+        try_join_all(self.published.iter().map(|resource| resource.until_ready_in(address, CHANGED))).await?;
+        Ok(())
+    }
+
+    async fn holder(&self) -> Outcome<Value> {
+        Ok(self.client.get(LEASE).await?.1["spec"]["holderIdentity"].take())
+    }
+
+    fn server_cpu(&self) -> Outcome<Duration> {
+        Ok(self.server.pids().map(usage::cpu).sum::<Result<_, _>>()?)
+    }
+}
+
+fn path(rest: &str) -> String {
+    format!("/api/v1/namespaces/{NAMESPACE}/{rest}")
+}
