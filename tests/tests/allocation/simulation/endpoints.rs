@@ -1,7 +1,5 @@
 //! The scenario of the EndpointSlice, Endpoints and mirroring controllers.
 
-use std::time::Duration;
-
 use futures::FutureExt as _;
 use http::Method;
 use rand::RngExt as _;
@@ -10,25 +8,35 @@ use service_controllers::controller::Controller;
 use service_controllers::runtime::{self, Settings};
 use service_lab_apiserver::server::LabConfig;
 use service_tests::cluster::{SERVICES, service};
-use tokio::time::Instant;
 
-use super::published::{ANCHOR, MANAGED_BY, Published, SCRATCH, SERVICE_NAME, is_ready, listed};
-use super::run::{Fault, Run, Scenario, Start};
-use super::server::Window;
+use super::faults::Fault;
+use super::published::{ANCHOR, MANAGED_BY, Published, SCRATCH, SERVICE_NAME, ZONE, is_ready, listed};
+use super::run::{Run, Scenario, Start};
+use super::server::SLOW_NAMESPACE;
 
 const STEPS: usize = 24;
-const NAMESPACES: [&str; 2] = ["default", "kube-public"];
+pub(super) const NAMESPACES: [&str; 2] = ["default", SLOW_NAMESPACE];
+/// The Node of the anchors. Only its zone changes.
+const NODE: &str = "node";
+/// A Node that is also deleted and recreated.
+const SPARE_NODE: &str = "spare";
 
-struct Cluster {
-    run: Run,
+pub(super) struct Cluster {
+    pub(super) run: Run,
     /// Numbers pods and Services. A restore does not reset it, so no name or address is used twice.
     serial: u16,
 }
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
-    let (mut rng, faults) = Run::seeded(seed, faults);
-    let backlog_at = faults.contains(&Fault::Backlog).then(|| rng.random_range(0..STEPS));
-    let concurrency = if backlog_at.is_some() || rng.random() { 1 } else { 8 };
+    let (mut rng, mut faults) = Run::seeded(seed, faults);
+    let [backlog_at, crowd_at, rival_at] = [Fault::Backlog, Fault::Crowd, Fault::Rival]
+        .map(|fault| faults.contains(&fault).then(|| rng.random_range(0..STEPS)));
+    // With one worker, a slow write in one namespace has to delay the other.
+    if backlog_at.is_some() {
+        faults.retain(|fault| *fault != Fault::SlowNamespace);
+    }
+    let is_serial = backlog_at.is_some() || (!faults.contains(&Fault::SlowNamespace) && rng.random());
+    let concurrency = if is_serial { 1 } else { 8 };
     let max_endpoints_per_slice = if rng.random() { 2 } else { 100 };
     let program = move |start: Start| {
         let settings = Settings {
@@ -42,11 +50,24 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         runtime::start(start.client, settings, start.shutdown).map(|exit| println!("exit: {exit:?}")).boxed()
     };
     let scenario = Scenario {
-        config: LabConfig::local(),
+        config: LabConfig {
+            service_cidrs: ["10.96.0.0/24", "fd00:96::/112"].map(|cidr| cidr.parse().unwrap()).into(),
+            ..LabConfig::local()
+        },
         invariants: || Box::<Published>::default(),
         program: Box::new(program),
         others: &[],
-        watched: &["pods", "pods", "pods", "services", "endpoints", "endpointslices", "endpointslices"],
+        watched: &[
+            "pods",
+            "pods",
+            "pods",
+            "services",
+            "endpoints",
+            "endpointslices",
+            "endpointslices",
+            "nodes",
+        ],
+        read: &["nodes", "nodes", "services", "pods", "endpoints", "endpointslices"],
         created: &["endpointslices", "endpointslices", "endpoints"],
     };
     let mut cluster = Cluster { run: Run::new(rng, faults, scenario), serial: 1 };
@@ -56,6 +77,12 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         if backlog_at == Some(step) {
             cluster.backlog().await;
         }
+        if crowd_at == Some(step) {
+            cluster.crowd().await;
+        }
+        if rival_at == Some(step) {
+            cluster.rival().await;
+        }
         cluster.churn().await;
         cluster.run.step().await;
     }
@@ -63,11 +90,14 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     cluster.run.compare_with_a_fresh_process().await;
 }
 
-fn pod(namespace: &str, name: &str, address: &str, labels: &Value) -> Value {
+/// A ready pod with an address of each family. Pod number 1 has the address [`ANCHOR`].
+fn pod(namespace: &str, name: &str, number: u16, node: &str, labels: &Value) -> Value {
+    let [high, low] = number.to_be_bytes();
+    let address = format!("10.1.{high}.{low}");
     json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"namespace": namespace, "name": name, "uid": format!("{namespace}-{name}"), "labels": labels},
-        "spec": {"nodeName": "node", "containers": [{"name": "c", "image": "x"}]},
-        "status": {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}],
+        "spec": {"nodeName": node, "containers": [{"name": "c", "image": "x"}]},
+        "status": {"phase": "Running", "podIP": address, "podIPs": [{"ip": address}, {"ip": format!("fd00:1::{number:x}")}],
             "conditions": [{"type": "Ready", "status": "True"}]}})
 }
 
@@ -78,34 +108,78 @@ impl Cluster {
             state.trace("fault Mutate");
             (state.mutates, state.protects) = (true, self.run.rng.random());
         }
-        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "node", "uid": "node"}});
-        self.run.server.state().put("nodes", node);
+        self.add_node(NODE);
+        self.add_node(SPARE_NODE);
         for namespace in NAMESPACES {
-            let anchor = pod(namespace, "anchor", ANCHOR, &json!({"web": "true", "hot": "true"}));
+            let anchor = pod(namespace, "anchor", 1, NODE, &json!({"web": "true", "hot": "true"}));
             self.run.server.state().put("pods", anchor);
             self.add_pod(namespace, "web");
             self.add_service(namespace, "web", "web").await;
         }
     }
 
-    /// Returns its key.
-    fn add_pod(&mut self, namespace: &str, label: &str) -> String {
+    fn add_node(&mut self, name: &str) {
         self.serial += 1;
-        let (name, [high, low]) = (format!("{label}-{}", self.serial), self.serial.to_be_bytes());
-        let pod = pod(namespace, &name, &format!("10.1.{high}.{low}"), &json!({label: "true"}));
-        self.run.server.state().put("pods", pod);
+        let metadata = json!({"name": name, "uid": format!("node-{}", self.serial), "labels": {ZONE: "a"}});
+        self.run
+            .server
+            .state()
+            .put("nodes", json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata}));
+    }
+
+    /// Returns its key.
+    pub(super) fn add_pod(&mut self, namespace: &str, label: &str) -> String {
+        self.serial += 1;
+        let name = format!("{label}-{}", self.serial);
+        let node = if label == "web" && self.run.rng.random_bool(0.3) { SPARE_NODE } else { NODE };
+        self.run
+            .server
+            .state()
+            .put("pods", pod(namespace, &name, self.serial, node, &json!({label: "true"})));
         format!("{namespace}/{name}")
     }
 
-    async fn add_service(&self, namespace: &str, name: &str, label: &str) {
-        let spec = json!({"clusterIP": "None", "selector": {label: "true"}, "ports": [{"port": 80}]});
+    /// The Services `web` and `scratch` may have hints and two families.
+    pub(super) async fn add_service(&mut self, namespace: &str, name: &str, label: &str) {
+        let mut spec = json!({"clusterIP": "None", "selector": {label: "true"}, "ports": [{"port": 80}]});
+        if matches!(name, "web" | "scratch") {
+            if self.run.rng.random_bool(0.5) {
+                spec["trafficDistribution"] = "PreferSameZone".into();
+            }
+            if self.run.rng.random_bool(0.3) {
+                spec["ipFamilyPolicy"] = "RequireDualStack".into();
+            }
+        }
         let path = format!("/api/v1/namespaces/{namespace}/services");
         let (code, body) = self.run.server.send(Method::POST, &path, &service(name, &spec)).await;
         assert_eq!(code, 201, "{body}");
     }
 
+    pub(super) fn toggle_readiness(&self, pod: &str) {
+        self.run.server.state().edit("pods", pod, |pod| {
+            pod["status"]["conditions"][0]["status"] = if is_ready(pod) { "False" } else { "True" }.into();
+        });
+    }
+
+    /// Moves a Node to another zone, or deletes or recreates the spare one.
+    fn change_node(&mut self) {
+        let server = self.run.server.clone();
+        let name = self.run.pick(&[NODE, SPARE_NODE, SPARE_NODE]).unwrap();
+        let exists = server.state().objects.get("nodes", name).is_some();
+        if !exists {
+            self.add_node(name);
+        } else if name == SPARE_NODE && self.run.rng.random() {
+            server.state().delete("nodes", name);
+        } else {
+            server.state().edit("nodes", name, |node| {
+                let zone = &mut node["metadata"]["labels"][ZONE];
+                *zone = if *zone == "a" { "b" } else { "a" }.into();
+            });
+        }
+    }
+
     /// The key of a random object whose key contains `part`.
-    fn pick(&mut self, resource: &str, part: &str) -> Option<String> {
+    pub(super) fn pick(&mut self, resource: &str, part: &str) -> Option<String> {
         let state = self.run.server.state();
         let keys: Vec<_> = state
             .objects
@@ -119,11 +193,8 @@ impl Cluster {
 
     async fn churn(&mut self) {
         let (server, pod) = (self.run.server.clone(), self.pick("pods", "/web-"));
-        match (self.run.rng.random_range(0..20), pod) {
-            (0..5, Some(pod)) => server.state().edit("pods", &pod, |pod| {
-                pod["status"]["conditions"][0]["status"] =
-                    if is_ready(pod) { "False" } else { "True" }.into();
-            }),
+        match (self.run.rng.random_range(0..22), pod) {
+            (0..5, Some(pod)) => self.toggle_readiness(&pod),
             (5..8, Some(pod)) => server.state().delete("pods", &pod),
             (8, Some(pod)) => server.state().edit("pods", &pod, |pod| {
                 pod["metadata"]["deletionTimestamp"] = "2027-01-15T08:00:00Z".into();
@@ -138,6 +209,7 @@ impl Cluster {
             (11, _) => self.restore_from_backup().await,
             (12, _) => self.remove_selector().await,
             (13 | 14, _) => self.change_scratch().await,
+            (15 | 16, _) => self.change_node(),
             _ => {
                 let namespace = self.run.pick(&NAMESPACES).unwrap();
                 self.add_pod(namespace, "web");
@@ -145,7 +217,7 @@ impl Cluster {
         }
     }
 
-    fn delete_slice(&mut self, part: &str) {
+    pub(super) fn delete_slice(&mut self, part: &str) {
         if let Some(key) = self.pick("endpointslices", part) {
             self.run.server.state().delete("endpointslices", &key);
         }
@@ -189,30 +261,6 @@ impl Cluster {
         }
         if !exists || choice == 1 {
             self.add_service("default", "scratch", "web").await;
-        }
-    }
-
-    /// Three Services change faster than they can be written, for longer than a key may starve. Meanwhile another Service
-    /// needs a write, which fails once.
-    async fn backlog(&mut self) {
-        let (server, namespace) = (self.run.server.clone(), self.run.pick(&NAMESPACES).unwrap());
-        for name in ["hot-a", "hot-b", "hot-c"] {
-            self.add_service(namespace, name, "hot").await;
-        }
-        server.state().trace("fault Backlog");
-        server.state().windows.insert(Window::Slow, Instant::now() + Duration::from_secs(45));
-        for round in 0..64 {
-            let pod = self.add_pod(namespace, "hot");
-            if round == 8 {
-                server.state().fail_once = Some(format!(r#""{SERVICE_NAME}":"web""#));
-                match (self.run.rng.random_range(0..3), self.pick("pods", "default/web-")) {
-                    (0, Some(pod)) => server.state().delete("pods", &pod),
-                    (1, _) => self.delete_slice("default/web-"),
-                    _ => drop(self.add_pod("default", "web")),
-                }
-            }
-            self.run.wait(Duration::from_millis(700)).await;
-            server.state().delete("pods", &pod);
         }
     }
 }

@@ -2,6 +2,7 @@
 //! allocates and two replicas of the webhook choose for it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,13 +10,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::FutureExt as _;
 use http::Method;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use service_allocators::pools::Share;
 use service_controllers::controller::Controller;
-use service_controllers::leadership::Leadership;
 use service_controllers::ledger::{self, Wanted};
 use service_controllers::report::metrics::WatchMetrics;
 use service_controllers::webhook::{self, Replica, Stage, Webhook, WebhookMetrics};
@@ -23,12 +24,14 @@ use service_controllers::{allocation, runtime};
 use service_lab_apiserver::registry::Allocation;
 use service_lab_apiserver::server::LabConfig;
 use service_tests::beside::OWN;
-use service_tests::cluster::SERVICES;
+use service_tests::cluster::{SERVICE_CIDRS, SERVICES, service};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::faults::Fault;
 use super::history::{Change, Objects, each};
-use super::run::{Fault, Run, Scenario, Start};
+use super::progress::{Work, WorkKind};
+use super::run::{Run, Scenario, Start};
 use super::server::{Invariants, Server};
 use crate::stored::Stored;
 
@@ -37,13 +40,21 @@ const NODE_PORTS: &str = "30000-30019";
 const WEBHOOKS: [&str; 2] = ["webhook-a", "webhook-b"];
 /// The addresses and the node ports of the pool.
 const POOL_SIZE: usize = 4;
+/// Two nested ServiceCIDRs, which are deleted during the run.
+const NESTED: [(&str, &str); 2] = [("outer", "10.97.0.0/26"), ("inner", "10.97.0.0/28")];
+/// The address of the Service `pinned`, which is in both from the start.
+const PINNED: &str = "10.97.0.9";
+/// What allocation depends on.
+const READ: &[&str] =
+    &["services", "ipaddresses", "nodeports", "servicecidrs", "nodeportranges", "servicepools"];
 
 /// The running replicas of the webhook, by process.
 type Replicas = Arc<Mutex<BTreeMap<&'static str, Replica>>>;
 
 pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let (mut rng, mut faults) = Run::seeded(seed, faults);
-    faults.retain(|fault| !matches!(fault, Fault::Mutate | Fault::Backlog));
+    let of_endpoints = [Fault::Mutate, Fault::Backlog, Fault::SlowNamespace, Fault::Crowd, Fault::Rival];
+    faults.retain(|fault| !of_endpoints.contains(fault));
     let (with_webhook, replicas) = (rng.random::<bool>(), Replicas::default());
     let running = Arc::clone(&replicas);
     let scenario = Scenario {
@@ -62,7 +73,8 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             }
         }),
         others: if with_webhook { &WEBHOOKS } else { &[] },
-        watched: &["services", "services", "ipaddresses", "nodeports"],
+        watched: &["services", "services", "ipaddresses", "nodeports", "servicecidrs"],
+        read: READ,
         created: &["ipaddresses", "nodeports"],
     };
     let mut run = Run::new(rng, faults, scenario);
@@ -70,10 +82,14 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         "spec": {"serviceSelector": {"matchLabels": {"pool": "gold"}}, "exclusive": true, "fallback": "Forbidden",
             "addresses": ["10.96.0.20/30"], "nodePorts": [{"firstPort": 30016, "lastPort": 30019}]}});
     assert_eq!(run.server.send(Method::POST, &format!("{OWN}/servicepools"), &pool).await.0, 201);
+    let deletions = add_nested_ranges(&mut run).await;
     run.start_processes();
     run.wait(Duration::from_secs(1)).await;
     let mut requests = JoinSet::new();
-    for _ in 0..STEPS {
+    for step in 0..STEPS {
+        for (_, path) in deletions.iter().filter(|(at, _)| *at == step) {
+            assert!(run.server.send(Method::DELETE, path, &json!({})).await.0 < 300);
+        }
         let user =
             User { server: run.server.clone(), webhook: None, delay: run.pick(&[0, 0, 10, 1000]).unwrap() };
         let user = User { webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(), ..user };
@@ -89,6 +105,20 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
         fill_the_pool(&mut run, &replicas).await;
     }
     run.compare_with_a_fresh_process().await;
+}
+
+/// Creates the nested ServiceCIDRs and their Service. Returns the path of each, and the step that deletes it, if any does.
+async fn add_nested_ranges(run: &mut Run) -> Vec<(usize, String)> {
+    let mut paths = vec![format!("{SERVICES}/pinned")];
+    for (name, cidr) in NESTED {
+        let range = json!({"metadata": {"name": name}, "spec": {"cidrs": [cidr]}});
+        assert_eq!(run.server.send(Method::POST, SERVICE_CIDRS, &range).await.0, 201);
+        paths.push(format!("{SERVICE_CIDRS}/{name}"));
+    }
+    let pinned = service("pinned", &json!({"clusterIP": PINNED, "ports": [{"port": 80}]}));
+    let (code, body) = run.server.send(Method::POST, SERVICES, &pinned).await;
+    assert_eq!(code, 201, "{body}");
+    paths.into_iter().map(|path| (run.rng.random_range(0..STEPS * 3 / 2), path)).collect()
 }
 
 /// Like a fresh webhook, the running replicas must find exactly the values that are free.
@@ -111,25 +141,21 @@ async fn fill_the_pool(run: &mut Run, replicas: &Replicas) {
 
 /// Runs the controllers as the `run` command does, with one election for all.
 async fn run_controllers(start: Start, allocates: bool) {
-    let mut settings =
-        runtime::Settings { controllers: [Controller::Cidrs].into(), ..runtime::Settings::default() };
-    if start.election.is_some() {
-        settings.leadership = Leadership::follower();
-    }
-    settings.leader_election = start.election;
+    let settings = runtime::Settings {
+        controllers: [Controller::Cidrs].into(),
+        leader_election: start.election,
+        ..runtime::Settings::default()
+    };
     let audits = [Controller::Addresses, Controller::NodePorts, Controller::PortRanges, Controller::Pools];
     let of_ledger = allocation::Settings {
         controllers: audits.into_iter().chain(allocates.then_some(Controller::Allocation)).collect(),
         node_ports: NODE_PORTS.parse().unwrap(),
-        leadership: settings.leadership.clone(),
         metrics: settings.metrics.clone(),
         ..crate::settings()
     };
-    let ledger = allocation::start(start.client.clone(), of_ledger, start.shutdown.clone());
-    tokio::join!(ledger, async {
-        println!("exit: {:?}", runtime::start(start.client, settings, start.shutdown.clone()).await);
-        start.shutdown.cancel();
-    });
+    let mut controllers = runtime::ControllerSet::new(settings);
+    controllers.ledger = Some(of_ledger);
+    println!("exit: {:?}", Box::pin(controllers.run(start.client, start.shutdown)).await);
 }
 
 async fn run_webhook(start: Start, replicas: Replicas) {
@@ -228,7 +254,7 @@ impl User {
     }
 }
 
-/// No address or port has two owners, whether Services or ledger entries name them.
+/// No address or port has two owners, whether Services or ledger entries name them, and a range outlives its addresses.
 struct Owners;
 
 /// The allocations of a Service, as the resource and name of their entries.
@@ -243,8 +269,26 @@ fn parent(entry: &Value) -> String {
     format!("default/{}", entry["spec"]["parentRef"]["name"].as_str().unwrap())
 }
 
+fn contains(range: &Value, address: &str) -> bool {
+    let address: IpAddr = address.parse().unwrap();
+    each(&range["spec"]["cidrs"])
+        .any(|cidr| cidr.as_str().unwrap().parse::<IpNet>().unwrap().contains(&address))
+}
+
+/// Other addresses may be allocated just before a range is deleted, where a lagging controller cannot see them.
+fn pinned_address_keeps_a_range(objects: &Objects) -> Result<(), String> {
+    let has_range = objects.all("servicecidrs").any(|(_, range)| contains(range, PINNED));
+    if has_range || objects.get("services", "default/pinned").is_none() {
+        return Ok(());
+    }
+    Err(format!("an address lost its range: no ServiceCIDR has {PINNED}"))
+}
+
 impl Invariants for Owners {
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String> {
+        if change.resource == "servicecidrs" && change.new.is_none() {
+            pinned_address_keeps_a_range(objects)?;
+        }
         let mut owners = BTreeMap::new();
         for (key, service) in objects.all("services") {
             for allocation in allocations(service) {
@@ -279,17 +323,29 @@ impl Invariants for Owners {
         Ok(())
     }
 
-    fn pending(&self, objects: &Objects) -> BTreeSet<String> {
+    fn pending(&self, objects: &Objects) -> BTreeSet<Work> {
         let incomplete = objects.all("services").filter(|(_, service)| {
             allocations(service).len() < if service["spec"]["type"] == "NodePort" { 2 } else { 1 }
         });
-        incomplete
-            .map(|(key, service)| format!("{key} ({}) lacks an allocation", service["metadata"]["uid"]))
-            .collect()
-    }
-
-    fn keys_depend_on_each_other(&self) -> bool {
-        true
+        let allocations = incomplete.map(|(key, service)| Work {
+            kind: WorkKind::Change,
+            resource: "services",
+            key: key.clone(),
+            goal: format!("{} lacks an allocation", service["metadata"]["uid"]),
+            inputs: READ,
+        });
+        let unused = objects.all("servicecidrs").filter(|(_, range)| {
+            range["metadata"]["deletionTimestamp"].is_string()
+                && !objects.all("ipaddresses").any(|(address, _)| contains(range, address))
+        });
+        let removals = unused.map(|(name, _)| Work {
+            kind: WorkKind::RangeRemoval,
+            resource: "servicecidrs",
+            key: name.clone(),
+            goal: "the finalizer remains".to_owned(),
+            inputs: READ,
+        });
+        allocations.chain(removals).collect()
     }
 
     fn describe(&self, resource: &str, object: &Value) -> String {

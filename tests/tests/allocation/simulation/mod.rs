@@ -3,15 +3,19 @@
 //! ```text
 //! scenario (churn) ------------------------+
 //!                                          v
-//! run (processes, faults) --> server --> history (the lab) --> invariants
+//! run (processes, faults) --> server --> history (the lab) --> invariants, progress
 //! ```
 //!
 //! Each seed runs in a child process without address randomization, and with `deterministic.c` in place of the clocks and
 //! the entropy source. Nothing less gives an exact replay, because kube-runtime and tokio randomize their own order.
 
+mod call;
 mod endpoints;
+mod episodes;
+mod faults;
 mod history;
 mod ledger;
+mod progress;
 mod published;
 mod run;
 pub(crate) mod server;
@@ -26,7 +30,7 @@ use parking_lot::Mutex;
 use service_tests::require;
 use tempfile::TempDir;
 
-use run::Fault;
+use faults::Fault;
 
 /// The seed of a child process.
 const CHILD: &str = "SIMULATION_CHILD";

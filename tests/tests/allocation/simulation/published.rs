@@ -5,14 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::history::{Change, Objects, each};
+use super::progress::{Work, WorkKind};
 use super::server::Invariants;
 
 /// The address of a pod that every Service selects, and that stays ready.
 pub(super) const ANCHOR: &str = "10.1.0.1";
+const ANCHOR_V6: &str = "fd00:1::1";
 /// A Service that is edited, deleted and recreated. Only its eventual state is checked.
 pub(super) const SCRATCH: &str = "default/scratch";
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+pub(super) const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Whether each address is ready. No two pods have the same address, except the anchors.
 type Addresses = BTreeMap<String, bool>;
@@ -23,8 +26,8 @@ pub(super) struct Published {
     pods: BTreeMap<String, Vec<Option<bool>>>,
     /// By resource, Service and address, the earliest of those states that explains what has been published.
     reached: BTreeMap<(&'static str, String, String), usize>,
-    /// The resources and Services for which the anchor has been published.
-    serving: BTreeSet<(&'static str, String)>,
+    /// The resources and Services for which each address of the anchor has been published.
+    serving: BTreeSet<(&'static str, String, &'static str)>,
 }
 
 pub(super) fn is_mirrored(slice: &Value) -> bool {
@@ -65,14 +68,21 @@ pub(super) fn listed(object: &Value) -> Addresses {
     all
 }
 
-/// The addresses in all objects of a Service, sorted, with duplicates.
-fn published(objects: &Objects, resource: &str, service: &str) -> Vec<(String, bool)> {
+/// The slices or the Endpoints object of a Service.
+fn objects_of<'a>(objects: &'a Objects, resource: &str, service: &'a str) -> impl Iterator<Item = &'a Value> {
     let own = objects
         .all(resource)
-        .filter(|(key, object)| key.starts_with(service) && service_of(object) == service);
-    let mut all: Vec<_> = own.flat_map(|(_, object)| listed(object)).collect();
-    all.sort();
-    all
+        .filter(move |(key, object)| key.starts_with(service) && service_of(object) == service);
+    own.map(|(_, object)| &**object).filter(|object| !is_terminating(object))
+}
+
+/// The addresses in all objects of a Service, with duplicates.
+fn published(objects: &Objects, resource: &str, service: &str) -> Vec<(String, bool)> {
+    objects_of(objects, resource, service).flat_map(listed).collect()
+}
+
+fn addresses_of(pod: &Value) -> impl Iterator<Item = String> {
+    each(&pod["status"]["podIPs"]).map(|address| text(&address["ip"]))
 }
 
 /// The addresses that a Service should have; `None` if they are not the controllers' concern.
@@ -84,28 +94,98 @@ fn desired(objects: &Objects, resource: &str, key: &str) -> Option<Addresses> {
         return (resource == "endpointslices").then(mirrored);
     };
     let selected = objects.all("pods").map(|(_, pod)| pod).filter(|pod| {
-        pod["metadata"]["namespace"] == service["metadata"]["namespace"]
-            && selector.iter().all(|(label, value)| pod["metadata"]["labels"][label] == *value)
+        selector.iter().all(|(label, value)| pod["metadata"]["labels"][label] == *value)
+            && pod["metadata"]["namespace"] == service["metadata"]["namespace"]
+            && objects.get("nodes", &text(&pod["spec"]["nodeName"])).is_some()
             && (resource == "endpointslices" || !is_terminating(pod))
     });
-    Some(selected.map(|pod| (text(&pod["status"]["podIP"]), is_ready(pod))).collect())
+    // IPv4 comes first, and Endpoints have only the first family.
+    let families = if resource == "endpoints" { 1 } else { each(&service["spec"]["ipFamilies"]).count() };
+    let endpoints = |pod| addresses_of(pod).take(families).map(move |address| (address, is_ready(pod)));
+    Some(selected.flat_map(|pod| endpoints(pod)).collect())
+}
+
+/// The addresses in a Service's slices whose zone or hints are not those of their Node.
+fn misplaced(objects: &Objects, key: &str) -> Vec<String> {
+    let Some(service) = objects.get("services", key).filter(|one| one["spec"]["selector"].is_object()) else {
+        return Vec::new();
+    };
+    let has_hints = service["spec"]["trafficDistribution"].is_string();
+    let is_misplaced = |endpoint: &&Value| {
+        let node = endpoint["nodeName"].as_str().and_then(|name| objects.get("nodes", name));
+        node.is_some_and(|node| {
+            let zone = &node["metadata"]["labels"][ZONE];
+            let needs_hint = has_hints && endpoint["conditions"]["ready"] == true;
+            endpoint["zone"] != *zone || (needs_hint && endpoint["hints"]["forZones"][0]["name"] != *zone)
+        })
+    };
+    let endpoints = objects_of(objects, "endpointslices", key).flat_map(|slice| each(&slice["endpoints"]));
+    endpoints.filter(is_misplaced).map(|endpoint| text(&endpoint["addresses"][0])).collect()
 }
 
 impl Published {
+    /// The work on one resource of a Service, by address, so that a write for one pod does not excuse another.
+    fn pending_of(&self, objects: &Objects, resource: &'static str, key: &str) -> Vec<Work> {
+        let Some(desired) = desired(objects, resource, key) else { return Vec::new() };
+        let published = published(objects, resource, key);
+        let selects = objects.get("services", key).is_some_and(|one| one["spec"]["selector"].is_object());
+        let work = |kind, goal| {
+            let inputs: &[&str] = match (kind, resource) {
+                (WorkKind::Removal, "endpoints") => &["pods", "endpoints"],
+                (WorkKind::Removal, _) => &["pods", "endpointslices"],
+                (_, "endpoints") => &["pods", "nodes", "services", "endpoints"],
+                _ if selects => &["pods", "nodes", "services", "endpointslices"],
+                _ => &["services", "endpoints", "endpointslices"],
+            };
+            Work { kind, resource, key: key.to_owned(), goal, inputs }
+        };
+        let mut pending = Vec::new();
+        for address in desired.keys().chain(published.iter().map(|(address, _)| address)) {
+            let copies = published.iter().filter(|(other, _)| other == address);
+            let actual: Vec<bool> = copies.map(|(_, ready)| *ready).collect();
+            let wanted = desired.get(address);
+            if actual.iter().eq(wanted) {
+                continue;
+            }
+            let pod_is_down = self.pods.get(address).and_then(|states| states.last()) != Some(&Some(true));
+            if selects && key != SCRATCH && pod_is_down && actual.contains(&true) {
+                pending.push(work(WorkKind::Removal, format!("{address} is still ready")));
+            } else {
+                pending.push(work(
+                    WorkKind::Change,
+                    format!("{address} should be listed with ready={wanted:?}"),
+                ));
+            }
+        }
+        if resource == "endpointslices" {
+            let misplaced = misplaced(objects, key).into_iter();
+            pending.extend(
+                misplaced.map(|address| work(WorkKind::Change, format!("{address} has the wrong zone"))),
+            );
+        }
+        pending
+    }
+
     /// A Service whose pod stays ready never loses that endpoint, unless another client deletes it.
-    fn anchor_stays(&mut self, objects: &Objects, change: &Change, service: &str) -> Result<(), String> {
+    fn anchor_stays(
+        &mut self,
+        objects: &Objects,
+        change: &Change,
+        service: &str,
+        anchor: &'static str,
+    ) -> Result<(), String> {
         let has_anchor =
-            |object: Option<&Value>| object.is_some_and(|one| listed(one).get(ANCHOR) == Some(&true));
-        let key = (change.resource, service.to_owned());
+            |object: Option<&Value>| object.is_some_and(|one| listed(one).get(anchor) == Some(&true));
+        let key = (change.resource, service.to_owned(), anchor);
         match (has_anchor(change.old.as_deref()), has_anchor(change.new.as_deref())) {
             (false, true) => drop(self.serving.insert(key)),
             (true, false) if !change.by_product => drop(self.serving.remove(&key)),
             (true, false) => {
                 let remains =
-                    published(objects, change.resource, service).contains(&(ANCHOR.to_owned(), true));
+                    published(objects, change.resource, service).contains(&(anchor.to_owned(), true));
                 if !remains && self.serving.remove(&key) && objects.get("services", service).is_some() {
                     return Err(format!(
-                        "a Service lost its ready endpoint: {} of {service}",
+                        "a Service lost its ready endpoint: {anchor} in {} of {service}",
                         change.resource
                     ));
                 }
@@ -148,12 +228,15 @@ impl Invariants for Published {
         let Some(object) = change.new.as_ref().or(change.old.as_ref()) else { return Ok(()) };
         match change.resource {
             "pods" => {
-                let states = self.pods.entry(text(&object["status"]["podIP"])).or_default();
-                states.push(change.new.as_deref().map(is_ready));
+                for address in addresses_of(object) {
+                    self.pods.entry(address).or_default().push(change.new.as_deref().map(is_ready));
+                }
             }
             "endpoints" | "endpointslices" if service_of(object) != SCRATCH => {
                 let service = service_of(object);
-                self.anchor_stays(objects, change, &service)?;
+                for anchor in [ANCHOR, ANCHOR_V6] {
+                    self.anchor_stays(objects, change, &service, anchor)?;
+                }
                 // A mirror follows its Endpoints, which may be older than the slices that it replaces.
                 if change.by_product && !is_mirrored(object) {
                     self.no_pod_returns(objects, change, &service)?;
@@ -164,18 +247,13 @@ impl Invariants for Published {
         Ok(())
     }
 
-    fn pending(&self, objects: &Objects) -> BTreeSet<String> {
+    fn pending(&self, objects: &Objects) -> BTreeSet<Work> {
         let services =
             objects.all("services").map(|(key, _)| &**key).filter(|key| *key != "default/kubernetes");
         let mut pending = BTreeSet::new();
         for service in services.chain([SCRATCH]) {
             for resource in ["endpoints", "endpointslices"] {
-                let published = published(objects, resource, service);
-                if desired(objects, resource, service)
-                    .is_some_and(|desired| !desired.into_iter().eq(published.clone()))
-                {
-                    pending.insert(format!("the {resource} of {service} are out of date: {published:?}"));
-                }
+                pending.extend(self.pending_of(objects, resource, service));
             }
         }
         pending
@@ -184,6 +262,7 @@ impl Invariants for Published {
     fn describe(&self, resource: &str, object: &Value) -> String {
         let summary = match resource {
             "pods" => format!("{} ready={}", object["status"]["podIP"], is_ready(object)),
+            "nodes" => object["metadata"]["labels"][ZONE].to_string(),
             "services" => object["spec"]["selector"].to_string(),
             _ => format!("{:?}", listed(object)),
         };

@@ -3,16 +3,14 @@
 //! The faults are those of kube-apiserver. A lagging server delays watches and serves old `resourceVersion=0` lists, but
 //! its other reads are current.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::Bytes;
 use futures::StreamExt as _;
-use http::request::Parts;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt as _;
 use kube::Client;
@@ -24,23 +22,31 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tower::{BoxError, ServiceExt as _};
 
+use super::call::{Call, expired_event, rejection};
 use super::history::{Change, History, Objects, each};
+use super::progress::{Progress, Scope, Work};
+use super::published::SERVICE_NAME;
 
 /// The annotation and the finalizer that mutating admission adds.
 pub(super) const ADMITTED: &str = "example.com/admitted";
 /// The annotation that other clients add.
 const NOTE: &str = "example.com/note";
+/// How long the product has to notice a restore, once no fault holds it up.
+pub(super) const RECOVERY: Duration = Duration::from_secs(30);
+/// The namespace of [`Window::SlowNamespace`].
+pub(super) const SLOW_NAMESPACE: &str = "kube-public";
+/// How many requests for the leader's Lease may fail at random between two renewals. client-go survives that many.
+const LEASE_FAILURES: u8 = 4;
+/// No scenario needs more requests than this from one process in [`FLOOD_PERIOD`].
+const FLOOD: usize = 500;
+const FLOOD_PERIOD: Duration = Duration::from_secs(10);
 
 /// What must hold in a scenario.
 pub(super) trait Invariants: Send {
     /// Checks a revision, which `objects` already includes.
     fn check(&mut self, objects: &Objects, change: &Change) -> Result<(), String>;
-    /// Describes the work that the controllers have yet to do. A description changes when they make progress on it.
-    fn pending(&self, objects: &Objects) -> BTreeSet<String>;
-    /// Whether work may have to wait for another key, such as one that releases the last value of a pool.
-    fn keys_depend_on_each_other(&self) -> bool {
-        false
-    }
+    /// The work that the controllers have yet to do.
+    fn pending(&self, objects: &Objects) -> BTreeSet<Work>;
     /// Summarizes an object for the trace.
     fn describe(&self, resource: &str, object: &Value) -> String;
 }
@@ -54,10 +60,20 @@ pub(super) enum Window {
     Partition(&'static str),
     /// Half of the requests get 429.
     Throttle,
+    /// Every write gets 429, except those of Leases, which have their own priority level.
+    Overload,
+    /// Every read of this resource gets this status code.
+    Unreadable(&'static str, u16),
+    /// Each request for the leader's Lease takes 3.6 s.
+    SlowLease,
+    /// Every request for the leader's Lease gets 500.
+    LeaseOutage,
     /// Admission rejects creates of this resource.
     Reject(&'static str),
     /// Admission takes a second for slices and Endpoints.
     Slow,
+    /// Admission takes this long for slices and Endpoints in [`SLOW_NAMESPACE`].
+    SlowNamespace(Duration),
     /// Another client changes the object just before half of the writes.
     Conflict,
     /// Half of the writes are stored, but their response is lost.
@@ -74,7 +90,16 @@ pub(super) struct State {
     pub(super) recovered_at: Instant,
     /// When the last change of anything but a Lease was stored.
     pub(super) changed_at: Instant,
-    pub(super) windows: BTreeMap<Window, Instant>,
+    /// The number of such changes and of restores.
+    pub(super) changes: usize,
+    /// The number of the product's requests, except those for Leases.
+    pub(super) requests: usize,
+    pub(super) progress: Progress,
+    windows: BTreeMap<Window, Instant>,
+    /// When the leader's Lease was last written successfully.
+    renewed_at: Option<Instant>,
+    /// The failures that were injected into its requests since then.
+    lease_failures: u8,
     /// By process and resource, the revision at which its server stopped, and when that catches up.
     pub(super) lags: BTreeMap<(&'static str, String), (u64, Instant)>,
     /// The revision of the last restore with a bump. As in etcd, watches from before it have expired.
@@ -100,69 +125,55 @@ pub(crate) struct Connection {
     pub(crate) watches: Mutex<BTreeMap<String, CancellationToken>>,
     /// Cancelled when the process is killed. Nothing that it sends arrives after that.
     pub(crate) killed: CancellationToken,
+    /// A write that the process cancelled while admission was still within kube-apiserver's time limit.
+    pub(super) abandoned: Mutex<Option<String>>,
+    /// When its latest requests arrived.
+    recent: Mutex<VecDeque<Instant>>,
 }
 
-/// A request, by the parts that faults depend on.
-struct Call {
-    parts: Parts,
-    body: Bytes,
-    resource: String,
-    /// Absent for a collection.
-    key: Option<String>,
-}
-
-impl Call {
-    fn new(parts: Parts, body: Bytes) -> Self {
-        let path = parts.uri.path();
-        let segments: Vec<&str> =
-            path.split('/').skip(if path.starts_with("/apis") { 4 } else { 3 }).collect();
-        let (resource, key) = match segments[..] {
-            ["namespaces", _, resource] | [resource] => (resource, None),
-            ["namespaces", namespace, resource, name, ..] => (resource, Some(format!("{namespace}/{name}"))),
-            [resource, name, ..] => (resource, Some(name.to_owned())),
-            [] => ("", None),
-        };
-        Self { resource: resource.to_owned(), key, parts, body }
-    }
-
-    fn parameter(&self, name: &str) -> Option<&str> {
-        self.parts.uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
-    }
-
-    fn writes(&self) -> bool {
-        self.parts.method != Method::GET
-    }
-
-    fn writes_endpoints(&self) -> bool {
-        self.writes() && matches!(&*self.resource, "endpoints" | "endpointslices")
-    }
-
-    fn is_watch(&self) -> bool {
-        self.parameter("watch") == Some("true")
-    }
-
-    /// Whether it fills a cache, unlike a list of one object or a selection without pages.
-    fn is_list(&self) -> bool {
-        let selects = self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_some();
-        let is_lookup = self.parameter("limit").map_or(selects, |limit| limit == "1");
-        let lists =
-            if self.is_watch() { self.parameter("sendInitialEvents") == Some("true") } else { !is_lookup };
-        lists && !self.writes() && self.key.is_none()
-    }
-
-    fn json(&self) -> Value {
-        serde_json::from_slice(&self.body).expect("the simulated admission reads only JSON")
+impl Connection {
+    fn count_request(&self) {
+        let mut recent = self.recent.lock();
+        recent.push_back(Instant::now());
+        while recent.pop_front_if(|sent| sent.elapsed() > FLOOD_PERIOD).is_some() {}
+        assert!(
+            recent.len() <= FLOOD,
+            "too many requests: {} sent over {FLOOD} in {FLOOD_PERIOD:?}",
+            self.process
+        );
     }
 }
 
-fn status(code: u16, reason: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code, "reason": reason, "message": "injected"})
+/// Records a write as abandoned, unless `line` is taken before the drop.
+struct Admitting<'a> {
+    connection: &'a Connection,
+    line: Option<String>,
 }
 
-fn rejection(code: u16, reason: &str) -> Response<Body> {
-    let response = Response::builder().status(code).header("content-type", "application/json");
-    let response = if code == 429 { response.header("retry-after", "1") } else { response };
-    response.body(status(code, reason).to_string().into()).unwrap()
+impl Drop for Admitting<'_> {
+    fn drop(&mut self) {
+        if let Some(line) = self.line.take() {
+            *self.connection.abandoned.lock() = Some(line);
+        }
+    }
+}
+
+/// What the client gets.
+struct Reply {
+    /// For the trace.
+    outcome: String,
+    /// Absent if the connection breaks.
+    response: Option<Response<Body>>,
+}
+
+impl Reply {
+    fn rejected(code: u16) -> Self {
+        Self { outcome: code.to_string(), response: Some(rejection(code)) }
+    }
+
+    fn code(&self) -> Option<u16> {
+        self.response.as_ref().map(|response| response.status().as_u16())
+    }
 }
 
 impl Server {
@@ -173,7 +184,12 @@ impl Server {
             invariants: None,
             recovered_at: now,
             changed_at: now,
+            changes: 0,
+            requests: 0,
+            progress: Progress::default(),
             windows: BTreeMap::new(),
+            renewed_at: None,
+            lease_failures: 0,
             lags: BTreeMap::new(),
             compacted: 0,
             mutates: false,
@@ -214,8 +230,14 @@ impl Server {
 
     /// A client for a new process.
     pub(crate) fn connect(&self, process: &'static str) -> (Client, Arc<Connection>) {
-        let (writes, watches, killed) = (Mutex::default(), Mutex::default(), CancellationToken::new());
-        let connection = Arc::new(Connection { process, writes, watches, killed });
+        let connection = Arc::new(Connection {
+            process,
+            writes: Mutex::default(),
+            watches: Mutex::default(),
+            killed: CancellationToken::new(),
+            abandoned: Mutex::default(),
+            recent: Mutex::default(),
+        });
         self.0.lock().connections.push(Arc::clone(&connection));
         let shared = (self.clone(), Arc::clone(&connection));
         let service = tower::service_fn(move |request: Request<kube::client::Body>| {
@@ -231,11 +253,16 @@ impl Server {
     }
 
     async fn serve(&self, connection: &Connection, mut call: Call) -> Result<Response<Body>, BoxError> {
-        self.latency().await;
-        if call.writes_endpoints() && self.0.lock().is_open(Window::Slow) {
-            sleep(Duration::from_secs(1)).await;
-        }
         let mut line = format!("{} {} {}", connection.process, call.parts.method, call.parts.uri);
+        connection.count_request();
+        self.0.lock().requests += usize::from(!call.is_about_lease());
+        self.latency().await;
+        let delay = self.0.lock().delay(&call);
+        if let Some(delay) = delay {
+            let mut admitting = Admitting { connection, line: call.writes_endpoints().then(|| line.clone()) };
+            sleep(delay).await;
+            admitting.line = None;
+        }
         if call.writes() {
             if !matches!(&*call.resource, "events" | "leases") {
                 connection.writes.lock().push(line.clone());
@@ -244,20 +271,23 @@ impl Server {
             call.body.hash(&mut hasher);
             line = format!("{line} #{:08x}", hasher.finish() >> 32);
         }
+        let subject = self.state().subject(&call);
+        let renews = call.writes() && is_about_leader(&call);
         let intercepted = self.state().intercept(connection, &mut call);
-        let (outcome, response) = match intercepted {
-            Some(intercepted) => intercepted,
+        let reply = match intercepted {
+            Some(reply) => reply,
             None => self.forward(connection, call).await,
         };
-        self.0.lock().trace(format_args!("{line} -> {outcome}"));
+        self.0.lock().trace(format_args!("{line} -> {}", reply.outcome));
+        self.0.lock().record(reply.code(), subject, renews);
         self.latency().await;
-        response.ok_or_else(|| "connection reset by peer".into())
+        reply.response.ok_or_else(|| "connection reset by peer".into())
     }
 
-    /// Returns the outcome for the trace, and the response unless it is lost.
-    async fn forward(&self, connection: &Connection, call: Call) -> (String, Option<Response<Body>>) {
-        let (watches, writes, router) =
-            (call.is_watch(), call.writes(), self.0.lock().history.router.clone());
+    async fn forward(&self, connection: &Connection, call: Call) -> Reply {
+        let watches = call.is_watch();
+        let is_lost = call.writes() && self.0.lock().strikes(Window::Lost, &call);
+        let router = self.0.lock().history.router.clone();
         if call.is_list() {
             let mut open = connection.watches.lock();
             let token = open.entry(call.resource.clone()).or_default();
@@ -268,19 +298,27 @@ impl Server {
         let request = Request::from_parts(call.parts, Body::from(call.body));
         // Without a yield, the revisions that follow are those of this request.
         let response = tokio::task::unconstrained(router.oneshot(request)).await.unwrap();
-        let (code, mut state) = (response.status().as_u16(), self.0.lock());
+        let outcome = response.status().as_u16().to_string();
+        let mut state = self.0.lock();
         state.observe(Some(connection.process));
-        if writes && state.strikes(Window::Lost) {
-            return (format!("lost {code}"), state.rng.random_bool(0.5).then(|| rejection(504, "Timeout")));
+        if is_lost {
+            let response = state.rng.random_bool(0.5).then(|| rejection(504));
+            return Reply { outcome: format!("lost {outcome}"), response };
         }
         if !watches {
-            return (code.to_string(), Some(response));
+            return Reply { outcome, response: Some(response) };
         }
         let mut open = connection.watches.lock();
         let closed = open.entry(call.resource.clone()).or_default().clone();
         // A watch from a revision that a restored server has not reached stays open and silent.
         let closed = if closed.is_cancelled() { CancellationToken::new() } else { closed };
-        let (server, lag) = (self.clone(), (connection.process, call.resource));
+        let server = self.clone();
+        let resource = call.resource.clone();
+        let last_event = futures::stream::once(async move {
+            server.0.lock().unreadable(&resource).map(|_| Ok(expired_event()))
+        });
+        let server = self.clone();
+        let lag = (connection.process, call.resource);
         let delay = move |frame| {
             let (server, lag) = (server.clone(), lag.clone());
             async move {
@@ -291,8 +329,11 @@ impl Server {
                 frame
             }
         };
-        let frames = |body: Body| body.into_data_stream().then(delay).take_until(closed.cancelled_owned());
-        (code.to_string(), Some(response.map(|body| Body::from_stream(frames(body)))))
+        let frames = |body: Body| {
+            let events = body.into_data_stream().then(delay).take_until(closed.cancelled_owned());
+            events.chain(last_event.filter_map(std::future::ready))
+        };
+        Reply { outcome, response: Some(response.map(|body| Body::from_stream(frames(body)))) }
     }
 
     fn lag(&self, key: &(&'static str, String)) -> Option<(u64, Instant)> {
@@ -346,7 +387,9 @@ impl State {
             // Each of them has been checked before.
             let _ = invariants.check(&self.objects, change);
         }
-        (self.invariants, self.changed_at) = (Some(invariants), Instant::now());
+        self.invariants = Some(invariants);
+        self.changed_at = Instant::now();
+        self.changes += 1;
         self.lags.clear();
         for connection in &self.connections {
             connection.watches.lock().values().for_each(CancellationToken::cancel);
@@ -361,6 +404,7 @@ impl State {
                 continue;
             }
             self.changed_at = Instant::now();
+            self.changes += 1;
             let Some(invariants) = &mut self.invariants else { continue };
             let Change { revision, resource, key, new, .. } = &change;
             let summary = new.as_ref().map_or("deleted".to_owned(), |new| invariants.describe(resource, new));
@@ -376,12 +420,120 @@ impl State {
         }
     }
 
+    pub(super) fn open(&mut self, window: Window, length: Duration) {
+        self.windows.insert(window, Instant::now() + length);
+    }
+
+    /// Excuses work. During the recovery from a restore, that also prolongs the recovery.
+    pub(super) fn excuse(&mut self, scope: Scope, until: Instant) {
+        self.progress.excuse(scope, until);
+        if Instant::now() < self.recovered_at {
+            self.recovered_at = self.recovered_at.max(until + RECOVERY);
+            self.progress.excuse(Scope::Everything, self.recovered_at);
+        }
+    }
+
+    /// Ends the watches of a resource, so that each process has to relist it.
+    pub(super) fn expire_watches(&self, resource: &str) {
+        for connection in &self.connections {
+            connection.watches.lock().get(resource).inspect(|watch| watch.cancel());
+        }
+    }
+
+    /// Whether the last renewal was on time, and no fault of the Lease is in effect.
+    pub(super) fn lease_is_healthy(&self) -> bool {
+        let is_recent = self.renewed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(2100));
+        is_recent && self.lease_failures == 0 && !self.lease_is_troubled()
+    }
+
+    fn lease_is_troubled(&self) -> bool {
+        self.is_open(Window::SlowLease) || self.is_open(Window::LeaseOutage)
+    }
+
+    fn open_windows(&self) -> impl Iterator<Item = Window> {
+        self.windows.keys().copied().filter(|window| self.is_open(*window))
+    }
+
+    /// The status code that reads of a resource get, if they fail.
+    fn unreadable(&self, resource: &str) -> Option<u16> {
+        self.open_windows().find_map(|window| match window {
+            Window::Unreadable(name, code) if name == resource => Some(code),
+            _ => None,
+        })
+    }
+
+    /// How long a slow server or admission holds a request.
+    fn delay(&mut self, call: &Call) -> Option<Duration> {
+        if is_about_leader(call) && self.is_open(Window::SlowLease) {
+            self.lease_failures = LEASE_FAILURES;
+            return Some(Duration::from_millis(3600));
+        }
+        let delays = self.open_windows().filter_map(|window| match window {
+            Window::Slow => Some(Duration::from_secs(1)),
+            Window::SlowNamespace(delay) if call.namespace.as_deref() == Some(SLOW_NAMESPACE) => Some(delay),
+            _ => None,
+        });
+        delays.max().filter(|_| call.writes_endpoints())
+    }
+
+    /// The resource and key of the [`Work`] that a write belongs to.
+    fn subject(&self, call: &Call) -> Option<(String, String)> {
+        if !call.writes() || matches!(&*call.resource, "events" | "leases") {
+            return None;
+        }
+        let object = match &call.key {
+            Some(key) if call.resource != "endpointslices" && call.namespace.is_some() => {
+                return Some((call.resource.clone(), key.clone()));
+            }
+            Some(key) => self.objects.get(&call.resource, key).cloned().or_else(|| self.last_known(call))?,
+            None => Arc::new(call.json()),
+        };
+        if let Some(parent) = object["spec"]["parentRef"]["name"].as_str() {
+            return Some(("services".to_owned(), format!("default/{parent}")));
+        }
+        let metadata = &object["metadata"];
+        let name = metadata["labels"][SERVICE_NAME].as_str().or(metadata["name"].as_str())?;
+        let key = call.namespace.as_ref().map_or(name.to_owned(), |namespace| format!("{namespace}/{name}"));
+        Some((call.resource.clone(), key))
+    }
+
+    /// The last state of the deleted object that a request names.
+    fn last_known(&self, call: &Call) -> Option<Arc<Value>> {
+        let mut changes = self.history.changes.iter().rev();
+        changes
+            .find(|change| change.resource == call.resource && Some(&change.key) == call.key.as_ref())?
+            .old
+            .clone()
+    }
+
+    /// Records the status code of a response, which is absent if the connection broke.
+    fn record(&mut self, code: Option<u16>, subject: Option<(String, String)>, renews: bool) {
+        match (code, subject) {
+            (Some(200..300), _) if renews => {
+                self.renewed_at = Some(Instant::now());
+                self.lease_failures = 0;
+            }
+            (Some(200..300 | 429), _) | (_, None) => {}
+            (_, Some((resource, key))) => self.progress.write_failed(&resource, key, Instant::now()),
+        }
+    }
+
     fn is_open(&self, window: Window) -> bool {
         self.windows.get(&window).is_some_and(|until| Instant::now() < *until)
     }
 
-    fn strikes(&mut self, window: Window) -> bool {
-        self.is_open(window) && self.rng.random_bool(0.5)
+    /// Whether a window that affects half of the requests affects this one.
+    fn strikes(&mut self, window: Window, call: &Call) -> bool {
+        if !(self.is_open(window) && self.rng.random_bool(0.5)) {
+            return false;
+        }
+        if is_about_leader(call) {
+            if self.lease_failures >= LEASE_FAILURES || self.lease_is_troubled() {
+                return false;
+            }
+            self.lease_failures += 1;
+        }
+        true
     }
 
     fn lag(&self, key: &(&'static str, String)) -> Option<(u64, Instant)> {
@@ -389,18 +541,21 @@ impl State {
     }
 
     /// Changes a request on its way, or returns what the client gets instead of the lab's response.
-    fn intercept(
-        &mut self,
-        connection: &Connection,
-        call: &mut Call,
-    ) -> Option<(String, Option<Response<Body>>)> {
-        let reject = |code: u16, reason| Some((code.to_string(), Some(rejection(code, reason))));
-        let partitioned = call.resource == "leases" && self.is_open(Window::Partition(connection.process));
+    fn intercept(&mut self, connection: &Connection, call: &mut Call) -> Option<Reply> {
+        let partitioned = call.is_about_lease() && self.is_open(Window::Partition(connection.process));
         if partitioned || self.is_open(Window::Down) {
-            return Some(("unreachable".to_owned(), None));
+            return Some(Reply { outcome: "unreachable".to_owned(), response: None });
         }
-        if self.strikes(Window::Throttle) {
-            return reject(429, "TooManyRequests");
+        if is_about_leader(call) && self.is_open(Window::LeaseOutage) {
+            self.lease_failures = LEASE_FAILURES;
+            return Some(Reply::rejected(500));
+        }
+        let overloaded = call.writes() && !call.is_about_lease() && self.is_open(Window::Overload);
+        if overloaded || self.strikes(Window::Throttle, call) {
+            return Some(Reply::rejected(429));
+        }
+        if let Some(code) = self.unreadable(&call.resource).filter(|_| !call.writes()) {
+            return Some(Reply::rejected(code));
         }
         let version = call.parameter("resourceVersion").and_then(|version| version.parse::<u64>().ok());
         if call.is_list() {
@@ -416,23 +571,23 @@ impl State {
             // A process may watch a resource twice, and one relist must not revive the other watch.
             let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
             if compacted || (expired && version <= Some(self.history.revision())) {
-                let event = json!({"type": "ERROR", "object": status(410, "Expired")});
-                return Some(("410".to_owned(), Some(Response::new(format!("{event}\n").into()))));
+                let response = Response::new(expired_event().into());
+                return Some(Reply { outcome: "410".to_owned(), response: Some(response) });
             }
         }
         if !call.writes() {
             return None;
         }
         if self.fail_once.take_if(|text| String::from_utf8_lossy(&call.body).contains(&**text)).is_some() {
-            return reject(500, "InternalError");
+            return Some(Reply::rejected(500));
         }
         if let Some(key) = &call.key
-            && call.resource != "leases"
-            && self.strikes(Window::Conflict)
+            && !call.is_about_lease()
+            && self.strikes(Window::Conflict, call)
         {
             self.annotate(&call.resource, key);
         }
-        if self.admit(call) { None } else { reject(403, "Forbidden") }
+        (!self.admit(call)).then(|| Reply::rejected(403))
     }
 
     /// Mutating admission, then validating admission.
@@ -445,8 +600,8 @@ impl State {
                 call.body = object.to_string().into();
                 call.parts.headers.remove("content-length");
             }
-            let rejects = |window: &Window| matches!(window, Window::Reject(name) if *name == call.resource);
-            return !self.windows.keys().any(|window| rejects(window) && self.is_open(*window));
+            let rejects = |window| matches!(window, Window::Reject(name) if name == call.resource);
+            return !self.open_windows().any(rejects);
         }
         let old = call.key.as_ref().and_then(|key| self.objects.get(&call.resource, key));
         let Some(old) =
@@ -459,6 +614,11 @@ impl State {
         new["resourceVersion"] != old["resourceVersion"]
             || new["annotations"][ADMITTED] == old["annotations"][ADMITTED]
     }
+}
+
+/// Whether a request is for the Lease of the election, rather than that of the webhook.
+fn is_about_leader(call: &Call) -> bool {
+    call.is_about_lease() && call.key.as_deref() == Some("default/leader")
 }
 
 /// The product keeps the annotations and finalizers that others have added.

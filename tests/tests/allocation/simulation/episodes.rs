@@ -1,0 +1,109 @@
+//! Episodes of the endpoint scenario that need more than one step: a backlog, a crowd of Services and a rival writer.
+
+use std::time::Duration;
+
+use http::Method;
+use rand::RngExt as _;
+use serde_json::json;
+use service_tests::cluster::SERVICES;
+use tokio::time::Instant;
+
+use super::endpoints::{Cluster, NAMESPACES};
+use super::published::SERVICE_NAME;
+use super::server::Window;
+
+/// The number of Services in a crowd. A change of their pod takes twice as many writes.
+const CROWD: usize = 40;
+
+impl Cluster {
+    /// Three Services change faster than they can be written, for longer than any work may wait. Meanwhile another Service
+    /// needs a write, which fails once.
+    pub(super) async fn backlog(&mut self) {
+        let server = self.run.server.clone();
+        let namespace = self.run.pick(&NAMESPACES).unwrap();
+        for name in ["hot-a", "hot-b", "hot-c"] {
+            self.add_service(namespace, name, "hot").await;
+        }
+        let length = Duration::from_secs(45);
+        server.state().trace("fault Backlog");
+        server.state().open(Window::Slow, length);
+        server.state().progress.backlog_until = Some(Instant::now() + length);
+        for round in 0..64 {
+            let pod = self.add_pod(namespace, "hot");
+            if round == 8 {
+                server.state().fail_once = Some(format!(r#""{SERVICE_NAME}":"web""#));
+                match (self.run.rng.random_range(0..3), self.pick("pods", "default/web-")) {
+                    (0, Some(pod)) => server.state().delete("pods", &pod),
+                    (1, _) => self.delete_slice("default/web-"),
+                    _ => drop(self.add_pod("default", "web")),
+                }
+            }
+            self.run.wait(Duration::from_millis(700)).await;
+            server.state().delete("pods", &pod);
+        }
+    }
+
+    /// Retries and the reads of a takeover must not grow with the number of Services.
+    pub(super) async fn crowd(&mut self) {
+        self.run.wait_until_calm().await;
+        self.run.server.state().trace("fault Crowd");
+        let pod = self.add_pod("default", "crowd");
+        for number in 0..CROWD {
+            self.add_service("default", &format!("crowd-{number:02}"), "crowd").await;
+        }
+        self.run.wait_until_calm().await;
+
+        // Upstream's 15 workers would each retry once a second.
+        let seconds = 8;
+        let before = self.run.server.state().requests;
+        self.run.overload(Duration::from_secs(seconds as u64));
+        self.toggle_readiness(&pod);
+        self.run.wait_until_calm().await;
+        self.assert_requests("a throttled crowd", before, 2 * CROWD + 25 * seconds);
+
+        // The budget leaves room for the lists of the restarted process, and for some confirmations.
+        let before = self.run.server.state().requests;
+        self.run.kill(self.run.leader());
+        self.toggle_readiness(&pod);
+        self.run.wait_until_calm().await;
+        self.assert_requests("a takeover", before, 2 * CROWD + 70);
+
+        for number in 0..CROWD {
+            let path = format!("{SERVICES}/crowd-{number:02}");
+            assert_eq!(self.run.server.send(Method::DELETE, &path, &json!({})).await.0, 200);
+        }
+        self.run.wait(Duration::from_secs(5)).await;
+    }
+
+    /// Another client puts a label back whenever a controller removes it. The controller must slow down, and still publish
+    /// a change of a pod in time.
+    pub(super) async fn rival(&mut self) {
+        let pod = self.add_pod("default", "web");
+        self.run.wait_until_calm().await;
+        let resource = self.run.pick(&["endpoints", "endpointslices"]).unwrap();
+        let key = self.pick(resource, "default/web").unwrap();
+        let server = self.run.server.clone();
+        server.state().trace(format_args!("fault Rival {resource} {key}"));
+        let before = server.state().requests;
+        for round in 0..150 {
+            let object = server.state().objects.get(resource, &key).cloned();
+            if object.is_some_and(|object| object["metadata"]["labels"]["rival"].is_null()) {
+                server
+                    .state()
+                    .edit(resource, &key, |object| object["metadata"]["labels"]["rival"] = "".into());
+            }
+            if round == 100 {
+                self.toggle_readiness(&pod);
+            }
+            self.run.wait(Duration::from_millis(100)).await;
+        }
+        // Upstream repairs a slice once a second. Each Service of the pod takes two writes for its change.
+        let services = server.state().objects.all("services").count();
+        self.assert_requests("a rival writer", before, 20 + 2 * services);
+    }
+
+    fn assert_requests(&self, cause: &str, before: usize, budget: usize) {
+        let sent = self.run.server.state().requests - before;
+        assert!(sent <= budget, "too many requests: {cause} caused {sent}, and the budget is {budget}");
+    }
+}

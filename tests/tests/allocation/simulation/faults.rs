@@ -1,0 +1,239 @@
+//! The faults that a seed can choose, how each is injected, and what it excuses.
+
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use tokio::time::Instant;
+
+use super::progress::Scope;
+use super::run::{LEASE, RETRY_PERIOD, Run};
+use super::server::{RECOVERY, SLOW_NAMESPACE, Window};
+
+/// How long the Lease may be without a working holder: it expires, and a standby notices that.
+const TAKEOVER: Duration = LEASE.saturating_add(RETRY_PERIOD.saturating_mul(3));
+/// The server's `Retry-After`, with jitter.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The longest backoff before a relist, with jitter.
+const RELIST_BACKOFF: Duration = Duration::from_secs(40);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The server of one process lags for one resource.
+    Lag,
+    /// etcd is restored from a snapshot, with or without a revision bump.
+    Restore,
+    /// Admission adds metadata.
+    Mutate,
+    /// Admission rejects creates.
+    Reject,
+    /// Admission is slow while other Services keep changing.
+    Backlog,
+    /// Writes are stored, but their responses are lost.
+    Lost,
+    /// Another client changes an object just before the product writes it.
+    Conflict,
+    /// Half of all requests, or all writes, get 429.
+    Throttle,
+    /// A process is killed.
+    Restart,
+    /// The leader shuts down, or cannot renew its Lease.
+    LeaderChange,
+    /// No process can list or watch one resource.
+    Unreadable,
+    /// Admission takes 8 or 32 seconds in one namespace.
+    SlowNamespace,
+    /// Lease requests are slow, or fail for less than the renew deadline. client-go keeps its Lease through both.
+    LeaseTrouble,
+    /// Many Services change together, first while writes are throttled and then during a takeover.
+    Crowd,
+    /// Another client keeps undoing a write.
+    Rival,
+}
+
+impl Fault {
+    pub(super) const ALL: [Self; 15] = [
+        Self::Lag,
+        Self::Restore,
+        Self::Mutate,
+        Self::Reject,
+        Self::Backlog,
+        Self::Lost,
+        Self::Conflict,
+        Self::Throttle,
+        Self::Restart,
+        Self::LeaderChange,
+        Self::Unreadable,
+        Self::SlowNamespace,
+        Self::LeaseTrouble,
+        Self::Crowd,
+        Self::Rival,
+    ];
+
+    pub(super) fn named(name: &str) -> Self {
+        let found = Self::ALL.into_iter().find(|fault| format!("{fault:?}") == name);
+        found.unwrap_or_else(|| panic!("unknown fault {name:?}; expected one of {:?}", Self::ALL))
+    }
+
+    /// The faults of a seed. Leaving most of them out finds more than always mixing all.
+    pub(super) fn choose(rng: &mut StdRng) -> Vec<Self> {
+        let chance = |fault| match fault {
+            Self::Crowd => 0.04,
+            Self::Backlog | Self::Rival => 0.1,
+            Self::Unreadable | Self::SlowNamespace | Self::LeaseTrouble => 0.25,
+            _ => 0.35,
+        };
+        Self::ALL.into_iter().filter(|fault| rng.random_bool(chance(*fault))).collect()
+    }
+
+    pub(super) const fn needs_election(self) -> bool {
+        matches!(self, Self::LeaderChange | Self::LeaseTrouble | Self::Crowd)
+    }
+}
+
+impl Run {
+    pub(super) async fn inject(&mut self, fault: Fault, process: &'static str) {
+        let length = Duration::from_secs(self.rng.random_range(1..9));
+        match fault {
+            // The scenario decides when these happen.
+            Fault::Mutate | Fault::Backlog | Fault::Crowd | Fault::Rival => {}
+            Fault::Lag => self.lag(process, length * 4),
+            Fault::Restore => self.restore(length / 4).await,
+            // These three excuse only the backoff of a key whose write they fail.
+            Fault::Reject => {
+                let resource = self.pick(self.scenario.created).unwrap();
+                self.open(fault, Window::Reject(resource), length, Scope::Nothing, Duration::ZERO);
+            }
+            Fault::Lost => self.open(fault, Window::Lost, length, Scope::Nothing, Duration::ZERO),
+            Fault::Conflict => self.open(fault, Window::Conflict, length, Scope::Nothing, Duration::ZERO),
+            Fault::Throttle if self.rng.random_bool(0.3) => self.overload(length * 2),
+            Fault::Throttle => self.open(fault, Window::Throttle, length, Scope::Everything, RETRY_AFTER),
+            Fault::Restart => self.kill(process),
+            Fault::LeaderChange => self.change_leader(LEASE + length),
+            Fault::Unreadable => self.make_unreadable(length * 10),
+            Fault::SlowNamespace => {
+                let delay = Duration::from_secs(self.pick(&[8, 8, 32]).unwrap());
+                let scope = Scope::Namespace(SLOW_NAMESPACE);
+                self.open(fault, Window::SlowNamespace(delay), length * 2, scope, delay);
+            }
+            Fault::LeaseTrouble => self.trouble_lease(length * 4),
+        }
+    }
+
+    /// Gives every write 429.
+    pub(super) fn overload(&mut self, length: Duration) {
+        self.open(Fault::Throttle, Window::Overload, length, Scope::Everything, RETRY_AFTER);
+    }
+
+    pub(super) fn kill(&mut self, process: &'static str) {
+        self.trace_fault(Fault::Restart, &process, Duration::ZERO);
+        self.interrupt(Duration::ZERO);
+        self.start(process);
+    }
+
+    fn lag(&mut self, process: &'static str, length: Duration) {
+        let resource = self.pick(self.scenario.watched).unwrap();
+        self.trace_fault(Fault::Lag, &(process, resource), length);
+        self.excuse(Scope::Everything, length);
+        // A lag matters most when its process starts or takes over.
+        let next = self.pick(&[Fault::Restart, Fault::LeaderChange, Fault::LeaderChange]).unwrap();
+        if self.faults.contains(&next) {
+            self.follow_up.get_or_insert((next, process, self.rng.random_range(2..7)));
+        }
+        let mut state = self.server.state();
+        let now = Instant::now();
+        let revision = state.history.revision();
+        state.lags.retain(|_, (_, until)| now < *until);
+        state.lags.entry((process, resource.to_owned())).or_insert((revision, now + length));
+    }
+
+    async fn restore(&mut self, downtime: Duration) {
+        let recent = &self.snapshots[self.snapshots.len().saturating_sub(8)..];
+        let snapshot = *recent.choose(&mut self.rng).unwrap();
+        let bump = self.rng.random_bool(0.6);
+        self.snapshots.retain(|revision| *revision <= snapshot);
+        self.server.state().recovered_at = Instant::now() + RECOVERY;
+        self.trace_fault(Fault::Restore, &format_args!("to r{snapshot}, bump {bump}"), downtime);
+        self.server.state().open(Window::Down, downtime);
+        self.interrupt(downtime);
+        // The restored Lease may name another holder.
+        if self.elects {
+            for replica in ["a", "b"] {
+                self.allow_exit(replica, downtime + RECOVERY);
+            }
+        }
+        self.server.state().restore(snapshot, bump, (self.scenario.invariants)());
+        if self.rng.random() {
+            self.wait(LEASE + RECOVERY).await;
+        }
+    }
+
+    fn change_leader(&mut self, partition: Duration) {
+        let leader = self.leader();
+        if self.rng.random_bool(0.3) {
+            self.trace_fault(Fault::LeaderChange, &Window::Partition(leader), partition);
+            self.server.state().open(Window::Partition(leader), partition);
+            self.interrupt(partition);
+            self.allow_exit(leader, partition + LEASE);
+        } else {
+            self.trace_fault(Fault::LeaderChange, &leader, Duration::ZERO);
+            self.interrupt(Duration::ZERO);
+            self.shut_down(leader);
+        }
+    }
+
+    /// Expires the watches of a resource, and fails its lists and new watches.
+    fn make_unreadable(&mut self, length: Duration) {
+        let resource = self.pick(self.scenario.read).unwrap();
+        let code = self.pick(&[403, 429, 500]).unwrap();
+        // A process that is starting or taking over cannot work without its first list.
+        let is_interrupted = Instant::now() < self.interrupted_until;
+        let scope = if is_interrupted { Scope::Everything } else { Scope::ReadersOf(resource) };
+        self.open(Fault::Unreadable, Window::Unreadable(resource, code), length, scope, RELIST_BACKOFF);
+        self.server.state().expire_watches(resource);
+    }
+
+    fn trouble_lease(&mut self, length: Duration) {
+        // On top of earlier failures, these would cost any client its Lease.
+        if !self.server.state().lease_is_healthy() {
+            return;
+        }
+        let (window, length) =
+            self.pick(&[(Window::SlowLease, length), (Window::LeaseOutage, Duration::from_secs(7))]).unwrap();
+        self.open(Fault::LeaseTrouble, window, length, Scope::Nothing, Duration::ZERO);
+    }
+
+    /// Opens a window that holds up the work in `scope`, for its own length and for `aftermath`.
+    fn open(&mut self, fault: Fault, window: Window, length: Duration, scope: Scope, aftermath: Duration) {
+        self.trace_fault(fault, &window, length);
+        self.server.state().open(window, length);
+        self.excuse(scope, length + aftermath);
+    }
+
+    fn trace_fault(&self, fault: Fault, detail: &dyn std::fmt::Debug, length: Duration) {
+        self.server.state().trace(format_args!("fault {fault:?} {detail:?} for {length:?}"));
+    }
+
+    /// Records that the controllers have to start again or change their leader, at the earliest after `length`.
+    /// Every fault that is in effect until then can delay that.
+    fn interrupt(&mut self, length: Duration) {
+        let faults_end = self.server.state().progress.last_excuse(Instant::now() + length, |_| true);
+        self.resume_after(faults_end);
+    }
+
+    fn excuse(&mut self, scope: Scope, length: Duration) {
+        let now = Instant::now();
+        self.server.state().excuse(scope, now + length);
+        if now < self.interrupted_until {
+            self.resume_after(now + length);
+        }
+    }
+
+    /// Prolongs an interruption, so that the controllers can start or take over once a fault has ended.
+    fn resume_after(&mut self, fault_end: Instant) {
+        let resumption = if self.elects { TAKEOVER } else { Duration::from_secs(1) };
+        self.interrupted_until = self.interrupted_until.max(fault_end + resumption);
+        self.server.state().excuse(Scope::Everything, self.interrupted_until);
+    }
+}

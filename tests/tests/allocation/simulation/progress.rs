@@ -1,0 +1,157 @@
+//! How soon the controllers must do their work, and which work each fault may hold up.
+//!
+//! Each piece of work has its own clock, which only its completion stops. A fault excuses the work that depends on what it
+//! breaks, and nothing else.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The longest retry delay, with its jitter.
+const LONGEST_BACKOFF: Duration = Duration::from_secs(75);
+/// The longest that work may wait behind a backlog.
+const BEHIND_BACKLOG: Duration = Duration::from_secs(30);
+/// The same for a removal, which goes first.
+const REMOVAL_BEHIND_BACKLOG: Duration = Duration::from_secs(12);
+
+/// Something that the controllers have yet to do.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Work {
+    pub(super) kind: WorkKind,
+    /// The resource to write. Ledger entries count as their Service.
+    pub(super) resource: &'static str,
+    /// The key of the Service or ServiceCIDR.
+    pub(super) key: String,
+    pub(super) goal: String,
+    /// The resources that a controller must be able to read to do it.
+    pub(super) inputs: &'static [&'static str],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum WorkKind {
+    /// An endpoint is published as ready, but its pod is unready or gone.
+    Removal,
+    /// A deleted ServiceCIDR has no addresses. It waits for its grace period and for that of a nested range.
+    RangeRemoval,
+    Change,
+}
+
+impl WorkKind {
+    /// How long the work may take when nothing holds it up.
+    const fn limit(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Removal => 2,
+            Self::Change => 5,
+            Self::RangeRemoval => 25,
+        })
+    }
+}
+
+/// The work that a fault may hold up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Nothing,
+    Namespace(&'static str),
+    /// Work that has this resource as an input.
+    ReadersOf(&'static str),
+    Everything,
+}
+
+impl Scope {
+    fn covers(self, work: &Work) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Namespace(namespace) => work.key.split('/').next() == Some(namespace),
+            Self::ReadersOf(resource) => work.inputs.contains(&resource),
+            Self::Everything => true,
+        }
+    }
+}
+
+/// The failed writes of one key, for which the server named no delay.
+struct Failures {
+    count: u32,
+    last: Instant,
+}
+
+impl Failures {
+    /// When the next attempt is due at the latest, if the delay starts at 100 ms and doubles.
+    fn retry_by(&self) -> Instant {
+        self.last + (Duration::from_millis(50) * (1 << self.count.min(11))).min(LONGEST_BACKOFF)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Since when each piece of work has been pending.
+    pending: BTreeMap<Work, Instant>,
+    excused_until: BTreeMap<Scope, Instant>,
+    /// By resource and key.
+    failures: BTreeMap<(String, String), Failures>,
+    /// Until then, there may be more work than the controllers can do.
+    pub(super) backlog_until: Option<Instant>,
+}
+
+impl Progress {
+    pub(super) fn set_pending(&mut self, pending: BTreeSet<Work>, now: Instant) {
+        self.pending.retain(|work, _| pending.contains(work));
+        for work in pending {
+            self.pending.entry(work).or_insert(now);
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn excuse(&mut self, scope: Scope, until: Instant) {
+        let latest = self.excused_until.entry(scope).or_insert(until);
+        *latest = until.max(*latest);
+    }
+
+    /// When the last excuse with a matching scope ends, unless all of them have ended by `now`.
+    pub(super) fn last_excuse(&self, now: Instant, matches: impl Fn(Scope) -> bool) -> Instant {
+        let matching = self.excused_until.iter().filter(|(scope, _)| matches(**scope));
+        matching.map(|(_, until)| *until).fold(now, Instant::max)
+    }
+
+    /// Records a failed write that had no `Retry-After`, so that its key may back off.
+    pub(super) fn write_failed(&mut self, resource: &str, key: String, now: Instant) {
+        let first = Failures { count: 0, last: now };
+        let failures = self.failures.entry((resource.to_owned(), key)).or_insert(first);
+        // A key that still failed would have failed again by now, unless another fault held it up.
+        if now > failures.retry_by() + LONGEST_BACKOFF {
+            failures.count = 0;
+        }
+        failures.count += 1;
+        failures.last = now;
+    }
+
+    /// Fails if some work is overdue.
+    pub(super) fn check(&self, now: Instant) -> Result<(), String> {
+        let Some((work, since)) =
+            self.pending.iter().find(|(work, since)| now > self.deadline(work, **since))
+        else {
+            return Ok(());
+        };
+        let Work { kind, resource, key, goal, .. } = work;
+        Err(format!("{kind:?} is overdue: after {:?}, in {resource} of {key}, {goal}", now - *since))
+    }
+
+    fn deadline(&self, work: &Work, since: Instant) -> Instant {
+        let mut start = self.last_excuse(since, |scope| scope.covers(work));
+        // A change that follows the last failure ends the backoff.
+        let failures = self.failures.get(&(work.resource.to_owned(), work.key.clone()));
+        if let Some(failures) = failures.filter(|failures| since <= failures.last + Duration::from_secs(1)) {
+            start = start.max(failures.retry_by());
+        }
+        let behind_backlog = self.backlog_until.is_some_and(|until| start < until);
+        start
+            + match (behind_backlog, work.kind) {
+                (false, kind) => kind.limit(),
+                (true, WorkKind::Removal) => REMOVAL_BEHIND_BACKLOG,
+                (true, _) => BEHIND_BACKLOG,
+            }
+    }
+}
