@@ -1,5 +1,6 @@
 //! Connecting to the API server. The implementation is in [`service_client::connect`].
 
+use kube::config::InClusterError;
 pub use service_client::connect::{ClusterError, FileError, ProxyError, TokenFileError};
 pub(crate) use service_client::connect::{Place, Watched, connect_as_kubectl, connect_with};
 pub(crate) use service_client::protobuf::ContentType;
@@ -12,8 +13,16 @@ impl From<&PlaceArgs> for Place {
     }
 }
 
-/// The error's message, with a next step for an unreachable server.
+/// The error's message, with a next step for an unreachable server or a missing kubeconfig.
 pub(crate) fn with_next_step(error: &ClusterError) -> String {
+    // Outside a pod, advice about a pod's environment only misleads.
+    if matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
+        && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
+    {
+        return "no kubeconfig found; set KUBECONFIG or use --kubeconfig. If you have no cluster, start one with \
+                `service-controller-manager lab`, or pass files with -f to check, explain, ranges or simulate"
+            .to_owned();
+    }
     let message = error.to_string();
     let unreachable = matches!(error, ClusterError::Unreachable { .. } | ClusterError::Silent { .. });
     // An address from a pod's environment comes with its own advice.

@@ -181,7 +181,7 @@ pub async fn connect_with(
 pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     let source = Source { content_type: ContentType::Json, ..place.into().source(true) };
     let (client, url) = build(source, watched).await?;
-    reach(&client, &url).await?;
+    reach_with(&client, &url, Patience::FailIfRefused).await?;
     Ok(retrying(&client))
 }
 
@@ -208,8 +208,26 @@ fn is_unsupported(version: &str) -> bool {
     numbers.next().zip(numbers.next()).is_some_and(|release| ((1, 0)..OLDEST_SUPPORTED).contains(&release))
 }
 
+/// What to do while nothing listens at the API server's address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Patience {
+    WaitForStart,
+    FailIfRefused,
+}
+
+fn is_refused(error: &kube::Error) -> bool {
+    let first: &(dyn std::error::Error + 'static) = error;
+    let causes = std::iter::successors(Some(first), |error| error.source());
+    let mut of_socket = causes.filter_map(|error| error.downcast_ref::<std::io::Error>());
+    of_socket.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
 /// Waits until the API server answers.
 async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
+    reach_with(client, url, Patience::WaitForStart).await
+}
+
+async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<(), ClusterError> {
     let deadline = Instant::now() + REACHABLE_WITHIN;
     loop {
         let Ok(answer) = timeout_at(deadline, client.apiserver_version()).await else {
@@ -235,7 +253,10 @@ async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
                 tracing::info!(url, "API server is busy");
                 return Ok(());
             }
-            Err(source) if Instant::now() + RETRY >= deadline => {
+            Err(source)
+                if Instant::now() + RETRY >= deadline
+                    || (patience == Patience::FailIfRefused && is_refused(&source)) =>
+            {
                 return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
             }
             Err(error) => tracing::debug!(%error, url, "waiting for the API server"),
