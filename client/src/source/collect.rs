@@ -46,6 +46,43 @@ impl Item<'_> {
     }
 }
 
+/// An [`Item`] that outlives the read.
+#[derive(Debug, Clone)]
+pub struct OwnedItem {
+    group: String,
+    version: String,
+    kind: String,
+    json: Vec<u8>,
+    file: String,
+    line: usize,
+    text: Vec<u8>,
+    merged_at: Option<usize>,
+}
+
+impl From<Item<'_>> for OwnedItem {
+    fn from(item: Item<'_>) -> Self {
+        Self {
+            group: item.group.to_owned(),
+            version: item.version.to_owned(),
+            kind: item.kind.to_owned(),
+            json: item.json.to_vec(),
+            file: item.file.to_owned(),
+            line: item.line,
+            text: item.text.to_vec(),
+            merged_at: item.merged_at,
+        }
+    }
+}
+
+impl OwnedItem {
+    /// The item as it was read.
+    #[must_use]
+    pub fn as_item(&self) -> Item<'_> {
+        let Self { group, version, kind, json, file, line, text, merged_at } = self;
+        Item { group, version, kind, json, file, line: *line, text, merged_at: *merged_at }
+    }
+}
+
 /// Receives objects. An error from deserializing [`Item::json`] is reported with its file, line and field.
 pub type Sink<'a> = dyn FnMut(Item<'_>) -> Result<(), serde_json::Error> + 'a;
 

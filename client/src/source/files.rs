@@ -37,13 +37,15 @@ const UNSUPPORTED: [(&str, &[u8]); 4] =
 pub struct Options<'a> {
     /// Whether to leave out a file, a directory or a member of an archive.
     pub is_excluded: &'a (dyn Fn(&Path) -> bool + Sync),
+    /// Whether the caller renders the kustomization in a directory. Its files are then read, unless they are excluded.
+    pub is_rendered: &'a (dyn Fn(&Path) -> bool + Sync),
     /// Lists damaged files and documents in [`Summary::unread`] instead of failing, unless the input is one plain file.
     pub keep_going: bool,
 }
 
 impl Default for Options<'_> {
     fn default() -> Self {
-        Self { is_excluded: &|_| false, keep_going: false }
+        Self { is_excluded: &|_| false, is_rendered: &|_| false, keep_going: false }
     }
 }
 
@@ -177,6 +179,9 @@ impl Walker<'_, '_> {
     fn leaves_out(&mut self, path: &Path) -> bool {
         if (self.options.is_excluded)(path) {
             return true;
+        }
+        if (self.options.is_rendered)(path) {
+            return false;
         }
         let Some(own) = Kustomization::at(path).filter(|own| !path.is_dir() || !own.is_plain()) else {
             return false;

@@ -50,12 +50,44 @@ impl Kustomization {
     }
 
     /// Whether it only lists files and directories below it, so that reading them gives the same Services.
-    pub(super) fn is_plain(&self) -> bool {
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
         let is_neutral = |field: &String| {
             ["apiVersion", "kind", "metadata", "resources", "images"].contains(&field.as_str())
         };
         self.content.as_object().is_some_and(|fields| fields.keys().all(is_neutral))
             && self.inputs().all(|input| !input.contains("..") && self.directory().join(input).exists())
+    }
+
+    /// Whether it is a component, which only another kustomization can render.
+    #[must_use]
+    pub fn is_component(&self) -> bool {
+        self.content["kind"] == "Component"
+    }
+
+    /// The canonical paths of its local resources and components.
+    pub fn bases(&self) -> impl Iterator<Item = PathBuf> {
+        self.inputs().filter_map(|input| self.directory().join(input).canonicalize().ok())
+    }
+
+    /// The canonical paths of its own file, and of every file that it names: resources, patches, values and so on.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        let mut paths = vec![self.file.clone()];
+        let mut values = vec![&self.content];
+        while let Some(value) = values.pop() {
+            match value {
+                Value::Object(fields) => values.extend(fields.values()),
+                Value::Array(items) => values.extend(items),
+                // A generator names a file as `path` or `key=path`.
+                Value::String(text) => {
+                    let path = text.split_once('=').map_or(text.as_str(), |(_, path)| path);
+                    paths.push(self.directory().join(path));
+                }
+                _ => {}
+            }
+        }
+        paths.iter().filter(|path| path.is_file()).filter_map(|path| path.canonicalize().ok()).collect()
     }
 
     fn inputs(&self) -> impl Iterator<Item = &str> {
@@ -68,6 +100,14 @@ impl Kustomization {
 
 /// The kustomizations at and below `root` that no other one builds on, in name order.
 pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Kustomization>> {
+    Ok(top_level(&all_kustomizations(root, is_excluded)?))
+}
+
+/// The kustomizations and components at and below `root`, in name order.
+pub fn all_kustomizations(
+    root: &Path,
+    is_excluded: &dyn Fn(&Path) -> bool,
+) -> io::Result<Vec<Kustomization>> {
     let own = Kustomization::at(root);
     let root = own.as_ref().map_or(root, Kustomization::directory);
     let mut all = Vec::new();
@@ -78,11 +118,14 @@ pub fn kustomizations(root: &Path, is_excluded: &dyn Fn(&Path) -> bool) -> io::R
             all.extend(Kustomization::at(entry.path()));
         }
     }
-    let inputs = all.iter().flat_map(|own| own.inputs().map(|input| own.directory().join(input)));
-    let bases: HashSet<PathBuf> = inputs.filter_map(|path| path.canonicalize().ok()).collect();
-    all.retain(|own| {
-        own.content["kind"] != "Component"
-            && !own.directory().canonicalize().is_ok_and(|path| bases.contains(&path))
-    });
     Ok(all)
+}
+
+/// The kustomizations that none of the others builds on.
+#[must_use]
+pub fn top_level(all: &[Kustomization]) -> Vec<Kustomization> {
+    let bases: HashSet<PathBuf> = all.iter().flat_map(Kustomization::bases).collect();
+    let is_base =
+        |own: &Kustomization| own.directory().canonicalize().is_ok_and(|path| bases.contains(&path));
+    all.iter().filter(|own| !own.is_component() && !is_base(own)).cloned().collect()
 }

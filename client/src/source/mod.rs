@@ -28,9 +28,9 @@ mod summary;
 mod tests;
 mod yaml;
 
-pub use collect::{Item, Sink};
+pub use collect::{Item, OwnedItem, Sink};
 pub use error::{DumpError, printable};
 pub use files::{Options, open_text, read, read_bytes, read_with};
-pub use kustomization::{Kustomization, kustomizations};
+pub use kustomization::{Kustomization, all_kustomizations, kustomizations, top_level};
 pub use live::{FetchError, Fetched, Query, fetch};
 pub use summary::{Summary, Unread, UnreadCause};
