@@ -24,9 +24,12 @@ pub(crate) struct CheckArgs {
         value_delimiter = ','
     )]
     pub(crate) filename: Vec<PathBuf>,
-    /// Render the kustomizations in and below a directory with `kubectl kustomize`, and check each one that no other builds on.
+    /// Render the kustomizations in and below a directory with `kubectl kustomize`, and check the top-level ones.
     #[arg(short, long, env = "SCM_KUSTOMIZE", value_name = "DIR[,DIR]", value_delimiter = ',')]
     pub(crate) kustomize: Vec<PathBuf>,
+    /// Let kustomizations render their `helmCharts`. This runs `helm`, which may download charts into their directories.
+    #[arg(long, env = "SCM_ENABLE_HELM")]
+    pub(crate) enable_helm: bool,
     /// Leave out the files and directories whose path ends with this pattern, such as `tests` or `patches/*.yaml`.
     #[arg(long, env = "SCM_EXCLUDE", value_name = "GLOB[,GLOB]", value_delimiter = ',', value_parser = pattern)]
     pub(crate) exclude: Vec<glob::Pattern>,

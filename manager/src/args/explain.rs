@@ -170,7 +170,13 @@ impl ExplainArgs {
     fn kind_and_name(&self) -> Result<(String, &str), SubjectError> {
         let (kind, name) = match self.target.as_slice() {
             [kind, name] => (kind.as_str(), name.as_str()),
-            [both] => both.split_once('/').unwrap_or((both, "")),
+            [both] => match both.split_once('/') {
+                // As for `probe`, NAMESPACE/NAME is a Service.
+                Some((first, name)) if !is_kind(first) && !name.is_empty() && !name.contains('/') => {
+                    ("service", both.as_str())
+                }
+                parts => parts.unwrap_or((both, "")),
+            },
             _ => ("", ""),
         };
         let kind = kind.to_lowercase();
@@ -188,6 +194,36 @@ impl ExplainArgs {
         };
         Err(SubjectError::NoName(kind, example))
     }
+}
+
+/// Whether a word is one of the kinds that `explain` takes, or one that a user of kubectl may try.
+fn is_kind(word: &str) -> bool {
+    const KINDS: [&str; 22] = [
+        "service",
+        "svc",
+        "pod",
+        "po",
+        "endpointslice",
+        "ip",
+        "ipaddress",
+        "ipaddresses",
+        "node-port",
+        "nodeport",
+        "servicecidr",
+        "deployment",
+        "deploy",
+        "statefulset",
+        "sts",
+        "daemonset",
+        "ds",
+        "endpoints",
+        "ep",
+        "ingress",
+        "ing",
+        "node",
+    ];
+    let word = word.to_lowercase();
+    KINDS.iter().any(|kind| word == *kind || word.strip_suffix('s') == Some(kind))
 }
 
 #[cfg(test)]
@@ -216,6 +252,7 @@ mod tests {
     #[case(&["service", "demo/hello"], service("demo", "hello"))]
     #[case(&["svc/hello"], service("default", "hello"))]
     #[case(&["svc/hello", "-n", "demo"], service("demo", "hello"))]
+    #[case(&["demo/hello"], service("demo", "hello"))]
     #[case(&["Service", "hello"], service("default", "hello"))]
     #[case(&["svc/demo/hello"], service("demo", "hello"))]
     #[case(&["node-port", "30080"], Subject::NodePort(30080))]
@@ -238,7 +275,7 @@ mod tests {
     #[case(&["deployment", "x"], "expected service, pod")]
     #[case(&["service"], "a name is required, as in `explain service NAMESPACE/NAME`")]
     #[case(&["hello"], "as in `explain service NAME`")]
-    #[case(&["demo/hello"], "as in `explain service NAME`")]
+    #[case(&["deployments/hello"], "as in `explain service NAME`")]
     #[case(&["ipaddress"], "as in `explain ipaddress 10.96.0.10`")]
     #[case(&["ip", "10.0.0"], "is not a valid IP address")]
     #[case(&["node-port", "0"], "is not a port from 1 to 65535")]

@@ -115,6 +115,22 @@ async fn manifests(#[case] command: &str, #[case] edit: [&str; 2], #[case] statu
 }
 
 #[tokio::test]
+async fn without_a_server_the_error_says_what_to_do() {
+    let mut command = Command::new(BINARY);
+    command.arg("check").env("KUBECONFIG", "/nonexistent").env_remove("KUBERNETES_SERVICE_HOST");
+    let text = String::from_utf8(command.output().await.unwrap().stderr).unwrap();
+    assert!(text.contains("with -f") && !text.contains("KUBERNETES_SERVICE_HOST"), "{text}");
+
+    // A socket that is bound but does not listen refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let kubeconfig = json!({"current-context": "c", "contexts": [{"name": "c", "context": {"cluster": "c"}}],
+        "clusters": [{"name": "c", "cluster": {"server": format!("http://{}", socket.local_addr().unwrap())}}]});
+    let (_, text) = run("explain demo/web -v 9", "", &kubeconfig.to_string()).await;
+    assert!(text.contains("Connection refused") && !text.contains("waiting for the API server"), "{text}");
+}
+
+#[tokio::test]
 async fn a_cluster_and_changes_to_it_are_checked() {
     let pod = json!({"metadata": {"name": "p", "labels": {"app": "web"}}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
     let objects = [("/api/v1/nodes", json!({"metadata": {"name": "n1"}})), (PODS, pod)];
@@ -140,12 +156,15 @@ async fn a_cluster_and_changes_to_it_are_checked() {
     };
     let client = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client", "namespace": "elsewhere"},
         "spec": {"containers": [{"name": "c", "image": "i", "args": [format!("http://web.{namespace}.svc:81")]}]}});
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "new"},
+        "spec": {"nodePorts": [{"firstPort": 31000, "lastPort": 31099}], "fallback": "Forbidden"}});
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}});
     for (command, manifest, status, words) in [
         (change, ingress(80), 0, "Checked 1 Service: no problems found"),
         (change, ingress(81), 1, "Problem IngressPortMissing"),
         (change, client, 0, "Checked 1 Service: 1 warning.\n"),
         (change, secret, 2, "no Services found that the manifests define or affect"),
+        (change, pool, 0, &format!("Warning OutsidePool: Service {namespace}/web")),
         ("check", Value::Null, 1, "Checked 2 Services: 1 problem"),
         ("check -A", Value::Null, 1, &format!("Problem NoPods: Service {namespace}/broken\n")),
         (change, service("web", "web"), 0, "Checked 1 Service: no problems"),

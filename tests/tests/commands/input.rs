@@ -57,7 +57,6 @@ NODEPORTRANGE  PORTS        ROLE     LOWER USED  UPPER USED
 kubernetes     30000-32767  Dynamic  0/86        1/2682
 
 ServiceCIDR main (10.96.0.0/24) cannot be removed: it is used by shop/web (10.96.0.9).
-NodePortRange kubernetes (30000-32767) cannot be removed: it is used by shop/web (31150).
 With 10.100.0.0/16: 0/256 of the lower band and 0/65278 of the upper band are used.
 With 10.100.0.0/16: 1 would be out of range: shop/web (10.96.0.9).
 ";

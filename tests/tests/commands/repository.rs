@@ -72,7 +72,10 @@ fn a_duplicate_names_both_files() {
         Repository::with(&[("a/0.yaml", &typo()), ("a/1.yaml", WEB), ("a/2.yaml", WEB), ("b/1.yaml", WEB)]);
     has(&repository.check("-f a --fail-on warning", 1), &["in a/0.yaml:1 and in a/1.yaml:1"]);
     has(&repository.check("-f a/1.yaml,a/2.yaml --fail-on warning", 0), &["Note DuplicateService"]);
-    has(&repository.check("-f a/0.yaml,b --fail-on warning", 0), &["Not checked: 1 selector."]);
+    has(
+        &repository.check("-f a/0.yaml,b", 1),
+        &["NoPods: Service default/web (a/0.yaml:5)", "Checked 2 Services"],
+    );
 }
 
 #[test]
@@ -101,7 +104,7 @@ fn a_kustomization_is_not_mistaken_for_manifests() {
 
 #[test]
 #[ignore = "needs kubectl"]
-fn each_kustomization_is_rendered_and_checked_separately() {
+fn overlays_are_rendered_and_checked_separately() {
     require::programs(&["kubectl"]);
     let patch = "resources: [../base]\npatches: [{target: {kind: Service}, patch: '- {op: add, path: /spec/selector/app, value: wbe}'}]";
     let repository = Repository::with(&[
@@ -125,6 +128,67 @@ fn each_kustomization_is_rendered_and_checked_separately() {
     assert_eq!(
         repository.check("-f . -k . --exclude prod,unfinished", 0),
         "Checked 2 Services: no problems found.\n"
+    );
+}
+
+#[test]
+fn the_command_for_a_repository_needs_no_kustomization() {
+    assert_eq!(
+        Repository::with(&[("web.yaml", WEB)]).check("-f . -k .", 0),
+        "Checked 1 Service: no problems found.\n"
+    );
+    has(&Repository::with(&[("web.yaml", WEB)]).check("-k .", 2), &["no kustomization found"]);
+    let chart =
+        Repository::with(&[("Chart.yaml", "apiVersion: v2\nname: web"), ("templates/a.yaml", TEMPLATE)]);
+    has(&chart.check("-f . -k .", 2), &["Not read: ./Chart.yaml", "helm template"]);
+    chart.check("-f . -k . --allow-empty", 0);
+}
+
+#[test]
+#[ignore = "needs kubectl"]
+fn every_file_is_checked_or_listed_as_not_read() {
+    require::programs(&["kubectl"]);
+    let patch = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {type: NodePort}";
+    let repository = Repository::with(&[
+        ("kustomization.yaml", "resources: [web.yaml]\npatches: [{path: patches/type.yaml}]"),
+        ("web.yaml", WEB),
+        ("patches/type.yaml", patch),
+        ("disabled.yaml", patch),
+        ("extra/shop.yaml", &typo().replace("web", "shop")),
+        ("unused/kustomization.yaml", "apiVersion: kustomize.config.k8s.io/v1alpha1\nkind: Component"),
+        ("chart/kustomization.yaml", "helmCharts: [{name: a, valuesInline: {secret: hunter2}}]"),
+    ]);
+    let text = repository.check("-f . -k .", 1);
+    has(
+        &text,
+        &[
+            "NoPods: Service default/shop (./extra/shop.yaml:5)",
+            "Not read: ./disabled.yaml: ",
+            "Not read: ./unused/kustomization.yaml: ",
+            "Not read: ./chart/kustomization.yaml: it uses helmCharts; pass --enable-helm",
+            "Checked 2 Services: 1 problem. Not checked: 3 unread paths.",
+        ],
+    );
+    assert!(!text.contains("hunter2"), "{text}");
+}
+
+#[test]
+#[ignore = "needs kubectl and helm"]
+fn kustomizations_and_their_charts_are_checked_together() {
+    require::programs(&["kubectl", "helm"]);
+    let ingress = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: edge}\n\
+        spec: {defaultBackend: {service: {name: web, port: {number: 81}}}}";
+    let repository = Repository::with(&[
+        ("edge/kustomization.yaml", "resources: [ingress.yaml]"),
+        ("edge/ingress.yaml", ingress),
+        ("web/kustomization.yaml", "helmCharts: [{name: web}]"),
+        ("web/charts/web/Chart.yaml", "apiVersion: v2\nname: web\nversion: 1.0.0"),
+        ("web/charts/web/values.yaml", "{}"),
+        ("web/charts/web/templates/web.yaml", WEB),
+    ]);
+    has(
+        &repository.check("-k . --enable-helm", 1),
+        &["IngressPortMissing: Service default/web (./web/kustomization.yaml)"],
     );
 }
 

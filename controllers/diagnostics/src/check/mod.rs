@@ -15,8 +15,8 @@ use crate::explain::code::{Code, is_ignored};
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{API_VERSION, Finding, Severity, Unknown};
 use crate::explain::unseen::Unseen;
-use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health};
-use crate::words::counted;
+use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health, service_pools};
+use crate::words::{counted, listed};
 
 /// Which Services to check. The default is all of them.
 #[derive(Clone, Debug, Default)]
@@ -125,9 +125,13 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
             let is_known = |code: Code| code.is_about_client() || code.is_about_pool();
             explanation.findings.retain(|found| Code::named(found.reason).is_some_and(is_known));
         }
+        if related.is_context(&ObjectId::service(key)) {
+            report.add(snapshot, scope, &ObjectId::service(key), explanation.findings);
+            continue;
+        }
         let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
         let lacks_pods =
-            service.has_slices() && no_pods.is_none() && !(is_read && snapshot.knows_pods_of(service));
+            service.has_slices() && no_pods.is_none() && is_read && !snapshot.knows_pods_of(service);
         without_pods += usize::from(lacks_pods);
         report.unchecked_selectors += usize::from(
             lacks_pods
@@ -208,17 +212,65 @@ impl CheckReport {
         }
     }
 
+    /// Adds the reports for sets of files that were checked separately. A finding that several of them repeat is kept
+    /// once. So is one that `is_rendered` files, such as the overlays of one base, have in common.
+    pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
+        let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
+        let mut places = foldhash::HashMap::default();
+        let mut rest = Self::default();
+        for mut report in reports {
+            for mut finding in std::mem::take(&mut report.findings) {
+                let rendered = finding.file.clone().filter(|file| is_rendered(file));
+                // Lines of the rendered text would not help the reader.
+                finding.line = finding.line.filter(|_| rendered.is_none());
+                let file = finding.file.clone().filter(|_| rendered.is_none());
+                let object = (finding.kind.clone(), finding.namespace.clone(), finding.name.clone());
+                let key = (finding.severity.to_string(), finding.code, object, finding.message.clone(), file);
+                let place = *places.entry(key).or_insert(kept.len());
+                match kept.get_mut(place) {
+                    Some((first, others)) => {
+                        others.extend(rendered.filter(|own| Some(own) != first.file.as_ref()));
+                    }
+                    None => kept.push((finding, BTreeSet::new())),
+                }
+            }
+            rest.merge(report);
+        }
+        for (mut finding, others) in kept {
+            if !others.is_empty() {
+                finding.message = format!("{} The same holds for {}.", finding.message, listed(others));
+            }
+            rest.findings.push(finding);
+        }
+        self.merge(rest);
+    }
+
+    /// Records that some sets of files have LoadBalancer Services but none of the input's pools.
+    pub fn add_unknown_pools(&mut self) {
+        self.unknown.push(Unknown {
+            kind: "LoadBalancerPool",
+            why: "some LoadBalancer Services are in files that were checked separately from the pools"
+                .to_owned(),
+            means: "their addresses are not checked",
+        });
+    }
+
     /// Records input that was not read.
     pub fn add_unread(&mut self, file: String, line: Option<usize>, message: String) {
         self.unread.push(Unread { file, line, message });
     }
 
-    /// Adds the findings for load balancer pools, and for the health checks in files. The others are their Service's.
+    /// Adds the findings for pools, and for the health checks in files. The others are their Service's.
     fn add_pools_and_slices(&mut self, lookup: &Lookup<'_>, snapshot: &Snapshot, scope: &Scope) {
         let is_whole = scope.namespace.is_none() && !scope.only_changed;
         for (id, findings) in lookup.balancers.of_pools().filter(|_| scope.selector.is_none()) {
             if is_whole || snapshot.related.is_from_file(id) {
                 self.add(snapshot, scope, id, findings);
+            }
+        }
+        for (id, finding) in service_pools::check(lookup) {
+            if scope.selector.is_none() && (is_whole || snapshot.related.is_from_file(&id)) {
+                self.add(snapshot, scope, &id, vec![finding]);
             }
         }
         for key in snapshot.health.of_service.keys() {
@@ -243,6 +295,10 @@ impl CheckReport {
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
             let Some(fix) = finding.fix() else { continue };
+            // What this set lacks says nothing about an object that belongs to another.
+            if finding.severity == Severity::Note && snapshot.related.is_context(id) {
+                continue;
+            }
             // Every working NetworkPolicy restricts something, which helps only with one Service in view.
             if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
                 continue;
@@ -250,7 +306,7 @@ impl CheckReport {
             if is_ignored(snapshot.ignored_by(id), finding.reason)
                 || scope.ignore.iter().any(|rule| rule.matches(finding.reason, &id.key))
             {
-                self.silenced += 1;
+                self.silenced += usize::from(!snapshot.related.is_context(id));
                 continue;
             }
             let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();

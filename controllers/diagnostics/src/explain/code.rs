@@ -29,6 +29,7 @@ codes! {
     UnknownField: "Correct the field's spelling or indentation, or remove it.",
     Rejected: "Correct the field.",
     DuplicateService: "Rename or remove one of the definitions.",
+    NamespaceOmitted: "Set metadata.namespace, or pass the namespace that the manifests are applied to with -n.",
     Deleting: "If the deletion does not finish, check the controllers that own metadata.finalizers.",
     NoClusterIP: "Check that the allocation controller is running and that the ServiceCIDR has free addresses.",
     NoPods: "Make spec.selector match the labels of running pods in the Service's namespace (in a workload, spec.template.metadata.labels).",
@@ -64,6 +65,7 @@ codes! {
     EndpointsOverwritten: "Remove spec.selector to manage the endpoints yourself.",
     EndpointIsClusterIP: "List the backends' own addresses, or use an ExternalName Service.",
     NodeAgentNotReady: "Inspect the pod with `kubectl describe pod` and `kubectl logs`.",
+    NotAccepting: "Check the application's log and load. A readiness probe would take a pod that hangs out of the Service.",
     TrafficDropped: "Allow the client to reach the target port in the NetworkPolicy or firewall.",
     CrossNodeTrafficFails: "Check the network plugin's pods, the routes to the pod CIDRs, and that the firewall between the nodes admits pod traffic or the overlay's port.",
     ProxyMissingOrStale: "Check the log of kube-proxy, or of its replacement, on that node, and restart it.",
@@ -83,6 +85,7 @@ codes! {
     PortExcluded: "Change the node port or the NodePortRange.",
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
     PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
+    PoolNotReady: "Correct the ServicePool, or add a ServiceCIDR or NodePortRange that contains its values.",
     PoolOverlaps: "Remove the common addresses from the pool.",
     AddressNotAssigned: "Correct the Service's request or the pool. `ranges` lists the pools and their free addresses.",
     AddressNotAnnounced: "Remove the cause that is named. An address must be unused on its network, and a node that its pool or L2Advertisement selects must run the announcer there.",
@@ -117,6 +120,7 @@ codes! {
     NetworkPolicyRestricts: "If a client cannot connect, check that an ingress rule allows it.",
     NetworkPolicySelectsNothing: "Correct the selector, or remove it if it is unused.",
     SourceRangesRestrict: "If a client cannot connect, add its address to loadBalancerSourceRanges.",
+    ExternalIPsDeprecated: "Use type LoadBalancer with a LoadBalancerPool, type NodePort, or a Gateway.",
     EndpointsWithoutService: "Give the Endpoints the name and namespace of their Service, or delete them.",
     SingleEndpoint: "Run at least two replicas.",
     ExposedOnNodes: "Use type ClusterIP, behind an Ingress or Gateway if needed, unless node ports are intended.",
@@ -164,9 +168,19 @@ impl Code {
         )
     }
 
-    /// Whether the finding is about a load balancer address, and needs nothing but the Services and the pools.
+    /// Whether the finding is about a pool or a range, and needs nothing but the Services and the pools.
     pub(crate) const fn is_about_pool(self) -> bool {
-        matches!(self, Self::AddressNotAssigned | Self::AddressNotAnnounced | Self::AddressDisputed)
+        matches!(
+            self,
+            Self::AddressNotAssigned
+                | Self::AddressNotAnnounced
+                | Self::AddressDisputed
+                | Self::ReservationViolated
+                | Self::ExclusivePoolViolated
+                | Self::OutsidePool
+                | Self::PortExcluded
+                | Self::PoolFallback
+        )
     }
 
     /// The field of a Service that the finding points to, if it is always the same.

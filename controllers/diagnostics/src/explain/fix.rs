@@ -23,6 +23,7 @@ fixes! {
     AnnotateSlice for InvalidHealthCheck: "Move the annotation to the Service's hand-written EndpointSlices. For pods, use a readiness probe.",
     ConvertEndpoints for InvalidHealthCheck: "Write an EndpointSlice with the same addresses and the annotation, and then delete the Endpoints object.",
     HealthControllerPod for EndpointNotProbed: "Give the pods of endpoint-health-controller an address of the endpoints' IP family, and enough memory and open files.",
+    Alternatives for DuplicateService: "None is needed if the files are for different environments. Otherwise keep one definition.",
     RoutePort for IngressPortMissing: "Set the Route's spec.port.targetPort to the name of a Service port.",
     SpreadReplicas for RemovesAllEndpoints: "Run replicas on at least two nodes, and add a PodDisruptionBudget.",
 }

@@ -1,5 +1,7 @@
 //! Custom resources from which an operator may create pods and Services that are not in the input.
 
+use std::collections::BTreeMap;
+
 use foldhash::HashMap;
 use serde_json::Value;
 
@@ -21,10 +23,16 @@ const POD_FIELDS: [&str; 11] = [
 const COMPONENT_FIELDS: [&str; 3] = ["image", "replicas", "resources"];
 /// Endings of kinds that have such fields for another purpose.
 const WITHOUT_PODS: [&str; 2] = ["Secret", "Topic"];
+/// Fields of `spec` that name a chart or a repository to install.
+const INSTALLER_FIELDS: [&str; 4] = ["chart", "chartRef", "source", "sources"];
 
-/// By the namespace in which they take effect.
 #[derive(Debug, Default)]
-pub(crate) struct Operators(HashMap<String, Vec<Resource>>);
+pub(crate) struct Operators {
+    /// By the namespace in which they take effect.
+    resources: HashMap<String, Vec<Resource>>,
+    /// The kind and name of one installer for each namespace. The empty namespace stands for all.
+    installers: BTreeMap<String, String>,
+}
 
 #[derive(Debug)]
 struct Resource {
@@ -43,13 +51,19 @@ impl Operators {
             && !WITHOUT_PODS.iter().any(|ending| kind.ends_with(ending));
         // Flux and Argo CD install into another namespace than their own.
         let target = spec["targetNamespace"].as_str().or(spec["destination"]["namespace"].as_str());
+        let namespace = target.map_or(namespace, ToOwned::to_owned);
+        if kind == "ApplicationSet" {
+            self.installers.entry(String::new()).or_insert_with(|| format!("{kind} {name}"));
+        } else if INSTALLER_FIELDS.iter().any(|field| spec.get(field).is_some()) {
+            self.installers.entry(namespace.clone()).or_insert_with(|| format!("{kind} {name}"));
+        }
         let resource = Resource { group: group.to_owned(), kind: kind.to_owned(), name, has_pods };
-        self.0.entry(target.map_or(namespace, ToOwned::to_owned)).or_default().push(resource);
+        self.resources.entry(namespace).or_default().push(resource);
     }
 
     /// The kind and name of the resource that is the most likely source of pods with these labels.
     pub(crate) fn of_pods(&self, namespace: &str, labels: &[(&str, &str)]) -> Option<String> {
-        let resources = self.0.get(namespace)?.iter().rev();
+        let resources = self.resources.get(namespace)?.iter().rev();
         let related = resources.map(|resource| (resource.relations(labels), resource));
         let (_, best) = related
             .filter(|(relations, _)| *relations > 0)
@@ -57,10 +71,24 @@ impl Operators {
         Some(format!("{} {}", best.kind, best.name))
     }
 
-    /// Whether a Service is named after one of the resources, as `db-rw` is after `db`.
+    /// The kind and name of the resource that a Service is named after, as `db-rw` is after `db`.
+    pub(crate) fn of_service(&self, namespace: &str, name: &str) -> Option<String> {
+        let mut resources = self.resources.get(namespace)?.iter();
+        let found = resources.find(|resource| resource.has_pods && has_words(name, &resource.name))?;
+        Some(format!("{} {}", found.kind, found.name))
+    }
+
     pub(crate) fn may_create_service(&self, namespace: &str, name: &str) -> bool {
-        let mut resources = self.0.get(namespace).into_iter().flatten();
-        resources.any(|resource| resource.has_pods && has_words(name, &resource.name))
+        self.of_service(namespace, name).is_some()
+    }
+
+    /// The kind and name of a resource that may install anything into a namespace, or into any if it is unknown.
+    pub(crate) fn installer(&self, namespace: Option<&str>) -> Option<&str> {
+        let installer = match namespace {
+            Some(namespace) => self.installers.get(namespace).or(self.installers.get("")),
+            None => self.installers.values().next(),
+        };
+        installer.map(String::as_str)
     }
 }
 

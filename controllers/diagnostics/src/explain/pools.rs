@@ -1,13 +1,16 @@
 //! Load balancer pools and their advertisements, read into the controller's own model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{NodeAddress, Service};
+use k8s_openapi::api::core::v1::{Namespace, NodeAddress, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
 use serde_json::{Error, Value, json};
-use service_allocators::load_balancer::{Exclusion, Labels, LoadBalancers, Pool, ingress};
+use service_allocators::load_balancer::{
+    Exclusion, Labels, LoadBalancers, Pool, PoolKind, ingress, is_load_balancer, is_served,
+};
 use service_api::crds::metallb::{self, IPAddressPool, L2Advertisement};
 use service_api::crds::{self, Fill, LoadBalancerPool};
 
@@ -18,6 +21,9 @@ pub const KINDS: [[&str; 4]; 4] = [
     [metallb::GROUP, metallb::VERSION, "L2Advertisement", "l2advertisements"],
     [metallb::GROUP, metallb::VERSION, "BGPAdvertisement", "bgpadvertisements"],
 ];
+
+/// The label of the announcer's pods in the manifests and the chart.
+pub const ANNOUNCER_LABEL: &str = "app=service-announcer";
 
 /// The objects that decide load balancer addresses, by name. MetalLB's count in any namespace, because the controller's
 /// `--metallb-namespace` is unknown.
@@ -47,9 +53,27 @@ pub(crate) struct NodeMeta {
 }
 
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct NodeStatus {
     addresses: Vec<NodeAddress>,
+    node_info: NodeInfo,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeInfo {
+    os_image: String,
+}
+
+impl Node {
+    /// Whether it is a node of the lab.
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.status.node_info.os_image == "simulated"
+    }
+
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
+        self.status.addresses.iter().any(|own| own.address.parse() == Ok(address))
+    }
 }
 
 /// The usage and faults of one pool.
@@ -66,6 +90,11 @@ pub struct PoolReport {
     pub v4: Option<Fill>,
     /// Its IPv6 addresses, if it lists any.
     pub v6: Option<Fill>,
+    /// How many addresses are unused, but reserved for a Service.
+    pub reserved: usize,
+    /// How many other addresses are unused, but cooling down.
+    #[serde(rename = "coolingDown")]
+    pub cooling_down: usize,
     /// What keeps a part of it from being used.
     pub faults: Vec<String>,
 }
@@ -117,6 +146,18 @@ impl PoolObjects {
         if self.is_empty() {
             return allocator;
         }
+        let pools = Pool::all(self.own.values(), self.metallb.values(), self.advertisements.values());
+        allocator.set_pools(pools, self.exclusions(cidrs), now);
+        for service in services {
+            let held: Vec<_> =
+                ingress(service).iter().filter_map(|one| one.ip.as_ref()?.parse().ok()).collect();
+            allocator.set_service(service, &held, now);
+        }
+        allocator
+    }
+
+    /// The addresses of nodes and ServiceCIDRs, which no pool assigns.
+    pub(crate) fn exclusions(&self, cidrs: &[ServiceCIDR]) -> Vec<Exclusion> {
         let mut exclusions = Vec::new();
         for (name, node) in &self.nodes {
             let addresses = node.status.addresses.iter().filter_map(|one| one.address.parse().ok());
@@ -127,38 +168,77 @@ impl PoolObjects {
             let nets = cidr.spec.iter().flat_map(|spec| spec.cidrs.iter().flatten());
             exclusions.extend(nets.filter_map(|net| Some(Exclusion::service_cidr(name, net.parse().ok()?))));
         }
-        let pools = Pool::all(self.own.values(), self.metallb.values(), self.advertisements.values());
-        allocator.set_pools(pools, exclusions, now);
-        for service in services {
-            let held: Vec<_> =
-                ingress(service).iter().filter_map(|one| one.ip.as_ref()?.parse().ok()).collect();
-            allocator.set_service(service, &held, now);
-        }
-        allocator
+        exclusions
     }
 
     /// Every pool, in order of precedence.
     #[must_use]
     pub fn report(&self, cidrs: &[ServiceCIDR], services: &[Service], now: i64) -> Vec<PoolReport> {
-        let allocator = self.allocator(cidrs, services, now);
+        self.report_in(cidrs, services, &[], now)
+    }
+
+    /// Like [`Self::report`], with the Namespaces by whose labels pools select the Services that are manifests.
+    #[must_use]
+    pub fn report_in(
+        &self,
+        cidrs: &[ServiceCIDR],
+        services: &[Service],
+        namespaces: &[Namespace],
+        now: i64,
+    ) -> Vec<PoolReport> {
+        let mut allocator = self.allocator(cidrs, services, now);
+        let labels: BTreeMap<_, _> =
+            namespaces.iter().map(|own| (own.metadata.name.as_deref(), &own.metadata.labels)).collect();
+        let is_manifest = |service: &&Service| service.metadata.uid.is_none() && ingress(service).is_empty();
+        for service in
+            services.iter().filter(is_manifest).filter(|own| is_load_balancer(own) && is_served(own, None))
+        {
+            let name = service.metadata.namespace.as_deref();
+            let mut namespace = labels.get(&name).copied().cloned().flatten().unwrap_or_default();
+            namespace.insert("kubernetes.io/metadata.name".to_owned(), name.unwrap_or_default().to_owned());
+            let assignment = allocator.plan(service, &[], &namespace, now);
+            allocator.set_service(service, &assignment.addresses, now);
+        }
         let reports = allocator.pools().map(|pool| {
             let usage = allocator.usage(pool.kind, &pool.name, now).unwrap_or_default();
+            let reserved = self.unused_reservations(pool, &allocator, now);
+            let cooling = usage.cooling_down.iter().filter_map(|one| one.value.parse::<IpAddr>().ok());
+            let cooling_down = cooling
+                .filter(|one| !reserved.contains(one) && allocator.holders(*one).next().is_none())
+                .count();
             PoolReport {
                 kind: format!("{:?}", pool.kind),
                 name: pool.name.clone(),
                 addresses: pool.ranges.iter().map(ToString::to_string).collect(),
                 v4: usage.v4,
                 v6: usage.v6,
+                reserved: reserved.len(),
+                cooling_down,
                 faults: usage.faults.into_iter().map(|fault| fault.message).collect(),
             }
         });
         reports.collect()
+    }
+
+    fn unused_reservations(&self, pool: &Pool, allocator: &LoadBalancers, now: i64) -> BTreeSet<IpAddr> {
+        let own = self.own.get(&pool.name).filter(|_| pool.kind == PoolKind::LoadBalancerPool);
+        let reservations = own.into_iter().flat_map(|own| &own.spec.reservations);
+        reservations
+            .filter(|one| one.until.as_ref().is_none_or(|until| until.0.as_second() > now))
+            .filter_map(|one| one.address.parse().ok())
+            .filter(|address| pool.contains(*address) && allocator.holders(*address).next().is_none())
+            .collect()
     }
 }
 
 /// Whether text has a `${VARIABLE}`, which Flux or envsubst replaces before the manifest is applied.
 pub(crate) fn has_variable(text: &str) -> bool {
     text.contains("${")
+}
+
+/// Whether text has something that a tool or the reader of a guide replaces, such as `${NAME}` or a quoted `<name>`.
+pub(crate) fn has_placeholder(text: &str) -> bool {
+    ["${", "$(", "{{", "\"<"].iter().any(|start| text.contains(start))
 }
 
 fn insert<T: DeserializeOwned>(objects: &mut BTreeMap<String, T>, json: &[u8]) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Evidence that the controllers do not read: workloads, Ingresses, NetworkPolicies, and where objects came from.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
@@ -47,6 +47,8 @@ pub(crate) struct Source {
     /// The lines of the fields that findings point to.
     pub fields: Vec<(&'static str, usize)>,
     pub ignored: String,
+    /// Whether the manifest has no namespace, and the one that it was given is a guess.
+    pub assumes_namespace: bool,
 }
 
 /// The pod template of a workload.
@@ -178,6 +180,19 @@ pub(crate) struct Related {
     pub node_ports: Option<NodePortRange>,
     /// Related kinds that could not be listed, and why.
     pub unreadable: Vec<(&'static str, String)>,
+    /// Whether a manifest defines a ServicePool or a NodePortRange.
+    pub has_policy_manifests: bool,
+    /// Whether the cluster is known to have no pod of the announcer.
+    pub lacks_announcers: bool,
+    /// A path of the input that was not read.
+    pub unread: Option<String>,
+    /// Whether files that are checked separately may be for the same cluster.
+    pub is_partial: bool,
+    /// Files that belong to another set, and are here only because these objects may refer to theirs.
+    pub context: HashSet<String>,
+    /// For a workload that other files define with other pod labels, the folder or file in which this definition is
+    /// the only one.
+    pub unambiguous_within: HashMap<ObjectId, PathBuf>,
 }
 
 impl Related {
@@ -188,6 +203,25 @@ impl Related {
     /// The directory of an object's file.
     pub(crate) fn directory_of(&self, id: &ObjectId) -> Option<&Path> {
         Path::new(&*self.sources.get(id)?.file).parent()
+    }
+
+    /// Whether two objects are in the same folder or kustomization.
+    pub(crate) fn are_alongside(&self, one: &ObjectId, other: &ObjectId) -> bool {
+        self.directory_of(one) == self.directory_of(other)
+    }
+
+    pub(crate) fn assumes_namespace(&self, id: &ObjectId) -> bool {
+        self.sources.get(id).is_some_and(|source| source.assumes_namespace)
+    }
+
+    pub(crate) fn is_context(&self, id: &ObjectId) -> bool {
+        self.sources.get(id).is_some_and(|source| self.context.contains(&*source.file))
+    }
+
+    /// Whether another definition of a workload could as well be the one that a Service belongs to.
+    pub(crate) fn is_ambiguous(&self, workload: &ObjectId, service: &ObjectId) -> bool {
+        let within = self.unambiguous_within.get(workload).zip(self.sources.get(service));
+        within.is_some_and(|(folder, source)| !Path::new(&*source.file).starts_with(folder))
     }
 
     /// Whether a webhook is expected to add containers to a pod that is predicted from a manifest.

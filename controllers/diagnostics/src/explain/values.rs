@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::NodePortRange;
+use service_allocators::pools::Value;
 use service_allocators::ranges::{Objects, Questions, survey};
 use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
@@ -62,12 +63,26 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             "It is freed when the pod is deleted. `explain pod` lists the pod's Services.".to_owned(),
         ),
         Holding::Free if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
+        Holding::Free if !usable && let Some(user) = other_user(snapshot, ip) => {
+            unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
+            (Holding::Unavailable, user, "It is not for use as a cluster IP.".to_owned())
+        }
+        Holding::Free
+            if (usable || !snapshot.knows(Kind::ServiceCidr))
+                && let Some(verdict) = withheld(snapshot, &origin, Value::Address(ip)) =>
+        {
+            verdict
+        }
         Holding::Free if !snapshot.knows(Kind::ServiceCidr) => undecided(snapshot, Kind::ServiceCidr),
-        Holding::Free if !usable => (
-            Holding::Unavailable,
-            format!("cannot be allocated: {}", origin.message),
-            "To use it, add a ServiceCIDR that contains it.".to_owned(),
-        ),
+        Holding::Free if !usable => {
+            let is_edge = origin.range.is_some();
+            let advice = if is_edge {
+                "Choose another address."
+            } else {
+                "To use it, add a ServiceCIDR that contains it."
+            };
+            (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
+        }
         Holding::Free => (
             holding,
             format!("not used by any Service; {}", origin.message),
@@ -99,6 +114,54 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         changes: changes(snapshot, "", &ip.to_string()),
         unknown,
     }
+}
+
+/// What has an address that is not a cluster IP: a node, or a Service as an external address.
+fn other_user(snapshot: &Snapshot, ip: IpAddr) -> Option<String> {
+    if let Some((name, _)) = snapshot.related.pools.nodes.iter().find(|(_, node)| node.has_address(ip)) {
+        return Some(format!("an address of Node {name}"));
+    }
+    let mut services = snapshot.services.iter();
+    let ((namespace, name), _) = services.find(|(_, own)| has_external(own, ip) || has_balancer(own, ip))?;
+    Some(format!("an external address of Service {namespace}/{name}"))
+}
+
+/// The holding, message and advice for an unused value that a ServicePool keeps from some Services.
+fn withheld(snapshot: &Snapshot, origin: &Origin, value: Value) -> Option<(Holding, String, String)> {
+    let unavailable = |why: String, owner: &str| {
+        let advice = if owner.is_empty() { "No Service".to_owned() } else { format!("Only Service {owner}") };
+        Some((
+            Holding::Unavailable,
+            format!("{why}; {}", origin.message),
+            format!("{advice} can request it now."),
+        ))
+    };
+    for reservation in snapshot.pools.iter().flat_map(|pool| &pool.spec.reservations) {
+        let text = reservation.address.clone().or(reservation.node_port.map(|port| port.to_string()));
+        let until = reservation.until.as_ref().map(|until| until.0);
+        if text.and_then(|text| Value::parse(&text)) == Some(value)
+            && until.is_none_or(|until| until.as_second() > snapshot.now)
+        {
+            let owner = format!("{}/{}", reservation.namespace, reservation.name);
+            let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
+            return unavailable(format!("reserved for Service {owner}{until}"), &owner);
+        }
+    }
+    let pool =
+        snapshot.pools.iter().find(|pool| origin.pool.is_some() && pool.metadata.name == origin.pool)?;
+    let mut cooling = pool.status.iter().flat_map(|status| &status.cooling_down);
+    if let Some(released) = cooling.find(|released| Value::parse(&released.value) == Some(value))
+        && let left @ 1.. =
+            released.since.saturating_add(pool.spec.cool_down_seconds).saturating_sub(snapshot.now)
+    {
+        return unavailable(format!("cooling down for another {left} s"), &released.service);
+    }
+    let name = origin.pool.as_deref().filter(|_| pool.spec.exclusive)?;
+    Some((
+        Holding::Free,
+        format!("not used by any Service; {}", origin.message),
+        format!("ServicePool {name} is exclusive, so only the Services that it selects can request it."),
+    ))
 }
 
 /// The origin of an address of a load balancer pool, and its holding, message and what frees it.
@@ -228,6 +291,12 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     });
     let (holding, message, frees) = match (holding, role) {
         (Holding::Free, _) if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
+        (Holding::Free, Some(role))
+            if role != Role::Excluded
+                && let Some(verdict) = withheld(snapshot, &origin, Value::Port(port)) =>
+        {
+            verdict
+        }
         (Holding::Free, None | Some(Role::Dynamic)) if range_unknown => {
             let why = "the API does not publish it".to_owned();
             unknown.push(Unknown {
@@ -343,7 +412,11 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
         name: name.to_owned(),
         usable: ready.usable && own.deleted.is_none(),
         message,
-        condition: condition.map(|c| format!("Ready is {} ({}): {}", c.status, c.reason, c.message)),
+        condition: condition.map(|ready| {
+            let reason = if ready.reason.is_empty() { String::new() } else { format!(" ({})", ready.reason) };
+            let colon = if ready.message.is_empty() { "" } else { ": " };
+            format!("Ready is {}{reason}{colon}{}", ready.status, ready.message)
+        }),
         deleted: object.metadata.deletion_timestamp.as_ref().map(|time| time.0.to_string()),
         parts: of_own()
             .filter(|_| usage_known)

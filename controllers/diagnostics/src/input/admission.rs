@@ -12,6 +12,7 @@ use service_api::service::{self, spec_of};
 
 use crate::explain::code::Code;
 use crate::explain::fix::Fix;
+use crate::explain::pools::has_placeholder;
 use crate::explain::related::Key;
 use crate::explain::report::Finding;
 use crate::explain::{Snapshot, claims};
@@ -23,6 +24,10 @@ pub(crate) const ASSUMED_CIDRS: [&str; 2] = ["10.96.0.0/12", "fd00:10:96::/112"]
 const ATTEMPTS: usize = 32;
 
 pub(crate) fn rejection(kind: &str, why: &str) -> Finding {
+    if has_placeholder(why) {
+        return Code::Rejected
+            .note(format!("The {kind} has a placeholder that must be replaced first: {why}"));
+    }
     Code::Rejected.problem(format!("The {kind} would be rejected: {why}"))
 }
 
@@ -73,8 +78,11 @@ impl Admission {
             let assumed: Vec<IpNet> = ASSUMED_CIDRS.iter().filter_map(|cidr| cidr.parse().ok()).collect();
             let _ = live.ledger.addresses.set_range("kubernetes", &assumed, RangeState::Ready);
         }
-        for pool in &snapshot.pools {
-            live.set_pool(pool);
+        // `set_pool` would rebuild all pools for each of them.
+        live.pools = Pools::new(&snapshot.pools);
+        live.pools.adopt(&Pools::default(), &live.ledger);
+        for pool in snapshot.pools.iter().filter(|pool| pool.status.is_some()) {
+            live.pools.restore(pool, &live.ledger);
         }
         for address in snapshot.addresses.keys() {
             live.set_address(&address.to_string(), now);

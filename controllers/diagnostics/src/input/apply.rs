@@ -6,13 +6,14 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
 use serde_json::Value;
-use service_allocators::pools;
+use service_allocators::{NodePortRange, pools};
 
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
 use super::workload::{MAX_PODS, Workload, node, place};
 use crate::cache::{Pod, label};
 use crate::explain::code::Code;
 use crate::explain::related::{Key, ObjectId, selects};
+use crate::explain::report::Severity;
 use crate::explain::{Kind, Snapshot, claims};
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use crate::text::{Labels, Text};
@@ -148,6 +149,8 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
         applied.notes.push(format!("the cluster's ServiceCIDR is unknown; assuming {}", ASSUMED_CIDRS[0]));
     }
     let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service), now);
+    let range = assumed_range(snapshot);
+    let outside = services.iter().filter(|(_, manifest)| is_outside(range, manifest)).count();
     for (key, mut manifest) in services {
         let id = ObjectId::service(&key);
         manifest.metadata.name = Some(key.1.clone());
@@ -166,13 +169,19 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
                 service
             }
             Err(mut rejected) => {
-                if is_outside_assumed_range(snapshot, &manifest) {
+                let is_guess = is_outside(range, &manifest);
+                if is_guess {
                     rejected.why += " (assumed; set --service-node-port-range if the cluster differs)";
                 }
                 applied
                     .notes
                     .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.why));
-                snapshot.related.report(id, rejected.explain(rejection("Service", &rejected.why)));
+                let mut finding = rejected.explain(rejection("Service", &rejected.why));
+                // One such port is a common mistake. Several suggest that the cluster has another range.
+                if is_guess && outside > 1 {
+                    finding.severity = finding.severity.max(Severity::Warning);
+                }
+                snapshot.related.report(id, finding);
                 if before.is_some() {
                     continue;
                 }
@@ -194,11 +203,13 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
     }
 }
 
-/// Whether a Service asks for a node port outside a range that is only a guess.
-fn is_outside_assumed_range(snapshot: &Snapshot, manifest: &Service) -> bool {
-    let range = snapshot
-        .server_port_range()
-        .filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty());
+/// The node port range, if it is only a guess.
+fn assumed_range(snapshot: &Snapshot) -> Option<NodePortRange> {
+    snapshot.server_port_range().filter(|_| snapshot.assumes_port_range() && snapshot.port_ranges.is_empty())
+}
+
+/// Whether a Service asks for a node port outside a range.
+fn is_outside(range: Option<NodePortRange>, manifest: &Service) -> bool {
     claims::values(manifest).into_iter().any(
         |value| matches!((value, range), (pools::Value::Port(port), Some(range)) if !range.contains(port)),
     )

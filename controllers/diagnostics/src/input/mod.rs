@@ -5,6 +5,8 @@
 
 pub(crate) mod admission;
 pub(crate) mod apply;
+mod custom;
+mod layout;
 mod references;
 mod related;
 pub(crate) mod strict;
@@ -13,7 +15,9 @@ pub(crate) mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
+use foldhash::HashMap;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde::Deserialize;
@@ -24,9 +28,11 @@ use service_api::errors::aggregate;
 use service_api::service::spec_of;
 
 use self::apply::Manifests;
+pub use self::layout::{Layout, Set};
 pub use self::workload::MAX_PODS;
 use self::workload::Workload;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
+use crate::explain::pools::PoolObjects;
 use crate::explain::profile::{Container, Meaning};
 use crate::explain::related::{ObjectId, Source};
 use crate::explain::report::Finding;
@@ -83,6 +89,11 @@ pub struct Input {
     /// Workloads of a cluster, whose templates stand in for pods if the input has none.
     pub(crate) stored_workloads: BTreeMap<ObjectId, Workload>,
     pub(crate) namespace: String,
+    /// Whether `namespace` is only a guess.
+    assumes_namespace: bool,
+    /// The files for which those two differ.
+    namespaces: HashMap<String, (String, bool)>,
+    local_folders: Arc<layout::Folders>,
     replicas: usize,
     manifest_kinds: BTreeSet<Kind>,
 }
@@ -98,6 +109,9 @@ impl Input {
             changes: Manifests::default(),
             stored_workloads: BTreeMap::new(),
             namespace: namespace.to_owned(),
+            assumes_namespace: false,
+            namespaces: HashMap::default(),
+            local_folders: Arc::default(),
             replicas: 0,
             manifest_kinds: BTreeSet::new(),
         }
@@ -141,6 +155,21 @@ impl Input {
             })
             .cloned()
             .collect()
+    }
+
+    /// Records that the user did not choose the namespace of manifests that have none. Call it before adding objects.
+    pub fn assume_namespace(&mut self) {
+        self.assumes_namespace = true;
+    }
+
+    /// Records a path that was not read, and so may define what the other files lack.
+    pub fn miss_path(&mut self, path: &str) {
+        self.snapshot.related.unread.get_or_insert_with(|| path.to_owned());
+    }
+
+    /// Records that the cluster has no pod of the announcer.
+    pub fn miss_announcers(&mut self) {
+        self.snapshot.related.lacks_announcers = true;
     }
 
     /// Sets the API server's `--service-node-port-range`.
@@ -207,6 +236,9 @@ impl Input {
         if object.merged_at.is_some() {
             self.missing_separator(object)?;
         }
+        if custom::is_checked(object.group, object.kind) && self.rejects_custom(object)? {
+            return Ok(());
+        }
         let Some(kind) = Kind::named(object.group, object.kind) else {
             return self.read_related(object, change);
         };
@@ -245,6 +277,11 @@ impl Input {
                 "spec.selector.matchLabels: a Service has no matchLabels; put the labels directly under spec.selector",
             ));
         }
+        if kind == Kind::Service && strict::is_foreign_service(&value) {
+            return Err(Error::custom(
+                "it has no apiVersion, and no field of a Kubernetes Service in its spec",
+            ));
+        }
         // Dumps that were edited or written by hand have no uid.
         let stored = match kind {
             Kind::Pod => value["status"].as_object().is_some_and(|status| !status.is_empty()),
@@ -254,7 +291,8 @@ impl Input {
             }
             _ => stamp.resource_version.is_some(),
         };
-        if let Some(fields) = value.as_object_mut()
+        if (stored || kind != Kind::Pod)
+            && let Some(fields) = value.as_object_mut()
             && let Some(metadata) =
                 fields.entry("metadata").or_insert_with(|| serde_json::json!({})).as_object_mut()
         {
@@ -267,6 +305,23 @@ impl Input {
         };
         // Only an error from the original text has a position in the file.
         read.or_else(|error| Snapshot::new(Subject::All).add(kind, object.json).and(Err(error)))
+    }
+
+    /// Reports a manifest of a pool or a range that would be rejected, and returns whether it is one.
+    fn rejects_custom(&mut self, object: Object<'_>) -> Result<bool, Error> {
+        let stamp: Stamp = partial::metadata(object.json)?;
+        if stamp.uid.is_some() {
+            return Ok(false);
+        }
+        let value = strict::parse(object.json)?;
+        let id = self.locate(object, &value);
+        let found = custom::findings(object.kind, &value);
+        let is_rejected = !found.is_empty();
+        self.report_at(object, &id, found);
+        let related = &mut self.snapshot.related;
+        related.pools.is_incomplete |= is_rejected && PoolObjects::reads(object.group, object.kind);
+        related.has_policy_manifests |= matches!(object.kind, "ServicePool" | "NodePortRange");
+        Ok(is_rejected)
     }
 
     /// Appended `kubectl get` output has no separators either, but is not meant to be applied.
@@ -364,14 +419,23 @@ impl Input {
             .report(id.clone(), if is_mistake { code.warning(message) } else { code.note(message) });
     }
 
-    fn identify(&self, kind: &str, value: &Value) -> ObjectId {
+    /// The namespace of a file's objects that have none, and whether it is only a guess.
+    fn namespace_of(&self, file: &str) -> (&str, bool) {
+        match self.namespaces.get(file) {
+            Some((namespace, is_guess)) => (namespace, *is_guess),
+            None => (&self.namespace, self.assumes_namespace),
+        }
+    }
+
+    fn identify(&self, object: Object<'_>, value: &Value) -> ObjectId {
+        let kind = object.kind;
         let text = |field: &str| value["metadata"][field].as_str().filter(|text| !text.is_empty());
         let name =
             text("name").map(ToOwned::to_owned).or_else(|| Some(format!("{}sim", text("generateName")?)));
         let namespace = if references::is_cluster_scoped(kind) {
             ""
         } else {
-            text("namespace").unwrap_or(&self.namespace)
+            text("namespace").unwrap_or(self.namespace_of(object.file).0)
         }
         .to_owned();
         ObjectId { kind: kind.to_owned(), key: (namespace, name.unwrap_or_default()) }
@@ -384,11 +448,13 @@ impl Input {
 
     /// Records where the object was read.
     fn locate(&mut self, object: Object<'_>, value: &Value) -> ObjectId {
-        let id = self.identify(object.kind, value);
+        let id = self.identify(object, value);
+        let has_namespace = value["metadata"]["namespace"].as_str().is_some_and(|name| !name.is_empty());
         let source = Source {
             file: self.snapshot.index.shared.texts.text(object.file),
             line: object.line,
             fields: Vec::new(),
+            assumes_namespace: !has_namespace && self.namespace_of(object.file).1,
             ignored: value["metadata"]["annotations"][IGNORE_ANNOTATION]
                 .as_str()
                 .unwrap_or_default()
@@ -401,9 +467,10 @@ impl Input {
     }
 
     fn unknown_fields(&mut self, object: Object<'_>, id: &ObjectId, paths: Vec<String>) {
-        let findings = paths.into_iter().take(strict::MAX_UNKNOWN_FIELDS).map(|path| {
-            (Code::UnknownField.problem(format!("kubectl apply would fail: unknown field \"{path}\".")), path)
-        });
+        let findings = paths
+            .into_iter()
+            .take(strict::MAX_UNKNOWN_FIELDS)
+            .map(|path| (strict::unknown_field(&path), path));
         self.report_at(object, id, findings);
     }
 

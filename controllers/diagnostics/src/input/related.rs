@@ -5,7 +5,7 @@ use serde::de::Error as _;
 use serde_json::{Error, Value};
 
 use super::workload::{self, MAX_PODS, Workload};
-use super::{Input, Object, references, strict, template};
+use super::{Input, Object, layout, references, strict, template};
 use crate::explain::code::Code;
 use crate::explain::pools::{PoolObjects, has_variable};
 use crate::explain::profile::{Settings, injection};
@@ -31,9 +31,10 @@ impl Input {
             return Ok(());
         }
         if (group, kind) == ("", "ConfigMap") {
-            return self.read_config_map(json);
+            return self.read_config_map(object);
         }
-        let misspelled = strict::misspelled_kind(group, kind);
+        let misspelled =
+            strict::misspelled_kind(group, kind).or_else(|| strict::misspelled_custom_kind(group, kind));
         let networking = references::is_read(group, kind);
         let is_policy = kind.ends_with("NetworkPolicy");
         if misspelled.is_none()
@@ -45,9 +46,10 @@ impl Input {
             return Ok(());
         }
         let value = strict::parse(json)?;
-        let id = self.identify(kind, &value);
+        let id = self.identify(object, &value);
         if let Some(message) = misspelled {
             self.locate(object, &value);
+            self.snapshot.related.pools.is_incomplete |= !strict::is_built_in(group);
             self.snapshot.related.report(id, Code::UnknownKind.problem(message));
         } else if PoolObjects::reads(group, kind) {
             self.read_pool(object, id, &value, change);
@@ -57,7 +59,7 @@ impl Input {
             references::other_policy(&mut self.snapshot.related, id);
         } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
             self.read_workload(object, id, &value, change)?;
-        } else {
+        } else if !layout::applies_only(&value["spec"], &self.local_folders) {
             self.snapshot.related.scaled_by_others.extend(workload::scaled_by(&value, &id.key.0));
             self.snapshot.related.operators.add(group, kind, id.key, &value["spec"]);
         }
@@ -154,9 +156,9 @@ impl Input {
         Ok(())
     }
 
-    fn read_config_map(&mut self, json: &[u8]) -> Result<(), Error> {
-        let value = strict::parse(json)?;
-        let key = self.identify("ConfigMap", &value).key;
+    fn read_config_map(&mut self, object: Object<'_>) -> Result<(), Error> {
+        let value = strict::parse(object.json)?;
+        let key = self.identify(object, &value).key;
         let entries = value["data"].as_object().into_iter().flatten().map(|(name, text)| {
             let mut settings = Settings::default();
             settings.read_value(name, text.as_str().unwrap_or_default());

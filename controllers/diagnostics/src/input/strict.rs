@@ -3,7 +3,10 @@
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Value};
+use service_api::crds::{self, metallb};
 
+use crate::explain::code::Code;
+use crate::explain::report::Finding;
 pub(crate) use crate::explain::wire::drop_nulls;
 
 /// The most unknown fields reported for one object.
@@ -23,6 +26,17 @@ const KINDS: [(&str, &str); 10] = [
     ("NetworkPolicy", "networking.k8s.io/v1"),
 ];
 
+/// The custom kinds that findings depend on, with their group and version.
+const CUSTOM_KINDS: [(&str, &str, &str); 7] = [
+    ("ServicePool", crds::GROUP, crds::VERSION),
+    ("LoadBalancerPool", crds::GROUP, crds::VERSION),
+    ("NodePortRange", crds::GROUP, crds::VERSION),
+    ("NodePort", crds::GROUP, crds::VERSION),
+    ("IPAddressPool", metallb::GROUP, metallb::VERSION),
+    ("L2Advertisement", metallb::GROUP, metallb::VERSION),
+    ("BGPAdvertisement", metallb::GROUP, metallb::VERSION),
+];
+
 /// Whether Kubernetes reserves the API group.
 pub(super) fn is_built_in(group: &str) -> bool {
     !group.contains('.') || group.ends_with(".k8s.io")
@@ -39,6 +53,35 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
         let group = if group.is_empty() { "core" } else { group };
         format!("The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {version}?")
     })
+}
+
+/// A message for a kind that our API group does not have, or if the kind or its group is a near miss of one in
+/// [`CUSTOM_KINDS`].
+pub(super) fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
+    let is_near_group =
+        |own: &str| own.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(own, group) <= 2;
+    let candidates = CUSTOM_KINDS.into_iter().filter(|(_, own, _)| group.is_empty() || is_near_group(own));
+    let distance = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase());
+    let (name, own_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
+    let is_meant = group == crds::GROUP || distance(name) <= 1;
+    (is_meant && (name, own_group) != (kind, group)).then(|| {
+        let group = if group.is_empty() { "core" } else { group };
+        format!(
+            "The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {own_group}/{version}?"
+        )
+    })
+}
+
+/// Whether a document of the kind Service is for another tool. It is assumed to be `v1` if it has no `apiVersion`.
+pub(super) fn is_foreign_service(object: &Value) -> bool {
+    const FIELDS: [&str; 5] = ["ports", "selector", "type", "clusterIP", "externalName"];
+    let spec = object["spec"].as_object().filter(|spec| !spec.is_empty());
+    object["apiVersion"].is_null()
+        && spec.is_some_and(|spec| FIELDS.iter().all(|field| !spec.contains_key(*field)))
+}
+
+pub(super) fn unknown_field(path: &str) -> Finding {
+    Code::UnknownField.problem(format!("kubectl apply would fail: unknown field \"{path}\"."))
 }
 
 /// Parses an object without its null fields.

@@ -1,23 +1,24 @@
 //! `check`: reads a cluster or files, and prints the findings of `service_controllers::check`.
 
+mod kustomize;
 mod sarif;
 mod sources;
 pub(super) mod text;
 
 use jiff::Timestamp;
 use kube::Client;
-use service_client::source::{Kustomization, UnreadCause};
 use service_controllers::check::{CheckReport, Scope, check};
 use service_controllers::explain::report::Severity;
-use service_controllers::explain::{Kind, Question, Snapshot, Subject};
+use service_controllers::explain::{Kind, Question};
 use service_controllers::input::Input;
 use service_controllers::words::counted;
 
-use self::sources::{KustomizeError, Source};
+use self::kustomize::KustomizeError;
+use self::sources::Sources;
 use super::explain::load;
 use crate::args::{CheckArgs, CheckFormat, ExplainFormat};
 use crate::cluster::{self, ClusterError, Watched};
-use crate::objects::dump::{DumpError, Summary};
+use crate::objects::dump::DumpError;
 use crate::objects::live::FetchError;
 use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
@@ -38,6 +39,10 @@ pub(crate) enum CheckError {
     Kustomize(#[from] KustomizeError),
     #[error("the check is incomplete: see \"Not read\" for {}; use --exclude to leave a path out", counted(*.0, "path"))]
     Incomplete(usize),
+    #[error(
+        "nothing to check: the Services, if any, are in what was not read; render charts with `helm template`, or pass --allow-empty"
+    )]
+    OnlyUnread,
     #[error("cannot list Services: {0}")]
     Forbidden(String),
     #[error("nothing to check: no Services found{0}; {1}, or pass --allow-empty")]
@@ -49,19 +54,40 @@ pub(crate) enum CheckError {
 /// Prints the findings and returns whether the check passed.
 pub(crate) async fn run(args: &CheckArgs) -> Result<bool, CheckError> {
     trace::start(&args.logging, true, None)?;
-    let kustomizations = sources::kustomizations(args)?;
     let client = if args.from_server || !args.has_manifests() {
         Some(cluster::connect_as_kubectl(&args.place, Watched::default()).await?)
     } else {
         None
     };
-    let mut run = Run { args, client, report: CheckReport::default(), failures: 0, has_services: false };
-    if !args.filename.is_empty() || kustomizations.is_empty() {
-        let report = run.check(&Source::Files).await?;
-        run.report.merge(report);
+    let of_context = client.as_ref().map_or("default", Client::default_namespace);
+    let namespace = args.namespace.as_deref().unwrap_or(of_context).to_owned();
+    let mut sources = Sources::new(args, &namespace);
+    let batches = sources.read().await?;
+
+    let mut run = Run {
+        args,
+        client,
+        report: CheckReport::default(),
+        failures: 0,
+        has_services: false,
+        has_pools: false,
+        lacks_pools: false,
+    };
+    let is_only = batches.len() == 1;
+    let mut reports = Vec::new();
+    for batch in batches {
+        reports.push(run.check(sources.input(batch), &namespace, is_only).await?);
     }
-    for kustomization in &kustomizations {
-        run.check_kustomization(kustomization).await?;
+    run.report.merge_sets(reports, &|file| sources.is_rendered(file));
+    if run.has_pools && run.lacks_pools {
+        run.report.add_unknown_pools();
+    }
+    let mut unread = sources.unread;
+    // A file for another tool fails for each of its documents.
+    unread.dedup_by(|next, first| next.file == first.file && next.line.is_some());
+    for unread in unread {
+        run.failures += usize::from(unread.is_failure);
+        run.report.add_unread(unread.file, unread.line, unread.message);
     }
     run.finish()
 }
@@ -71,10 +97,14 @@ struct Run<'a> {
     args: &'a CheckArgs,
     client: Option<Client>,
     report: CheckReport,
-    /// The unread paths that make the check incomplete. A chart does not, because no flag would read it.
+    /// The unread paths that make the check incomplete.
     failures: usize,
     /// Whether any input has Services, in scope or not.
     has_services: bool,
+    /// Whether any input has load balancer pools.
+    has_pools: bool,
+    /// Whether any input has LoadBalancer Services and no pool.
+    lacks_pools: bool,
 }
 
 impl Run<'_> {
@@ -89,17 +119,21 @@ impl Run<'_> {
         }
     }
 
-    async fn check(&mut self, source: &Source) -> Result<CheckReport, CheckError> {
+    async fn check(
+        &mut self,
+        mut input: Input,
+        namespace: &str,
+        is_only: bool,
+    ) -> Result<CheckReport, CheckError> {
         let args = self.args;
         let mut scope = Scope::default();
         scope.namespace = self.namespace().map(ToOwned::to_owned);
         scope.selector.clone_from(&args.selector);
         scope.ignore.clone_from(&args.ignore);
         scope.advice = args.advice;
-        let (mut input, summary) = match &self.client {
-            Some(client) => from_server(args, client, source, &mut scope).await?,
-            None => from_files(args, source)?,
-        };
+        if let Some(client) = &self.client {
+            add_cluster(args, client, namespace, &mut input, &mut scope).await?;
+        }
         input.set_node_port_range(args.service_node_port_range);
         input.set_health_check_cidrs(args.health_check_cidrs());
         let question = Question {
@@ -107,42 +141,15 @@ impl Run<'_> {
             now: Timestamp::now().as_second(),
         };
         let snapshot = input.finish(question.now);
-        let mut report = check(&snapshot, &scope, &question);
+        let report = check(&snapshot, &scope, &question);
         self.has_services |= snapshot.index.namespaces.values().any(|space| !space.services.is_empty());
-        if args.kustomize.is_empty() {
+        self.has_pools |= snapshot.has_load_balancer_pools();
+        self.lacks_pools |= snapshot.has_load_balancers() && !snapshot.has_load_balancer_pools();
+        if is_only {
             // The process is about to exit, and freeing a large snapshot takes a noticeable share of the run.
             std::mem::forget(snapshot);
         }
-        for unread in summary.unread {
-            self.failures += usize::from(unread.cause != UnreadCause::Chart);
-            report.add_unread(unread.file, unread.line, unread.message);
-        }
         Ok(report)
-    }
-
-    async fn check_kustomization(&mut self, kustomization: &Kustomization) -> Result<(), CheckError> {
-        let file = sources::name_of(kustomization.file());
-        let checked = match sources::render(kustomization).await? {
-            Ok(source) => match self.check(&source).await {
-                Err(CheckError::Dump(error)) => Err(error.to_string()),
-                checked => Ok(checked?),
-            },
-            Err(why) => Err(why),
-        };
-        match checked {
-            Ok(mut report) => {
-                // Lines of the rendered text would not help the reader.
-                for finding in report.findings.iter_mut().filter(|finding| finding.file.is_some()) {
-                    (finding.file, finding.line) = (Some(file.clone()), None);
-                }
-                self.report.merge(report);
-            }
-            Err(why) => {
-                self.failures += 1;
-                self.report.add_unread(file, None, why);
-            }
-        }
-        Ok(())
     }
 
     fn finish(self) -> Result<bool, CheckError> {
@@ -151,8 +158,10 @@ impl Run<'_> {
         let is_empty = report.services == 0 && !has_problems;
         let outcome = if args.fail_on.is_met(report) {
             Ok(false)
-        } else if self.failures > 0 || (is_empty && !report.unread.is_empty()) {
-            Err(CheckError::Incomplete(report.unread.len()))
+        } else if self.failures > 0 {
+            Err(CheckError::Incomplete(self.failures))
+        } else if is_empty && !args.allow_empty && !report.unread.is_empty() {
+            Err(CheckError::OnlyUnread)
         } else if is_empty && !args.allow_empty {
             Err(self.no_services())
         } else {
@@ -195,33 +204,24 @@ impl Run<'_> {
     }
 }
 
-fn from_files(args: &CheckArgs, source: &Source) -> Result<(Input, Summary), CheckError> {
-    let mut input = Input::new(Snapshot::new(Subject::All), args.namespace.as_deref().unwrap_or("default"));
-    let summary = source.read(args, &mut |item| load::located(item, &mut |object| input.add(object)))?;
-    load::cover(&mut input, &summary);
-    Ok((input, summary))
-}
-
-async fn from_server(
+/// Adds the cluster's objects to the manifests in `input`, if there are any.
+async fn add_cluster(
     args: &CheckArgs,
     client: &Client,
-    source: &Source,
+    namespace: &str,
+    input: &mut Input,
     scope: &mut Scope,
-) -> Result<(Input, Summary), CheckError> {
-    let namespace = args.namespace.as_deref().unwrap_or(client.default_namespace());
-    let mut input = Input::new(Snapshot::of_server(Subject::All), namespace);
-    let summary =
-        source.read(args, &mut |item| load::located(item, &mut |object| input.add_change(object)))?;
+) -> Result<(), CheckError> {
     if args.all_namespaces {
-        load::whole_cluster(client, &mut input).await?;
+        load::whole_cluster(client, input).await?;
     } else if args.has_manifests() {
         scope.only_changed = true;
-        scope.namespaces_read = Some(load::around_manifests(client, &mut input).await?);
+        scope.namespaces_read = Some(load::around_manifests(client, input).await?);
     } else {
-        load::one_namespace(client, &mut input, namespace).await?;
+        load::one_namespace(client, input, namespace).await?;
     }
-    if let Some((_, why)) = input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
-        return Err(CheckError::Forbidden(why.to_owned()));
+    match input.snapshot().missing().find(|(kind, _)| *kind == Kind::Service) {
+        Some((_, why)) => Err(CheckError::Forbidden(why.to_owned())),
+        None => Ok(()),
     }
-    Ok((input, summary))
 }

@@ -1,59 +1,193 @@
 //! Reads the manifests of `check`: files, and kustomizations through `kubectl kustomize`.
 
-use std::io;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use service_client::source::{self, Kustomization, Options, Sink, printable};
+use service_client::source::{self, Item, Kustomization, Options, OwnedItem, Sink, UnreadCause};
+use service_controllers::explain::{Kind, Snapshot, Subject};
+use service_controllers::input::{Input, Layout, Set};
 
+use super::CheckError;
+use super::kustomize::{self, KustomizeError, name_of};
 use crate::args::CheckArgs;
+use crate::cmd::explain::load;
 use crate::objects::dump::{DumpError, Summary};
 use crate::progress::Progress;
 
-/// Why no kustomization can be checked.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum KustomizeError {
-    #[error("{0}: {1}")]
-    Search(String, io::Error),
-    #[error("{0}: no kustomization found; pass plain manifests with -f")]
-    NotFound(String),
-    #[error("cannot run kubectl, which -k needs: {0}; install it, or pass rendered manifests with -f")]
-    Kubectl(io::Error),
+/// A path that was not checked.
+pub(super) struct Unread {
+    pub file: String,
+    pub line: Option<usize>,
+    pub message: String,
+    /// Whether it fails the run. A chart does not, because no flag would read it.
+    pub is_failure: bool,
+    /// Whether no kustomization applies it, so that it supplies nothing that the others lack.
+    is_unused: bool,
 }
 
-/// Manifests that are checked together.
-pub(super) enum Source {
-    /// Those of `-f`, if any.
-    Files,
-    /// The output of `kubectl kustomize`.
-    Rendered(Vec<u8>),
+/// Objects that are checked together.
+pub(super) enum Batch {
+    /// All objects of `-f`, as they were read.
+    Whole(Box<Input>),
+    /// Some of the files and kustomizations.
+    Part(Set),
 }
 
-pub(super) fn name_of(path: &Path) -> String {
-    printable(&path.to_string_lossy()).into_owned()
+/// The objects of `-f` and `-k`.
+pub(super) struct Sources<'a> {
+    args: &'a CheckArgs,
+    /// The namespace of manifests that have none.
+    namespace: &'a str,
+    layout: Layout,
+    /// By file. The objects of a dump are not kept.
+    objects: HashMap<String, Vec<OwnedItem>>,
+    /// The files of the kustomizations that were rendered.
+    rendered: HashSet<String>,
+    pub unread: Vec<Unread>,
 }
 
-impl Source {
-    /// Passes the objects to `sink`, and prints warnings about the input.
-    pub(super) fn read(&self, args: &CheckArgs, sink: &mut Sink<'_>) -> Result<Summary, DumpError> {
+impl<'a> Sources<'a> {
+    pub(super) fn new(args: &'a CheckArgs, namespace: &'a str) -> Self {
+        Self {
+            args,
+            namespace,
+            layout: Layout::default(),
+            objects: HashMap::new(),
+            rendered: HashSet::new(),
+            unread: Vec::new(),
+        }
+    }
+
+    /// Reads everything, and divides it.
+    pub(super) async fn read(&mut self) -> Result<Vec<Batch>, CheckError> {
+        let found = kustomize::find(self.args, &|path| is_excluded(&self.args.exclude, path))?;
+        let whole = Batch::Whole(Box::new(self.read_files(&found.all)?));
+        let mut batches = Vec::new();
+        let whole = if self.layout.is_dump() {
+            batches.push(whole);
+            self.layout = Layout::default();
+            None
+        } else {
+            Some(whole)
+        };
+        for kustomization in &found.top_level {
+            self.read_kustomization(kustomization).await?;
+        }
+        for component in found.unused_components() {
+            self.skip(name_of(component.file()), "no kustomization uses this component");
+        }
+        let is_chosen = self.args.namespace.is_some();
+        let sets = std::mem::take(&mut self.layout).sets(self.namespace, is_chosen);
+        match whole {
+            Some(whole) if self.rendered.is_empty() && sets.iter().all(Set::is_plain) => batches.push(whole),
+            _ => batches.extend(sets.into_iter().map(Batch::Part)),
+        }
+        Ok(batches)
+    }
+
+    pub(super) fn is_rendered(&self, file: &str) -> bool {
+        self.rendered.contains(file)
+    }
+
+    /// The input for a batch, which is told what else was read.
+    pub(super) fn input(&self, batch: Batch) -> Input {
+        let mut input = match batch {
+            Batch::Whole(input) => *input,
+            Batch::Part(set) => {
+                let mut input = self.new_input();
+                let items: Vec<&OwnedItem> =
+                    set.files().iter().filter_map(|file| self.objects.get(file)).flatten().collect();
+                input.arrange(set);
+                for item in items {
+                    // Only objects that could be added the first time were kept.
+                    let _ = self.add(&mut input, item.as_item());
+                }
+                if !self.args.from_server {
+                    load::cover(&mut input, &Summary::default());
+                    // A set without Services still shows that its routes lead to none of the input's.
+                    input.snapshot().know(Kind::Service);
+                }
+                input
+            }
+        };
+        if let Some(unread) = self.unread.iter().find(|unread| !unread.is_unused) {
+            input.miss_path(&unread.file);
+        }
+        input
+    }
+
+    fn new_input(&self) -> Input {
+        let is_live = self.args.from_server || !self.args.has_manifests();
+        let snapshot = if is_live { Snapshot::of_server(Subject::All) } else { Snapshot::new(Subject::All) };
+        let mut input = Input::new(snapshot, self.namespace);
+        if !is_live && self.args.namespace.is_none() {
+            input.assume_namespace();
+        }
+        input
+    }
+
+    fn add(&self, input: &mut Input, item: Item<'_>) -> Result<(), serde_json::Error> {
+        load::located(item, &mut |object| {
+            if self.args.from_server { input.add_change(object) } else { input.add(object) }
+        })
+    }
+
+    fn keep(&mut self, item: Item<'_>, is_rendered: bool) -> Result<(), serde_json::Error> {
+        if self.layout.is_dump() {
+            return Ok(());
+        }
+        self.objects.entry(item.file.to_owned()).or_default().push(item.into());
+        load::located(item, &mut |object| {
+            self.layout.add(object, is_rendered);
+            Ok(())
+        })
+    }
+
+    fn skip(&mut self, file: String, message: &str) {
+        self.unread.push(Unread {
+            file,
+            line: None,
+            message: message.to_owned(),
+            is_failure: false,
+            is_unused: true,
+        });
+    }
+
+    /// Reads the files of `-f` that none of the kustomizations uses.
+    fn read_files(&mut self, kustomizations: &[Kustomization]) -> Result<Input, DumpError> {
+        let args = self.args;
+        let canonical = |path: &Path| path.canonicalize().ok();
+        let used: HashSet<PathBuf> = kustomizations.iter().flat_map(Kustomization::files).collect();
+        let folders: HashSet<PathBuf> =
+            kustomizations.iter().filter_map(|own| canonical(own.directory())).collect();
+        let transforming = kustomizations.iter().filter(|own| !own.is_plain());
+        let transforming: HashSet<PathBuf> =
+            transforming.filter_map(|own| canonical(own.directory())).collect();
+        let is_in = |paths: &HashSet<PathBuf>, path: &Path| {
+            !paths.is_empty() && canonical(path).is_some_and(|path| paths.contains(&path))
+        };
+        let is_left_out = |path: &Path| is_excluded(&args.exclude, path) || is_in(&used, path);
+        let is_rendered = |path: &Path| is_in(&folders, path);
+        let mut options = Options::default();
+        options.is_excluded = &is_left_out;
+        options.is_rendered = &is_rendered;
+        options.keep_going = true;
+
+        let mut input = self.new_input();
+        let mut unlisted = BTreeSet::new();
         let progress = Progress::new("objects read");
         let sink: &mut Sink<'_> = &mut |item| {
             progress.add(1);
-            sink(item)
-        };
-        let read = match self {
-            Self::Files => {
-                let rendered: Vec<PathBuf> =
-                    args.kustomize.iter().filter_map(|root| root.canonicalize().ok()).collect();
-                let is_left_out =
-                    |path: &Path| is_excluded(&args.exclude, path) || is_rendered(&rendered, path);
-                let mut options = Options::default();
-                options.is_excluded = &is_left_out;
-                options.keep_going = true;
-                source::read_with(&args.filename, options, sink)
+            // It may be a disabled patch, and it would lack the namespace and labels that the kustomization adds.
+            let folder = Path::new(item.file).ancestors().skip(1).find(|folder| !folder.ends_with("patches"));
+            if folder.is_some_and(|folder| is_in(&transforming, folder)) {
+                unlisted.insert(item.file.to_owned());
+                return Ok(());
             }
-            Self::Rendered(yaml) => source::read_bytes("the output of kubectl kustomize", yaml, sink),
+            self.add(&mut input, item)?;
+            self.keep(item, false)
         };
+        let read = source::read_with(&args.filename, options, sink);
         drop(progress);
         let summary = match read {
             Err(DumpError::Empty { .. }) if args.allow_empty || !args.kustomize.is_empty() => {
@@ -61,12 +195,64 @@ impl Source {
             }
             read => read?,
         };
-        for warning in summary.warnings() {
-            eprintln!("note: {warning}");
+        report(&summary);
+        if !args.from_server && args.has_manifests() {
+            load::cover(&mut input, &summary);
         }
-        tracing::info!(summary.objects, summary.skipped_files, summary.skipped_documents, "read the input");
-        Ok(summary)
+        self.unread.extend(summary.unread.into_iter().map(|unread| Unread {
+            is_failure: unread.cause != UnreadCause::Chart,
+            is_unused: false,
+            file: unread.file,
+            line: unread.line,
+            message: unread.message,
+        }));
+        for file in unlisted {
+            self.skip(
+                file,
+                "the kustomization in its folder does not use it; pass --exclude if that is intended",
+            );
+        }
+        Ok(input)
     }
+
+    async fn read_kustomization(&mut self, kustomization: &Kustomization) -> Result<(), KustomizeError> {
+        let file = name_of(kustomization.file());
+        let read = kustomize::render(kustomization, self.args.enable_helm).await?.and_then(|yaml| {
+            let mut input = self.new_input();
+            let mut items = Vec::new();
+            let summary = source::read_bytes(&file, &yaml, &mut |item| {
+                items.push(OwnedItem::from(item));
+                self.add(&mut input, item)
+            });
+            match summary {
+                Ok(summary) => report(&summary),
+                Err(DumpError::Empty { .. }) => {}
+                Err(DumpError::Text { reason, .. }) => return Err(format!("in its output: {reason}")),
+                Err(error) => return Err(error.to_string()),
+            }
+            Ok(items)
+        });
+        match read {
+            Ok(items) => {
+                for item in &items {
+                    let _ = self.keep(item.as_item(), true);
+                }
+                self.rendered.insert(file);
+            }
+            Err(message) => {
+                self.unread.push(Unread { file, line: None, message, is_failure: true, is_unused: false })
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Prints the warnings about an input.
+fn report(summary: &Summary) {
+    for warning in summary.warnings() {
+        eprintln!("note: {warning}");
+    }
+    tracing::info!(summary.objects, summary.skipped_files, summary.skipped_documents, "read the input");
 }
 
 /// Whether a pattern matches the last components of a path.
@@ -75,49 +261,6 @@ fn is_excluded(patterns: &[glob::Pattern], path: &Path) -> bool {
     let mut endings =
         path.ancestors().skip(1).filter_map(|start| path.strip_prefix(start).ok()).chain([path]);
     endings.any(|ending| patterns.iter().any(|pattern| pattern.matches_path_with(ending, options)))
-}
-
-/// Whether a directory is a kustomization that `-k` covers.
-fn is_rendered(roots: &[PathBuf], path: &Path) -> bool {
-    !roots.is_empty()
-        && path.is_dir()
-        && Kustomization::at(path).is_some()
-        && path.canonicalize().is_ok_and(|path| roots.iter().any(|root| path.starts_with(root)))
-}
-
-pub(super) fn kustomizations(args: &CheckArgs) -> Result<Vec<Kustomization>, KustomizeError> {
-    let mut all = Vec::new();
-    for root in &args.kustomize {
-        let found = source::kustomizations(root, &|path| is_excluded(&args.exclude, path))
-            .map_err(|error| KustomizeError::Search(name_of(root), error))?;
-        if found.is_empty() {
-            return Err(KustomizeError::NotFound(name_of(root)));
-        }
-        all.extend(found);
-    }
-    Ok(all)
-}
-
-/// Renders a kustomization. The inner error is kubectl's complaint about it.
-pub(super) async fn render(kustomization: &Kustomization) -> Result<Result<Source, String>, KustomizeError> {
-    // An absolute path cannot be taken for a flag or a URL.
-    let directory = std::path::absolute(kustomization.directory())
-        .map_err(|error| KustomizeError::Search(name_of(kustomization.directory()), error))?;
-    let mut kubectl = tokio::process::Command::new("kubectl");
-    kubectl.arg("kustomize").arg(directory).stdin(Stdio::null()).kill_on_drop(true);
-    let output = kubectl.output().await.map_err(KustomizeError::Kubectl)?;
-    if output.status.success() {
-        return Ok(Ok(Source::Rendered(output.stdout)));
-    }
-    let errors = String::from_utf8_lossy(&output.stderr);
-    // Deprecation warnings come first, as comments.
-    let cause = errors.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(" ");
-    // Some builds of kubectl print the error as a log line.
-    let cause = cause
-        .split_once(r#""command failed" err="#)
-        .map_or(cause.trim_start_matches("error: "), |(_, cause)| cause);
-    let cause = if cause.is_empty() { output.status.to_string() } else { printable(cause).into_owned() };
-    Ok(Err(format!("kubectl kustomize failed: {cause}")))
 }
 
 #[cfg(test)]

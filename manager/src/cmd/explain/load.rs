@@ -21,6 +21,7 @@ use crate::progress::Progress;
 const ELSEWHERE: usize = 200;
 /// The most selectors that are tried in other namespaces.
 const SEARCHES: usize = 20;
+const NAMESPACES: &str = "/api/v1/namespaces";
 
 /// API group, kind and resource.
 type Resource = (&'static str, &'static str, &'static str);
@@ -199,6 +200,11 @@ pub(in crate::cmd) async fn around_manifests(
     if let Fetched::Refused(why) = loader.fetch(&Want::all(Kind::Service, None)).await? {
         loader.target.lock().input().miss_related("Services of other namespaces", why);
     }
+    if loader.target.lock().input().snapshot().has_policy_manifests() {
+        // Without their labels, the report says that pool membership was not checked.
+        let mut put = |item: Item<'_>| loader.put("", "Namespace", item);
+        source::fetch(client, &Query::list(NAMESPACES), &mut put).await?;
+    }
     let namespaces = loader.target.lock().input().namespaces();
     for namespace in &namespaces {
         loader.load(namespaced(Some(namespace))).await?;
@@ -276,11 +282,28 @@ impl<'a> Loader<'a> {
             }
         });
         join_all(requests).await;
+        self.announcers().await;
+    }
+
+    /// Looks for a pod of the announcer if a Service says that its address is announced.
+    async fn announcers(&self) {
+        if !self.target.lock().input().snapshot().expects_announcers() {
+            return;
+        }
+        let want = Want::all(Kind::Pod, None).selected("labelSelector", pools::ANNOUNCER_LABEL).names(1);
+        let mut exists = false;
+        let fetched = fetch(self.client, &want, &mut |_| {
+            exists = true;
+            Ok(())
+        })
+        .await;
+        if matches!(fetched, Ok(Fetched::Whole)) && !exists {
+            self.target.lock().input().miss_announcers();
+        }
     }
 
     /// Loads workloads, NetworkPolicies, the objects that refer to Services, the Namespace, and the Events of health checks.
     async fn related(&self, namespace: Option<&str>) -> Result<(), FetchError> {
-        const NAMESPACES: &str = "/api/v1/namespaces";
         let within = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
         let lists = RELATED.into_iter().chain(CALLERS.into_iter().filter(|_| namespace.is_none())).map(
             |(group, kind, resource)| {

@@ -51,7 +51,12 @@ impl FullReport {
         Self {
             ranges: report,
             violations: Many { count: found.len(), first: first.collect() },
-            load_balancer_pools: pools.report(&objects.cidrs, &objects.services, now.as_second()),
+            load_balancer_pools: pools.report_in(
+                &objects.cidrs,
+                &objects.services,
+                &namespaces,
+                now.as_second(),
+            ),
             unknown: known.into_iter().filter(|(_, known)| !known).map(|(kind, _)| kind).collect(),
         }
     }

@@ -64,13 +64,24 @@ fn tables(report: &FullReport) -> Vec<String> {
             let band = |fill: &Fill| Band { used: fill.used.unsigned_abs(), free: fill.free.unsigned_abs() };
             fill.as_ref().map_or_else(|| "-".to_owned(), |fill| usage(band(fill), services))
         });
-        [pool.name.clone(), pool.kind.clone(), pool.addresses.join(","), v4, v6]
+        [
+            pool.name.clone(),
+            pool.kind.clone(),
+            pool.addresses.join(","),
+            v4,
+            v6,
+            pool.reserved.to_string(),
+            pool.cooling_down.to_string(),
+        ]
     });
     [
         table(["SERVICECIDR", "CIDR", "STATE", "LOWER USED", "UPPER USED"], cidrs),
         table(["NODEPORTRANGE", "PORTS", "ROLE", "LOWER USED", "UPPER USED"], ports),
         table(["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED"], pools),
-        table(["LOAD BALANCER POOL", "KIND", "ADDRESSES", "IPV4 USED", "IPV6 USED"], balancers),
+        table(
+            ["LOAD BALANCER POOL", "KIND", "ADDRESSES", "IPV4 USED", "IPV6 USED", "RESERVED", "COOLING"],
+            balancers,
+        ),
     ]
     .concat()
 }
@@ -83,7 +94,8 @@ fn sentences(full: &FullReport) -> Vec<String> {
         report.node_port_ranges.iter().map(|r| ("NodePortRange", &r.name, &r.ports, &r.clashes, &r.blockers));
     for (kind, name, range, clashes, blockers) in cidrs.chain(ports) {
         lines.extend(clashes.iter().map(|clash| format!("{kind} {name} ({range}) {clash}.")));
-        if blockers.count > 0 {
+        // The API server's own ranges are always in use, and are not meant to be removed.
+        if blockers.count > 0 && name != "kubernetes" {
             lines.push(format!(
                 "{kind} {name} ({range}) cannot be removed: it is used by {}.",
                 Shown(blockers)

@@ -135,6 +135,9 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Note NoSelector", without_selector(ENDPOINTS))]
 #[case("Warning OverCapacity", without_selector(&many_addresses()))]
 #[case("Warning NodeAgentNotReady", cluster("", &["app: web => k8s-app: kube-proxy", CRASHING]))]
+#[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: x, app.kubernetes.io/name: service-node-proxy", CRASHING]))]
+#[case("Warning NodeAgentNotReady", cluster("", &["app: web => app: service-announcer", CRASHING, "containerStatuses => initContainerStatuses"]))]
+#[case("Note ExternalIPsDeprecated", manifests("", &["ports: [{port => externalIPs: [192.0.2.7], ports: [{port"]))]
 #[case("Problem NodePortOfAnother", cluster(&ours("NodePort", HOLDER), &["other => '30080'"]))]
 #[case("Warning NoEndpointsOfFamily", cluster("", &["[IPv4] => [IPv4, IPv6]"]))]
 #[case("Warning NodeUnknown", cluster(&NODE.replace("n1", "n2"), &[]))]
@@ -192,16 +195,19 @@ fn a_missing_separator_is_reported() {
 fn every_code_is_expected_by_a_test() {
     let tests = [
         include_str!("mod.rs"),
+        include_str!("absence.rs"),
         include_str!("causes.rs"),
         include_str!("codes.rs"),
         include_str!("evidence.rs"),
         include_str!("health.rs"),
+        include_str!("layout.rs"),
         include_str!("pools.rs"),
         include_str!("../../probe/tests.rs"),
     ]
     .concat();
     let labels = tests.split('"').filter_map(|text| text.split(':').next());
-    let expected: Vec<_> = labels.filter_map(|label| Code::named(label.rsplit(' ').next()?)).collect();
+    let expected: Vec<_> =
+        labels.filter_map(|label| label.split(' ').take(2).find_map(Code::named)).collect();
     let untested: Vec<_> = Code::ALL.iter().filter(|code| !expected.contains(code)).collect();
     assert!(untested.is_empty(), "{untested:?}");
 }

@@ -1,9 +1,11 @@
 //! Each case is a working Service with one mistake, and names the finding that must come first.
 
+mod absence;
 mod causes;
 mod codes;
 mod evidence;
 mod health;
+mod layout;
 mod pools;
 
 use rstest::rstest;

@@ -56,7 +56,8 @@ fn cluster(address: &str, conditions: &[&str]) -> String {
 #[case("Problem PoolInvalid: beyond its prefix", manifests(&[&pool("[192.0.2.9/24, 192.0.2.9]")], &[]))]
 #[case("Problem PoolInvalid: spec.addresses: invalid type", manifests(&[&pool("192.0.2.9")], &[]))]
 #[case("Problem PoolInvalid: metadata.name", manifests(&[METALLB, L2], &["name: lan => "]))]
-#[case("Problem PoolInvalid: missing or empty", manifests(&[METALLB, L2], &["addresses => adresses"]))]
+#[case("Problem PoolInvalid: missing or empty", manifests(&[METALLB, L2], &["192.0.2.10-192.0.2.11 => "]))]
+#[case("Problem UnknownField: spec.adresses", manifests(&[METALLB, L2], &["addresses => adresses"]))]
 #[case("Warning PoolOverlaps: IPAddressPool lan", manifests(&[&pool("[192.0.2.8/29]"), METALLB, L2], &[]))]
 #[case("Warning PoolOverlaps: Node n1", manifests(&[&pool("[192.0.2.0/29]"), NODE], &[]))]
 #[case("Warning PoolOverlaps: ServiceCIDR", manifests(&[&pool("[10.96.0.0/15]"), CIDR], &[]))]
@@ -141,4 +142,116 @@ fn an_address_is_explained_with_its_pool_and_node() {
         let found = explain::address(&snapshot, address.parse().unwrap());
         assert!(found.holding == holding && found.message.contains(words), "{found:?}");
     }
+}
+
+fn service_pool(fields: &str) -> String {
+    ours("ServicePool", &format!("{{addresses: [10.96.16.0/24], {fields}}}"))
+}
+
+#[rstest]
+#[case("", service_pool("nodePorts: [], serviceSelector: {matchLabels: {any: thing}}"))]
+#[case("Problem UnknownField: spec.exclusiv", service_pool("exclusiv: true"))]
+#[case("Problem UnknownField: spec.namespaceSelector.team", service_pool("namespaceSelector: {team: gold}"))]
+#[case("Problem UnknownField: spec.nodePorts[0].port", service_pool("nodePorts: [{port: 1}]"))]
+#[case("Problem UnknownField: \"sepc\"", service_pool("").replace("spec", "sepc"))]
+#[case("Problem Rejected: 10.96.300.0/24", service_pool("").replace(".16.", ".300."))]
+#[case("Problem Rejected: lastPort", service_pool("nodePorts: [{firstPort: 31099, lastPort: 31000}]"))]
+#[case("Problem Rejected: lastPort", ours("NodePortRange", "{firstPort: 31099, lastPort: 31000}"))]
+#[case("Problem UnknownKind: LoadBalancerPool", pool("[192.0.2.9]").replace("Balancer", "balancer"))]
+#[case("Problem UnknownKind: ServicePool", ours("ServicesPools", "{}"))]
+#[case("Problem UnknownKind: service-control-plane.io/v1alpha1", service_pool("").replace("control-plane", "controlplane"))]
+#[case("Problem UnknownField: spec.autoassign", pool("[192.0.2.9], autoassign: false"))]
+#[case(
+    "Problem UnknownField: spec.serviceSelector.public",
+    pool("[192.0.2.9], serviceSelector: {public: 'yes'}")
+)]
+#[case(
+    "Problem Rejected: spec.coolDownSeconds: must be at least 0",
+    pool("[192.0.2.9], coolDownSeconds: -1")
+)]
+#[case("Problem UnknownKind: IPAddressPool", METALLB.replace("IPA", "IpA"))]
+#[case("Problem UnknownField: spec.autoassign", METALLB.replace("addresses", "autoassign: false, addresses"))]
+#[case("", METALLB.replace("IPAddressPool", "AddressPool"))]
+#[case("Warning PoolNotReady: cannot be used", service_pool("") + "\n" + &service_pool("").replace("other", "two"))]
+#[case(
+    "Warning PoolNotReady: OutsideOfRanges",
+    service_pool(
+        "}, status: {conditions: [{type: Ready, status: 'False', reason: OutsideOfRanges, message: m, lastTransitionTime: '2026-01-01T00:00:00Z'}]"
+    )
+)]
+fn a_mistake_in_a_pool_gives_one_finding(#[case] expected: &str, #[case] pool: String) {
+    let objects = manifests(&[&pool], &[]);
+    assert_first(&objects, "", expected);
+    assert!(report(&objects, "").findings.len() <= 1, "{:#?}", report(&objects, ""));
+}
+
+#[test]
+fn a_new_service_pool_affects_the_services_that_would_violate_it() {
+    let snapshot =
+        input(Subject::All, &[STORED, POD, CIDR].join("\n"), &service_pool("fallback: Forbidden")).finish(0);
+    let scope = Scope { only_changed: true, namespaces_read: Some([].into()), ..Scope::default() };
+    let report = check(&snapshot, &scope, &Question::default());
+    assert_eq!((report.findings[0].code, report.unchecked_selectors), ("OutsidePool", 0));
+}
+
+const WITHHOLDING: &str = "exclusive: true, coolDownSeconds: 600, nodePorts: [{firstPort: 31000, lastPort: 31099}], reservations: [\
+    {address: 10.96.16.5, namespace: shop, name: till}, {nodePort: 31005, namespace: shop, name: till}, \
+    {address: 10.96.16.6, namespace: shop, name: old, until: '1970-01-01T00:00:01Z'}]}, status: {coolingDown: [\
+    {value: 10.96.16.7, service: shop/gone, since: 900}, {value: 10.96.16.8, since: 1}, {value: '31007', since: 900}]";
+
+#[rstest]
+#[case("10.96.16.5", Holding::Unavailable, "reserved for Service shop/till")]
+#[case("31005", Holding::Unavailable, "reserved for Service shop/till")]
+#[case("10.96.16.7", Holding::Unavailable, "another 500 s")]
+#[case("31007", Holding::Unavailable, "cooling down")]
+#[case("10.96.16.6", Holding::Free, "is exclusive")]
+#[case("10.96.16.8", Holding::Free, "is exclusive")]
+#[case("10.96.17.1", Holding::Free, "Request it")]
+#[case("10.96.0.0", Holding::Unavailable, "Choose another")]
+#[case("192.0.2.1", Holding::Unavailable, "an address of Node n1")]
+fn an_unused_value_is_not_always_free(#[case] value: &str, #[case] holding: Holding, #[case] words: &str) {
+    let objects = [STORED, CIDR, NODE, &service_pool(WITHHOLDING)].join("\n");
+    let snapshot = input(Subject::All, &objects, "").finish(1000);
+    let (found, text) = if let Ok(port) = value.parse() {
+        let port = explain::node_port(&snapshot, port);
+        (port.holding, format!("{} {}", port.message, port.frees))
+    } else {
+        let address = explain::address(&snapshot, value.parse().unwrap());
+        (address.holding, format!("{} {}", address.message, address.frees))
+    };
+    assert!(
+        found == holding && text.contains(words) && !text.contains("add a ServiceCIDR"),
+        "{found:?} {text}"
+    );
+}
+
+#[test]
+fn a_pool_report_counts_manifests_reservations_and_cool_downs() {
+    let pool = serde_json::json!({"metadata": {"name": "lan"},
+        "spec": {"addresses": ["192.0.2.1-192.0.2.4"], "coolDownSeconds": 600,
+            "reservations": [{"address": "192.0.2.1", "namespace": "a", "name": "b"}]},
+        "status": {"coolingDown": [{"value": "192.0.2.2", "service": "a/c", "since": 900}]}});
+    let mut pools = explain::pools::PoolObjects::default();
+    pools.add("LoadBalancerPool", pool.to_string().as_bytes()).unwrap();
+    let report = pools.report(&[], &[serde_saphyr::from_str(&rival()).unwrap()], 1000).remove(0);
+    assert_eq!((report.v4.unwrap().used, report.reserved, report.cooling_down), (1, 1, 1));
+}
+
+#[rstest]
+#[case("Debian", Some("AddressNotAnnounced"))]
+#[case("simulated", None)]
+fn the_condition_is_not_trusted_without_an_announcer(#[case] image: &str, #[case] code: Option<&str>) {
+    let node = NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {image}}}, "));
+    let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), node].join("\n");
+    let mut input = input(Subject::All, &objects, "");
+    input.miss_announcers();
+    let report = check(&input.finish(0), &Scope::default(), &Question::default());
+    assert_eq!(report.findings.first().map(|found| found.code), code);
+}
+
+#[test]
+fn the_nodes_that_a_label_excludes_are_named() {
+    let node = NODE.replace("rack", "node.kubernetes.io/exclude-from-external-load-balancers");
+    let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced False NoLocalEndpoint"]), node].join("\n");
+    assert_first(&objects, "", "Problem AddressNotAnnounced: without --ignore-exclude-lb: n1");
 }

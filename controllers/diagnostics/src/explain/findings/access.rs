@@ -49,6 +49,12 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             )),
         );
     }
+    if let Some(addresses) = case.spec().external_ips.as_ref().filter(|addresses| !addresses.is_empty()) {
+        found.push(Code::ExternalIPsDeprecated.note(format!(
+            "The Service uses spec.externalIPs ({}), which Kubernetes 1.36 deprecates.",
+            listed(addresses)
+        )));
+    }
     let ranges = case.spec().load_balancer_source_ranges.as_deref().unwrap_or_default();
     if !ranges.is_empty() && !ranges.iter().any(|range| range.ends_with("/0")) {
         found.push(

@@ -7,7 +7,7 @@ use crate::explain::related::{Key, ObjectId, selects};
 
 impl<'a> Lookup<'a> {
     /// The Services that a manifest refers to, and those whose pods or clients it defines, configures or isolates.
-    /// A load balancer pool affects every Service that uses pools.
+    /// A load balancer pool affects every Service that uses pools, and a ServicePool or NodePortRange affects all.
     pub(crate) fn affected(&self) -> HashSet<&'a Key> {
         let related = &self.snapshot.related;
         let workloads: HashSet<(&str, &str)> = related
@@ -50,6 +50,7 @@ impl<'a> Lookup<'a> {
             keys.extend(monitored.map(|(key, _)| key));
         }
         keys.extend(self.balancers.planned.keys().filter(|_| related.has_pool_manifests));
+        keys.extend(self.snapshot.services.keys().filter(|_| related.has_policy_manifests));
         keys
     }
 }

@@ -3,7 +3,7 @@
 //! The evidence for a stored Service is its conditions. If a manifest changes the Service or the pools, those describe an
 //! earlier state, so the Service is planned as the controller would plan it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
@@ -12,8 +12,9 @@ use service_allocators::load_balancer::{
     condition, ingress, is_load_balancer, is_served, recorded_pools, virtual_addresses,
 };
 
+use super::absence::{Absent, weigh};
 use crate::explain::code::Code;
-use crate::explain::pools::has_variable;
+use crate::explain::pools::{ANNOUNCER_LABEL, Node, has_variable};
 use crate::explain::related::{Key, ObjectId};
 use crate::explain::report::{AddressFacts, Finding, Origin};
 use crate::explain::snapshot::Snapshot;
@@ -121,7 +122,12 @@ impl<'a> Balancers<'a> {
         let assignment = self.assignment(key, service).map(|(reason, message, is_proven)| {
             if addresses.is_empty() && ingress(service).is_empty() {
                 let message = format!("The Service gets no external address ({reason}): {message}.");
-                Code::AddressNotAssigned.problem_if(is_proven, message)
+                let finding = Code::AddressNotAssigned.problem_if(is_proven, message);
+                if self.lacks_pool(key) {
+                    weigh(self.snapshot, &ObjectId::service(key), Absent::Pool, finding)
+                } else {
+                    finding
+                }
             } else {
                 Code::AddressDisputed
                     .warning(format!("The external address is disputed ({reason}): {message}."))
@@ -130,7 +136,15 @@ impl<'a> Balancers<'a> {
         assignment.into_iter().chain(self.announcement(key, service, &addresses)).collect()
     }
 
-    /// The reason and message of a failed assignment, and whether nothing outside the input could make it succeed.
+    /// Whether another pool would give a planned Service its address.
+    fn lacks_pool(&self, key: &Key) -> bool {
+        let problem = self.planned.get(key).and_then(|planned| planned.problem.as_ref());
+        problem.is_some_and(|own| {
+            matches!(own.reason, Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected)
+        })
+    }
+
+    /// The reason and message of a failed assignment, and whether the facts that it was planned from are known.
     fn assignment<'s>(&'s self, key: &Key, service: &'s Service) -> Option<(&'s str, &'s str, bool)> {
         let Some(planned) = self.planned.get(key) else {
             let stored = condition(service, ASSIGNED_CONDITION).filter(|own| own.reason != "Assigned")?;
@@ -139,9 +153,9 @@ impl<'a> Balancers<'a> {
         // The message quotes the requested address or pool.
         let problem = planned.problem.as_ref().filter(|problem| !has_variable(&problem.message))?;
         let is_proven = match problem.reason {
-            // A cluster may have more pools and Namespace labels than the files.
+            // Pools may select by the labels of the Namespace.
             Reason::NoPool | Reason::OutsideOfPools | Reason::NotSelected => {
-                self.snapshot.of_server && self.snapshot.related.namespace_labels.contains_key(&key.0)
+                self.snapshot.related.namespace_labels.contains_key(&key.0)
             }
             // The Service's IP family is a guess, and the pools suggest that it is wrong.
             _ => {
@@ -156,9 +170,17 @@ impl<'a> Balancers<'a> {
         let subject = listed(Some(addresses).filter(|all| !all.is_empty())?);
         let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
         if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
-            let is_fine = stored.status == "True" || (has_bgp && stored.reason == "NoAdvertisement");
-            let message =
-                format!("The condition Announced is false ({}): {}.", stored.reason, stored.message);
+            if stored.status == "True" {
+                return self.without_announcers(&subject);
+            }
+            let is_fine = has_bgp && stored.reason == "NoAdvertisement";
+            let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDED));
+            let message = format!(
+                "The condition Announced is false ({}): {}.{}",
+                stored.reason,
+                stored.message,
+                excluded.unwrap_or_default()
+            );
             return (!is_fine).then(|| Code::AddressNotAnnounced.problem(message));
         }
         let labels = service.metadata.labels.clone().unwrap_or_default();
@@ -175,6 +197,28 @@ impl<'a> Balancers<'a> {
         })
     }
 
+    /// The last announcer to stop leaves the condition as it was. The lab runs announcers without pods.
+    fn without_announcers(&self, subject: &str) -> Option<Finding> {
+        let related = &self.snapshot.related;
+        (related.lacks_announcers && !related.pools.nodes.values().any(Node::is_simulated)).then(|| {
+            Code::AddressNotAnnounced.warning(format!(
+                "The condition Announced is true, but the cluster has no pod with the label {ANNOUNCER_LABEL}. Unless an \
+                 announcer runs in another way, the condition is stale and no node announces {subject}."
+            ))
+        })
+    }
+
+    /// A sentence about the nodes that a label keeps from announcing, as kubeadm's does for the control plane.
+    fn excluded_nodes(&self) -> Option<String> {
+        let nodes = self.snapshot.related.pools.nodes.iter();
+        let names = listed(
+            nodes.filter(|(_, node)| node.metadata.labels.contains_key(EXCLUDED)).map(|(name, _)| name),
+        );
+        (!names.is_empty()).then(|| {
+            format!(" Nodes with the label {EXCLUDED} are not eligible without --ignore-exclude-lb: {names}.")
+        })
+    }
+
     /// Why the advertisements of a pool let no node announce, for a Service with these labels or for any.
     fn silence(&self, subject: &str, pool: &Pool, service: Option<&Labels>) -> Option<Finding> {
         let objects = &self.snapshot.related.pools;
@@ -187,7 +231,13 @@ impl<'a> Balancers<'a> {
         if advertisements.is_empty() {
             let and = if pool.advertisements.is_empty() { "" } else { " and this Service" };
             let why = format!("no L2Advertisement selects {pool}{and}; create one");
-            return Some(silent(subject, "NoAdvertisement", &why, false));
+            let id = self.snapshot.related.pool_ids.get(&pool.to_string())?;
+            return Some(weigh(
+                self.snapshot,
+                id,
+                Absent::Pool,
+                silent(subject, "NoAdvertisement", &why, false),
+            ));
         }
         let nodes = objects.nodes.values().map(|node| &node.metadata.labels);
         let mut selected =
@@ -207,13 +257,46 @@ impl<'a> Balancers<'a> {
         }
     }
 
+    /// The positions of the pools with a range that overlaps another.
+    fn overlapping_pools(&self) -> BTreeSet<usize> {
+        let pools = self.allocator.pools().enumerate();
+        let mut ranges: Vec<_> = pools
+            .flat_map(|(position, pool)| pool.ranges.iter().map(move |range| (range, position)))
+            .collect();
+        ranges.sort_by_key(|(range, _)| range.first);
+        let mut overlapping = BTreeSet::new();
+        let mut furthest: Option<(IpAddr, usize)> = None;
+        for (range, position) in ranges {
+            if let Some((_, other)) = furthest.filter(|(last, _)| range.first <= *last) {
+                overlapping.extend([other, position]);
+            }
+            furthest = furthest.max(Some((range.last, position)));
+        }
+        overlapping
+    }
+
     /// The findings for each pool.
     pub(crate) fn of_pools(&self) -> impl Iterator<Item = (&'a ObjectId, Vec<Finding>)> {
         let related = &self.snapshot.related;
         let has_pools = related.pool_ids.values().any(|id| id.kind.ends_with("Pool"));
         let errors = related.pool_errors.iter().filter(move |_| has_pools);
-        let valid = self.allocator.pools().filter_map(|pool| {
-            let usage = self.allocator.usage(pool.kind, &pool.name, self.now)?;
+        let overlapping = self.overlapping_pools();
+        let exclusions = related.pools.exclusions(&self.snapshot.cidrs);
+        let used: BTreeSet<IpAddr> = self
+            .snapshot
+            .accepted_services()
+            .flat_map(|(key, service)| self.addresses(key, service))
+            .collect();
+        let valid = self.allocator.pools().enumerate().filter_map(move |(position, pool)| {
+            // An allocator compares the pool with all its others, so one that overlaps none gets its own.
+            let mut alone = LoadBalancers::default();
+            let allocator = if overlapping.contains(&position) {
+                &self.allocator
+            } else {
+                alone.set_pools(vec![pool.clone()], exclusions.clone(), self.now);
+                &alone
+            };
+            let usage = allocator.usage(pool.kind, &pool.name, self.now)?;
             let faults = usage.faults.iter().map(|fault| match fault.reason {
                 "Faulty" => Code::PoolInvalid.problem(format!("{}.", fault.message)),
                 _ => Code::PoolOverlaps.warning(format!("{}.", fault.message)),
@@ -223,7 +306,7 @@ impl<'a> Balancers<'a> {
                 found.push(Code::PoolInvalid.problem("spec.addresses is missing or empty."));
             }
             // Otherwise its Services have the finding.
-            if usage.namespaces.is_empty() {
+            if pool.ranges.iter().all(|range| used.range(range.first..=range.last).next().is_none()) {
                 found.extend(self.silence("the pool's addresses", pool, None));
             }
             Some((related.pool_ids.get(&pool.to_string())?, found))

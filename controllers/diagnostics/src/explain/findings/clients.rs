@@ -4,6 +4,7 @@ use foldhash::HashMap;
 use service_allocators::pools::Value;
 use service_api::service::ports;
 
+use super::absence::{self, Absent};
 use super::{Application, Case, Lookup, isolation};
 use crate::explain::code::Code;
 use crate::explain::profile::{Meaning, Setting, image_ports, is_for_browser, is_loopback};
@@ -231,7 +232,11 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
         _ => None,
     };
     if let Some(why) = wrong_host {
-        return Some(Code::ClientHostMismatch.warning(message(&why)));
+        let finding = Code::ClientHostMismatch.warning(message(&why));
+        if client.link != Link::WrongName {
+            return Some(finding);
+        }
+        return Some(absence::weigh(case.snapshot, &client.app.id(), named_service(case, client), finding));
     }
     let connects = client.port.is_some() || client.setting.key.ends_with("host");
     if let Some(setting) = client.app.profile.node_dns.filter(|_| connects && !client.app.profile.custom_dns)
@@ -248,6 +253,14 @@ fn of_client(case: &Case<'_, '_>, client: &Client<'_>) -> Option<Finding> {
         return None;
     }
     isolation::between(case, &client.app, client.port, &message)
+}
+
+/// The Service that a client's wrong host name stands for.
+fn named_service<'a>(case: &Case<'a, '_>, client: &Client<'a>) -> Absent<'a> {
+    let mut labels = client.host.split('.').take_while(|label| !matches!(*label, "svc" | "cluster"));
+    let name = labels.next().unwrap_or_default();
+    let namespace = labels.last().unwrap_or(client.app.namespace);
+    Absent::Service { namespace, name, closest: Some(case.key) }
 }
 
 fn wrong_port(case: &Case<'_, '_>, client: &Client<'_>) -> Option<String> {

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Service;
 use service_api::labels::{Operator, Selector};
 use service_api::service::{ports, spec_of};
 
+use super::absence::{Absent, weigh};
 use super::{Lookup, unknown_codes};
 use crate::explain::code::Code;
 use crate::explain::fix::Fix;
@@ -91,19 +92,15 @@ fn references<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                 continue;
             }
             let message = format!("Service {name} was not found in namespace {namespace}");
-            let finding = if id.kind == "StatefulSet" {
-                let message = format!("{message}, so the pods get no DNS records.{hint}");
-                if service.is_some() {
-                    Code::ServiceMissing.warning(message)
-                } else {
-                    Code::ServiceMissing.note(message)
-                }
-            } else if snapshot.of_server {
-                Code::ServiceMissing.problem(format!("{message}.{hint}"))
-            } else if service.is_some() && !snapshot.related.operators.may_create_service(namespace, name) {
-                Code::ServiceMissing.warning(format!("{message}.{hint}"))
-            } else {
-                Code::ServiceMissing.note(format!("{message}. It may be defined outside this input."))
+            let code = Code::ServiceMissing;
+            let is_route = id.kind != "StatefulSet";
+            let effect = if is_route { "" } else { ", so the pods get no DNS records" };
+            let message = format!("{message}{effect}.{hint}");
+            let absent = Absent::Service { namespace, name, closest: service };
+            let finding = match service {
+                None if !is_route => code.note(message),
+                None if !snapshot.of_server => code.note(message + " It may be defined outside this input."),
+                _ => weigh(snapshot, id, absent, code.problem_if(is_route, message)),
             };
             found.push(Dangling { object: id.clone(), finding, service });
         }
@@ -200,7 +197,12 @@ fn monitors<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                 continue;
             }
             let code = Code::MonitorSelectsNothing;
-            (if service.is_some() { code.warning(message) } else { code.note(message) }, service)
+            let namespace = monitor.namespaces.first().filter(|name| !name.is_empty()).unwrap_or(&id.key.0);
+            let absent = Absent::Service { namespace, name: &id.key.1, closest: service };
+            match service {
+                Some(_) => (weigh(snapshot, id, absent, code.warning(message)), service),
+                None => (code.note(message), None),
+            }
         };
         found.push(Dangling { object: id.clone(), finding, service });
     }
@@ -291,8 +293,16 @@ fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
 
 /// Node agents that every Service depends on. Cluster DNS has a Service, and so findings of its own.
 fn components<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
-    const AGENTS: [&str; 6] =
-        ["kube-proxy", "calico-node", "cilium", "flannel", "aws-node", "node-local-dns"];
+    const AGENTS: [&str; 8] = [
+        "service-node-proxy",
+        "service-announcer",
+        "kube-proxy",
+        "calico-node",
+        "cilium",
+        "flannel",
+        "aws-node",
+        "node-local-dns",
+    ];
     let mut reported = BTreeSet::new();
     for ((namespace, name), detail) in &lookup.snapshot.pods {
         let Some((pod, labels)) =
@@ -300,7 +310,10 @@ fn components<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
         else {
             continue;
         };
-        let agent = labels.get("k8s-app").or(labels.get("app")).filter(|agent| AGENTS.contains(&&***agent));
+        let agent = ["k8s-app", "app", "app.kubernetes.io/name"]
+            .into_iter()
+            .filter_map(|key| labels.get(key))
+            .find(|agent| AGENTS.contains(&&***agent));
         if let (Some(agent), Some(node), Some(cause)) = (agent, &pod.node, &detail.container)
             && !pod.terminating
             && reported.insert(agent)

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use service_allocators::pools::Value;
 
+use super::absence::{Absent, Fit};
 use super::{Application, Case, selector};
 use crate::cache::{Hinting, Port, TargetPort};
 use crate::explain::code::Code;
@@ -77,7 +78,9 @@ fn alias(case: &Case<'_, '_>, name: &str, found: &mut Vec<Finding>) {
         }
         _ => false,
     };
-    if incomplete {
+    // Tailscale's operator replaces the name.
+    let mut annotations = case.object.metadata.annotations.iter().flatten();
+    if incomplete && !annotations.any(|(key, _)| key.starts_with("tailscale.com/")) {
         found.push(Code::ExternalNameIncomplete.warning(format!(
             "externalName {name} is not a full DNS name, and search domains do not apply to an alias."
         )));
@@ -165,9 +168,14 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         } else if case.is_new() && has_objects {
             found.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
         } else if !case.service.has_slices() && searched {
-            found.push(Code::NoEndpoints.problem(format!(
-                "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}", case.key.1, unattached(case).or_else(|| namesake(case)).unwrap_or_default()
-            )));
+            let meant = unattached(case).or_else(|| namesake(case));
+            let workload = if meant.is_some() { Fit::Likely } else { Fit::Possible };
+            let finding = Code::NoEndpoints.problem(format!(
+                "The Service has no endpoints: it has no selector, and no Endpoints or EndpointSlice for {} lists an address.{}",
+                case.key.1,
+                meant.unwrap_or_default()
+            ));
+            found.push(case.lacking(Absent::Endpoints { workload }, finding));
         }
         return;
     }

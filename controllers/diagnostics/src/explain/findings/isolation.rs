@@ -5,6 +5,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use service_api::labels::Selector;
 
+use super::absence::{self, Absent};
 use super::{Application, Case};
 use crate::cache::{NamedPort, Protocol};
 use crate::explain::code::Code;
@@ -88,12 +89,12 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
     if let Some(egress) = Isolation::of(policies, app, |policy| policy.egress.as_ref())
         .filter(|egress| !egress.allows_dns(app.namespace))
     {
-        found.push(Code::EgressBlocked.note(format!(
-            "{} no DNS queries from {}, so it cannot resolve Service names.{}",
+        let finding = Code::EgressBlocked.note(format!(
+            "{} no DNS queries from {}, so it cannot resolve Service names.",
             egress.subject("allows", "allow"),
-            app.name(),
-            caveat(case, app).unwrap_or_default()
-        )));
+            app.name()
+        ));
+        found.push(absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, finding));
     }
     let Some(isolation) = Isolation::of(policies, app, |policy| policy.ingress.as_ref()) else {
         if case.lookup.advice
@@ -136,19 +137,9 @@ fn ingress(case: &Case<'_, '_>, app: &Application<'_>, found: &mut Vec<Finding>)
     }
 }
 
-/// A sentence about the policies of a network plugin that also apply to a pod's namespace.
-fn caveat(case: &Case<'_, '_>, app: &Application<'_>) -> Option<String> {
-    let others = &case.snapshot.related.other_policies;
-    let policy = others.get(&**app.namespace).or(others.get(""))?;
-    Some(format!(" Other kinds of policy, such as {policy}, may allow it; they were not evaluated."))
-}
-
-/// A warning about the policies that isolate `app`, or a note if another kind of policy may allow the traffic.
+/// A warning that no rule of the policies that isolate `app` allows some traffic.
 fn blocked_at(case: &Case<'_, '_>, app: &Application<'_>, code: Code, message: String) -> Finding {
-    match caveat(case, app) {
-        Some(caveat) => code.note(message + &caveat),
-        None => code.warning(message),
-    }
+    absence::weigh(case.snapshot, &app.id(), Absent::PolicyRule, code.warning(message))
 }
 
 /// Why a client cannot reach a port of the Service, or any port if it is unknown. `message` completes the sentence.

@@ -8,8 +8,8 @@ use crate::explain::report::Finding;
 use crate::words::listed;
 
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
-    for port in &case.service.ports {
-        found.extend(case.applications.iter().find_map(|app| {
+    let of_ports = case.service.ports.iter().filter_map(|port| {
+        case.applications.iter().find_map(|app| {
             let target = app.target(port)?;
             let server = app.profile.server(target)?;
             // The kubelet connects to the pod's IP address too.
@@ -17,8 +17,13 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
                 return None;
             }
             on_loopback(app, server, target).or_else(|| elsewhere(case, app, server, port, target))
-        }));
-    }
+        })
+    });
+    // One setting or command usually decides for all ports.
+    let mut of_ports: Vec<Finding> = of_ports.collect();
+    of_ports.sort_by_key(Finding::rank);
+    of_ports.dedup_by_key(|finding| finding.reason);
+    found.extend(of_ports);
     found.extend(case.applications.iter().find_map(|app| probes(case, app)));
 }
 

@@ -3,12 +3,14 @@
 //! Each child module is a group of rules over one [`Case`]. A rule looks only at its Service and at the indexes in
 //! [`Lookup`], so checking every Service takes linear time.
 
+mod absence;
 mod access;
 mod advice;
 mod affected;
 mod allocation;
 mod application;
 pub(super) mod balancers;
+mod causes;
 mod clients;
 mod dangling;
 mod endpoints;
@@ -19,6 +21,7 @@ mod names;
 mod pods;
 mod ports;
 mod selector;
+pub(crate) mod service_pools;
 mod workloads;
 
 use std::cell::OnceCell;
@@ -26,12 +29,13 @@ use std::cell::OnceCell;
 use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1 as core;
 
+use self::absence::Absent;
 use self::application::Application;
 use self::balancers::Balancers;
 use self::dangling::Dangling;
 use super::code::{Code, IGNORE_ANNOTATION, is_ignored};
 use super::origin::Origins;
-use super::related::{Key, ObjectId};
+use super::related::{Key, ObjectId, selects};
 use super::report::{Finding, ServiceExplanation, Severity, Unknown};
 use super::snapshot::Snapshot;
 use crate::cache::{NamedPort, Pod, Service};
@@ -168,6 +172,11 @@ impl<'s> Case<'_, 's> {
         self.snapshot.related.changed.contains(self.key)
     }
 
+    /// Applies the rule of evidence to a finding about the Service that rests on an absence.
+    fn lacking(&self, absent: Absent<'_>, finding: Finding) -> Finding {
+        absence::weigh(self.snapshot, &ObjectId::service(self.key), absent, finding)
+    }
+
     /// In seconds since 1970.
     fn created(&self) -> Option<i64> {
         self.object.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second())
@@ -240,6 +249,7 @@ pub(super) fn of_service(
     if lookup.advice {
         advice::check(&case, &mut found);
     }
+    causes::drop_effects(&mut found);
     found.sort_by_cached_key(Finding::rank);
     found.dedup();
     found
@@ -263,7 +273,10 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
     for (id, findings) in others {
         let template = snapshot.related.templates.get(id).zip(service.selector.as_ref());
         let is_backend = *id.key.1 == *service.name
-            || template.is_some_and(|(template, selector)| template.labels.contain_all(selector));
+            || template.is_some_and(|(template, selector)| {
+                template.labels.contain_all(selector)
+                    || template.selector.as_ref().is_some_and(|own| selects(own, selector))
+            });
         for (finding, _) in findings {
             let may_be_backend = finding.reason == Code::UnknownKind.name()
                 && service.has_slices()

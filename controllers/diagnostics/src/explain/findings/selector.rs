@@ -1,15 +1,17 @@
 //! Why a selector matches no pods, and which pods it was probably meant for.
 
 use std::cmp::Reverse;
+use std::path::Path;
 
 use foldhash::HashMap;
 use strsim::osa_distance;
 
+use super::absence::{Absent, Fit};
 use super::{Case, names};
 use crate::explain::code::Code;
 use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
-use crate::explain::related::{ObjectId, Template};
+use crate::explain::related::{ObjectId, Template, selects};
 use crate::explain::report::Finding;
 use crate::explain::snapshot::Snapshot;
 use crate::target_ports;
@@ -30,6 +32,12 @@ struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
+    /// The workload, or the pod if it is a stored one.
+    fn id(&self) -> ObjectId {
+        let (kind, name) = self.description.split_once(' ').unwrap_or_default();
+        ObjectId::new(kind, self.namespace, name)
+    }
+
     /// Whether it keeps running, but no Service selects it.
     fn lacks_service(&self) -> bool {
         !self.has_service && !matches!(self.description.split(' ').next(), Some("Job" | "CronJob"))
@@ -41,6 +49,8 @@ impl Candidate<'_> {
 pub(super) struct LabelIndex<'a> {
     all: Vec<Candidate<'a>>,
     by_namespace: HashMap<&'a str, Vec<usize>>,
+    /// Workloads by namespace and the folder of their file.
+    by_folder: HashMap<(&'a str, Option<&'a Path>), Vec<usize>>,
     /// By namespace and label value.
     by_value: HashMap<(&'a str, &'a str), Vec<usize>>,
     /// By label key and value, across namespaces.
@@ -81,6 +91,10 @@ impl<'a> LabelIndex<'a> {
             .sort_by_key(|candidate| (candidate.namespace, candidate.template.is_some(), candidate.name));
         for (place, candidate) in index.all.iter().enumerate() {
             index.by_namespace.entry(candidate.namespace).or_default().push(place);
+            if candidate.template.is_some() {
+                let folder = snapshot.related.directory_of(&candidate.id());
+                index.by_folder.entry((candidate.namespace, folder)).or_default().push(place);
+            }
             for (key, value) in candidate.labels.iter() {
                 index.by_value.entry((candidate.namespace, value)).or_default().push(place);
                 index.by_label.entry((key, value)).or_default().push(place);
@@ -124,12 +138,13 @@ impl<'a> LabelIndex<'a> {
         &'a self,
         namespace: &'a str,
         name: &'a str,
+        folder: Option<&'a Path>,
         selector: &'a Labels,
     ) -> Vec<(usize, &'a Candidate<'a>)> {
         let values = selector.iter().map(|(_, value)| &**value).chain([name]);
         let lists = values
             .map(|value| self.by_value.get(&(namespace, value)))
-            .chain([self.by_namespace.get(namespace)]);
+            .chain([self.by_namespace.get(namespace), self.by_folder.get(&(namespace, folder))]);
         let candidates = lists.flat_map(|places| self.at(places).take(CANDIDATES));
         let mut scored: Vec<_> = candidates.map(|other| (similarity(selector, name, other), other)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
@@ -149,7 +164,8 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
     let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
         Some(Candidate { template: Some(template), description, .. }) => {
-            without_replicas(description, template)
+            let finding = without_replicas(description, template);
+            if template.stored { finding } else { case.lacking(Absent::Autoscaler, finding) }
         }
         _ => without_match(case, index, selector)?,
     };
@@ -170,11 +186,15 @@ fn without_replicas(workload: &str, template: &Template) -> Finding {
 /// The selector matches nothing in its namespace. `None` if the input says too little about a stored Service.
 fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels) -> Option<Finding> {
     let (namespace, name) = case.key;
-    let nearby = index.nearby(namespace, name, selector);
+    let related = &case.snapshot.related;
+    let id = ObjectId::service(case.key);
+    let nearby = index.nearby(namespace, name, related.directory_of(&id), selector);
     // At least as close as a selector in which every label has a typo.
     let typo = nearby.first().filter(|(score, _)| case.pods_known && *score > NEAR * selector.iter().len());
+    let obvious = nearby.iter().filter(|(score, other)| is_obvious(case, selector, *score, other));
+    // Of equally good workloads, the one alongside the Service is the better evidence.
     let intended =
-        typo.or_else(|| nearby.iter().find(|(score, other)| is_obvious(case, selector, *score, other)));
+        typo.into_iter().chain(obvious).min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
     let hint = match intended.or(nearby.first()) {
         Some((0, other)) => {
             let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
@@ -188,48 +208,77 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
         }
         None => format!("No pods or workloads were found in namespace {namespace}."),
     };
-    if let Some(other) = index.anywhere(selector).filter(|other| case.pods_known || other.lacks_service()) {
+    let unverified = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
+    let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
+    let lacking = |workload, finding| Some(case.lacking(Absent::Pods { labels: &labels, workload }, finding));
+    let fits = nearby.iter().map(|(score, other)| fit(case, selector, *score, other));
+    let best_fit = fits.max().unwrap_or(Fit::None);
+
+    let elsewhere = index.anywhere(selector).filter(|other| case.pods_known || other.lacks_service());
+    if let Some(other) = elsewhere.filter(|_| best_fit < Fit::Certain || case.snapshot.knows(Kind::Pod)) {
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
-        let (workload, place) = (&other.description, other.namespace);
+        let workload = &other.description;
+        let place = other.namespace;
         let cause =
             format!("It matches {workload} in namespace {place}, but the Service is in {namespace}.{hint}");
-        return Some(Code::NoPods.problem(cause).with_fix(Fix::SameNamespace));
+        if related.assumes_namespace(&id) || related.assumes_namespace(&other.id()) {
+            return unverified(format!(
+                "{cause} One of them has no namespace, so both may be applied to the same one."
+            ));
+        }
+        let others_fit = match (other.lacks_service(), related.are_alongside(&id, &other.id())) {
+            (true, true) => Fit::Certain,
+            (false, false) => Fit::None,
+            _ => Fit::Possible,
+        };
+        return lacking(best_fit.max(others_fit), Code::NoPods.problem(cause).with_fix(Fix::SameNamespace));
     }
-    let unverified = |cause: String| Some(Code::NoPods.note(cause).with_fix(Fix::CheckOnCluster));
-    if case.is_new() || !case.pods_known {
-        if intended.or(nearby.first()).is_some_and(|(_, other)| labels_itself(case, selector, other)) {
+    if let Some((_, other)) = intended.or(nearby.first()).filter(|_| case.is_new() || !case.pods_known) {
+        if labels_itself(case, selector, other) {
             return unverified(format!("{hint} The application may set that label at run time."));
         }
-        let labels: Vec<_> = selector.iter().map(|(key, value)| (&**key, &**value)).collect();
-        let operator = case.snapshot.related.operators.of_pods(namespace, &labels);
-        if let (Some(resource), None) = (operator, intended) {
-            return unverified(format!("An operator may create them from {resource}."));
+        if related.is_ambiguous(&other.id(), &id) {
+            return unverified(format!("{hint} Other files define that workload with other labels."));
         }
     }
-    if !case.pods_known && intended.is_none() {
-        None
-    } else if nearby.is_empty() && !case.snapshot.knows(Kind::Pod) {
-        unverified(format!("{hint} They may be defined outside this input."))
-    } else if intended.is_none() && is_for_other_input(case, &nearby) {
-        unverified("No workload resembles it, and its directory has none. The pods may be defined outside this input.".to_owned())
+    if (intended.is_none() && !case.pods_known)
+        || nearby.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))
+    {
+        return None;
+    }
+    lacking(best_fit, Code::NoPods.problem(hint))
+}
+
+/// How strongly the input suggests that the Service is meant for a workload.
+fn fit(case: &Case<'_, '_>, selector: &Labels, score: usize, other: &Candidate<'_>) -> Fit {
+    let is_alongside = case.snapshot.related.are_alongside(&ObjectId::service(case.key), &other.id());
+    let is_typo = score > NEAR * selector.iter().len();
+    let is_namesake = names::words(other.name) == names::words(&case.key.1);
+    let has_port = other.template.is_some_and(|own| has_target(case, own));
+    let may_have_port = has_port || other.template.is_some_and(|own| own.ports.is_empty());
+    let is_certain = if is_alongside {
+        is_typo || is_obvious(case, selector, score, other)
     } else {
-        Some(Code::NoPods.problem(hint))
+        other.lacks_service() && (is_typo || is_namesake || (!case.pods_known && has_port))
+    };
+    let could_serve = other.lacks_service() && may_have_port;
+    if is_certain {
+        Fit::Certain
+    } else if is_alongside && (could_serve || (score > 0 && has_port)) {
+        Fit::Likely
+    } else if is_alongside || could_serve {
+        Fit::Possible
+    } else {
+        Fit::None
     }
 }
 
-/// Whether a Service manifest is an addition to something that is installed separately, such as a chart.
-fn is_for_other_input(case: &Case<'_, '_>, nearby: &[(usize, &Candidate<'_>)]) -> bool {
-    let related = &case.snapshot.related;
-    let may_fit = |other: &Candidate<'_>| {
-        other
-            .template
-            .is_some_and(|own| has_target(case, own) || (own.ports.is_empty() && other.lacks_service()))
-    };
-    !case.snapshot.knows(Kind::Pod)
-        && nearby.iter().all(|(score, other)| *score == 0 && !may_fit(other))
-        && related.directory_of(&ObjectId::service(case.key)).is_some_and(|directory| {
-            related.templates.keys().all(|id| related.directory_of(id) != Some(directory))
-        })
+/// Whether the mistake is in the template of a manifest, which is reported because its own selector misses it too.
+fn is_rejected_for_labels(case: &Case<'_, '_>, selector: &Labels, other: &Candidate<'_>) -> bool {
+    let id = other.id();
+    let own = other.template.and_then(|template| template.selector.as_ref());
+    case.snapshot.related.are_alongside(&id, &ObjectId::service(case.key))
+        && own.is_some_and(|own| selects(own, selector) && !selects(own, other.labels))
 }
 
 /// Whether a template declares a target port of the Service.

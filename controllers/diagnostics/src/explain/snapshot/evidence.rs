@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1 as core;
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, condition, is_load_balancer};
 use service_allocators::pools::Value;
 use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
 
@@ -145,6 +146,31 @@ impl Snapshot {
     /// Whether a Service that the snapshot lacks is missing from its namespace, rather than not requested.
     pub(crate) fn has_all_services(&self) -> bool {
         !self.of_server || !matches!(self.subject, Subject::Service { .. }) || self.lists_services
+    }
+
+    /// Whether a Service's condition says that a node announces its address.
+    #[must_use]
+    pub fn expects_announcers(&self) -> bool {
+        let mut conditions = self.services.values().filter_map(|own| condition(own, ANNOUNCED_CONDITION));
+        conditions.any(|announced| announced.status == "True")
+    }
+
+    /// Whether there is a load balancer pool.
+    #[must_use]
+    pub fn has_load_balancer_pools(&self) -> bool {
+        !self.related.pools.is_empty()
+    }
+
+    /// Whether a Service has the type LoadBalancer.
+    #[must_use]
+    pub fn has_load_balancers(&self) -> bool {
+        self.services.values().any(is_load_balancer)
+    }
+
+    /// Whether a manifest defines a ServicePool or a NodePortRange, whose rules apply to every namespace.
+    #[must_use]
+    pub fn has_policy_manifests(&self) -> bool {
+        self.related.has_policy_manifests
     }
 
     /// Records that the other Services in the subject's namespace were added too.

@@ -153,6 +153,7 @@ pub struct Snapshot {
     pub(super) node_ports: BTreeMap<String, NodePort>,
     pub(crate) port_ranges: Vec<NodePortRange>,
     pub(crate) pools: Vec<ServicePool>,
+    pool_names: BTreeSet<Option<String>>,
     /// Kinds that were looked at.
     known: BTreeSet<Kind>,
     /// Kinds that could not be, and why.
@@ -189,6 +190,7 @@ impl Snapshot {
             node_ports: BTreeMap::new(),
             port_ranges: Vec::new(),
             pools: Vec::new(),
+            pool_names: BTreeSet::new(),
             known: BTreeSet::new(),
             unknown: BTreeMap::new(),
         }
@@ -339,7 +341,9 @@ impl Snapshot {
             }
             Kind::ServicePool => {
                 let object: ServicePool = read(json)?;
-                self.pools.retain(|known| known.metadata.name != object.metadata.name);
+                if !self.pool_names.insert(object.metadata.name.clone()) {
+                    self.pools.retain(|known| known.metadata.name != object.metadata.name);
+                }
                 self.pools.push(object);
                 Ok(())
             }

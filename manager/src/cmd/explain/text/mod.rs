@@ -256,6 +256,7 @@ impl Page {
     }
 
     fn history(&mut self, changes: &[Change], events: &[EventFacts], unknown: &[Unknown]) {
+        let changes = without_repeated_creations(changes);
         if !changes.is_empty() {
             self.heading("LAST CHANGES");
             let row = |change: &Change| {
@@ -289,6 +290,23 @@ impl Page {
             }
         }
     }
+}
+
+/// An object's creation is also its first manager's write. One row shows both.
+fn without_repeated_creations(changes: &[Change]) -> Vec<Change> {
+    let mut rows = changes.to_vec();
+    for created in changes.iter().filter(|change| change.operation == "Create") {
+        let is_creating = |row: &&mut Change| {
+            row.object == created.object
+                && row.time == created.time
+                && matches!(&*row.operation, "Update" | "Apply")
+        };
+        if let Some(row) = rows.iter_mut().find(is_creating) {
+            row.operation.clone_from(&created.operation);
+            rows.retain(|row| row.object != created.object || !row.manager.is_empty());
+        }
+    }
+    rows
 }
 
 fn verdict(found: &ServiceExplanation) -> (Look, String) {
@@ -390,6 +408,29 @@ mod tests {
     use service_controllers::explain::{self, Kind, Question, Snapshot, Subject};
 
     use super::*;
+
+    #[test]
+    fn a_creation_has_one_row() {
+        let change = |time: &str, operation: &str, manager: &str| Change {
+            time: time.to_owned(),
+            object: "Service web".to_owned(),
+            manager: manager.to_owned(),
+            operation: operation.to_owned(),
+        };
+        let rows = |changes: &[Change]| -> Vec<String> {
+            without_repeated_creations(changes)
+                .iter()
+                .map(|row| format!("{} {}", row.operation, row.manager))
+                .collect()
+        };
+        let created = change("1", "Create", "");
+        let status = change("1", "Update/status", "lb");
+        assert_eq!(
+            rows(&[created.clone(), status, change("1", "Update", "helm")]),
+            ["Update/status lb", "Create helm"]
+        );
+        assert_eq!(rows(&[change("2", "Update", "helm"), created]), ["Update helm", "Create "]);
+    }
 
     #[test]
     fn what_is_wrong_stands_first() {

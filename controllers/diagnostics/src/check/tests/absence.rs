@@ -1,0 +1,85 @@
+//! The rule of evidence: a contradiction counts anywhere, and an absence only where nothing could supply what is absent.
+
+use rstest::rstest;
+
+use super::{DEPLOYMENT, SELECTOR, SERVICE, assert_first, ingress, input, object, policy, report};
+use crate::check::{Scope, check};
+use crate::explain::{Question, Subject};
+use crate::input::Object;
+
+fn extra(spec: &str) -> String {
+    object("v1", "Service", &format!("{{{spec} ports: [{{port: 9000}}]}}"))
+}
+
+/// The first finding if the input is all there is, if it installs a chart, and if a path was not read.
+#[rstest]
+#[case(extra("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
+#[case(extra(""), ["Problem NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
+#[case(
+    [SERVICE, DEPLOYMENT].join("\n").replace("web", "idle").replace("replicas: 2", "replicas: 0"),
+    ["Warning NoPods", "Note NoPods", "Note NoPods"]
+)]
+#[case(policy("[]"), ["Warning NetworkPolicyBlocks", "Note NetworkPolicyBlocks", "Note NetworkPolicyBlocks"])]
+#[case(
+    ingress("{name: web, port: {number: 80}}").replace("other", "other, namespace: edge"),
+    ["Warning ServiceMissing", "Warning ServiceMissing", "Note ServiceMissing"]
+)]
+#[case(ingress("{name: wbe, port: {number: 80}}"), ["Warning ServiceMissing"; 3])]
+#[case(ingress("{name: web, port: {number: 81}}"), ["Problem IngressPortMissing"; 3])]
+#[case(SERVICE.replace("name: web", "name: web-headless").replace("app: web", "app: wbe"), ["Problem NoPods"; 3])]
+#[case(extra("selector: {app: x},").replace("9000", "80") + "\n" + &DEPLOYMENT.replace("web", "shop"), ["Problem NoPods"; 3])]
+#[case(SERVICE.replace("name: web", "name: two").replace("80", "80, targetPort: http"), ["Problem NamedPortMissing"; 3])]
+fn severity_follows_what_the_input_could_lack(#[case] other: String, #[case] expected: [&str; 3]) {
+    let objects = [SERVICE, DEPLOYMENT, &other].join("\n");
+    assert_first(&objects, "", expected[0]);
+    let release = object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "{chart: {}}").replace("other", "stack");
+    assert_first(&format!("{objects}\n{release}"), "", expected[1]);
+
+    let mut input = input(Subject::All, &objects, "");
+    input.miss_path("Chart.yaml");
+    let first = check(&input.finish(0), &Scope::default(), &Question::default()).findings.remove(0);
+    assert_eq!(format!("{} {}", first.severity, first.code), expected[2]);
+    assert_eq!(first.message.contains("Chart.yaml"), expected[2].starts_with("Note"), "{first:?}");
+}
+
+#[test]
+fn a_service_of_another_tool_is_not_read() {
+    let json = br#"{"kind": "Service", "metadata": {"name": "a"}, "spec": {"mode": "WEB", "port": 80}}"#;
+    let error = input(Subject::All, "", "").add(Object::new("", "Service", json)).unwrap_err();
+    assert!(error.to_string().contains("no apiVersion"), "{error}");
+}
+
+#[test]
+fn several_node_ports_outside_the_default_range_suggest_another_range() {
+    let service = |name: &str, port: u16| {
+        SERVICE
+            .replace("name: web", name)
+            .replace("80}]", &format!("80, nodePort: {port}}}], type: NodePort"))
+    };
+    let one = [&service("name: web", 8080), DEPLOYMENT].join("\n");
+    assert_first(&one, "", "Problem Rejected: assumed");
+    assert_first(&[one, service("name: zoo", 8081)].join("\n"), "", "Warning Rejected: assumed");
+}
+
+#[test]
+fn a_placeholder_is_not_an_invalid_value() {
+    assert_first(
+        &[&SERVICE.replace("ports", "clusterIP: '${IP}', ports"), DEPLOYMENT].join("\n"),
+        "",
+        "Note Rejected",
+    );
+}
+
+#[rstest]
+#[case(SELECTOR, "selectors: {app: web}, ", "UnknownField")]
+#[case("{port: 80}", "{port: 81, targetport: 80}", "UnknownField")]
+#[case("{labels: {app: web}}", "{labels: {app: wbe}}", "Rejected")]
+#[case(
+    "name: c, ports: [{containerPort: 80}]",
+    "env: [{name: PORT, value: '81'}], ports: [{containerPort: 82}]",
+    "TargetPortNotDeclared"
+)]
+fn one_cause_gives_one_finding(#[case] from: &str, #[case] to: &str, #[case] code: &str) {
+    let report = report(&[SERVICE, DEPLOYMENT].join("\n").replace(from, to), "");
+    assert_eq!(report.findings.iter().map(|found| found.code).collect::<Vec<_>>(), [code]);
+}

@@ -1,0 +1,171 @@
+//! Which files are checked together, and in which namespace.
+
+use rstest::rstest;
+use serde_json::Value;
+
+use super::{DEPLOYMENT, SERVICE, ingress, object, ours, policy};
+use crate::check::{CheckReport, Scope, check};
+use crate::explain::{Question, Snapshot, Subject};
+use crate::input::{Input, Layout, Object};
+
+type Files<'a> = &'a [(&'a str, String)];
+
+fn read(files: Files<'_>, name: &str, add: &mut dyn FnMut(Object<'_>)) {
+    for line in files.iter().filter(|(own, _)| *own == name).flat_map(|(_, text)| text.lines()) {
+        let value: Value = serde_saphyr::from_str(line).unwrap();
+        let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
+        add(Object::new(group, value["kind"].as_str().unwrap(), value.to_string().as_bytes()).at(
+            name,
+            1,
+            &|_| 1,
+        ));
+    }
+}
+
+/// A file named `k` stands for a rendered kustomization.
+fn is_rendered(file: &str) -> bool {
+    file.ends_with("/k")
+}
+
+fn layout(files: Files<'_>) -> Layout {
+    let mut layout = Layout::default();
+    for (name, _) in files {
+        read(files, name, &mut |object| layout.add(object, is_rendered(name)));
+    }
+    layout
+}
+
+fn checked(files: Files<'_>) -> CheckReport {
+    let reports = layout(files).sets("default", false).into_iter().map(|set| {
+        let mut input = Input::new(Snapshot::new(Subject::All), "default");
+        input.assume_namespace();
+        let names = set.files().to_vec();
+        input.arrange(set);
+        for name in names {
+            read(files, &name, &mut |object| input.add(object).unwrap());
+        }
+        check(&input.finish(0), &Scope::default(), &Question::default())
+    });
+    let mut report = CheckReport::default();
+    report.merge_sets(reports.collect(), &is_rendered);
+    report
+}
+
+fn app(name: &str) -> String {
+    [SERVICE, DEPLOYMENT].join("\n").replace("web", name)
+}
+
+fn with_spec(app: &str, fields: &str) -> String {
+    app.replace("spec: {selector: {app", &format!("spec: {{{fields}, selector: {{app"))
+}
+
+fn typo(app: &str) -> String {
+    app.replace("selector: {app: web", "selector: {app: wbe")
+}
+
+fn balancer(name: &str, address: &str) -> String {
+    with_spec(&app(name), &format!("type: LoadBalancer, loadBalancerIP: {address}"))
+}
+
+fn node_port(name: &str) -> String {
+    with_spec(&app(name), "type: NodePort").replace("{port: 80", "{port: 80, nodePort: 30080")
+}
+
+fn pool() -> String {
+    ours("LoadBalancerPool", "{addresses: [192.0.2.10-192.0.2.12]}")
+}
+
+/// Only the Deployment has the namespace.
+fn split(app: &str) -> String {
+    app.replace("Deployment, metadata: {", "Deployment, metadata: {namespace: shop, ")
+}
+
+fn application() -> String {
+    object(
+        "argoproj.io/v1alpha1",
+        "Application",
+        "{source: {path: apps/shop}, destination: {namespace: shop}}",
+    )
+}
+
+fn flux() -> String {
+    object("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "{path: ./apps/shop/, targetNamespace: shop}")
+}
+
+fn relabeled() -> String {
+    DEPLOYMENT.replace("app: web", "app: v2")
+}
+
+#[rstest]
+#[case::environments(
+    &[("dev/a", app("web")), ("prod/a", typo(&app("web"))), ("staging/a", app("web"))],
+    3, &["Problem NoPods prod/a", "Note DuplicateService staging/a"]
+)]
+#[case::nested_folders(
+    &[("eu/apps/a", DEPLOYMENT.into()), ("eu/svc/a", SERVICE.into()), ("us/apps/a", relabeled()), ("us/svc/a", SERVICE.replace("app: web", "app: v2"))],
+    2, &["Note DuplicateService us/svc/a"]
+)]
+#[case::a_later_workload(&[("a/a", app("web")), ("b/a", relabeled())], 1, &[])]
+#[case::a_service_between_two_workloads(&[("a/a", relabeled()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Note NoPods c/a"])]
+#[case::a_shared_workload(
+    &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", typo(SERVICE))],
+    2, &["Problem NoPods prod/a", "Note DuplicateService prod/a"]
+)]
+#[case::addresses(
+    &[("a/k", balancer("a", "192.0.2.10")), ("b/k", balancer("b", "192.0.2.10")), ("c/k", balancer("c", "198.51.100.1")), ("infra/k", pool())],
+    3, &["Problem AddressNotAssigned b/k", "Warning AddressNotAssigned c/k"]
+)]
+#[case::addresses_in_the_second_environment(
+    &[("a/dev/k", app("a")), ("a/prod/k", balancer("a", "192.0.2.10")), ("b/prod/k", balancer("b", "192.0.2.10")), ("infra/k", pool())],
+    3, &["Problem AddressNotAssigned b/prod/k"]
+)]
+#[case::a_route(&[("edge/k", ingress("{name: web, port: {number: 81}}")), ("web/k", app("web"))], 1, &["Problem IngressPortMissing web/k"])]
+#[case::a_route_to_a_shared_service(
+    &[("dev/k", ingress("{name: web, port: {number: 80}}")), ("prod/k", ingress("{name: web, port: {number: 81}}")), ("web/k", app("web"))],
+    1, &["Problem IngressPortMissing web/k"]
+)]
+#[case::one_node_port(&[("a/k", node_port("a")), ("b/k", node_port("b"))], 2, &["Problem Rejected b/k"])]
+#[case::one_node_port_in_each_overlay(&[("overlays/a/k", node_port("a")), ("overlays/b/k", node_port("b"))], 2, &[])]
+#[case::one_node_port_in_each_example(
+    &[("1/a", node_port("a")), ("2/a", node_port("b")), ("3/a", app("a"))],
+    3, &["Note DuplicateService 3/a"]
+)]
+#[case::variants_of_a_service(
+    &[("a/lb", node_port("a").replace("NodePort", "LoadBalancer").replace("name: a", "name: lb")), ("a/np", node_port("a"))],
+    2, &[]
+)]
+#[case::an_application_whose_folder_was_read(
+    &[("./argo", application()), ("./apps/shop/k", app("web") + "\n" + &policy("[]"))],
+    1, &["Warning NetworkPolicyBlocks ./apps/shop/k"]
+)]
+#[case::an_application_from_elsewhere(
+    &[("./argo", application().replace("shop}}", "default}}")), ("./web/k", app("web") + "\n" + &policy("[]"))],
+    1, &["Note NetworkPolicyBlocks ./web/k"]
+)]
+#[case::a_fault_in_a_base(&[("dev/k", typo(&app("web"))), ("prod/k", typo(&app("web")))], 2, &["Problem NoPods dev/k"])]
+#[case::argo_cd(&[("./argo", application()), ("./apps/shop/k", split(&app("web")))], 1, &[])]
+#[case::flux(&[("/r/flux", flux()), ("/r/apps/shop/k", split(&typo(&app("web"))))], 1, &["Problem NoPods /r/apps/shop/k"])]
+#[case::an_omitted_namespace(&[("shop/a", split(&app("web")))], 1, &["Note NamespaceOmitted shop/a"])]
+#[case::an_omitted_namespace_in_another_folder(&[("a/a", SERVICE.into()), ("b/a", split(DEPLOYMENT))], 1, &["Note NoPods a/a"])]
+fn a_repository(#[case] files: Files<'_>, #[case] services: usize, #[case] expected: &[&str]) {
+    let report = checked(files);
+    let found: Vec<String> = report
+        .findings
+        .iter()
+        .map(|found| format!("{} {} {}", found.severity, found.code, found.file.as_deref().unwrap()))
+        .collect();
+    assert_eq!(found, expected, "{report:#?}");
+    assert_eq!(report.services, services);
+}
+
+#[test]
+fn the_number_of_files_in_all_sets_grows_linearly() {
+    let files_in_sets = |count: usize| {
+        let names: Vec<String> = (0..2 * count).map(|number| format!("{number}/a")).collect();
+        let text = |number: usize| if number < count { app("web") } else { app(&format!("app-{number}")) };
+        let files: Vec<_> =
+            names.iter().enumerate().map(|(number, name)| (name.as_str(), text(number))).collect();
+        layout(&files).sets("default", false).iter().map(|set| set.files().len()).sum::<usize>()
+    };
+    assert!(files_in_sets(200) <= 10 * files_in_sets(20));
+}

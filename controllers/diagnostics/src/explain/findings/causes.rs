@@ -1,0 +1,24 @@
+//! Removes the findings of a Service that only repeat the cause of another.
+
+use crate::explain::code::Code;
+use crate::explain::report::Finding;
+
+/// A cause, and the findings that follow from it.
+const EFFECTS: [(Code, &[Code]); 4] = [
+    // The misspelled field is usually `selector`, `targetPort` or `protocol`, and the Service then gets its default.
+    (Code::UnknownField, &[Code::NoEndpoints, Code::ProtocolMismatch, Code::TargetPortNotDeclared]),
+    (Code::WrongWorkload, &[Code::TargetPortNotDeclared, Code::NotListening]),
+    (Code::TargetPortNotDeclared, &[Code::NotListening]),
+    (Code::NoPods, &[Code::LocalPolicyDrops]),
+];
+
+/// Keeps an effect if it is more severe than its cause.
+pub(super) fn drop_effects(found: &mut Vec<Finding>) {
+    for (cause, effects) in EFFECTS {
+        let causes = found.iter().filter(|finding| finding.reason == cause.name());
+        let Some(severity) = causes.map(|finding| finding.severity).min() else { continue };
+        found.retain(|finding| {
+            finding.severity < severity || effects.iter().all(|effect| effect.name() != finding.reason)
+        });
+    }
+}

@@ -1,0 +1,31 @@
+//! ServicePools of which a part cannot be used.
+
+use std::collections::BTreeMap;
+
+use super::Lookup;
+use crate::explain::code::Code;
+use crate::explain::related::ObjectId;
+use crate::explain::report::Finding;
+
+/// One finding for each such pool. The evidence for a stored pool is its Ready condition.
+pub(crate) fn check(lookup: &Lookup<'_>) -> Vec<(ObjectId, Finding)> {
+    let snapshot = lookup.snapshot;
+    let origins = &lookup.origins;
+    let mut faults: BTreeMap<String, String> = BTreeMap::new();
+    let knows_ranges = snapshot.knows_all_cidrs() && (snapshot.of_server || !snapshot.assumes_port_range());
+    let outside = if knows_ranges { origins.pools.outside(&origins.ledger) } else { Vec::new() };
+    for fault in origins.pools.faults().iter().chain(&outside) {
+        faults.entry(fault.pool.clone()).or_insert_with(|| fault.text.clone());
+    }
+    let findings = snapshot.pools.iter().filter_map(|pool| {
+        let name = pool.metadata.name.as_deref()?;
+        let mut conditions = pool.status.iter().flat_map(|status| &status.conditions);
+        let message = match conditions.find(|condition| condition.type_ == "Ready") {
+            Some(ready) if ready.status == "True" => return None,
+            Some(ready) => format!("The condition Ready is false ({}): {}.", ready.reason, ready.message),
+            None => format!("A part of the pool cannot be used: {}.", faults.get(name)?),
+        };
+        Some((ObjectId::new("ServicePool", "", name), Code::PoolNotReady.warning(message)))
+    });
+    findings.collect()
+}

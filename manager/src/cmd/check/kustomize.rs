@@ -1,0 +1,112 @@
+//! Finds the kustomizations of `-k`, and renders them with `kubectl kustomize`.
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use service_client::source::{self, Kustomization, printable};
+
+use crate::args::CheckArgs;
+
+/// The most characters shown of kubectl's error.
+const CAUSE_LENGTH: usize = 300;
+
+/// Why no kustomization can be checked.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KustomizeError {
+    #[error("{0}: {1}")]
+    Search(String, io::Error),
+    #[error("{0}: no kustomization found; pass plain manifests with -f")]
+    NotFound(String),
+    #[error("cannot run kubectl, which -k needs: {0}; install it, or pass rendered manifests with -f")]
+    Kubectl(io::Error),
+}
+
+#[derive(Default)]
+pub(super) struct Found {
+    pub all: Vec<Kustomization>,
+    /// Those that no other one builds on.
+    pub top_level: Vec<Kustomization>,
+}
+
+impl Found {
+    /// The components that cannot be rendered, because no kustomization includes them.
+    pub(super) fn unused_components(&self) -> impl Iterator<Item = &Kustomization> {
+        let used: HashSet<PathBuf> = self.all.iter().flat_map(Kustomization::bases).collect();
+        let components = self.all.iter().filter(|own| own.is_component());
+        components.filter(move |own| own.directory().canonicalize().is_ok_and(|path| !used.contains(&path)))
+    }
+}
+
+pub(super) fn name_of(path: &Path) -> String {
+    printable(&path.to_string_lossy()).into_owned()
+}
+
+pub(super) fn find(args: &CheckArgs, is_excluded: &dyn Fn(&Path) -> bool) -> Result<Found, KustomizeError> {
+    let mut found = Found::default();
+    for root in &args.kustomize {
+        let all = source::all_kustomizations(root, is_excluded)
+            .map_err(|error| KustomizeError::Search(name_of(root), error))?;
+        let top_level = source::top_level(&all);
+        // With -f, the same command serves repositories with and without kustomizations.
+        if top_level.is_empty() && args.filename.is_empty() {
+            return Err(KustomizeError::NotFound(name_of(root)));
+        }
+        found.top_level.extend(top_level);
+        found.all.extend(all);
+    }
+    let mut seen = HashSet::new();
+    found.top_level.retain(|own| seen.insert(own.file().canonicalize().ok()));
+    Ok(found)
+}
+
+/// Renders a kustomization. The inner error is kubectl's complaint about it.
+pub(super) async fn render(
+    kustomization: &Kustomization,
+    enable_helm: bool,
+) -> Result<Result<Vec<u8>, String>, KustomizeError> {
+    // An absolute path cannot be taken for a flag or a URL.
+    let directory = std::path::absolute(kustomization.directory())
+        .map_err(|error| KustomizeError::Search(name_of(kustomization.directory()), error))?;
+    let mut kubectl = tokio::process::Command::new("kubectl");
+    kubectl.arg("kustomize").args(enable_helm.then_some("--enable-helm")).arg(directory);
+    let output =
+        kubectl.stdin(Stdio::null()).kill_on_drop(true).output().await.map_err(KustomizeError::Kubectl)?;
+    if output.status.success() {
+        return Ok(Ok(output.stdout));
+    }
+    let errors = String::from_utf8_lossy(&output.stderr);
+    if !enable_helm && errors.contains("must specify --enable-helm") {
+        return Ok(Err("it uses helmCharts; pass --enable-helm to render them".to_owned()));
+    }
+    let cause = cause(&errors).unwrap_or_else(|| output.status.to_string());
+    Ok(Err(format!("kubectl kustomize failed: {cause}")))
+}
+
+/// The end of kubectl's error, which has the cause. What precedes it may quote a chart's values.
+fn cause(errors: &str) -> Option<String> {
+    // Deprecation warnings come first, as comments.
+    let text = errors.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join(" ");
+    // Some builds of kubectl print the error as a log line.
+    let text = text.split_once(r#""command failed" err="#).map_or(&*text, |(_, cause)| cause);
+    let text = text.rsplit_once("`: ").map_or(text, |(_, cause)| cause).trim_start_matches("error: ");
+    let start = text.char_indices().rev().nth(CAUSE_LENGTH).map(|(start, _)| start);
+    let cause = start.map_or_else(|| text.to_owned(), |start| format!("...{}", &text[start..]));
+    (!cause.is_empty()).then(|| printable(&cause).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cause_of_a_failure_is_shown() {
+        let quoting =
+            "# Warning: old\nerror: trouble with config: `\nvaluesInline: {password: x}\n`: no such chart\n";
+        assert_eq!(cause(quoting).unwrap(), "no such chart");
+        let long = cause(&format!("{}: not found", "é".repeat(2000))).unwrap();
+        assert!(long.ends_with("é: not found") && long.chars().count() < 310, "{long}");
+        assert_eq!(cause("# Warning: old\n"), None);
+    }
+}
