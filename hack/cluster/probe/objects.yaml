@@ -6,6 +6,11 @@ items:
     kind: Namespace
     metadata: {name: shop, labels: {pod-security.kubernetes.io/enforce: restricted}}
   - {apiVersion: v1, kind: Namespace, metadata: {name: lax}}
+  # It rejects the resources that the probe's pods ask for first.
+  - apiVersion: v1
+    kind: LimitRange
+    metadata: {name: floor, namespace: lax}
+    spec: {limits: [{type: Container, min: {cpu: 20m, memory: 32Mi}}]}
   # No kubelet runs here, so no pod can be scheduled on it.
   - {apiVersion: v1, kind: Node, metadata: {name: offline}}
   - apiVersion: v1

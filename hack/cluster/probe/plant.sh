@@ -46,6 +46,8 @@ done
     backend web-2 n2 'app: web'
     backend guarded n2 'app: guarded'
     backend web n2 'app: web' lax
+    backend hung n1 'app: hung' | sed 's/command: .*/command: [sh, -c, "httpd -f -p 8080 \& until netstat -ltn | grep 8080; do sleep 1; done; kill -STOP $!; sleep 9999"]/'
+    service hung 'app: hung' 'targetPort: 8080'
     service sound 'app: web' 'targetPort: 8080' 'type: LoadBalancer'
     service headless 'app: web' 'targetPort: 8080' 'clusterIP: None'
     service closed 'app: web' 'targetPort: 8081'
@@ -68,7 +70,7 @@ ip route replace 203.0.113.1 via 198.51.100.11
 for namespace in shop lax; do kubectl --namespace $namespace wait --for=condition=Ready --timeout=2m pods --all; done
 
 # Stop kube-proxy on n2 once it has a rule for each endpoint above. Its rules stay, and later changes miss it.
-until [ "$(on n2 iptables-save -t nat | grep -cE '"(shop|lax)/.*-j DNAT')" = 23 ]; do sleep 0.5; done
+until [ "$(on n2 iptables-save -t nat | grep -cE '"(shop|lax)/.*-j DNAT')" = 24 ]; do sleep 0.5; done
 until on n2 iptables-save -t nat | grep 203.0.113.2; do sleep 0.5; done
 kubectl --namespace kube-system patch daemonset kube-proxy -p '
 spec:

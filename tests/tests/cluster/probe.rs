@@ -14,10 +14,11 @@ const PROBE: &str = "service-controller-manager probe --image busybox:local";
 const CONCURRENCY: usize = 4;
 
 /// The arguments, the code of the only problem, and a part of its message.
-const CAUSES: [(&str, &str, &str); 16] = [
+const CAUSES: [(&str, &str, &str); 17] = [
     ("shop/closed", "NotListening", "or the process listens only on loopback; --inspect-backend"),
     ("shop/closed --inspect-backend", "NotListening", "127.0.0.1:8082"),
     ("shop/loopback --inspect-backend", "ListensOnLoopback", "listens only on 127.0.0.1:8082"),
+    ("shop/hung", "NotAccepting", "the application hangs"),
     ("shop/guarded", "TrafficDropped", "Either NetworkPolicy deny or a firewall"),
     (
         "lax/firewall --host-network",
@@ -124,9 +125,10 @@ fn fails(cluster: &Cluster, (arguments, part): (&str, &str)) {
 fn prints_a_table_and_progress(cluster: &Cluster) {
     let (status, out, err) = probe(cluster, "svc/headless -n shop");
     assert!(
-        status == 0 && out.contains("pod on n1  pod on n2") && out.contains("6 of 6 tests passed"),
+        status == 0 && out.contains("pod on n1  pod on n2") && out.contains("6 of 8 tests passed"),
         "{out}{err}"
     );
+    assert!(out.starts_with("Warning HeadlessPortMapping"), "{out}");
     assert!(err.contains("Finished from a pod on n2."), "{err}");
 }
 

@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Arguments: TIMEOUT, then KIND HOST PORT SAMPLES for each target. Writes "INDEX OUTCOME SUCCEEDED FAILED [ADDRESS...]"
-# for each target, "listen ADDRESS:PORT" for each listening socket if LISTENERS is set, and "end".
+# for each target, "listen ADDRESS:PORT" for each listening TCP socket and "udp ADDRESS:PORT" for each UDP socket if
+# LISTENERS is set, and "end".
 for tool in nc nslookup netstat timeout awk sleep true; do
     command -v "$tool" >/dev/null || { echo "$tool is missing" >&2; exit 1; }
 done
@@ -59,5 +60,9 @@ while [ $# -gt 0 ]; do
     shift 4
 done
 wait
-[ -z "${LISTENERS:-}" ] || netstat -ltn 2>/dev/null | awk '$6 == "LISTEN" && !seen[$4]++ { print "listen", $4 }'
+if [ -n "${LISTENERS:-}" ]; then
+    netstat -ltn 2>/dev/null | awk '$6 == "LISTEN" && !seen[$4]++ { print "listen", $4 }'
+    # The kubelet truncates a long termination message.
+    netstat -lun 2>/dev/null | awk '$1 ~ /^udp/ && !seen[$4]++ && count++ < 20 { print "udp", $4 }'
+fi
 echo end

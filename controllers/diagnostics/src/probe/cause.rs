@@ -3,7 +3,7 @@
 //! The layers are endpoints, cluster IP, node ports and external addresses. A failure that a lower layer explains has no
 //! cause of its own, so a fault is reported once.
 
-use super::connection::{ClientKind, Connection, Outcome, TargetKind};
+use super::connection::{ClientKind, Connection, Outcome, Target, TargetKind};
 use super::plan::Plan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,9 +11,15 @@ pub(super) enum Cause {
     NoEndpoints,
     /// An endpoint responds, but accepts no connection.
     Refused,
+    /// An endpoint accepted connections, and then stopped for every client.
+    Stalled,
     /// Packets to an endpoint are lost even within its node, or no client on that node was tried.
     Filtered,
     CrossNode,
+    /// An endpoint on the host network responds, but not to clients on other nodes.
+    NodeFirewall,
+    /// The pods of a headless Service do not accept connections on its port.
+    HeadlessPort,
     InternalLocal,
     ExternalLocal,
     Proxy,
@@ -56,13 +62,22 @@ impl Evidence<'_> {
                 && !route.endpoints.iter().any(|endpoint| endpoint.node == *node)
         };
         let spec = self.plan.spec();
+        let is_effect_of_stall = failure.outcome == Outcome::TimedOut
+            && self.any(TargetKind::Endpoint, |other| self.has_stalled(&other.to));
         match failure.to.kind {
+            TargetKind::ServicePort => {
+                let works = |other: &Connection| {
+                    other.from == failure.from && other.to.host == failure.to.host && other.is_reached()
+                };
+                self.any(TargetKind::Endpoint, works).then_some(Cause::HeadlessPort)
+            }
             TargetKind::ClusterIP if drops(&spec.internal_traffic_policy, &failure.from.node) => {
                 Some(Cause::InternalLocal)
             }
             TargetKind::NodePort if drops(&spec.external_traffic_policy, &failure.to.node) => {
                 Some(Cause::ExternalLocal)
             }
+            kind if kind != TargetKind::Endpoint && is_effect_of_stall => None,
             TargetKind::LoadBalancer | TargetKind::ExternalIP => self.of_external_address(failure),
             _ if failure.outcome == Outcome::Failed => Some(Cause::Other),
             TargetKind::Endpoint => Some(self.of_endpoint(failure)),
@@ -70,6 +85,12 @@ impl Evidence<'_> {
             TargetKind::NodePort => self.of_node_port(failure),
             TargetKind::Name => Some(Cause::Dns),
         }
+    }
+
+    /// Whether an endpoint accepted connections, and in the end responded to no client.
+    fn has_stalled(&self, endpoint: &Target) -> bool {
+        self.any(TargetKind::Endpoint, |other| other.to == *endpoint && other.has_stalled())
+            && !self.any(TargetKind::Endpoint, |other| other.to == *endpoint && other.is_reached())
     }
 
     fn of_endpoint(&self, failure: &Connection) -> Cause {
@@ -89,8 +110,11 @@ impl Evidence<'_> {
         let accepts = self.any(TargetKind::Endpoint, |other| other.to == failure.to && other.succeeded > 0);
         if failure.outcome == Outcome::Refused && !accepts {
             Cause::Refused
+        } else if self.has_stalled(&failure.to) {
+            Cause::Stalled
         } else if is_remote && !fails_locally && (pod_got(Outcome::Reached) || pod_got(Outcome::Refused)) {
-            Cause::CrossNode
+            let is_node = failure.to.ip().is_some_and(|ip| self.plan.node_addresses.contains(&ip));
+            if is_node { Cause::NodeFirewall } else { Cause::CrossNode }
         } else {
             Cause::Filtered
         }
@@ -106,7 +130,8 @@ impl Evidence<'_> {
                     && !other.is_reached()
                     && (!has_neighbor || other.from.node == failure.from.node)
             });
-            return (!others_fail).then_some(Cause::Hairpin);
+            let is_silent = !self.any(TargetKind::Endpoint, Connection::is_reached);
+            return (!others_fail && !is_silent).then_some(Cause::Hairpin);
         }
         let endpoint_fails =
             self.any(TargetKind::Endpoint, |other| other.from == failure.from && !other.is_reached());

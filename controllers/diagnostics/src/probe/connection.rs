@@ -68,6 +68,8 @@ pub enum TargetKind {
     ExternalIP,
     /// The DNS name, which is resolved and compared with the Service's addresses.
     Name,
+    /// The port of a headless Service on one of its endpoints, if that is not the target port.
+    ServicePort,
 }
 
 /// Where a connection ends.
@@ -96,6 +98,11 @@ pub struct Target {
 }
 
 impl Target {
+    /// Whether two targets differ at most in their number of connections.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        *self == Self { samples: self.samples, ..other.clone() }
+    }
+
     pub(super) fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
@@ -110,6 +117,7 @@ impl fmt::Display for Target {
             TargetKind::LoadBalancer => "load balancer",
             TargetKind::ExternalIP => "external IP",
             TargetKind::Name => "DNS name",
+            TargetKind::ServicePort => "Service port",
         })?;
         match self.port {
             Some(port) if self.host.contains(':') => write!(f, " [{}]:{port}", self.host)?,
@@ -195,6 +203,11 @@ impl Connection {
         } else {
             self.failed += 1;
         }
+    }
+
+    /// Whether the target accepted connections from this client, and then stopped responding.
+    pub(super) fn has_stalled(&self) -> bool {
+        self.succeeded > 0 && self.outcome == Outcome::TimedOut
     }
 
     /// Whether the target works for this client.

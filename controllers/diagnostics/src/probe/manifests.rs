@@ -25,6 +25,8 @@ pub struct Template {
     pub deadline: Duration,
     /// Whether admission assigns the user ID and rejects any other, as OpenShift does.
     pub user_is_assigned: bool,
+    /// Whether the pods leave their resources to the defaults of a LimitRange.
+    pub omits_resources: bool,
 }
 
 impl Template {
@@ -56,7 +58,9 @@ impl Template {
     #[must_use]
     pub fn pod(&self, index: usize, task: &Task, job_uid: Option<&str>) -> Value {
         let mut container = self.container(task);
-        container["resources"] = resources();
+        if !self.omits_resources {
+            container["resources"] = resources();
+        }
         let mut pod = json!({
             "apiVersion": "v1",
             "kind": "Pod",

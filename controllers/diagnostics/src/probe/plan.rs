@@ -103,6 +103,8 @@ pub struct Plan {
     pub(super) routes: Vec<Route>,
     /// The addresses that the DNS name may resolve to.
     pub(super) addresses: BTreeSet<IpAddr>,
+    /// The addresses of the known nodes. An endpoint with one of them is on the host network.
+    pub(super) node_addresses: BTreeSet<IpAddr>,
     pub(super) untested: Vec<Unknown>,
 }
 
@@ -116,6 +118,7 @@ impl Plan {
             service: objects.service.clone(),
             routes: Vec::new(),
             addresses: cluster_ips(spec).iter().filter_map(|ip| ip.parse().ok()).collect(),
+            node_addresses: BTreeSet::new(),
             untested: Vec::new(),
         };
         if plan.addresses.is_empty() {
@@ -131,7 +134,9 @@ impl Plan {
         let nodes = plan.choose_nodes(objects, options)?;
         let mut inside = Vec::new();
         for route in 0..plan.routes.len() {
-            inside.extend(plan.choose_endpoints(route, &nodes));
+            let endpoints = plan.choose_endpoints(route, &nodes);
+            let service_port = endpoints.first().and_then(|endpoint| plan.service_port(route, endpoint));
+            inside.extend(endpoints.into_iter().chain(service_port));
             inside.extend(plan.cluster_ip(route));
             inside.extend(nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
             let external = plan.choose_external(route);
@@ -167,6 +172,29 @@ impl Plan {
             targets: (0..self.routes.len()).filter_map(|route| self.cluster_ip(route)).collect(),
             tolerations: Vec::new(),
         })
+    }
+
+    /// The tasks that test endpoints again, once all other connections have ended. There are none unless a connection
+    /// inside the cluster timed out although an endpoint had accepted one.
+    ///
+    /// The kernel completes handshakes for a process that hangs until its accept queue is full, and the probe's own
+    /// connections fill it. Such an endpoint passes the first test, and makes later ones fail as a broken path would.
+    #[must_use]
+    pub fn recheck(&self, so_far: &[Connection]) -> Vec<Task> {
+        let is_suspect = |route: Option<usize>| {
+            let of_route =
+                || so_far.iter().filter(|own| own.to.route == route && own.from.kind != ClientKind::Outside);
+            of_route().any(|own| own.outcome == Outcome::TimedOut && own.to.kind != TargetKind::ServicePort)
+                && of_route().any(|own| own.to.kind == TargetKind::Endpoint && own.succeeded > 0)
+        };
+        let again = |task: &Task| {
+            let endpoints =
+                task.targets.iter().filter(|to| to.kind == TargetKind::Endpoint && is_suspect(to.route));
+            let targets: Vec<_> =
+                endpoints.map(|to| Target { samples: SAMPLES_PER_ENDPOINT, ..to.clone() }).collect();
+            (!targets.is_empty()).then(|| Task { targets, ..task.clone() })
+        };
+        self.pods.iter().filter_map(again).collect()
     }
 
     /// Whether these slices have the endpoints that were planned for.
@@ -244,6 +272,8 @@ impl Plan {
     fn choose_nodes(&mut self, objects: &Objects, options: &Options) -> Result<Vec<Node>, PlanError> {
         let (known, is_listed) =
             (nodes::known(objects.nodes.as_deref(), &objects.pods), objects.nodes.is_some());
+        self.node_addresses =
+            known.values().flat_map(|node| node.internal.iter().chain(&node.external)).copied().collect();
         let named: BTreeSet<&String> = options.nodes.iter().collect();
         if named.len() > MAX_NODES {
             return Err(PlanError::TooMany("--node", MAX_NODES));
@@ -291,6 +321,17 @@ impl Plan {
             chosen.truncate(MAX_ENDPOINTS);
         }
         chosen
+    }
+
+    /// Clients of a headless Service connect to the pods directly, often on the port that the Service shows.
+    fn service_port(&self, route: usize, endpoint: &Target) -> Option<Target> {
+        let port = u16::try_from(self.routes[route].port.port).ok();
+        (self.cluster_ip(route).is_none() && port != endpoint.port).then(|| Target {
+            kind: TargetKind::ServicePort,
+            port,
+            pod: None,
+            ..endpoint.clone()
+        })
     }
 
     fn cluster_ip(&self, index: usize) -> Option<Target> {

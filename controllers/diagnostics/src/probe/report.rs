@@ -101,9 +101,16 @@ fn gaps(plan: &Plan, results: &Results) -> Vec<Unknown> {
             means: "a failure may be a pod that was stopping, so run it again",
         });
     }
+    gaps.extend(results.inspection_error.clone().map(|why| Unknown {
+        kind: "Backend",
+        why,
+        means: "its sockets and hairpin traffic are not tested",
+    }));
     let most = plan.routes.iter().map(|route| route.endpoints.len()).max().unwrap_or_default();
     let is_sticky = plan.spec().session_affinity.as_deref() == Some("ClientIP");
-    let why = if plan.backend(&[]).is_none_or(|task| task.targets.is_empty()) {
+    let why = if results.inspection_error.is_some()
+        || plan.backend(&[]).is_none_or(|task| task.targets.is_empty())
+    {
         None
     } else if !results.connections.iter().any(|own| own.from.kind == ClientKind::Backend) {
         Some("the test needs --inspect-backend, and permission to patch pods/ephemeralcontainers")

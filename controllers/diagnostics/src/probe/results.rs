@@ -19,8 +19,14 @@ pub struct Results {
     pub connections: Vec<Connection>,
     /// Whether the Service's endpoints changed during the probe.
     pub endpoints_changed: bool,
+    /// Why the backend could not be inspected, if that was tried.
+    pub inspection_error: Option<String>,
     /// The name and the listening TCP sockets of the backend that was inspected.
     pub(super) listeners: Option<(String, Vec<SocketAddr>)>,
+    /// Its UDP sockets.
+    pub(super) udp_sockets: Vec<SocketAddr>,
+    /// Whether the endpoints were tested again after the other connections.
+    pub(super) is_rechecked: bool,
 }
 
 impl Results {
@@ -46,8 +52,22 @@ impl Results {
             let sockets =
                 values("listen").into_iter().map(socket).collect::<Option<_>>().ok_or(Incomplete)?;
             self.listeners = Some((task.client.pod.clone().unwrap_or_default(), sockets));
+            self.udp_sockets = values("udp").into_iter().filter_map(socket).collect();
         }
         Ok(())
+    }
+
+    /// Adds the results of [`Plan::recheck`] to the earlier attempts of the same clients.
+    pub fn add_recheck(&mut self, recheck: Self) {
+        self.is_rechecked = true;
+        for later in recheck.connections {
+            let is_same = |own: &&mut Connection| own.from == later.from && own.to.is_same(&later.to);
+            if let Some(connection) = self.connections.iter_mut().find(is_same) {
+                connection.outcome = later.outcome;
+                connection.succeeded += later.succeeded;
+                connection.failed += later.failed;
+            }
+        }
     }
 }
 

@@ -6,7 +6,7 @@ use rstest::rstest;
 use serde_json::{Value, json};
 
 use super::ClientKind::{Backend, Node, Outside, Pod};
-use super::TargetKind::{ClusterIP, Endpoint, LoadBalancer, Name, NodePort};
+use super::TargetKind::{ClusterIP, Endpoint, LoadBalancer, Name, NodePort, ServicePort};
 use super::*;
 use crate::explain::{Question, Snapshot, Subject};
 use crate::input::{Input, Object};
@@ -76,8 +76,14 @@ impl Cluster {
 
     /// Runs the plan on a network that returns the agent's line for each connection that is not sound.
     fn probe(&self, listeners: Option<&str>, network: impl Fn(Path) -> Option<&'static str>) -> ProbeReport {
-        let (plan, mut results) = (self.plan(), Results::default());
-        let run = |results: &mut Results, task: &Task| {
+        self.probe_changing(listeners, &network, &network)
+    }
+
+    /// Like [`Self::probe`], with another network by the time that the endpoints are tested again.
+    fn probe_changing(&self, listeners: Option<&str>, first: Faults<'_>, later: Faults<'_>) -> ProbeReport {
+        let plan = self.plan();
+        let mut results = Results::default();
+        let run = |results: &mut Results, task: &Task, network: Faults<'_>| {
             let number = |node: &Option<String>| node.as_ref().map_or(0, |name| name[1..].parse().unwrap());
             let own = plan.addresses.first().map_or("192.0.2.1".to_owned(), ToString::to_string);
             let line = |(index, target): (usize, &Target)| {
@@ -86,16 +92,23 @@ impl Cluster {
                 format!("{index} {}", fault.unwrap_or(&format!("reached 1 0 {own}")))
             };
             let mut lines: Vec<_> = task.targets.iter().enumerate().map(line).collect();
-            lines.extend(
-                listeners.unwrap_or_default().split_whitespace().map(|socket| format!("listen {socket}")),
-            );
+            lines.extend(listeners.unwrap_or_default().split_whitespace().map(|socket| {
+                socket.strip_suffix("/udp").map_or(format!("listen {socket}"), |udp| format!("udp {udp}"))
+            }));
             results.read(&plan, task, &(lines.join("\n") + "\nend\n")).unwrap();
         };
         for task in plan.pods.iter().chain([&plan.outside]) {
-            run(&mut results, task);
+            run(&mut results, task, first);
         }
         if let Some(task) = listeners.and_then(|_| plan.backend(&results.connections)) {
-            run(&mut results, &task);
+            run(&mut results, &task, first);
+        }
+        let mut recheck = Results::default();
+        for task in plan.recheck(&results.connections) {
+            run(&mut recheck, &task, later);
+        }
+        if !recheck.connections.is_empty() {
+            results.add_recheck(recheck);
         }
         let subject = Subject::Service { namespace: "default".into(), name: "web".into() };
         let mut input = Input::new(Snapshot::of_server(subject), "default");
@@ -113,6 +126,7 @@ impl Cluster {
 /// The client and its node, then the target and its node. Node 0 is none.
 type Path = (ClientKind, usize, TargetKind, usize);
 type Network = fn(Path) -> Option<&'static str>;
+type Faults<'a> = &'a dyn Fn(Path) -> Option<&'static str>;
 
 const REFUSED: &str = "refused 0 2";
 const LOST: &str = "timeout 0 2";
@@ -175,6 +189,7 @@ fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[cas
 #[case("Problem DNSFails: has no record", HEADLESS, |(_, _, to, _)| (to == Name).then_some("unresolved 0 1"))]
 #[case("Problem DNSFails: returns 10.96.0.1,", &[], |(_, _, to, _)| (to == Name).then_some("reached 1 0 10.96.0.1"))]
 #[case("Problem DNSFails: db.example does not exist", ALIAS, |_| Some("unresolved 0 1"))]
+#[case("Warning HeadlessPortMapping: Service port 10.1.0.1:80", HEADLESS, |(_, _, to, _)| (to == ServicePort).then_some(REFUSED))]
 #[case("Problem NodePortBlocked: works inside the cluster", &[], |(from, _, _, _)| (from == Outside).then_some(LOST))]
 #[case("Problem NodePortBlocked: --host-network shows which", &[], |path| matches!(path, (_, _, NodePort, 1)).then_some(LOST))]
 #[case("Warning NodePortBlocked: Other clients reach it", &[], |path| matches!(path, (Pod, 2, NodePort, 1)).then_some(LOST))]
@@ -205,6 +220,8 @@ fn the_cause_comes_first_and_its_effects_are_left_out(
 )]
 #[case("Problem NotListening: listens on [::]:80 instead", ":::80")]
 #[case("Problem NotListening: no TCP port", "")]
+#[case("Problem ProtocolMismatch: 0.0.0.0:8080 with UDP", "0.0.0.0:9 0.0.0.0:8080/udp")]
+#[case("Problem NotListening: UDP sockets on 0.0.0.0:53", "0.0.0.0:53/udp")]
 #[case("Problem TrafficDropped: a firewall rejects", ":::8080")]
 fn the_backends_sockets_separate_the_causes_of_a_refusal(#[case] expected: &str, #[case] sockets: &str) {
     let network = |path| matches!(path, (_, _, Endpoint, 2) | (_, _, ClusterIP, _)).then_some(REFUSED);
@@ -245,6 +262,68 @@ fn a_policy_is_named_if_it_selects_either_end(#[case] expected: &str, #[case] sp
     cluster.others.push(json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}));
     let report = cluster.probe(None, |(_, _, to, _)| (to != Name).then_some(LOST));
     assert_cause(&report, &format!("Problem TrafficDropped: {expected}"));
+}
+
+/// The accept queue is full after any number of connections, which the clients make in any order.
+#[test]
+fn a_backend_that_hangs_is_never_taken_for_the_proxy_or_the_network() {
+    let mut cluster = Cluster::new(2, 1, BALANCER);
+    cluster.options.host_network = true;
+    let paths = std::cell::RefCell::new(Vec::new());
+    cluster.probe(Some(""), |path| {
+        paths.borrow_mut().extend((path.2 != Name && path.0 != Outside).then_some(path));
+        None
+    });
+    let mut paths = paths.into_inner();
+    let full = |(_, _, to, _): Path| (to != Name).then_some(LOST);
+    for _ in 0..paths.len() {
+        paths.rotate_left(1);
+        for (position, last) in paths.iter().enumerate() {
+            let accepted = &paths[..position];
+            let filling = |path: Path| match path {
+                _ if accepted.contains(&path) => None,
+                (_, _, ClusterIP, _) if path == *last => Some(SOMETIMES),
+                _ => full(path),
+            };
+            let report = cluster.probe_changing(Some(""), &filling, &full);
+            let was_reached = accepted.iter().any(|path| path.2 == Endpoint);
+            let expected = if was_reached {
+                "Problem NotAccepting: "
+            } else {
+                "Problem TrafficDropped: backend that hangs"
+            };
+            assert_cause(&report, expected);
+        }
+    }
+}
+
+#[rstest]
+#[case(LOST, false)]
+#[case(SOMETIMES, true)]
+fn occasional_timeouts_also_fit_a_slow_backend(#[case] line: &'static str, #[case] names_both: bool) {
+    let report =
+        Cluster::new(2, 1, &[]).probe(None, |path| matches!(path, (_, 2, ClusterIP, _)).then_some(line));
+    assert_cause(&report, "Problem ProxyMissingOrStale: n2");
+    assert_eq!(report.check.findings[0].message.contains("backend that hangs"), names_both);
+}
+
+#[test]
+fn a_backend_on_the_host_network_is_behind_its_nodes_firewall() {
+    let mut cluster = Cluster::new(2, 1, &[]);
+    cluster.objects.slices[0].endpoints.as_mut().unwrap()[0].addresses = vec!["10.0.0.1".into()];
+    let report = cluster.probe(None, |(_, from, to, _)| (from == 2 && to != Name).then_some(LOST));
+    assert_cause(&report, "Problem TrafficDropped: firewall on or in front of n1 drops port 8080");
+}
+
+#[test]
+fn an_address_that_is_not_announced_is_not_blamed_on_routes() {
+    let status = "status: {} => status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}, conditions: [{type: \
+        service-control-plane.io/Announced, status: 'False', reason: r, message: m, lastTransitionTime: '2026-01-01T00:00:00Z'}]}";
+    let cluster = Cluster::new(2, 2, &[BALANCER[0], status]);
+    assert_cause(
+        &cluster.probe(None, |(_, _, to, _)| (to == LoadBalancer).then_some(LOST)),
+        "Problem AddressNotAnnounced: ",
+    );
 }
 
 #[test]

@@ -14,6 +14,9 @@ use crate::explain::code::Code;
 use crate::explain::report::{Finding, Severity};
 use crate::words::listed;
 
+const BACKEND_MAY_HANG: &str = " A backend that hangs or is overloaded causes the same timeouts once its accept queue is full; \
+    `ss -ltn` in the backend then shows a Recv-Q above its Send-Q.";
+
 /// What the objects add to the results.
 #[derive(Debug, Default)]
 pub(super) struct Context {
@@ -71,7 +74,20 @@ impl Fault<'_> {
             Cause::NoEndpoints => {
                 problem(Code::NoReadyEndpoint, "The EndpointSlices have no ready endpoint for it.")
             }
+            Cause::ExternalAddress if self.has_problem(Code::AddressNotAnnounced) => return None,
             Cause::Refused => self.refused(),
+            Cause::Stalled => problem(
+                Code::NotAccepting,
+                "It accepted the first connections and then none from any client, so the application hangs or is too slow, and \
+                 its accept queue is full.",
+            ),
+            Cause::NodeFirewall => self.node_firewall(),
+            Cause::HeadlessPort => (
+                Code::HeadlessPortMapping,
+                Severity::Warning,
+                "A headless Service does not translate ports, so clients must use the target port."
+                    .to_owned(),
+            ),
             Cause::Filtered => self.filtered(),
             Cause::CrossNode => self.cross_node(),
             Cause::InternalLocal => problem(
@@ -89,8 +105,27 @@ impl Fault<'_> {
                 "The client reported an error that is not a refusal, a timeout or a missing route.",
             ),
         };
-        let message = format!("{} {reason}", self.symptom());
+        let alternative = if self.may_be_backend(cause) { BACKEND_MAY_HANG } else { "" };
+        let message = format!("{} {reason}{alternative}", self.symptom());
         Some(Finding { severity, reason: code.name(), message })
+    }
+
+    fn has_problem(&self, code: Code) -> bool {
+        self.context.findings.iter().any(|own| own.reason == code.name() && own.severity == Severity::Problem)
+    }
+
+    /// Whether a backend with a full accept queue would give the same results as `cause`.
+    fn may_be_backend(&self, cause: Cause) -> bool {
+        let timeouts = || self.failures.iter().filter(|own| own.outcome == Outcome::TimedOut);
+        match cause {
+            // The queue may have been full before the probe started.
+            Cause::Filtered => timeouts().any(|own| own.succeeded > 0 || !self.node_reaches(own)),
+            // A slow backend loses some connections, and has recovered by the time that it is tested again.
+            Cause::CrossNode | Cause::NodeFirewall | Cause::Proxy | Cause::Hairpin => {
+                timeouts().any(|own| own.succeeded > 0 || !self.results.is_rechecked)
+            }
+            _ => false,
+        }
     }
 
     fn symptom(&self) -> String {
@@ -152,7 +187,16 @@ impl Fault<'_> {
                 socket.ip() == ip || (socket.ip().is_unspecified() && (socket.is_ipv6() || ip.is_ipv4()))
             })
         };
-        if on_port.iter().any(accepts) {
+        let udp =
+            listed(self.results.udp_sockets.iter().filter(|socket| Some(socket.port()) == endpoint.port));
+        if on_port.is_empty() && !udp.is_empty() {
+            problem(
+                Code::ProtocolMismatch,
+                format!(
+                    "Pod {pod} listens on {udp} with UDP, but the Service port is TCP. Set `protocol: UDP`."
+                ),
+            )
+        } else if on_port.iter().any(accepts) {
             let policy =
                 self.policies().map(|names| format!("NetworkPolicy {names} or ")).unwrap_or_default();
             problem(
@@ -165,7 +209,9 @@ impl Fault<'_> {
         } else if !on_port.is_empty() && on_port.iter().all(|socket| socket.ip().is_loopback()) {
             problem(Code::ListensOnLoopback, format!("Pod {pod} listens only on {}.", listed(on_port)))
         } else if sockets.is_empty() {
-            problem(Code::NotListening, format!("Pod {pod} listens on no TCP port."))
+            let udp = listed(&self.results.udp_sockets);
+            let only = if udp.is_empty() { udp } else { format!(", but has UDP sockets on {udp}") };
+            problem(Code::NotListening, format!("Pod {pod} listens on no TCP port{only}."))
         } else {
             problem(Code::NotListening, format!("Pod {pod} listens on {} instead.", listed(sockets)))
         }
@@ -180,7 +226,7 @@ impl Fault<'_> {
                 "Either NetworkPolicy {names} or a firewall drops the traffic. The probe's pods have no labels, so the policy may be \
                  meant to exclude them; connecting from a pod that it admits shows which."
             ),
-            (None, Some(_)) => "No NetworkPolicy applies, so a firewall or a policy of the network plugin drops the traffic.".to_owned(),
+            (None, Some(_)) => "No NetworkPolicy applies, so probably a firewall or a policy of the network plugin drops the traffic.".to_owned(),
             (None, None) => "Either a NetworkPolicy or a firewall drops the traffic; `kubectl get networkpolicies` shows whether one applies.".to_owned(),
         };
         let untried =
@@ -220,6 +266,17 @@ impl Fault<'_> {
         )
     }
 
+    fn node_firewall(&self) -> Reason {
+        let nodes = listed(self.failures.iter().filter_map(|own| own.to.node.as_ref()));
+        let ports = listed(self.failures.iter().filter_map(|own| own.to.port));
+        problem(
+            Code::TrafficDropped,
+            format!(
+                "The backend is on the host network and responds on its own node, so a firewall on or in front of {nodes} drops port {ports}."
+            ),
+        )
+    }
+
     fn external_local(&self) -> Reason {
         let reason = "externalTrafficPolicy is Local, and that node has no ready endpoint.";
         if self.is_balanced() {
@@ -250,7 +307,7 @@ impl Fault<'_> {
                 "Either the proxy on {nodes} has a stale endpoint, or an endpoint outside the sample fails; then every node is affected."
             )
         } else if sometimes {
-            format!("Every endpoint responds, so the proxy on {nodes} has a stale one.")
+            format!("Every endpoint responds, so probably the proxy on {nodes} has a stale one.")
         } else if self.all(|own| self.node_reaches(own)) {
             format!(
                 "The host network of {nodes} reaches it, so the rules exist, but pod traffic bypasses them or is filtered. With a bridge, check br_netfilter."

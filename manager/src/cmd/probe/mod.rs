@@ -18,6 +18,7 @@ use service_controllers::probe::{
 use service_controllers::words::counted;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use self::pods::{PodError, Pods};
 use super::explain::{ExplainError, load};
@@ -96,14 +97,7 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
 
     let interrupted = shutdown::on_signal().map_err(ProbeError::Signals)?;
     let mut pods = Pods::new(&client, &template, args.timeout);
-    // Creation is never cancelled: a request in flight could create a pod after the clean-up.
-    let results = match pods.create(&plan).await {
-        Ok(()) => interrupted
-            .run_until_cancelled(connect(args, &plan, &pods))
-            .await
-            .unwrap_or(Err(ProbeError::Interrupted)),
-        Err(error) => Err(error.into()),
-    };
+    let results = run_pods(args, &plan, &mut pods, &interrupted).await;
     pods.remove().await;
     let mut results = results?;
     results.endpoints_changed =
@@ -128,13 +122,49 @@ fn dry_run(args: &ProbeArgs, plan: &Plan, template: &Template) -> String {
     printed(format, &json!({"apiVersion": "v1", "kind": "List", "items": items}), String::new)
 }
 
+/// Creation is never cancelled: a request in flight could create a pod after the clean-up.
+async fn run_pods(
+    args: &ProbeArgs,
+    plan: &Plan,
+    pods: &mut Pods<'_>,
+    interrupted: &CancellationToken,
+) -> Result<Results, ProbeError> {
+    pods.create(plan).await?;
+    let connecting = interrupted.run_until_cancelled(connect(args, plan, pods));
+    let mut results = connecting.await.ok_or(ProbeError::Interrupted)??;
+    let tasks = plan.recheck(&results.connections);
+    if tasks.is_empty() {
+        return Ok(results);
+    }
+    progress("Connections timed out. Testing the endpoints again...");
+    let recheck = match pods.start(&tasks).await {
+        Ok(()) => interrupted
+            .run_until_cancelled(pods.results(plan, &tasks))
+            .await
+            .ok_or(ProbeError::Interrupted)?,
+        Err(error) => Err(error),
+    };
+    match recheck {
+        Ok(recheck) => results.add_recheck(recheck),
+        // The findings then name the backend as a second cause.
+        Err(error) => progress(&format!("warning: the endpoints were not tested again: {error}")),
+    }
+    Ok(results)
+}
+
 async fn connect(args: &ProbeArgs, plan: &Plan, pods: &Pods<'_>) -> Result<Results, ProbeError> {
     progress(&format!("Waiting for {} to connect...", counted(plan.pods.len(), "pod")));
-    let (mut results, outside) =
-        tokio::try_join!(pods.results(plan), async { Ok(connect_from_here(&plan.outside).await) })?;
+    let (mut results, outside) = tokio::try_join!(pods.results(plan, &plan.pods), async {
+        Ok(connect_from_here(&plan.outside).await)
+    })?;
     if let Some(task) = plan.backend(&results.connections).filter(|_| args.inspect_backend) {
         progress(&format!("Inspecting {}...", task.client));
-        pods.inspect(plan, &task, &mut results).await?;
+        match pods.inspect(plan, &task, &mut results).await {
+            Ok(()) => {}
+            Err(error) if error.is_unauthorized() => return Err(error.into()),
+            // Static pods, for example, take no ephemeral containers.
+            Err(error) => results.inspection_error = Some(error.to_string()),
+        }
     }
     results.connections.extend(outside);
     Ok(results)

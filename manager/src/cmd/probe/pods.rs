@@ -9,7 +9,7 @@ use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde::de::DeserializeOwned;
 use service_controllers::error::{in_a_line, with_causes};
-use service_controllers::probe::{ClientKind, Incomplete, Plan, Results, Task, Template};
+use service_controllers::probe::{Incomplete, Plan, Results, Task, Template};
 use tokio::time::{Instant, sleep};
 
 use super::{objects, progress};
@@ -19,7 +19,7 @@ const POLL: Duration = Duration::from_millis(400);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PodError {
-    #[error("cannot {action}: {}{}", describe(source), if is_status(source, 403) { *needs } else { "" })]
+    #[error("cannot {action}: {}{}", describe(source), advice(source, needs))]
     Request { action: &'static str, needs: &'static str, source: Box<kube::Error> },
     #[error("cannot build a manifest: {0}")]
     Manifest(#[from] serde_json::Error),
@@ -37,8 +37,21 @@ pub(crate) enum PodError {
     Results { pod: String, source: Incomplete },
 }
 
+impl PodError {
+    /// Whether the user lacks a permission.
+    pub(super) fn is_unauthorized(&self) -> bool {
+        matches!(self, Self::Request { source, .. } if is_unauthorized(source))
+    }
+
+    fn is_denied_by_admission(&self) -> bool {
+        matches!(self, Self::Request { source, .. } if is_status(source, 403) && !is_unauthorized(source))
+    }
+}
+
 const NEEDS_PODS: &str = "; probe needs to create, get and delete pods in the Service's namespace";
 const NEEDS_HOST_NETWORK: &str = "; --host-network needs a namespace with the privileged Pod Security level";
+const NEEDS_QUOTA: &str =
+    "; probe needs room in the ResourceQuota for one pod on each node, and --node chooses fewer";
 const NEEDS_EPHEMERAL: &str = "; --inspect-backend needs permission to patch pods/ephemeralcontainers";
 
 fn failed(action: &'static str, needs: &'static str) -> impl FnOnce(kube::Error) -> PodError {
@@ -52,6 +65,23 @@ fn describe(error: &kube::Error) -> String {
     }
 }
 
+/// A 403 comes from authorization or from admission, and only the API server's message tells which.
+fn is_unauthorized(error: &kube::Error) -> bool {
+    is_status(error, 403) && describe(error).contains(" is forbidden: User ")
+}
+
+fn advice(error: &kube::Error, needs: &'static str) -> &'static str {
+    if is_unauthorized(error) {
+        needs
+    } else if describe(error).contains("hostNetwork") {
+        NEEDS_HOST_NETWORK
+    } else if describe(error).contains("exceeded quota") {
+        NEEDS_QUOTA
+    } else {
+        ""
+    }
+}
+
 fn is_status(error: &kube::Error, code: u16) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == code)
 }
@@ -61,32 +91,54 @@ pub(super) struct Pods<'a> {
     client: &'a Client,
     api: Api<Pod>,
     jobs: Api<Job>,
-    template: &'a Template,
+    template: Template,
     deadline: Instant,
     /// What may exist. It is set before each request, because one that fails may still have taken effect.
     has_job: bool,
     started: usize,
+    job_uid: Option<String>,
 }
 
 impl<'a> Pods<'a> {
-    pub(super) fn new(client: &'a Client, template: &'a Template, timeout: Duration) -> Self {
+    pub(super) fn new(client: &'a Client, template: &Template, timeout: Duration) -> Self {
         let namespace = &template.namespace;
         let (api, jobs) =
             (Api::namespaced(client.clone(), namespace), Api::namespaced(client.clone(), namespace));
-        Self { client, api, jobs, template, deadline: Instant::now() + timeout, has_job: false, started: 0 }
+        Self {
+            client,
+            api,
+            jobs,
+            template: template.clone(),
+            deadline: Instant::now() + timeout,
+            has_job: false,
+            started: 0,
+            job_uid: None,
+        }
     }
 
     pub(super) async fn create(&mut self, plan: &Plan) -> Result<(), PodError> {
         // Nothing is created unless it can be removed. A request for a missing object tests the permission.
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
-        if let Some(task) = plan.pods.first() {
-            self.create_pod(&dry_run, 0, task, None).await?;
+        if let Some(task) = plan.pods.first()
+            && let Err(error) = self.create_pod(&dry_run, 0, task, None).await
+        {
+            if !error.is_denied_by_admission() {
+                return Err(error);
+            }
+            // A LimitRange may reject the probe's small requests, and then has defaults for them.
+            self.template.omits_resources = true;
+            self.create_pod(&dry_run, 0, task, None).await.map_err(|_| error)?;
         }
         delete(&self.api, &self.template.pod_name(0)).await.map_err(failed("delete pods", NEEDS_PODS))?;
-        let job = self.create_job().await?;
-        for (index, task) in plan.pods.iter().enumerate() {
+        self.job_uid = self.create_job().await?;
+        self.start(&plan.pods).await
+    }
+
+    /// Creates a pod for each task.
+    pub(super) async fn start(&mut self, tasks: &[Task]) -> Result<(), PodError> {
+        for task in tasks {
             self.started += 1;
-            self.create_pod(&PostParams::default(), index, task, job.as_deref()).await?;
+            self.create_pod(&PostParams::default(), self.started - 1, task, self.job_uid.as_deref()).await?;
         }
         Ok(())
     }
@@ -98,10 +150,9 @@ impl<'a> Pods<'a> {
         task: &Task,
         job: Option<&str>,
     ) -> Result<(), PodError> {
-        let needs = if task.client.kind == ClientKind::Node { NEEDS_HOST_NETWORK } else { NEEDS_PODS };
         let created =
             self.api.create(params, &serde_json::from_value(self.template.pod(index, task, job))?).await;
-        created.map(drop).map_err(failed("create pods", needs))
+        created.map(drop).map_err(failed("create pods", NEEDS_PODS))
     }
 
     /// Returns the UID of the Job that removes the pods if the command is killed. The probe also works without it.
@@ -125,9 +176,11 @@ impl<'a> Pods<'a> {
         }
     }
 
-    pub(super) async fn results(&self, plan: &Plan) -> Result<Results, PodError> {
-        let waits = plan.pods.iter().enumerate().map(|(index, task)| async move {
-            let pod = self.template.pod_name(index);
+    /// Waits for the tasks that were started last.
+    pub(super) async fn results(&self, plan: &Plan, tasks: &[Task]) -> Result<Results, PodError> {
+        let first = self.started - tasks.len();
+        let waits = tasks.iter().enumerate().map(|(index, task)| async move {
+            let pod = self.template.pod_name(first + index);
             let message = self.termination_message(&pod, task).await?;
             progress(&format!("Finished from {}.", task.client));
             Ok::<_, PodError>((pod, task, message))
