@@ -354,7 +354,10 @@ async fn any_certificate_passes_and_a_tls_failure_is_named(server: &ApiServer) {
     let directory = tempfile::tempdir().unwrap();
     // How each certificate is made, and the options of its server.
     let backends = [
-        ("req -newkey rsa:2048 $REQUEST -out $HOST.csr; openssl x509 -req -in $HOST.csr -signkey $HOST.key", ""),
+        (
+            "req -newkey rsa:2048 $REQUEST -out $HOST.csr; openssl x509 -req -in $HOST.csr -signkey $HOST.key",
+            "",
+        ),
         ("req -x509 -newkey rsa:1024 $REQUEST", "-tls1_2"),
         ("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 $REQUEST", ""),
         ("req -x509 -newkey ed25519 -addext 1.2.3.4=critical,ASN1:NULL $REQUEST", ""),

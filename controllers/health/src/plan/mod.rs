@@ -113,7 +113,7 @@ fn families_with_unchecked_endpoints<'a>(
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Overall {
     AllFail,
-    /// Those that still count as healthy have not passed their last probe. Removing the others now could be undone a moment later.
+    /// No healthy endpoint has passed its last probe, but not all are known to fail. A change now could be undone a moment later.
     Undecided,
     SomeWork,
 }
@@ -126,9 +126,9 @@ impl Overall {
         }
         let of_family = covered.iter().filter(|coverage| coverage.slice.address_type == address_type);
         let states = of_family.flat_map(Coverage::probed).map(|(_, health)| match health {
-            Health { is_healthy: false, .. } => Self::AllFail,
-            Health { last_passed: false, .. } => Self::Undecided,
-            _ => Self::SomeWork,
+            Health { is_healthy: true, last_passed: true, .. } => Self::SomeWork,
+            Health { failure: Some(_), .. } => Self::AllFail,
+            _ => Self::Undecided,
         });
         states.max().unwrap_or(Self::AllFail)
     }

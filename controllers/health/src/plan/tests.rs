@@ -123,6 +123,16 @@ fn endpoints_that_fail_together_stay_ready_unless_the_user_chose_otherwise() {
 }
 
 #[test]
+fn endpoints_that_their_author_wrote_as_unready_wait_for_their_probes() {
+    let mut cluster = Cluster::new("failureThreshold: 1");
+    cluster.last = Plan::default();
+    *cluster.conditions(0) = json!({"ready": false});
+    *cluster.conditions(1) = json!({"ready": false});
+    assert_eq!(cluster.settle(), 0);
+    assert_eq!(cluster.probe("+-"), ["+-"]);
+}
+
+#[test]
 fn a_terminating_endpoint_that_passes_prevents_failing_open() {
     let mut cluster = Cluster::new("failureThreshold: 1");
     cluster.probe("+-");
