@@ -52,7 +52,11 @@ pub(super) fn router(mut shown: Shown) -> Router {
         .layer(middleware::from_fn_with_state(Arc::clone(&shown.access), guard))
         .with_state(shown);
     let Some(page) = page else { return guarded };
-    let answer = any(move |request: Request| page.oneshot(request));
+    let answer = any(move |mut request: Request| {
+        // axum keeps path parameters in an extension, and the inner router would add its own to this one's.
+        request.extensions_mut().clear();
+        page.oneshot(request)
+    });
     let paths = ["/page", "/page/", "/page/{*rest}"];
     paths.into_iter().fold(guarded, |all, path| all.route(path, answer.clone()))
 }

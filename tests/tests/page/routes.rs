@@ -202,6 +202,22 @@ async fn the_page_of_run_is_for_whom_the_api_server_lets_look() {
             let mut events = Events::follow(&holder).await;
             let all = rows(&holder, &mut events, &["services", "servicecidrs"]).await;
             assert_eq!(all["rows"]["services"][0]["name"], "kubernetes");
+            for path in [
+                "app.js",
+                "style.css",
+                "icon.svg",
+                "findings",
+                "reconciles?after=0",
+                "link",
+                "explain/service/default/kubernetes",
+                "explain/servicecidr/kubernetes",
+                "service/default/kubernetes",
+                "object/services/default/kubernetes",
+                "object/servicecidrs/kubernetes",
+            ] {
+                let response = send(&holder, "GET", &format!("/page/{path}"), &[]).await;
+                assert_eq!(response.code, 200, "{path}: {response:?}");
+            }
             let client = stranger(&target);
             assert_eq!(send(&client, "GET", "/page/data", &[]).await.code, 401);
             let wrong = send(&client, "GET", "/page/data", &[("authorization", "Bearer wrong")]).await;
