@@ -9,6 +9,7 @@
 pub mod args;
 pub mod cluster;
 pub mod cmd;
+mod generated;
 mod objects;
 mod output;
 mod page;

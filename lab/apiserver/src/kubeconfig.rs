@@ -1,10 +1,20 @@
-//! The text of the kubeconfig that points kubectl at the lab: address, certificate authority and token.
+//! The kubeconfig that points kubectl at the lab: its text, and which files it may replace.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::json;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::{Value, json};
 
 use crate::http::auth::Token;
+
+/// The common name of every lab's CA. Unlike a comment, it survives an edit with `kubectl config`.
+const CA_NAME: &[u8] = b"service-lab-ca";
+/// A lab's kubeconfig has about 1 KiB, so a larger file than this is not read.
+const MAX_BYTES: u64 = 64 << 10;
 
 /// The text of a kubeconfig for a server, as JSON, which is YAML.
 pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
@@ -20,6 +30,37 @@ pub fn render(server: &str, ca_pem: &str, token: &Token) -> String {
         "contexts": [{ "name": "lab", "context": { "cluster": "lab", "user": "lab", "namespace": "default" } }],
     });
     serde_saphyr::to_string(&config).unwrap_or_else(|_| config.to_string())
+}
+
+/// The file to write for `path`, with symbolic links resolved.
+///
+/// # Errors
+/// If something exists there that is neither an empty file nor a lab's kubeconfig.
+pub(crate) fn destination(path: &Path) -> io::Result<PathBuf> {
+    if path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+        return Ok(path.to_owned());
+    }
+    let file = fs::canonicalize(path)?;
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.len() <= MAX_BYTES {
+        let content = fs::read(&file)?;
+        if content.is_empty() || str::from_utf8(&content).is_ok_and(is_only_for_a_lab) {
+            return Ok(file);
+        }
+    }
+    let reason = "it exists and holds something other than a lab's context, so it was left unchanged";
+    Err(io::Error::new(io::ErrorKind::AlreadyExists, reason))
+}
+
+/// Whether a kubeconfig has one cluster, which is a lab, and no user or context that was added to the lab's own.
+fn is_only_for_a_lab(text: &str) -> bool {
+    let config: Value = serde_saphyr::from_str(text).unwrap_or_default();
+    let has_one = |list: &str| config[list].as_array().is_some_and(|entries| entries.len() == 1);
+    let ca = config["clusters"][0]["cluster"]["certificate-authority-data"].as_str().unwrap_or_default();
+    let pem = STANDARD.decode(ca).unwrap_or_default();
+    let is_lab_ca = CertificateDer::from_pem_slice(&pem)
+        .is_ok_and(|certificate| certificate.windows(CA_NAME.len()).any(|bytes| bytes == CA_NAME));
+    is_lab_ca && ["clusters", "users", "contexts"].into_iter().all(has_one)
 }
 
 #[cfg(test)]

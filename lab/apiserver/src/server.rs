@@ -178,6 +178,11 @@ fn own_objects(config: &LabConfig, bound: SocketAddr) -> bootstrap::Settings {
 
 /// Opens the store, binds the port and writes the kubeconfig.
 pub async fn build(config: LabConfig) -> Result<Bound, BuildError> {
+    // A start that is going to fail must not change the data directory first.
+    if let Some(path) = &config.kubeconfig {
+        kubeconfig::destination(path)
+            .map_err(|source| BuildError::Kubeconfig { path: path.clone(), source })?;
+    }
     let listener = listen(&config).await?;
     let address = local_address(&listener, &config)?;
     let api = open(&config, address)?;
@@ -294,7 +299,9 @@ impl Bound {
         let token = config.token.unwrap_or_else(Token::random);
         if let Some(path) = config.kubeconfig {
             let text = kubeconfig::render(&format!("https://{reached}"), authority.pem(), &token);
-            write_private(&path, &text).map_err(|source| BuildError::Kubeconfig { path, source })?;
+            kubeconfig::destination(&path)
+                .and_then(|file| write_private(&file, &text))
+                .map_err(|source| BuildError::Kubeconfig { path, source })?;
         }
         let app = app(api, token, reached);
         Ok(Self {

@@ -8,7 +8,10 @@ use std::{
 use clap::CommandFactory as _;
 
 use super::CommandError;
-use crate::args::{CompletionArgs, ManArgs, Program};
+use crate::{
+    args::{CompletionArgs, ManArgs, Program},
+    generated,
+};
 
 /// Manual pages that cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -37,5 +40,14 @@ pub(super) fn man(args: &ManArgs) -> Result<(), CommandError> {
 
 fn pages(dir: &Path) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
-    clap_mangen::generate_to(Program::command().disable_help_subcommand(true), dir)
+    let root = Program::command().disable_help_subcommand(true);
+    let program = root.get_name();
+    let subcommands = root.get_subcommands().map(|command| format!("{program}-{}", command.get_name()));
+    for page in subcommands.chain([program.to_owned()]) {
+        // Every generated page starts by defining a string for the apostrophe.
+        let is_generated =
+            |text: &str| text.starts_with(r".ie \n(.g .ds Aq") && text.contains(&format!("\n.TH {page} "));
+        generated::check_replaceable(&dir.join(format!("{page}.1")), is_generated)?;
+    }
+    clap_mangen::generate_to(root, dir)
 }

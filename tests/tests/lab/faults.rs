@@ -121,8 +121,9 @@ async fn a_data_directory_that_was_damaged() {
     let status = Command::new("cp").arg("-r").arg(&dir).arg(copy.path().join("data")).status().await.unwrap();
     assert!(status.success());
     let damaged = copy.path().join("data");
-    for (path, text) in
-        content(&damaged).into_iter().filter(|(path, text)| !path.contains("ca.") && text.len() > 64)
+    for (path, text) in content(&damaged)
+        .into_iter()
+        .filter(|(path, text)| !path.contains("ca.") && !path.ends_with("kubeconfig") && text.len() > 64)
     {
         let noise: Vec<u8> = text.iter().map(|byte| byte ^ 0x5a).collect();
         std::fs::write(path, noise).unwrap();

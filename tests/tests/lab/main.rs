@@ -9,6 +9,7 @@ mod crash;
 mod data_dir;
 mod disks;
 mod faults;
+mod files;
 mod kubectl;
 mod model;
 mod node_ports;

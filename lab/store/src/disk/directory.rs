@@ -21,11 +21,11 @@ impl Directory {
         if path.exists() && !path.is_dir() {
             return Err(StoreError::NotADirectory { path: path.to_owned() });
         }
-        private_directory(path).map_err(|error| StoreError::io(path, "create", error))?;
-        let lock_path = path.join("lock");
-        if !lock_path.exists() {
+        if path.exists() {
             refuse_foreign(path)?;
         }
+        private_directory(path).map_err(|error| StoreError::io(path, "create", error))?;
+        let lock_path = path.join("lock");
         let mut lock = private_file()
             .read(true)
             .create(true)
@@ -153,13 +153,24 @@ pub(super) fn close_to_others(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A directory with anything in it that was not made by this store is somebody else's.
+/// Rejects a directory that has other programs' files, before anything in it is changed.
 fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
+    // A store's lock holds a process ID, or nothing while that is being written. Other programs use the name too.
+    let has_lock = match fs::read(path.join("lock")) {
+        Ok(owner) => owner.trim_ascii().iter().all(u8::is_ascii_digit),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::IsADirectory) => false,
+        Err(error) => return Err(StoreError::io(&path.join("lock"), "read", error)),
+    };
+    if has_lock && path.join("head").is_file() {
+        return Ok(());
+    }
     let entries = fs::read_dir(path).map_err(|error| StoreError::io(path, "read", error))?;
     for entry in entries {
         let entry = entry.map_err(|error| StoreError::io(path, "read", error))?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if name != "lost+found" {
+        let stem = name.split('.').next().unwrap_or_default();
+        let is_own = has_lock && matches!(stem, "lock" | "head" | "objects" | "found" | "ca" | "kubeconfig");
+        if !is_own && name != "lost+found" {
             return Err(StoreError::NotAStore { path: path.to_owned(), found: name });
         }
     }

@@ -119,7 +119,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
         Action::Version => print(&format!("service-controller-manager {VERSION}\n"))?,
         Action::WriteConfig(file, config) => serde_saphyr::to_string(config)
             .map_err(io::Error::other)
-            .and_then(|yaml| fs::write(file, yaml))
+            .and_then(|yaml| crate::generated::write_yaml(file, &yaml))
             .map_err(|source| ProxyError::File { file: file.clone(), source })?,
         Action::ShowEndpoints(service) => print(&endpoints(service, &resolved.settings)?)?,
         Action::Cleanup => {

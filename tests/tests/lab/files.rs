@@ -1,0 +1,102 @@
+//! No command overwrites a file that it did not write.
+
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt as _, symlink},
+    path::Path,
+    process::Output,
+    time::Duration,
+};
+
+use serde_json::{Value, json};
+use service_tests::{cluster::Lab, process::clear_settings};
+use tokio::{process::Command, time::timeout};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const LAB: &str = "lab --secure-port=0 --controllers=none";
+
+/// Runs a command that is expected to exit.
+async fn run(dir: &Path, words: &str) -> Output {
+    let mut command = Command::new(BINARY);
+    clear_settings(&mut command).args(words.split(' ')).current_dir(dir).kill_on_drop(true);
+    let output = timeout(Duration::from_mins(1), command.output()).await;
+    output.unwrap_or_else(|_| panic!("`{words}` keeps running")).unwrap()
+}
+
+/// Writes `file`, and checks that the command fails with `message` and leaves the file alone.
+async fn assert_kept(dir: &Path, words: &str, file: &str, content: &str, message: &str) {
+    fs::write(dir.join(file), content).unwrap();
+    let output = run(dir, words).await;
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && error.contains(message), "{words}: {error}");
+    assert_eq!(fs::read_to_string(dir.join(file)).unwrap(), content, "{words}");
+}
+
+async fn write_kubeconfig(path: &Path) -> Value {
+    let flags = ["--controllers=none", "--kubeconfig-out", path.to_str().unwrap()];
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &flags).await.unwrap();
+    let config: Value = serde_saphyr::from_str(&fs::read_to_string(path).unwrap()).unwrap();
+    assert_eq!(config["clusters"][0]["cluster"]["server"], lab.server.target.url());
+    lab.stop().await.unwrap();
+    config
+}
+
+#[tokio::test]
+async fn the_lab_replaces_only_an_empty_file_or_its_own_kubeconfig() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = dir.path().join("config");
+    fs::write(&config, "").unwrap();
+    fs::write(dir.path().join("config.new"), "a draft").unwrap();
+    let mut own = write_kubeconfig(&config).await;
+    assert_eq!(fs::read_to_string(dir.path().join("config.new")).unwrap(), "a draft");
+
+    // `kubectl config set-context --current --namespace` rewrites the file.
+    own["contexts"][0]["context"]["namespace"] = json!("demo");
+    fs::write(&config, own.to_string()).unwrap();
+    let link = dir.path().join("link");
+    symlink(&config, &link).unwrap();
+    write_kubeconfig(&link).await;
+    assert!(link.is_symlink());
+
+    let mut merged = own.clone();
+    merged["users"].as_array_mut().unwrap().push(json!({"name": "prod", "user": {"token": "secret"}}));
+    let mut namesake = own;
+    namesake["clusters"][0]["cluster"] = json!({"server": "https://lab.example"});
+    for content in [merged.to_string(), namesake.to_string(), "notes: [".to_owned()] {
+        for name in ["config", "link"] {
+            let words = format!("{LAB} --data-dir=data --kubeconfig-out={name}");
+            assert_kept(dir.path(), &words, "config", &content, "choose another file with --kubeconfig-out")
+                .await;
+        }
+    }
+    assert!(!dir.path().join("data").exists());
+}
+
+#[tokio::test]
+async fn a_directory_of_other_files_is_not_taken_for_a_data_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    fs::create_dir(&data).unwrap();
+    fs::set_permissions(&data, fs::Permissions::from_mode(0o755)).unwrap();
+    let words = format!("{LAB} --data-dir=data");
+    assert_kept(dir.path(), &words, "data/lock", "held by a backup", "lock").await;
+    fs::write(data.join("notes.txt"), "mine").unwrap();
+    for lock in ["", "4711\n"] {
+        assert_kept(dir.path(), &words, "data/lock", lock, "notes.txt").await;
+    }
+    assert_eq!(data.metadata().unwrap().permissions().mode() & 0o777, 0o755);
+}
+
+#[tokio::test]
+async fn generated_files_replace_only_their_earlier_versions() {
+    let dir = tempfile::tempdir().unwrap();
+    let proxy = "proxy --hostname-override=node-1 --write-config-to=proxy.yaml";
+    for words in ["man", "man", proxy, &format!("{proxy} --masquerade-all")] {
+        let output = run(dir.path(), words).await;
+        assert!(output.status.success(), "{words}: {output:?}");
+    }
+    assert!(fs::read_to_string(dir.path().join("proxy.yaml")).unwrap().contains("masqueradeAll: true"));
+    for (words, file) in [("man", "service-controller-manager-lab.1"), (proxy, "proxy.yaml")] {
+        assert_kept(dir.path(), words, file, "mode: nftables # mine\n", "did not write it").await;
+    }
+}
