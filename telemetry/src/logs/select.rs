@@ -67,6 +67,13 @@ fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
         .chain(of_kinds.map(|(_, name)| name))
         .chain(asked)
         .chain(line.field("address"))
+        .chain(decided_addresses(line))
+}
+
+/// The IP addresses in a line's decision. Load balancer addresses have no objects, so they appear only there.
+fn decided_addresses(line: &Line) -> impl Iterator<Item = &str> {
+    let words = line.field("decision").into_iter().flat_map(|decision| decision.split([' ', ',', ';']));
+    words.filter(|word| word.parse::<std::net::IpAddr>().is_ok())
 }
 
 /// The names of what is in the namespace of a line that it is about: what is worked for, what called for it, what is written.

@@ -202,7 +202,11 @@ impl Spec {
         let leak = |text: &String| -> &'static str { text.clone().leak() };
         let fields: Vec<_> =
             version.fields.iter().map(|(name, is_object)| (name.as_str(), *is_object)).collect();
-        let schema = schema::untyped(&self.group, &version.name, &self.names.kind, &fields);
+        // LoadBalancerPool is served through its definition, but its schema is built in.
+        let own = schema::find(&self.group, &version.name, &self.names.kind)
+            .filter(|_| self.group == service_api::crds::GROUP);
+        let schema =
+            own.unwrap_or_else(|| schema::untyped(&self.group, &version.name, &self.names.kind, &fields));
         let generic = Generic {
             namespaced: self.scope == "Namespaced",
             has_status: version.subresources.get("status").is_some(),

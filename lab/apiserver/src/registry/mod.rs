@@ -26,6 +26,7 @@ use std::collections::HashMap;
 use crate::schema::{self, KindSchema};
 use crate::store::ResourceId;
 use custom::CustomResources;
+use parking_lot::RwLock;
 use resource_info::ResourceInfo;
 
 pub use ledger_index::{Allocation, LabIndex};
@@ -46,6 +47,8 @@ pub struct Registry {
     derived: Vec<Derived>,
     by_path: HashMap<(&'static str, &'static str), ResourceId>,
     pub(crate) custom: CustomResources,
+    /// Warnings for whoever creates an object, by API group and resource.
+    create_warnings: RwLock<Vec<((&'static str, &'static str), &'static str)>>,
 }
 
 /// What is derived from an info once.
@@ -58,6 +61,19 @@ struct Derived {
 }
 
 impl Registry {
+    /// Warns each client that creates an object of this resource, because this lab is not going to act on it.
+    pub fn warn_on_create(&self, group: &'static str, resource: &'static str, warning: &'static str) {
+        self.create_warnings.write().push(((group, resource), warning));
+    }
+
+    pub(crate) fn create_warning(&self, info: &ResourceInfo) -> Option<&'static str> {
+        let warnings = self.create_warnings.read();
+        warnings
+            .iter()
+            .find(|(resource, _)| *resource == (info.group, info.resource))
+            .map(|(_, warning)| *warning)
+    }
+
     /// A table of these kinds. A kind without a schema can not be read and is left out.
     pub fn new(entries: Vec<ResourceInfo>) -> Self {
         let mut out = Self {
@@ -65,6 +81,7 @@ impl Registry {
             derived: Vec::new(),
             by_path: HashMap::new(),
             custom: CustomResources::default(),
+            create_warnings: RwLock::default(),
         };
         let known = entries.into_iter().filter_map(|info| {
             let schema = schema::find(info.group, info.version, info.kind)?;

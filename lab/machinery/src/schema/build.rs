@@ -65,7 +65,7 @@ const KINDS: [(&str, &str, &str); 26] = [
 const SCALE: (&str, &str, &str) = ("autoscaling", "Scale", "io.k8s.api.autoscaling.v1.Scale");
 
 /// Our own kinds.
-const OWN: [&str; 3] = ["NodePort", "NodePortRange", "ServicePool"];
+const OWN: [&str; 4] = ["LoadBalancerPool", "NodePort", "NodePortRange", "ServicePool"];
 
 /// All definitions that the served kinds and their lists need, by OpenAPI name.
 pub fn definitions() -> Map<String, Value> {

@@ -15,7 +15,7 @@ pub(super) fn id(kind: &str) -> String {
 
 /// Adds the schemas of all our kinds.
 pub(super) fn add(definitions: &mut Map<String, Value>) {
-    for definition in crds::definitions() {
+    for definition in crds::definitions().into_iter().chain([crds::load_balancer_definition()]) {
         let kind = definition.spec.names.kind;
         for version in definition.spec.versions {
             let schema = version.schema.and_then(|s| s.open_api_v3_schema);
@@ -76,7 +76,9 @@ fn known(field: &str, schema: &Map<String, Value>) -> Option<&'static str> {
     schema.get("properties")?;
     match field {
         "condition" => Some("io.k8s.apimachinery.pkg.apis.meta.v1.Condition"),
-        "namespaceSelector" | "serviceSelector" => Some("io.k8s.apimachinery.pkg.apis.meta.v1.LabelSelector"),
+        "namespaceSelector" | "nodeSelector" | "serviceSelector" => {
+            Some("io.k8s.apimachinery.pkg.apis.meta.v1.LabelSelector")
+        }
         _ => None,
     }
 }

@@ -199,6 +199,9 @@ authorization SelfSubjectAccessReview metadata:v spec:v status:v
 authorization SelfSubjectRulesReview metadata:v spec:v status:v
 authorization SubjectAccessReview metadata:v spec:v status:v
 meta FieldSelectorRequirement operator:=v1.FieldSelectorOperator
+service-control-plane LoadBalancerPool metadata:v spec:v
+service-control-plane LoadBalancerPoolSpec autoAssign:* coolDownSeconds:! priority:!
+service-control-plane LoadBalancerPoolStatus conditions:map[type]
 service-control-plane NodePort metadata:v spec:v
 service-control-plane NodePortSpec parentRef:v protocols:set
 service-control-plane NodePortRange metadata:v spec:v

@@ -6,6 +6,7 @@ use service_api::{names, status};
 
 use super::fields::{default_fields, list, text};
 use super::generic::Generic;
+use super::loadbalancerpool;
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::object;
@@ -127,11 +128,23 @@ pub(crate) struct CustomResource {
 
 impl Strategy for CustomResource {
     fn check_create(&self, obj: &mut Value) -> Findings {
-        self.generic.check_create(obj)
+        let mut findings = self.generic.check_create(obj);
+        if self.definition == loadbalancerpool::DEFINITION {
+            findings.faults.extend(loadbalancerpool::validate(obj));
+        }
+        findings
     }
 
     fn check_update(&self, new: &mut Value, old: &Value, sub: Subresource) -> Findings {
-        self.generic.check_update(new, old, sub)
+        let mut findings = self.generic.check_update(new, old, sub);
+        // An earlier release may have stored an invalid pool, whose status and metadata must stay writable.
+        if self.definition == loadbalancerpool::DEFINITION
+            && sub == Subresource::None
+            && new["spec"] != old["spec"]
+        {
+            findings.faults.extend(loadbalancerpool::validate(new));
+        }
+        findings
     }
 
     /// The definition may have been deleted since the request was routed.

@@ -15,6 +15,7 @@ mod fields;
 pub(super) mod generic;
 pub mod ipaddress;
 pub mod lease;
+mod loadbalancerpool;
 mod meta;
 pub mod namespace;
 pub mod node;
@@ -33,6 +34,7 @@ pub mod secret;
 pub mod service;
 #[cfg(test)]
 mod service_histories;
+mod service_log;
 mod service_size;
 #[cfg(test)]
 mod service_tests;

@@ -15,7 +15,7 @@ use service_api::errors::{ErrorKind, FieldError, FieldErrors, invalid};
 use service_api::{crds, service, status};
 
 use super::fields::text;
-use super::{deferred, ipaddress, nodeport, service_size, typed};
+use super::{deferred, ipaddress, nodeport, service_log, service_size, typed};
 use crate::registry::Tx;
 use crate::registry::attempts::{Asked, Lacked, Watched};
 use crate::registry::error::ApiError;
@@ -49,11 +49,14 @@ impl Strategy for Service {
         let exists = exists(obj, tx, ctx);
         let deferred = tx.index().services.allocation == Allocation::Reconcile;
         let mut warnings = Vec::new();
+        let mut allocations = Vec::new();
         let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
+            let requested = values_of(new);
             if sub == Subresource::None {
                 allocate(new, exists, tx, ctx)?;
             }
             if !exists {
+                allocations = to_log(new, None, &requested, tx, ctx);
                 warnings.extend(violations(new, None, tx, ctx).iter().map(ToString::to_string));
                 warnings.extend(
                     tx.index()
@@ -76,6 +79,7 @@ impl Strategy for Service {
         }
         if findings.faults.is_empty() {
             findings.warnings.extend(warnings);
+            service_log::log(&allocations);
         }
         Ok(findings)
     }
@@ -99,11 +103,14 @@ impl Strategy for Service {
         }
         let deferred = tx.index().services.allocation == Allocation::Reconcile;
         let mut warnings = Vec::new();
+        let mut allocations = Vec::new();
         let mut findings = typed::allocate_update(
             new,
             old,
             |new, old| -> Result<(), ApiError> {
+                let requested = values_of(new);
                 reallocate(new, old, tx, ctx)?;
+                allocations = to_log(new, Some(old), &requested, tx, ctx);
                 warnings.extend(violations(new, Some(old), tx, ctx).iter().map(ToString::to_string));
                 Ok(())
             },
@@ -118,6 +125,7 @@ impl Strategy for Service {
         )?;
         if findings.faults.is_empty() {
             findings.warnings.extend(warnings);
+            service_log::log(&allocations);
         }
         Ok(findings)
     }
@@ -229,6 +237,21 @@ fn count(
         Ok(plan) => services.attempts.given(ledger, asked, plan, begun.elapsed()),
         Err(_) => services.attempts.refused(ledger, asked, lacked),
     }
+}
+
+/// The allocations to log if the Service turns out to be valid. The allocation controller logs its own.
+fn to_log(
+    new: &ServiceObject,
+    old: Option<&ServiceObject>,
+    requested: &[service_allocators::pools::Value],
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> Vec<service_log::Allocated> {
+    let services = &tx.index().services;
+    if ctx.dry_run || services.allocation == Allocation::Reconcile {
+        return Vec::new();
+    }
+    service_log::allocations(&services.live.pools, new, old, requested, &namespace_labels(new, tx, ctx))
 }
 
 fn name(service: &ServiceObject) -> &str {

@@ -140,7 +140,7 @@ pub(super) fn create_in(
         Some(findings) if target.sub.is_some() => Ok(findings),
         Some(findings) => strategy.begin_create(&mut object, tx, &context).map(|()| findings),
     };
-    let Findings { faults, warnings } = findings.map_err(|refused| {
+    let Findings { faults, mut warnings } = findings.map_err(|refused| {
         // A full range is no reason to try again when the object exists already.
         let moot = taken && refused.code() >= 500;
         if moot { ApiError::already_exists(info, &name) } else { refused }
@@ -158,6 +158,7 @@ pub(super) fn create_in(
     if taken {
         return warned(Err(ApiError::already_exists(info, &name)), warnings);
     }
+    warnings.extend(api.registry.create_warning(info).map(str::to_owned));
     let answer = if options.dry_run {
         Answer::Value(object)
     } else {
