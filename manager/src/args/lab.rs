@@ -56,7 +56,8 @@ pub struct LabArgs {
     /// Directory to persist objects in. By default they are kept only in memory.
     #[arg(long, env = "SCM_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Path to write the kubeconfig to. Defaults to the data directory, or a temporary directory.
+    /// Path to write the kubeconfig to. Defaults to the data directory, or a temporary directory. An existing file
+    /// is replaced only if it is empty or a lab's kubeconfig.
     #[arg(long, env = "SCM_KUBECONFIG_OUT", value_name = "FILE")]
     pub kubeconfig_out: Option<PathBuf>,
     /// How long to retain an Event after its last update; 0 retains all Events.
@@ -69,10 +70,10 @@ pub struct LabArgs {
     /// problems unless run with --v 1.
     #[arg(long, env = "SCM_DEMO")]
     pub demo: bool,
-    /// Number of simulated nodes.
+    /// Number of simulated nodes. Without any, workloads get no pods. --demo defaults to 3.
     #[arg(long, env = "SCM_NODES", value_name = "N", default_value_t = 0)]
     pub nodes: u16,
-    /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo.
+    /// Zones to assign to the simulated nodes, round-robin. Requires --nodes or --demo, which defaults to two zones.
     #[arg(long, env = "SCM_ZONES", value_name = "NAME[,NAME]", value_delimiter = ',')]
     pub zones: Vec<String>,
     /// Give nodes and pods real network namespaces, with a proxy on each node, so that Services carry traffic. If

@@ -17,7 +17,7 @@ use service_controllers::controller::{self, ControllerId};
 use service_lab_apiserver::{
     bootstrap::RangeOrigin,
     http::auth::Token,
-    registry::Allocation,
+    registry::{self, Allocation},
     server::{self, Bound, Controllers, LabConfig},
 };
 use service_lab_simulator::{
@@ -44,6 +44,15 @@ use crate::{
 const LAB_GRACE: Duration = Duration::from_secs(1);
 const KUBECONFIG: &str = "kubeconfig";
 const DEMO_NODES: usize = 3;
+const DEMO_ZONES: [&str; 2] = ["zone-a", "zone-b"];
+/// The resources whose pods the simulator creates.
+const WORKLOADS: [(&str, &str); 5] = [
+    ("apps", "daemonsets"),
+    ("apps", "deployments"),
+    ("apps", "replicasets"),
+    ("apps", "statefulsets"),
+    ("batch", "jobs"),
+];
 
 /// Serves until a signal comes.
 pub(super) async fn run(
@@ -58,9 +67,10 @@ pub(super) async fn run(
     let simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let bound = server::build(config(&args, token, place.file.clone())).await?;
     let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
-    if has_load_balancers {
+    if has_load_balancers || args.controllers.selection.has_star() {
         install_pool_definition(client(&bound)).await;
     }
+    warn_of_idle_kinds(&args, &bound.api().registry);
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
@@ -72,7 +82,7 @@ pub(super) async fn run(
     let (api, client) = (bound.api(), client(&bound));
     let page = page(&args, &bound, client.clone(), reconciles, shutdown.clone());
     bound.serve_beside(page::ROOT, page.router());
-    announce(&bound, &place.file, &page);
+    announce(&args, &bound, &place.file, &page);
     // A link works once, so the demo ends with another.
     let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
@@ -125,6 +135,23 @@ fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
     selection.mention(controller).unwrap_or(by_default)
 }
 
+/// Makes the API server warn about objects that this lab stores but does not act on, and name the flag that changes that.
+fn warn_of_idle_kinds(args: &LabArgs, registry: &registry::Registry) {
+    if nodes(args).count == 0 {
+        for (group, resource) in WORKLOADS {
+            let warning = "this lab has no nodes, so workloads get no pods; start it with --nodes 3";
+            registry.warn_on_create(group, resource, warning);
+        }
+    }
+    // With an explicit selection, the controller may well run in another process.
+    let selection = &args.controllers.selection;
+    if selection.has_star() && !args.demo && selection.mention(ControllerId::LoadBalancer).is_none() {
+        let warning = "this lab does not assign load balancer addresses; start it with \
+                       --controllers='*,load-balancer-controller'";
+        registry.warn_on_create(crds::GROUP, "loadbalancerpools", warning);
+    }
+}
+
 /// Creates the CRD of LoadBalancerPool, unless the data directory already has one.
 async fn install_pool_definition(client: Client) {
     match Api::all(client).create(&PostParams::default(), &crds::load_balancer_definition()).await {
@@ -137,8 +164,7 @@ async fn install_pool_definition(client: Client) {
 /// How to run this program from another terminal: by its name if it was found on `PATH`, and otherwise by its path.
 fn program() -> String {
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    let path = (called.components().count() > 1).then(|| std::path::absolute(&called).ok()).flatten();
-    path.unwrap_or(called).display().to_string()
+    if called.components().count() > 1 { demo::shell_path(&called) } else { called.display().to_string() }
 }
 
 /// How programs of this machine reach a server that listens here.
@@ -247,10 +273,15 @@ fn config(args: &LabArgs, token: Option<String>, kubeconfig: PathBuf) -> LabConf
     }
 }
 
-/// The simulated nodes; the demo has some even if none are asked for.
+/// The simulated nodes. The demo has nodes and zones by default.
 fn nodes(args: &LabArgs) -> nodes::Settings {
     let count = if args.demo && args.nodes == 0 { DEMO_NODES } else { args.nodes.into() };
-    nodes::Settings { count, zones: args.zones.clone() }
+    let zones = if args.demo && args.zones.is_empty() {
+        DEMO_ZONES.map(str::to_owned).into()
+    } else {
+        args.zones.clone()
+    };
+    nodes::Settings { count, zones }
 }
 
 /// The families of nodes and pods: those of the Service ranges, in their order.
@@ -264,14 +295,17 @@ fn ranges(args: &LabArgs) -> Vec<IpNet> {
     given.map_or_else(|| LabConfig::local().service_cidrs, |given| given.as_slice().to_vec())
 }
 
-/// Says where the server is; this is the command's output, not its log.
-fn announce(bound: &Bound, kubeconfig: &Path, page: &Page) {
+/// Prints how to reach the server. This is the command's output, not its log.
+fn announce(args: &LabArgs, bound: &Bound, kubeconfig: &Path, page: &Page) {
     println!("The API server listens on {}.", bound.url());
     if bound.address().ip().is_unspecified() {
         println!("{}", elsewhere(&bound.addresses_of_machine(), bound.address().port()));
     }
-    println!("Point kubectl at it: export KUBECONFIG={}", kubeconfig.display());
+    println!("Point kubectl at it: export KUBECONFIG={}", demo::shell_path(kubeconfig));
     println!("Web UI: {}", page.link(&bound.url(), bound.token().reveal()));
+    if nodes(args).count == 0 {
+        println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
+    }
     println!("Press Ctrl-C to stop.");
 }
 

@@ -1,15 +1,86 @@
 //! A first session: the demo, then `explain` and `check` with a newcomer's mistakes.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, path::Path, time::Duration};
 
-use service_tests::process::{Process, clear_settings};
+use service_tests::{
+    process::{Process, clear_settings},
+    require,
+};
 use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const PROGRAM: &str = "service-controller-manager";
+
+/// Starts the demo and waits for its last line.
+async fn finished_demo(command: Command, dir: &Path) -> Process {
+    let mut lab = Process::start(command, &dir.join("log")).unwrap();
+    let finished = tokio::time::timeout(Duration::from_mins(2), async {
+        while lab.output().matches("Web UI: ").count() < 2 {
+            lab.check_running().unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+    assert!(finished.await.is_ok(), "{}", lab.output());
+    lab
+}
+
+/// The commands in a text: on a line of their own, at the end of a sentence, or in backticks.
+fn suggestions(text: &str) -> Vec<String> {
+    let in_backticks = text.split('`').skip(1).step_by(2);
+    let at_line_ends =
+        text.lines().filter_map(|line| line.trim().trim_start_matches("$ ").rsplit(": ").next());
+    let is_command = |text: &&str| {
+        text.split_once(' ').is_some_and(|(first, _)| ["kubectl", "curl", PROGRAM].contains(&first))
+    };
+    at_line_ends.chain(in_backticks).filter(is_command).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn every_suggestion_works_in_another_terminal() {
+    require::programs(&["kubectl"]);
+    let dir = tempfile::Builder::new().prefix("Ann's lab").tempdir().unwrap();
+    std::os::unix::fs::symlink(BINARY, dir.path().join(PROGRAM)).unwrap();
+    let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
+    let mut demo = Command::new(PROGRAM);
+    clear_settings(&mut demo).args(["lab", "--demo", "--secure-port=0", "--kubeconfig-out=kc"]);
+    demo.env("PATH", &path).current_dir(&dir);
+    let lab = finished_demo(demo, dir.path()).await;
+    let printed = lab.output();
+    let export = printed.lines().map(str::trim).find(|line| line.starts_with("export ")).unwrap();
+
+    let mut pending = suggestions(&printed);
+    assert_eq!(pending.len(), 5, "two tables and three things to try: {pending:?}");
+    let services = ["hello", "hello-headless", "hello-lb", "hello-np", "legacy-api", "registry"];
+    pending.extend(services.map(|name| format!("{PROGRAM} explain service demo/{name}")));
+    let mut done = BTreeSet::new();
+    while let Some(command) = pending.pop() {
+        if !done.insert(command.clone()) {
+            continue;
+        }
+        let mut shell = Command::new("sh");
+        clear_settings(&mut shell).arg("-c").arg(format!("{export}; {command}"));
+        let output =
+            shell.env("PATH", &path).env("HOME", dir.path()).current_dir("/").output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if command.starts_with(&format!("{PROGRAM} probe ")) {
+            assert!(text.contains("start the lab with --network"), "{command}: {text}");
+        } else {
+            // `check` finds the Service that is broken on purpose.
+            let expected = i32::from(command == format!("{PROGRAM} check -A"));
+            assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
+        }
+        assert!(!text.contains("AddressNotAnnounced"), "{command}: {text}");
+        pending.extend(suggestions(&text));
+    }
+    assert!(lab.terminate().await.unwrap().success());
+}
 
 #[tokio::test]
 async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let dir = tempfile::tempdir().unwrap();
     let command = |words: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_control-plane-under-test"));
+        let mut command = Command::new(BINARY);
         clear_settings(&mut command).args(words.split(' ')).current_dir(&dir);
         command
     };
@@ -19,18 +90,12 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
         assert!(text.contains(expected), "{words}: {text}");
     };
     let lab = command("lab --demo --secure-port=0 --kubeconfig-out=kc");
-    let mut lab = Process::start(lab, &dir.path().join("log")).unwrap();
-    let finished = tokio::time::timeout(Duration::from_mins(2), async {
-        while lab.output().matches("Web UI: ").count() < 2 {
-            lab.check_running().unwrap();
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    });
-    assert!(finished.await.is_ok(), "{}", lab.output());
+    let lab = finished_demo(lab, dir.path()).await;
     let output = lab.output();
     let row = output.lines().find(|line| line.contains(" LoadBalancer ")).unwrap();
     assert!(row.contains(" 192.168.10.200 ") && !output.contains("pending"), "{output}");
-    assert!(output.contains("\ndemo   192.168.10.200-192.168.10.249,"), "{output}");
+    assert!(output.contains("192.168.10.200 from the LoadBalancerPool demo"), "{output}");
+    assert!(output.lines().count() <= 60, "the demo fits two screens: {output}");
     let (_, last) = output.split_once("Seconds later").unwrap();
     assert!(last.contains("READY   SERVING   TERMINATING") && !last.contains("more..."), "{last}");
     assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");
@@ -39,18 +104,13 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let pods: kube::Api<k8s_openapi::api::core::v1::Pod> =
         kube::Api::namespaced(kubeconfig.try_into().unwrap(), "demo");
     let pods = pods.list(&kube::api::ListParams::default()).await.unwrap().items;
-    assert!(
-        !pods
-            .iter()
-            .flat_map(|pod| pod.metadata.annotations.iter().flatten())
-            .any(|(key, _)| key.ends_with("never-ready"))
-    );
-
     let pod = pods[0].metadata.name.as_deref().unwrap();
     expect(&format!("explain pod {pod}"), &format!("did you mean demo/{pod}?")).await;
     for (words, expected) in [
         ("explain service demo/broken", "instead of app.kubernetes.io/name=helo"),
         ("check -A", "Problem NoPods: Service demo/broken"),
+        ("check -A", "Checked 8 Services: 1 problem"),
+        ("probe demo/hello", "start the lab with --network"),
         ("explain svc hello", "did you mean demo/hello?"),
         ("explain endpointslice legacy-api-1", "did you mean demo/legacy-api-1?"),
         ("explain svc absent", "check the name and the namespace"),
@@ -62,6 +122,8 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     ] {
         expect(words, expected).await;
     }
+    let checked = command("check -A --kubeconfig=kc").output().await.unwrap();
+    assert!(!String::from_utf8_lossy(&checked.stdout).contains("AddressNotAnnounced"), "{checked:?}");
     assert!(lab.terminate().await.unwrap().success());
     expect("check", "check that it is running").await;
 }

@@ -10,6 +10,7 @@ mod data_dir;
 mod disks;
 mod faults;
 mod files;
+mod guidance;
 mod kubectl;
 mod model;
 mod node_ports;

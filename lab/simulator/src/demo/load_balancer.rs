@@ -6,19 +6,12 @@ use std::net::IpAddr;
 use serde_json::Value;
 use service_api::crds;
 
-use super::{Demo, DemoError, NAMESPACE, SERVICES, Shown, objects};
+use super::{Demo, DemoError, NAMESPACE, SERVICES, objects};
 use crate::local::GroupResource;
 use crate::registry::object::meta;
 
 const SERVICE: &str = "hello-lb";
 const POOLS: GroupResource = (crds::GROUP, "loadbalancerpools");
-const SHOWN_POOLS: Shown<'_> = Shown {
-    command: "get loadbalancerpools",
-    name: "LoadBalancerPool",
-    kind: POOLS,
-    namespace: None,
-    wide: false,
-};
 
 /// What the lab does for LoadBalancer Services without a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +39,7 @@ impl Demo {
         self.wait(SERVICES, Some(NAMESPACE), |services| services.iter().any(is_done)).await
     }
 
-    /// Shows the pools and the Service's address, and returns the address if a node announces it.
+    /// Shows the Service's address, and returns it if a node announces it.
     pub(super) async fn show_load_balancer(
         &self,
         out: &mut (impl Write + Send),
@@ -61,19 +54,15 @@ impl Demo {
             writeln!(out, "\n{SERVICE} is pending: {}", message(&service(), "AddressAssigned"))?;
             return Ok(None);
         };
-        writeln!(out, "\nThe LoadBalancer Service {SERVICE} got the address {address} from a pool:\n")?;
-        self.show(out, &SHOWN_POOLS)?;
+        writeln!(out, "\n{SERVICE} got the address {address} from the LoadBalancerPool demo.")?;
         if load_balancers == LoadBalancers::Assigned {
-            writeln!(
-                out,
-                "\nThe address is simulated. With --network (Linux, as root), a node answers for it."
-            )?;
+            writeln!(out, "It carries no traffic unless you add --network (Linux, as root).")?;
             return Ok(None);
         }
         let is_announced =
             self.wait_for_service(|service| condition(service, "Announced")["status"] == "True").await?;
         let state = if is_announced { "answers" } else { "does not answer" };
-        writeln!(out, "\nThe address {state}: {}", message(&service(), "Announced"))?;
+        writeln!(out, "The address {state}: {}", message(&service(), "Announced"))?;
         Ok(is_announced.then_some(address))
     }
 }

@@ -1,7 +1,7 @@
 //! `lab --demo`: namespace `demo`, a Service of every type, and what kubectl would show of them.
 //!
-//! With simulated nodes it also runs a Deployment and tells how its pods become endpoints. Everything goes through the
-//! API's verbs; a second run on the same data creates nothing twice. Above each table stands the command that shows it.
+//! With simulated nodes it also runs a Deployment and replaces one of its pods. The output fits two screens, and every
+//! command in it can be run. A second run on the same data directory creates nothing twice.
 
 mod load_balancer;
 mod objects;
@@ -29,12 +29,8 @@ const NAMESPACE: &str = "demo";
 const NAMESPACES: GroupResource = ("", "namespaces");
 const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
-const SERVICE_CIDRS: GroupResource = ("networking.k8s.io", "servicecidrs");
-const IP_ADDRESSES: GroupResource = ("networking.k8s.io", "ipaddresses");
 /// The label that says who keeps a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// The annotation that keeps a simulated pod from being ready.
-const NEVER_READY: &str = "lab.service-controller-manager.io/never-ready";
 /// How long the demo waits for pods or endpoints before it goes on without.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -62,46 +58,6 @@ pub struct Access<'a> {
     /// How many simulated nodes there will be; the demo waits for them.
     pub nodes: usize,
 }
-
-/// A table of the demo: the command that shows it, and its rows.
-struct Shown<'a> {
-    command: &'a str,
-    name: &'a str,
-    kind: GroupResource,
-    namespace: Option<&'a str>,
-    wide: bool,
-}
-
-const SHOWN_SERVICES: Shown<'_> = Shown {
-    command: "-n demo get services",
-    name: "Service",
-    kind: SERVICES,
-    namespace: Some(NAMESPACE),
-    wide: false,
-};
-const SHOWN_SLICES: Shown<'_> = Shown {
-    command: "-n demo get endpointslices",
-    name: "EndpointSlice",
-    kind: SLICES,
-    namespace: Some(NAMESPACE),
-    wide: false,
-};
-const SHOWN_PODS: Shown<'_> = Shown {
-    command: "-n demo get pods -o wide",
-    name: "Pod",
-    kind: PODS,
-    namespace: Some(NAMESPACE),
-    wide: true,
-};
-const SHOWN_CIDRS: Shown<'_> = Shown {
-    command: "get servicecidrs",
-    name: "ServiceCIDR",
-    kind: SERVICE_CIDRS,
-    namespace: None,
-    wide: false,
-};
-const SHOWN_ADDRESSES: Shown<'_> =
-    Shown { command: "get ipaddresses", name: "IPAddress", kind: IP_ADDRESSES, namespace: None, wide: false };
 
 /// Creates the demo's objects and prints what there is.
 ///
@@ -150,15 +106,14 @@ pub async fn tour_with(
     if load_balancers != LoadBalancers::Pending {
         demo.wait_for_address().await?;
     }
-    demo.tell_of_services(out)?;
+    writeln!(out, "\nThe namespace {NAMESPACE} has a Service of every type:\n")?;
+    demo.show(out, "Service", SERVICES)?;
+    let announced = demo.show_load_balancer(out, load_balancers).await?;
     if access.nodes > 0 {
-        let count = access.nodes;
-        writeln!(out, "\nA Deployment runs three pods on {count} simulated nodes:\n")?;
         demo.wait(PODS, Some(NAMESPACE), |pods| pods.iter().filter(|pod| is_ready(pod)).count() >= 3).await?;
-        demo.show(out, &SHOWN_PODS)?;
-        demo.story(out).await?;
+        demo.show_endpoints(out).await?;
     }
-    demo.show_load_balancer(out, load_balancers).await
+    Ok(announced)
 }
 
 /// Ends the demo with three things to try and the link to the web UI. `program` is the command that runs this binary.
@@ -208,10 +163,19 @@ The lab keeps serving until Ctrl-C. Three things to try in another terminal:
   # 3. {third}
   {command}
 {link}",
-        access.kubeconfig.display()
+        shell_path(access.kubeconfig)
     );
     out.write_all(text.as_bytes())?;
     Ok(out.flush()?)
+}
+
+/// A path as one word of a shell command that works in any directory.
+pub fn shell_path(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
+    if path.chars().all(|character| character.is_alphanumeric() || "/._-+".contains(character)) {
+        return path;
+    }
+    format!("'{}'", path.replace('\'', r"'\''"))
 }
 
 struct Demo {
@@ -240,10 +204,11 @@ impl Demo {
         service.is_some_and(|service| service.pointer("/spec/ipFamilies/0") == Some(&json!("IPv6")))
     }
 
-    fn show(&self, out: &mut impl Write, shown: &Shown<'_>) -> Result<(), DemoError> {
-        let objects = self.local.list(shown.kind, shown.namespace);
-        writeln!(out, "$ kubectl {}", shown.command)?;
-        Ok(out.write_all(text_table(shown.name, &objects, shown.wide, Timestamp::now()).as_bytes())?)
+    /// Prints the demo's objects of a kind, below the command that lists them.
+    fn show(&self, out: &mut impl Write, kind: &str, resource: GroupResource) -> Result<(), DemoError> {
+        let objects = self.local.list(resource, Some(NAMESPACE));
+        writeln!(out, "$ kubectl -n {NAMESPACE} get {}", resource.1)?;
+        Ok(out.write_all(text_table(kind, &objects, false, Timestamp::now()).as_bytes())?)
     }
 
     /// Waits until the demo's objects of a kind are as they should be; false when they do not get so in time.
@@ -271,52 +236,22 @@ impl Demo {
         }
     }
 
-    fn tell_of_services(&self, out: &mut impl Write) -> Result<(), DemoError> {
-        writeln!(out, "\nServices of every type, in namespace {NAMESPACE}:\n")?;
-        self.show(out, &SHOWN_SERVICES)?;
-        writeln!(out)?;
-        let balanced = self.local.get(SERVICES, NAMESPACE, "hello-lb");
-        if let Some(port) = balanced.as_ref().and_then(|service| service.pointer("/spec/healthCheckNodePort"))
-        {
-            writeln!(
-                out,
-                "hello-lb has externalTrafficPolicy Local, so it has a health check node port: {port}."
-            )?;
-        }
-        writeln!(
-            out,
-            "legacy-api has no selector: its EndpointSlice legacy-api-1 is not managed by a controller."
-        )?;
-        writeln!(out, "broken looks like the others, but will get no endpoints; `explain` finds the cause.")?;
-        writeln!(out, "\nTheir ServiceCIDR and IPAddresses:\n")?;
-        self.show(out, &SHOWN_CIDRS)?;
-        writeln!(out)?;
-        self.show(out, &SHOWN_ADDRESSES)
-    }
-
-    /// Pods become endpoints, one stops being ready, one is deleted and replaced. Told only if somebody keeps slices.
-    async fn story(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
+    /// Shows that the pods became endpoints, and what happens when one is deleted.
+    async fn show_endpoints(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
         if !self.wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && agree(slices)).await?
         {
-            return self.tell_of_missing_endpoints(out);
+            return self.explain_missing_endpoints(out);
         }
-        writeln!(out, "\nThey became endpoints of the Services that select them:\n")?;
-        self.show(out, &SHOWN_SLICES)?;
-        let pods = self.local.list(PODS, Some(NAMESPACE));
-        let mut ready = pods.iter().filter(|pod| is_ready(pod));
-        if let Some(pod) = ready.next() {
-            writeln!(out, "\nA pod that is not ready keeps its endpoint, but gets no new connections:\n")?;
-            self.tell_of_readiness(out, pod).await?;
+        writeln!(out, "\nThe pods of the Deployment hello became endpoints:\n")?;
+        self.show(out, "EndpointSlice", SLICES)?;
+        match self.local.list(PODS, Some(NAMESPACE)).iter().find(|pod| is_ready(pod)) {
+            Some(pod) => self.replace_pod(out, pod).await,
+            None => Ok(()),
         }
-        if let Some(pod) = ready.next() {
-            writeln!(out, "\nA deleted pod keeps serving until it terminates, and is replaced:\n")?;
-            self.tell_of_deletion(out, pod).await?;
-        }
-        Ok(())
     }
 
-    /// Why there are no endpoints to tell of.
-    fn tell_of_missing_endpoints(&self, out: &mut impl Write) -> Result<(), DemoError> {
+    /// Prints why there are no endpoints to show.
+    fn explain_missing_endpoints(&self, out: &mut impl Write) -> Result<(), DemoError> {
         let slices = self.local.list(SLICES, Some(NAMESPACE));
         let kept = slices.iter().any(|slice| {
             slice
@@ -333,47 +268,23 @@ impl Demo {
             "\nAfter {} s Service hello has {count} ready endpoints, not three:\n",
             PATIENCE.as_secs()
         )?;
-        self.show(out, &SHOWN_SLICES)
+        self.show(out, "EndpointSlice", SLICES)
     }
 
-    async fn tell_of_readiness(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
-        let (name, uid) = (meta(pod, "name"), meta(pod, "uid"));
-        for (change, ready) in [("=true", false), ("-", true)] {
-            writeln!(out, "$ kubectl -n {NAMESPACE} annotate pod {name} {NEVER_READY}{change}")?;
-            let annotated = self.local.update(PODS, (NAMESPACE, name), |pod| {
-                let annotations = &mut pod["metadata"]["annotations"];
-                if !ready {
-                    annotations[NEVER_READY] = json!("true");
-                } else if let Some(annotations) = annotations.as_object_mut() {
-                    annotations.remove(NEVER_READY);
-                }
-            });
-            if annotated.is_err() {
-                // It is gone meanwhile.
-                return Ok(());
-            }
-            let is =
-                |slices: &[Value]| conditions_of(slices, uid).is_some_and(|found| found["ready"] == ready);
-            self.show_endpoints_once(out, is).await?;
-        }
-        Ok(())
-    }
-
-    async fn tell_of_deletion(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
-        let (name, uid) = (meta(pod, "name"), meta(pod, "uid"));
-        writeln!(out, "$ kubectl -n {NAMESPACE} delete pod {name} --wait=false")?;
+    async fn replace_pod(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
+        let name = meta(pod, "name");
+        let uid = meta(pod, "uid");
+        writeln!(out, "\nThe demo deletes one pod, which keeps serving while it terminates:\n")?;
         // A pod that is gone meanwhile is deleted as well.
         let _ = self.local.delete(PODS, (NAMESPACE, name), None, Some(uid));
         let terminating =
             |slices: &[Value]| conditions_of(slices, uid).is_some_and(|found| found["terminating"] == true);
         self.show_endpoints_once(out, terminating).await?;
-        writeln!(out, "\nSeconds later:\n")?;
+        writeln!(out, "\nSeconds later, it has been replaced:\n")?;
         let replaced = |slices: &[Value]| {
             conditions_of(slices, uid).is_none() && ready_endpoints(slices) >= 3 && agree(slices)
         };
-        self.show_endpoints_once(out, replaced).await?;
-        writeln!(out)?;
-        self.show(out, &SHOWN_SLICES)
+        self.show_endpoints_once(out, replaced).await
     }
 
     /// Waits for the endpoints of Service `hello` to be as they should, and shows them as they are then.
@@ -449,6 +360,12 @@ mod tests {
     use super::*;
     use crate::testing;
 
+    #[test]
+    fn a_path_is_one_word_for_the_shell() {
+        assert_eq!(shell_path(Path::new("/tmp/lab-1/kubeconfig")), "/tmp/lab-1/kubeconfig");
+        assert_eq!(shell_path(Path::new("/Ann's $files/kc")), r"'/Ann'\''s $files/kc'");
+    }
+
     #[tokio::test]
     async fn the_demo_shows_every_type_and_can_be_shown_again() {
         let api = testing::api();
@@ -466,10 +383,6 @@ mod tests {
             "hello-lb is pending: load-balancer-controller does not serve it",
             "None",
             "ghcr.io",
-            "services/demo/hello",
-            "10.96.0.0/12",
-            "$ kubectl get ipaddresses\n",
-            "a health check node port: 3",
             "export KUBECONFIG=/tmp/lab.kubeconfig",
         ] {
             assert!(text.contains(wanted), "{wanted} is missing in:\n{text}");

@@ -26,7 +26,7 @@ pub use loss::{Times, run as watch_over};
 pub use probing::{Ended, Found};
 pub use runner::{ProbeRequest, Prober, run};
 pub(crate) use scheduler::selects;
-pub use simulated_node::{Settings, SettingsError, SimulatedNode, simulated_nodes};
+pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};
 pub(crate) use taints::repels;
 
 /// Namespace and name of a pod.

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::SimulatedNode;
-use super::simulated_node::{GIVEN_ZONE, SIMULATED, ZONE};
+use super::simulated_node::{GIVEN_ZONE, NO_NETWORK, SIMULATED, ZONE};
 use crate::local::{Local, NODES};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;
@@ -33,6 +33,23 @@ pub(super) fn register(
         let name = meta(node, "name");
         tracing::warn!(node = name, nodes = simulated_nodes.len(), "removing a node that exceeds --nodes");
         unless_gone(local.delete(NODES, ("", name), None, Some(meta(node, "uid"))))?;
+    }
+    Ok(())
+}
+
+/// Sets or removes the label of nodes without a network. A data directory may be used with and without `--network`.
+///
+/// # Errors
+/// When the lab rejects an update.
+pub(super) fn label_network(local: &Local, has_network: bool) -> Result<(), ApiError> {
+    for node in local.list(NODES, None).iter().filter(|node| is_simulated(node)) {
+        unless_gone(local.update(NODES, ("", meta(node, "name")), |node| {
+            if has_network {
+                forget(node, "/metadata/labels", NO_NETWORK);
+            } else {
+                node["metadata"]["labels"][NO_NETWORK] = json!("true");
+            }
+        }))?;
     }
     Ok(())
 }

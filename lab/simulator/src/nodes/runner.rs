@@ -58,6 +58,7 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> Result<(), ApiError> {
     registration::register(local, &simulated_nodes, Timestamp::now())?;
+    registration::label_network(local, prober.is_some())?;
     let mut stop = pin!(stop);
     let mut simulation = Simulation::new(local.clone(), simulated_nodes, prober.is_some());
     let mut answers = JoinSet::new();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
+use kube::ResourceExt as _;
 use serde_json::{Value, json};
 use service_client::source::printable;
 use service_controllers::explain::{self, Question, Subject};
@@ -16,6 +17,7 @@ use service_controllers::probe::{
     self, CONNECT_TIMEOUT, Connection, Options, Outcome, Plan, PlanError, Results, Task, Template,
 };
 use service_controllers::words::counted;
+use service_lab_simulator::nodes::SIMULATED;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -54,6 +56,10 @@ pub(crate) enum ProbeError {
     Pod(#[from] PodError),
     #[error("cannot listen for signals: {0}")]
     Signals(io::Error),
+    #[error(
+        "probe cannot run in the lab, whose pods are simulated; to test connections there, start the lab with --network (Linux, as root) and use curl"
+    )]
+    Lab,
     #[error("interrupted before the probe finished")]
     Interrupted,
     #[error("cannot write to standard output: {0}")]
@@ -93,6 +99,10 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
     if args.dry_run {
         to_stdout(&dry_run(args, &plan, &template))?;
         return Ok(true);
+    }
+
+    if objects.nodes.iter().flatten().any(|node| node.annotations().contains_key(SIMULATED)) {
+        return Err(ProbeError::Lab);
     }
 
     let interrupted = shutdown::on_signal().map_err(ProbeError::Signals)?;

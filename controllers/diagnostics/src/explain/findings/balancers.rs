@@ -21,6 +21,8 @@ use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+/// The label of the nodes of a lab without `--network`, which runs no announcer.
+const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 
 /// The pools of a snapshot, with its manifests applied.
 pub(crate) struct Balancers<'a> {
@@ -189,6 +191,10 @@ impl<'a> Balancers<'a> {
         // Without our condition the address is MetalLB's, whose speakers write no condition.
         let is_assigned = condition(service, ASSIGNED_CONDITION).is_some_and(|own| own.status == "True");
         addresses.iter().find_map(cause).or_else(|| {
+            let nodes = &self.snapshot.related.pools.nodes;
+            if nodes.values().any(|node| node.metadata.labels.contains_key(NO_NETWORK)) {
+                return None;
+            }
             (is_assigned && !is_planned && !has_bgp && !self.snapshot.related.changed.contains(key)).then(|| {
                 let why = "no announcer has written the Service's status; check that the DaemonSet that runs \
                            `announce` is ready, with the controller's --load-balancer-class";

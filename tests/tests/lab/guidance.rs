@@ -1,0 +1,129 @@
+//! The lab reports mistakes in pools, warns about objects that it does not act on, and logs its allocations.
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use service_tests::{
+    api_server::ApiServer,
+    cluster::{Lab, SERVICES, service},
+    eventually::eventually,
+    http::request,
+    person::has,
+    process::clear_settings,
+};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const OWN: &str = "/apis/service-control-plane.io/v1alpha1";
+
+fn pool(kind: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": kind, "metadata": {"name": "lan"}, "spec": spec})
+}
+
+async fn start(flags: &[&str]) -> Lab {
+    Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", flags).await.unwrap()
+}
+
+/// Creates an object and returns the response's warnings.
+async fn create(lab: &Lab, path: &str, object: &Value) -> Vec<String> {
+    let response =
+        lab.client.send(request("POST", path, Bytes::from(object.to_string())).unwrap()).await.unwrap();
+    assert_eq!(response.code, 201, "{}", response.json());
+    response.warnings()
+}
+
+/// Runs on any server, so kube-apiserver confirms each verdict.
+#[tokio::test]
+async fn load_balancer_pools_are_validated_as_their_definition_says() {
+    let server = ApiServer::start(BINARY).await.unwrap();
+    server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
+    let pools = format!("{OWN}/loadbalancerpools");
+    server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
+    let path = format!("{pools}?fieldValidation=Strict&dryRun=All");
+    for (field, value, message) in [
+        ("autoassign", json!(false), r#"unknown field "spec.autoassign""#),
+        ("serviceSelector", json!({"public": "yes"}), r#"unknown field "spec.serviceSelector.public""#),
+        ("nodeSelector", json!({"edge": "yes"}), r#"unknown field "spec.nodeSelector.edge""#),
+        ("autoAssign", json!("no"), "autoAssign"),
+        ("addresses", json!([]), "spec.addresses"),
+        ("addresses", json!(["192.0.2.1 to 192.0.2.9"]), "spec.addresses[0]"),
+        ("addresses", json!(vec!["192.0.2.1"; 65]), "spec.addresses"),
+        ("coolDownSeconds", json!(-1), "spec.coolDownSeconds"),
+        ("interfaces", json!(["a-name-that-is-too-long"]), "spec.interfaces[0]"),
+        ("reservations", json!([{"address": "192.0.2.1", "name": "web"}]), "spec.reservations[0].namespace"),
+    ] {
+        let mut spec = json!({"addresses": ["192.0.2.0/28"]});
+        spec[field] = value;
+        let error =
+            server.send("POST", &path, &pool("LoadBalancerPool", &spec)).await.unwrap_err().to_string();
+        assert!(error.replace('\\', "").contains(message), "{spec}: {error}");
+    }
+    let valid = json!({
+        "addresses": ["192.0.2.1 - 192.0.2.9", "fd00::/120", "192.0.2.20"], "autoAssign": false, "priority": 0,
+        "coolDownSeconds": 0, "serviceSelector": {"matchLabels": {"public": "yes"}}, "interfaces": ["eth0"],
+    });
+    assert_eq!(server.send("POST", &path, &pool("LoadBalancerPool", &valid)).await.unwrap()["spec"], valid);
+    server.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_plain_lab_names_the_flags_for_workloads_and_pools() {
+    let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": {
+        "selector": {"matchLabels": {"app": "web"}},
+        "template": {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "c", "image": "x"}]}},
+    }});
+    let deployments = "/apis/apps/v1/namespaces/default/deployments";
+    let pools = format!("{OWN}/loadbalancerpools");
+    let lan = pool("LoadBalancerPool", &json!({"addresses": ["192.0.2.0/28"]}));
+
+    let plain = start(&[]).await;
+    has(&plain.server.process.output(), &["Add --nodes"]);
+    has(&create(&plain, deployments, &deployment).await.concat(), &["--nodes"]);
+    has(&create(&plain, &pools, &lan).await.concat(), &["load-balancer-controller"]);
+    plain.stop().await.unwrap();
+
+    let complete = start(&["--nodes=1", "--controllers=*,load-balancer-controller"]).await;
+    assert_eq!(create(&complete, deployments, &deployment).await, [] as [&str; 0]);
+    assert_eq!(create(&complete, &pools, &lan).await, [] as [&str; 0]);
+    complete.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn each_allocation_can_be_found_in_the_log() {
+    let lab = start(&["--controllers=*,load-balancer-controller", "--v=2"]).await;
+    let pools = [
+        ("loadbalancerpools", pool("LoadBalancerPool", &json!({"addresses": ["192.0.2.10"]}))),
+        ("servicepools", pool("ServicePool", &json!({"addresses": ["10.96.4.0/24"]}))),
+    ];
+    for (resource, pool) in pools {
+        create(&lab, &format!("{OWN}/{resource}"), &pool).await;
+    }
+    let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80, "nodePort": 30080}]});
+    create(&lab, &format!("{SERVICES}?dryRun=All"), &service("dry", &spec)).await;
+    assert_eq!(lab.create("Invalid", &spec).await.unwrap().0, 422);
+    let (_, web) = lab.create("web", &spec).await.unwrap();
+    let added = json!({"spec": {"externalTrafficPolicy": "Local"}});
+    let (_, local) = lab.patch("web", &added).await.unwrap();
+
+    let log = lab.server.dir.path().join("copy.log");
+    let lines_about = async |object: &str| {
+        std::fs::write(&log, lab.server.process.output()).unwrap();
+        let mut logs = Command::new(BINARY);
+        let output =
+            clear_settings(&mut logs).args(["logs", "--object", object]).arg(&log).output().await.unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    has(
+        &lines_about(web["spec"]["clusterIP"].as_str().unwrap()).await,
+        &["default/web", "cluster IP", "Pool"],
+    );
+    has(
+        &lines_about(&local["spec"]["healthCheckNodePort"].to_string()).await,
+        &["default/web", "SharedRange"],
+    );
+    let port = lines_about("30080").await;
+    has(&port, &["default/web", "Requested"]);
+    assert_eq!(port.matches("allocated node port").count(), 1, "{port}");
+    let assigned = async || lines_about("192.0.2.10").await.contains("default/web").then_some(());
+    eventually("a line about the load balancer address", assigned).await;
+    lab.stop().await.unwrap();
+}
