@@ -71,7 +71,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         let _ = io::stdout().lock().write_all(plugin::complete(words).as_bytes());
         return ExitCode::SUCCESS;
     }
-    let mut command = called_as.command();
+    let mut command = args::help::arrange(called_as.command(), &arguments);
     if let Some(commit) = commit.map(str::trim).filter(|commit| !commit.is_empty()) {
         // Scripts read the version from the last word.
         command = command.long_version(&*format!("(commit {commit}) {}", env!("CARGO_PKG_VERSION")).leak());

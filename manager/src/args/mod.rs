@@ -6,6 +6,7 @@ mod complaint;
 mod controllers;
 mod examples;
 mod explain;
+pub(crate) mod help;
 mod lab;
 mod logs;
 mod optional;
@@ -54,7 +55,7 @@ pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
 use clap::{Parser, Subcommand};
 use service_api::labels::Selector;
 
-/// Allocates cluster IPs and node ports, keeps EndpointSlices up to date, and explains its decisions.
+/// A Kubernetes Service control plane: address allocation, EndpointSlices, a node proxy, a layer 2 load balancer, and commands that explain them.
 #[derive(Debug, Clone, PartialEq, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
 pub struct Cli {
