@@ -29,6 +29,7 @@ pub(crate) const ASSETS: &[Asset] = &[
     Asset { name: "", media_type: HTML, text: include_str!("static/index.html") },
     asset!("icon.svg", SVG),
     asset!("style.css", CSS),
+    asset!("path.css", CSS),
     asset!("app.js", SCRIPT),
     asset!("cells.js", SCRIPT),
     asset!("dom.js", SCRIPT),
@@ -38,6 +39,10 @@ pub(crate) const ASSETS: &[Asset] = &[
     asset!("list.js", SCRIPT),
     asset!("map.js", SCRIPT),
     asset!("model.js", SCRIPT),
+    asset!("path.js", SCRIPT),
+    asset!("path-model.js", SCRIPT),
+    asset!("path-steps.js", SCRIPT),
+    asset!("path-zones.js", SCRIPT),
     asset!("ranges.js", SCRIPT),
     asset!("reconciles.js", SCRIPT),
     asset!("services.js", SCRIPT),
@@ -89,7 +94,7 @@ mod tests {
             }
         }
         let page = find("").unwrap().text;
-        for name in ["style.css", "app.js", "icon.svg"] {
+        for name in ["style.css", "path.css", "app.js", "icon.svg"] {
             assert!(page.contains(&format!("\"{name}\"")), "{name}");
         }
         assert!(

@@ -6,9 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use kube::Client;
 use serde::Deserialize;
+use service_api::crds::{LoadBalancerPool, metallb::IPAddressPool};
 use service_client::{
     api::{RequestError, WatchError},
-    objects::{IdentityWire, Lenient, ObjectKind, Read, Watched},
+    objects::{CustomKind, IdentityWire, Lenient, ObjectKind, Read, Watched},
     watch::{
         guard::{Guard, Observer},
         outage::Outage,
@@ -36,6 +37,8 @@ pub(crate) fn all(client: &Client, run: &Arc<Run>) -> JoinSet<()> {
     watches.spawn(one::<kinds::NodePort>(client.clone(), Arc::clone(run)));
     watches.spawn(one::<kinds::PortRange>(client.clone(), Arc::clone(run)));
     watches.spawn(one::<kinds::Pool>(client.clone(), Arc::clone(run)));
+    watches.spawn(one::<LoadBalancerPool>(client.clone(), Arc::clone(run)));
+    watches.spawn(one::<IPAddressPool>(client.clone(), Arc::clone(run)));
     watches.spawn(one::<kinds::Node>(client.clone(), Arc::clone(run)));
     watches
 }
@@ -74,8 +77,13 @@ impl<S: Shown> Watched for Object<S> {
         Kind::Cidrs => ObjectKind::Cidrs,
         Kind::NodePorts => ObjectKind::NodePorts,
         Kind::PortRanges => ObjectKind::NodePortRanges,
-        Kind::Pools => ObjectKind::Pools,
+        Kind::Pools | Kind::BalancerPools | Kind::MetalLbPools => ObjectKind::Pools,
         Kind::Nodes => ObjectKind::Nodes,
+    };
+    const CUSTOM: Option<CustomKind> = match S::KIND {
+        Kind::BalancerPools => LoadBalancerPool::CUSTOM,
+        Kind::MetalLbPools => IPAddressPool::CUSTOM,
+        _ => None,
     };
     const METADATA_ONLY: bool = matches!(S::KIND, Kind::Nodes);
 

@@ -3,6 +3,7 @@
 //! Pure: objects in, rows out. A row has the fields that the page shows and no others, so that what changes elsewhere in an
 //! object changes nothing here.
 
+mod balancer;
 mod ledger;
 mod service;
 mod slice;
@@ -41,13 +42,17 @@ pub(crate) enum Kind {
     PortRanges,
     /// ServicePools.
     Pools,
+    /// LoadBalancerPools.
+    BalancerPools,
+    /// MetalLB's IPAddressPools.
+    MetalLbPools,
     /// Nodes, for their zones.
     Nodes,
 }
 
 impl Kind {
     /// All of them, in the order of their tables.
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Services,
         Self::Slices,
         Self::Addresses,
@@ -55,6 +60,8 @@ impl Kind {
         Self::NodePorts,
         Self::PortRanges,
         Self::Pools,
+        Self::BalancerPools,
+        Self::MetalLbPools,
         Self::Nodes,
     ];
 
@@ -68,6 +75,8 @@ impl Kind {
             Self::NodePorts => "nodeports",
             Self::PortRanges => "nodeportranges",
             Self::Pools => "servicepools",
+            Self::BalancerPools => "loadbalancerpools",
+            Self::MetalLbPools => "ipaddresspools",
             Self::Nodes => "nodes",
         }
     }
@@ -82,6 +91,8 @@ impl Kind {
             Self::NodePorts => ApiResource::erase::<crds::NodePort>(&()),
             Self::PortRanges => ApiResource::erase::<crds::NodePortRange>(&()),
             Self::Pools => ApiResource::erase::<crds::ServicePool>(&()),
+            Self::BalancerPools => ApiResource::erase::<crds::LoadBalancerPool>(&()),
+            Self::MetalLbPools => ApiResource::erase::<crds::metallb::IPAddressPool>(&()),
             Self::Nodes => ApiResource::erase::<core::Node>(&()),
         }
     }

@@ -27,6 +27,8 @@ struct Spec {
     cluster_ip: Option<String>,
     #[serde(rename = "clusterIPs", deserialize_with = "list")]
     cluster_ips: Vec<String>,
+    #[serde(rename = "externalIPs", deserialize_with = "list")]
+    external_ips: Vec<String>,
     #[serde(deserialize_with = "list")]
     ports: Vec<ServicePort>,
     selector: Option<BTreeMap<String, String>>,
@@ -61,6 +63,7 @@ struct Status {
 #[serde(default)]
 struct Condition {
     r#type: String,
+    status: String,
     message: String,
 }
 
@@ -95,10 +98,14 @@ struct Row<'a> {
     external_name: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     ingress: Vec<&'a str>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    external_ips: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     assignment: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     announcement: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    announced: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     health: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -143,7 +150,8 @@ impl Shown for Service {
             ips.extend(spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty()));
         }
         let ingress = self.status.load_balancer.ingress.iter();
-        let message = |name| Some(&*self.status.conditions.iter().find(|own| own.r#type == name)?.message);
+        let condition = |name| self.status.conditions.iter().find(|own| own.r#type == name);
+        let message = |name| condition(name).map(|own| own.message.as_str());
         text(&Row {
             ns: self.metadata.namespace.as_deref().unwrap_or_default(),
             name: self.metadata.name.as_deref().unwrap_or_default(),
@@ -153,8 +161,10 @@ impl Shown for Service {
             selector: spec.selector.as_ref().filter(|selector| !selector.is_empty()),
             external_name: spec.external_name.as_deref().filter(|name| !name.is_empty()),
             ingress: ingress.filter_map(|at| at.ip.as_deref().or(at.hostname.as_deref())).collect(),
+            external_ips: &spec.external_ips,
             assignment: message(ASSIGNED_CONDITION),
             announcement: message(ANNOUNCED_CONDITION),
+            announced: condition(ANNOUNCED_CONDITION).is_some_and(|own| own.status == "True"),
             health: spec.health_check_node_port.filter(|port| *port > 0),
             internal: unless(spec.internal_traffic_policy.as_deref(), "Cluster"),
             external: unless(spec.external_traffic_policy.as_deref(), "Cluster"),

@@ -3,17 +3,17 @@
 import { h, set } from "./dom.js";
 import { ServiceView } from "./endpoints.js";
 import { dismiss, install } from "./explain.js";
-import { parseAddress } from "./model.js";
-import { RangesView, locate } from "./ranges.js";
+import { formatAddress, parseAddress } from "./model.js";
+import { BALANCER_POOLS, RangesView, locate, locatePool } from "./ranges.js";
 import { ReconcilesView } from "./reconciles.js";
 import { ServicesView } from "./services.js";
 import { Store, ask } from "./store.js";
 
 const VIEWS = [
-  { name: "addresses", label: "Addresses", make: RangesView },
-  { name: "ports", label: "Node ports", make: RangesView },
   { name: "services", label: "Services", make: ServicesView },
   { name: "service", label: "Service", make: ServiceView, of: "services" },
+  { name: "addresses", label: "Addresses", make: RangesView },
+  { name: "ports", label: "Node ports", make: RangesView },
   { name: "reconciles", label: "Reconciles", make: ReconcilesView },
 ];
 /** The view that opens first, because it shows what is wrong. */
@@ -70,7 +70,10 @@ function find(kind, text) {
     return;
   }
   const found = locate(store, subject, text);
-  location.replace(found ? `#/${subject}?${new URLSearchParams({ range: found.space.id, at: String(found.at) })}` : `#/${subject}`);
+  // A value outside every range may still belong to a Service. If not, that list says that nothing matches.
+  const address = parseAddress(text);
+  const search = address ? formatAddress(address.family, address.number) : text;
+  location.replace(found ? `#/${subject}?${new URLSearchParams({ range: found.space.id, at: String(found.at) })}` : `#/services?${new URLSearchParams({ search })}`);
 }
 
 function mark(view) {
@@ -87,6 +90,8 @@ function tellState() {
 /** What cannot be read, and what a cluster does without. */
 function tellTrouble() {
   const told = Object.entries(store.kinds).map(([kind, { state: how, why }]) => {
+    // Without the load balancer, its pools are not readable either. The view of addresses mentions that.
+    if (BALANCER_POOLS.includes(kind)) return null;
     if (how === "failing") return h("p", { class: "problem" }, `${TITLES[kind]} cannot be read: ${why}`);
     if (how === "absent" && !OPTIONAL.has(kind)) return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
     return null;
@@ -150,9 +155,12 @@ document.getElementById("search").addEventListener("submit", (event) => {
   const input = document.getElementById("go-to");
   const text = input.value.trim();
   input.value = "";
+  const isServiceName = [...store.rows.services.values()].some((service) => service.name === text || service.ns === text);
+  const pool = isServiceName ? null : locatePool(store, text);
   if (parseAddress(text)) go(`#/find/address/${encodeURIComponent(text)}`);
   else if (/^\d{1,5}$/.test(text)) go(`#/find/port/${text}`);
   else if (store.rows.services.has(text)) go(`#/service/${text.split("/").map(encodeURIComponent).join("/")}`);
+  else if (pool) go(`#/addresses?${new URLSearchParams({ range: pool.id })}`);
   else if (text) go(`#/services?${new URLSearchParams({ search: text })}`);
 });
 document.addEventListener("keydown", (event) => {

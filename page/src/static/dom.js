@@ -29,6 +29,12 @@ export function set(element, ...children) {
   element.replaceChildren(...children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false));
 }
 
+/** A control with its label, which stay together when the line wraps. */
+export function field(label, control) {
+  const text = h("label", { for: control.id }, label);
+  return h("span", { class: "field" }, control.type === "checkbox" ? [control, text] : [text, control]);
+}
+
 const whole = new Intl.NumberFormat("en");
 
 /** A number for people; a bigint too. */

@@ -9,7 +9,7 @@ const WORDS = {
 };
 const NAMES = {
   services: "Service", endpointslices: "EndpointSlice", ipaddresses: "IPAddress", servicecidrs: "ServiceCIDR", nodeports: "NodePort",
-  nodeportranges: "NodePortRange", servicepools: "ServicePool", nodes: "Node", pods: "Pod",
+  nodeportranges: "NodePortRange", servicepools: "ServicePool", loadbalancerpools: "LoadBalancerPool", ipaddresspools: "IPAddressPool", nodes: "Node", pods: "Pod",
 };
 /** Members of a Kubernetes object that say little; they are folded. */
 const FOLDED = new Set(["managedFields", "annotations"]);
@@ -77,6 +77,11 @@ const drawer = new Drawer();
 export function install(parent, can) {
   explains = can;
   parent.append(drawer.dialog);
+}
+
+/** Opens the drawer for an object. */
+export function explain(kind, ns, name) {
+  drawer.open(kind, ns, name);
 }
 
 /** Closes the drawer, as when another view comes. */

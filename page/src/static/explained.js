@@ -10,7 +10,7 @@ const SHOWN = 200;
 export function explanation(value, tree) {
   const rest = Object.fromEntries(Object.entries(value).filter(([name, member]) => !TOLD.has(name) || isForeign(name, member)));
   return [
-    value.message && h("p", { class: "lead" }, value.message),
+    value.message && h("p", { class: "lead" }, prose(value.message)),
     value.origin?.message && h("p", null, value.origin.message),
     value.frees && h("p", null, value.frees),
     section("Findings", value.findings, finding),
@@ -24,7 +24,7 @@ export function explanation(value, tree) {
     section("Traffic policies", value.trafficPolicies, (one) => one.message),
     table("Changes", value.changes, { time: "Time", object: "Object", operation: "Operation", manager: "Manager" }),
     table("Events", value.events, { time: "Time", reason: "Reason", count: "Count", message: "Message" }),
-    section("Unknown", value.unknown, ({ kind, why, means }) => [h("strong", null, `${kind}: `), `${why}; ${means}.`]),
+    section("Unknown", value.unknown, ({ kind, why, means }) => [h("strong", null, `${kind}: `), prose(`${why}; ${means}.`)]),
     Object.keys(rest).length > 0 && h("details", { open: !value.findings }, h("summary", null, "Facts"), tree(rest)),
   ].filter(Boolean);
 }
@@ -65,13 +65,25 @@ function lacksPods({ counts }) {
 }
 
 /** A finding's code, colored by its severity. */
-export function findingTag({ severity, code, reason, message }) {
+export function findingTag(found) {
+  const { severity, code, reason, message } = found;
   return h("span", { class: `tag ${{ Problem: "bad", Warning: "warn" }[severity] ?? ""}`, title: `${severity}: ${message}` }, h("span", { class: "visually-hidden" }, `${severity} `), code ?? reason ?? message);
 }
 
 /** A finding with its cause and fix. */
-export function finding(found) {
-  return [findingTag(found), " ", found.message, found.fix ? h("span", { class: "muted" }, ` Fix: ${found.fix}`) : ""];
+function finding(found) {
+  return h("div", { class: "finding" }, findingTag(found), h("p", null, prose(found.message)),
+    found.fix && h("p", { class: "muted" }, h("strong", null, "Fix: "), prose(found.fix)));
+}
+
+/** A message whose parts in backticks are shown as code. */
+export function prose(text) {
+  return text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? h("code", null, part) : breakable(part)));
+}
+
+/** A text that may also wrap after the slash of a label's key. */
+export function breakable(text) {
+  return text.split(/(?<=\/)/).flatMap((part, at) => (at > 0 ? [h("wbr"), part] : [part]));
 }
 
 function countsText({ selected, ready, notReady, leftOut }) {

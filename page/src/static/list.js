@@ -20,10 +20,13 @@ export class List {
     this.shown = new Map();
     this.observer = new ResizeObserver(() => this.#soon());
     this.observer.observe(this.scroller);
+    this.onWindowScroll = () => this.#soon();
+    addEventListener("scroll", this.onWindowScroll, { passive: true });
   }
 
   destroy() {
     this.observer.disconnect();
+    removeEventListener("scroll", this.onWindowScroll);
   }
 
   #head(column) {
@@ -66,10 +69,14 @@ export class List {
   }
 
   #render(anew) {
-    const height = matchMedia("(max-width: 720px)").matches ? this.options.narrow ?? this.options.height : this.options.height;
+    const isNarrow = matchMedia("(max-width: 720px)").matches;
+    const height = isNarrow ? this.options.narrow ?? this.options.height : this.options.height;
     this.body.style.height = `${this.rows.length * height}px`;
-    const first = Math.max(0, Math.floor(this.scroller.scrollTop / height) - BEYOND);
-    const last = Math.min(this.rows.length, Math.ceil((this.scroller.scrollTop + this.scroller.clientHeight) / height) + BEYOND);
+    // In a narrow window the page scrolls instead of the list.
+    const top = isNarrow ? Math.max(0, -this.body.getBoundingClientRect().top) : this.scroller.scrollTop;
+    const visible = isNarrow ? innerHeight : this.scroller.clientHeight;
+    const first = Math.max(0, Math.floor(top / height) - BEYOND);
+    const last = Math.min(this.rows.length, Math.ceil((top + visible) / height) + BEYOND);
     const keep = new Map();
     for (let at = first; at < last; at += 1) {
       const row = this.rows[at];

@@ -236,7 +236,7 @@ function ownersText(holder) {
 /** Who holds a value, with a way to them and to why. */
 export function holderItem(holder, space, single) {
   const owners = holder.owners.length > 0 ? holder.owners : [holder.record];
-  const kind = space.kind === "servicecidrs" ? "ipaddresses" : "nodeports";
+  const kind = space.family ? "ipaddresses" : "nodeports";
   return h("li", null, h("div", null,
     !single && [h("span", { class: "mono" }, holder.value), " "],
     owners.map((owner) => [objectLink(owner.of ? null : "services", owner.ns, owner.name), " "]),

@@ -64,6 +64,8 @@ export const keyOf = {
   nodeports: (row) => row.name,
   nodeportranges: (row) => row.name,
   servicepools: (row) => row.name,
+  loadbalancerpools: (row) => row.name,
+  ipaddresspools: (row) => `${row.ns}/${row.name}`,
   nodes: (row) => row.name,
 };
 
@@ -109,6 +111,17 @@ function problemOf({ owners, record }, recorded) {
   return record.ns === owners[0].ns && record.name === owners[0].name ? null : "clash";
 }
 
+/** Load balancer addresses have no allocation records, and Services may share one. */
+function balancerHoldings(services) {
+  const claims = [...services.values()].flatMap(({ ns, name, ingress }) => (ingress ?? []).map((value) => ({ value, owner: { ns, name }, detail: "load balancer" })));
+  return [...holdings(claims, [], false).values()].map((holding) => ({ ...holding, problem: null, isBalancer: true }));
+}
+
+/** The addresses and host names at which clients outside the cluster reach a Service. */
+export function externalAddresses(service) {
+  return [...(service.ingress ?? []), ...(service.externalIps ?? [])];
+}
+
 /** Who holds which address: sorted, with its family and number. */
 export function addressHolders(rows, recorded) {
   const claims = [];
@@ -117,7 +130,7 @@ export function addressHolders(rows, recorded) {
   }
   const records = [...rows.ipaddresses.values()].map((row) => ({ value: row.ip, owner: row.holder, created: row.created }));
   const holders = [];
-  for (const holding of holdings(claims, records, recorded).values()) {
+  for (const holding of [...holdings(claims, records, recorded).values(), ...balancerHoldings(rows.services)]) {
     const parsed = parseAddress(holding.value);
     if (parsed) holders.push(Object.assign(holding, { family: parsed.family, at: parsed.number, near: Number(parsed.number) }));
   }
@@ -172,7 +185,7 @@ export function keptBetween(space, from, to) {
 /** A range of addresses as a space of cells. */
 export function addressSpace(name, range, cidr, holders, pools) {
   const { family, base, size } = parseCidr(range.cidr);
-  const ours = holders.filter((holder) => holder.family === family);
+  const ours = holders.filter((holder) => holder.family === family && !holder.isBalancer);
   const parts = [];
   pools.forEach((pool, n) => {
     for (const part of pool.parts) {
@@ -185,18 +198,37 @@ export function addressSpace(name, range, cidr, holders, pools) {
   return {
     id: range.cidr, kind: "servicecidrs", object: name, title: range.cidr, state: rangeState(cidr), limit: 2048n, unit: "address", units: "addresses",
     base, size, usable: BigInt(range.usable), band: { from: 1n, to: 1n + BigInt(range.band) }, parts,
-    kept: reservations(pools, (one) => {
-      const parsed = one.address ? parseAddress(one.address) : null;
-      return parsed?.family === family ? parsed.number - base : null;
-    }, size),
     holders: between(ours, base, base + size),
+    isUsable: (offset) => offset > 0n && (family === 6 || offset < size - 1n || size < 2n),
+    ...addressCells(family, base, size, pools),
+  };
+}
+
+/** A range of a load balancer pool as a space of cells. `kind` is the pool's resource. */
+export function balancerSpace(kind, pool, range, holders) {
+  const { family, number: base } = parseAddress(range.first);
+  const size = parseAddress(range.last).number - base + 1n;
+  const ours = holders.filter((holder) => holder.family === family && holder.isBalancer);
+  return {
+    id: `${keyOf[kind](pool)} ${range.first}`, kind, ns: pool.ns, object: pool.name, title: range.text, state: rangeState(pool), role: "load balancer pool",
+    limit: 2048n, unit: "address", units: "addresses", base, size, usable: size, band: { from: 0n, to: 0n }, parts: [], isBalancer: true,
+    holders: between(ours, base, base + size),
+    isUsable: () => true,
+    ...addressCells(family, base, size, [{ name: pool.name, spec: pool }]),
+  };
+}
+
+/** What all spaces of addresses have in common: the names of their cells, and the reservations of `pools`. */
+function addressCells(family, base, size, pools) {
+  const find = (text) => {
+    const parsed = parseAddress(text);
+    return parsed && parsed.family === family && parsed.number >= base && parsed.number < base + size ? parsed.number - base : null;
+  };
+  return {
+    family, find,
+    kept: reservations(pools, (one) => (one.address ? find(one.address) : null), size),
     nameOf: (offset) => formatAddress(family, base + offset),
     shortName: (offset) => (family === 4 ? `.${(base + offset) & 255n}` : `:${((base + offset) & 65535n).toString(16)}`),
-    isUsable: (offset) => offset > 0n && (family === 6 || offset < size - 1n || size < 2n),
-    find: (text) => {
-      const parsed = parseAddress(text);
-      return parsed && parsed.family === family && parsed.number >= base && parsed.number < base + size ? parsed.number - base : null;
-    },
   };
 }
 
@@ -294,11 +326,11 @@ export function endpointCounts(slices) {
 
 /** What the watched rows alone show to be wrong. It stands in until the server's findings arrive. */
 export function serviceProblem(service, endpoints) {
-  if (service.deleting) return { severity: "Warning", message: "Terminating" };
-  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return { severity: "Problem", message: "No cluster IP" };
+  if (service.deleting) return { severity: "Warning", code: "Deleting", message: "The Service is being deleted." };
+  if (service.type !== "ExternalName" && (service.ips ?? []).length === 0) return { severity: "Problem", code: "NoClusterIP", message: "The Service has no cluster IP." };
   if (!service.selector || service.type === "ExternalName") return null;
-  if (!endpoints || endpoints.counts.every((n) => n === 0)) return { severity: "Problem", message: "No endpoints" };
-  return endpoints.counts[0] === 0 ? { severity: "Problem", message: "No ready endpoints" } : null;
+  if (!endpoints || endpoints.counts.every((n) => n === 0)) return { severity: "Problem", code: "NoEndpoints", message: "The Service has no endpoints." };
+  return endpoints.counts[0] === 0 ? { severity: "Problem", code: "NoReadyEndpoint", message: "No endpoint is ready." } : null;
 }
 
 /** A Service's ports in one line. */
@@ -308,7 +340,7 @@ export function portsText(service) {
 
 /** Services whose name, type, addresses or ports have all words of a search. */
 export function searchText(service) {
-  return `${service.ns}/${service.name} ${service.type} ${(service.ips ?? []).join(" ")} ${portsText(service)} ${service.externalName ?? ""}`.toLowerCase();
+  return `${service.ns}/${service.name} ${service.type} ${[...(service.ips ?? []), ...externalAddresses(service)].join(" ")} ${portsText(service)} ${service.health ?? ""} ${service.externalName ?? ""}`.toLowerCase();
 }
 
 /** From which zone how much of the endpoints' hints goes where. */

@@ -1,21 +1,27 @@
 // The ranges of addresses and of node ports: which there are, one of them as a map, and all that is taken as a table.
 
-import { calmly, count, h, number, set } from "./dom.js";
+import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { List } from "./list.js";
 import { RangeMap, fillBar, legend } from "./map.js";
-import { PROBLEMS, addressHolders, addressSpace, portHolders, portSpace } from "./model.js";
+import { PROBLEMS, addressHolders, addressSpace, balancerSpace, portHolders, portSpace } from "./model.js";
 
 const byPriority = (a, b) => (b.spec.priority ?? 0) - (a.spec.priority ?? 0) || (a.name < b.name ? -1 : 1);
+
+/** The kinds of load balancer pools: ours and MetalLB's. */
+export const BALANCER_POOLS = ["loadbalancerpools", "ipaddresspools"];
 
 /** What each of the two views is about. */
 const SUBJECTS = {
   addresses: {
     title: "Addresses", kind: "ipaddresses", noun: "address", nouns: "addresses", find: "Find an address",
-    kinds: ["services", "ipaddresses", "servicecidrs", "servicepools"],
+    kinds: ["services", "ipaddresses", "servicecidrs", "servicepools", ...BALANCER_POOLS],
     none: "No ServiceCIDRs.",
     holders: (store) => store.derive("addressHolders", ["services", "ipaddresses"], (rows) => addressHolders(rows, store.has("ipaddresses"))),
-    spaces: (store, holders, pools) => [...store.rows.servicecidrs.values()].flatMap((cidr) => cidr.ranges.map((range) => addressSpace(cidr.name, range, cidr, holders, pools))),
+    spaces: (store, holders, pools) => [
+      ...[...store.rows.servicecidrs.values()].flatMap((cidr) => cidr.ranges.map((range) => addressSpace(cidr.name, range, cidr, holders, pools))),
+      ...BALANCER_POOLS.flatMap((kind) => [...store.rows[kind].values()].flatMap((pool) => pool.ranges.map((range) => balancerSpace(kind, pool, range, holders)))),
+    ],
   },
   ports: {
     title: "Node ports", kind: "nodeports", noun: "port", nouns: "ports", find: "Find a port",
@@ -42,6 +48,11 @@ export function locate(store, name, text) {
     if (at !== null) return { space, at };
   }
   return null;
+}
+
+/** The first range of the load balancer pool with this name, if there is one. */
+export function locatePool(store, name) {
+  return spacesOf(store, SUBJECTS.addresses).find((space) => space.isBalancer && space.object === name);
 }
 
 /** The view of a subject. `route` says which range and which part of it; `go` asks for another. */
@@ -90,7 +101,7 @@ export class RangesView {
       found.textContent = place || !text ? "" : `${text} is not in any range`;
       if (place) this.#go({ range: place.space.id, at: place.at });
     };
-    return h("form", { class: "find", onsubmit: find }, h("label", { for: input.id }, this.subject.find), input, h("button", { type: "submit" }, "Find"), found);
+    return h("form", { class: "find", onsubmit: find }, field(this.subject.find, input), h("button", { type: "submit" }, "Find"), found);
   }
 
   #filter() {
@@ -99,7 +110,7 @@ export class RangesView {
       this.update();
     } });
     this.wrongOnly = h("input", { type: "checkbox", id: `wrong-${this.name}`, onchange: () => this.update() });
-    return h("div", { class: "find" }, h("label", { for: input.id }, "Filter"), input, this.wrongOnly, h("label", { for: this.wrongOnly.id }, "problems only"));
+    return h("div", { class: "find" }, field("Filter", input), field("problems only", this.wrongOnly));
   }
 
   #columns() {
@@ -141,7 +152,8 @@ export class RangesView {
       return;
     }
     set(this.summary, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
-      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "allocation problem")}`) : "; no allocation problems", ".");
+      wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "allocation problem")}`) : "; no allocation problems", ".",
+      this.name === "addresses" && this.store.kinds.loadbalancerpools?.state === "failing" && ` Load balancer pools cannot be read: ${this.store.kinds.loadbalancerpools.why}`);
   }
 
   #drawCards() {
@@ -153,7 +165,7 @@ export class RangesView {
     set(this.cards, this.spaces.map((space) => h("li", { class: space === this.space ? "card chosen" : "card" },
       h("div", { class: "head" },
         h("a", { href: `#/${this.name}?${new URLSearchParams({ range: space.id })}`, class: "mono range", "aria-current": space === this.space ? "true" : null }, space.title),
-        space.kind && explainButton(space.kind, "", space.object)),
+        space.kind && explainButton(space.kind, space.ns ?? "", space.object)),
       h("p", { class: "tags" }, h("span", { class: `tag ${space.state.word === "ready" ? "good" : "bad"}` }, space.state.word),
         space.role && space.role !== "Dynamic" && h("span", { class: "tag" }, space.role), h("span", { class: "muted" }, space.object ?? "from a flag")),
       space.state.why && h("p", { class: "problem" }, space.state.why),
@@ -199,8 +211,8 @@ export class RangesView {
       const owners = holder.owners.length > 0 ? holder.owners : [holder.record];
       const text = `${holder.value} ${owners.map((owner) => `${owner.ns}/${owner.name}`).join(" ")} ${holder.detail}`.toLowerCase();
       if (!words.every((word) => text.includes(word))) continue;
-      const space = this.spaces.find((one) => (holder.family === undefined || one.title.includes(":") === (holder.family === 6)) && holder.at >= one.base && holder.at < one.base + one.size);
-      rows.push({ ...holder, key: String(holder.value), space, offset: space ? holder.at - space.base : null });
+      const space = this.spaces.find((one) => one.family === holder.family && one.isBalancer === holder.isBalancer && holder.at >= one.base && holder.at < one.base + one.size);
+      rows.push({ ...holder, key: `${holder.value} ${holder.detail}`, space, offset: space ? holder.at - space.base : null });
     }
     this.list.show(rows);
   }

@@ -1,6 +1,6 @@
 // What the controllers did, newest first, with search; a line opens to all of its fields.
 
-import { calmly, count, h, number, set } from "./dom.js";
+import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink, tree } from "./explain.js";
 import { List } from "./list.js";
 
@@ -32,7 +32,7 @@ export class ReconcilesView {
     this.list = new List(this.#columns(), { label: "Reconciles, newest first", empty: "No matching reconciles.", height: 46, narrow: 140, class: "lines-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Reconciles"), this.summary,
       h("section", { class: "card", "aria-label": "Lines" },
-        h("div", { class: "find wide" }, h("label", { for: this.words.id }, "Search"), this.words, h("label", { for: this.controller.id }, "Controller"), this.controller, this.pause),
+        h("div", { class: "find wide" }, field("Search", this.words), field("Controller", this.controller), this.pause),
         this.list.element),
       this.details);
     this.update = calmly(200, () => this.#render());

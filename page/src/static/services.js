@@ -1,10 +1,11 @@
 // The list of Services: search, sort, what is wrong; and the counts of their endpoints.
 
-import { calmly, count, h, number, set } from "./dom.js";
+import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { findingTag } from "./explained.js";
 import { List } from "./list.js";
-import { endpointCounts, portsText, searchText, serviceProblem } from "./model.js";
+import { endpointCounts, externalAddresses, portsText, searchText, serviceProblem } from "./model.js";
+import { locatePool } from "./ranges.js";
 
 const TYPES = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "Headless"];
 export const CONDITIONS = [
@@ -40,10 +41,10 @@ export class ServicesView {
     this.type = h("select", { id: "type-services", onchange: () => this.#filtered() }, h("option", { value: "" }, "all"), TYPES.map((type) => h("option", { value: type }, type)));
     this.wrong = h("input", { type: "checkbox", id: "wrong-services", onchange: () => this.#filtered() });
     this.summary = h("p", { class: "muted", role: "status" });
-    this.list = new List(this.#columns(), { label: "Services", empty: "No matching Services.", height: 44, narrow: 128, class: "services-list" });
+    this.list = new List(this.#columns(), { label: "Services", empty: "No matching Services.", height: 44, narrow: 80, class: "services-list" });
     this.element = h("div", null, h("h1", { tabindex: "-1" }, "Services"), this.summary,
       h("section", { class: "card", "aria-label": "All Services" },
-        h("div", { class: "find wide" }, h("label", { for: this.words.id }, "Search"), this.words, h("label", { for: this.type.id }, "Type"), this.type, this.wrong, h("label", { for: this.wrong.id }, "with findings only")),
+        h("div", { class: "find wide" }, field("Search", this.words), field("Type", this.type), field("with findings only", this.wrong)),
         this.list.element));
     this.update = calmly(200, () => this.#render());
   }
@@ -79,6 +80,7 @@ export class ServicesView {
       { label: "Service", sort: (row) => row.key, class: "wide", cell: ({ service }) => objectLink("services", service.ns, service.name) },
       { label: "Type", sort: (row) => typeOf(row.service), cell: ({ service }) => typeOf(service) },
       { label: "Cluster IPs", class: "mono", sort: (row) => row.service.ips?.[0] ?? "", cell: ({ service }) => addressLinks(service) },
+      { label: "External", class: "mono", sort: (row) => externalAddresses(row.service)[0] ?? "~", cell: ({ service }) => externalCell(service) },
       { label: "Ports", class: "mono", cell: ({ service }) => portsText(service) || service.externalName || "" },
       { label: "Endpoints", sort: ready, cell: ({ endpoints }) => endpointBar(endpoints) },
       { label: "Status", sort: ({ problem }) => problem?.severity ?? "~", cell: ({ problem }) => (problem ? findingTag(problem) : "") },
@@ -105,11 +107,18 @@ export class ServicesView {
     const shown = rows.length === all ? "" : `${number(rows.length)} shown of `;
     if (this.store.reading) set(this.summary, "Loading…");
     else set(this.summary, `${shown}${count(all, "Service")}`, wrong > 0 ? h("span", { class: "problem" }, `; ${number(wrong)} with findings`) : "", ".", this.store.findingsError ? ` Findings are unavailable: ${this.store.findingsError}` : "");
+    const pool = words.length === 1 && locatePool(this.store, words[0]);
+    if (pool) this.summary.append(" ", h("a", { href: `#/addresses?${new URLSearchParams({ range: pool.id })}` }, `Open the load balancer pool ${pool.object}`));
+    this.list.nothing.textContent = words.length > 0 ? `No Service matches “${this.words.value}”.` : "No matching Services.";
     this.list.show(rows);
   }
 }
 
+function externalCell(service) {
+  return externalAddresses(service).join(", ") || (service.type === "LoadBalancer" ? h("span", { class: "muted" }, "pending") : null);
+}
+
 /** A Service's addresses, each a link to its place on the map. */
-export function addressLinks(service) {
+function addressLinks(service) {
   return (service.ips ?? []).filter((ip) => ip !== "None").map((ip, at) => [at > 0 ? ", " : "", h("a", { href: `#/find/address/${encodeURIComponent(ip)}` }, ip)]);
 }

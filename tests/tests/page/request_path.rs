@@ -1,0 +1,155 @@
+//! The path of a request on a Service's page, and load balancer addresses in the other views, in Chromium.
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::cluster::SERVICES;
+
+use crate::viewer::{Host, Viewer};
+
+const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
+const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+const FITS_WINDOW: &str = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
+
+fn template(version: &str) -> Value {
+    let container =
+        json!({"name": "c", "image": version, "ports": [{"name": "http", "containerPort": 8080}]});
+    json!({"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}})
+}
+
+/// Writes the status that the load balancer controller and an announcer would.
+async fn announce(viewer: &Viewer, status: &str, message: &str) {
+    let condition = |name: &str, status: &str, message: &str| {
+        json!({"type": format!("service-control-plane.io/{name}"), "status": status, "message": message,
+            "reason": if status == "True" { "Assigned" } else { "NoInterface" }, "lastTransitionTime": "2026-01-01T00:00:00Z"})
+    };
+    let conditions = [
+        condition("AddressAssigned", "True", "from LoadBalancerPool lan"),
+        condition("Announced", status, message),
+    ];
+    let status =
+        json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.10"}]}, "conditions": conditions}});
+    viewer.send("PATCH", &format!("{SERVICES}/web/status"), &status).await;
+}
+
+/// A browser on a lab with a LoadBalancer Service `web` of four pods in two zones.
+async fn viewer_with_load_balancer(host: Host) -> Viewer {
+    let viewer = Viewer::start_on(host, &["--nodes=2", "--zones=a,b"]).await;
+    viewer.browser.look(1400, 900, false).await.unwrap();
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
+        "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10-192.0.2.29"]}});
+    viewer.send("POST", POOLS, &pool).await;
+    let deployment = json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},
+        "spec": {"replicas": 4, "selector": {"matchLabels": {"app": "web"}}, "template": template("v1")}});
+    viewer.send("POST", DEPLOYMENTS, &deployment).await;
+    let spec = json!({"type": "LoadBalancer", "clusterIP": "10.96.0.77", "ipFamilyPolicy": "RequireDualStack",
+        "selector": {"app": "web"}, "trafficDistribution": "PreferSameZone",
+        "ports": [{"port": 80, "targetPort": "http", "nodePort": 30080}]});
+    viewer.create("web", &spec).await;
+    announce(&viewer, "True", "node k8s-node-2 announces 192.0.2.10 on eth0").await;
+    viewer.open().await;
+    viewer
+}
+
+#[rstest]
+#[case::lab(Host::Lab)]
+#[case::run(Host::Run)]
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn the_path_follows_a_rollout_and_breaks_where_the_fault_is(#[case] host: Host) {
+    let viewer = viewer_with_load_balancer(host).await;
+    viewer.go("#/service/default/web").await;
+    // Each pod has an endpoint in both IP families, and is drawn once.
+    viewer.until("document.querySelectorAll('.pod.ready').length === 4").await;
+    viewer.until("document.querySelectorAll('.slice').length === 2").await;
+    for (selector, text) in [
+        ("[data-step=balancer]", "192.0.2.10announced by k8s-node-2"),
+        ("[data-step=nodePorts]", "30080"),
+        ("[data-step=clusterIP]", "10.96.0.77"),
+        ("[data-step=service]", "80 → http"),
+        (".zone-card[aria-label=a]", "hints: clients in this zone"),
+        (".zone-card[aria-label=b] .announcing", "k8s-node-2"),
+    ] {
+        viewer.until_text(selector, text).await;
+    }
+    viewer.picture("path-light").await;
+
+    // The arrow keys move within a zone, and the focus survives a redraw.
+    viewer.value("document.querySelector('.zone-card button').focus()").await;
+    viewer.browser.press(&["ArrowRight", "Enter"]).await.unwrap();
+    viewer.until_text("dialog[open] h2", "Pod default/web-").await;
+    viewer.browser.press(&["Escape"]).await.unwrap();
+    viewer.value("document.querySelector('.zone-card button').focus()").await;
+    let names = "[...document.querySelectorAll('.pod-name')].map((name) => name.textContent)";
+    let old = viewer.value(names).await;
+    viewer.send("PATCH", &format!("{DEPLOYMENTS}/web"), &json!({"spec": {"template": template("v2")}})).await;
+    viewer.until(&format!("{names}.length === 4 && {names}.every((name) => !{old}.includes(name))")).await;
+    assert_eq!(viewer.value("document.activeElement.dataset.key").await, "node k8s-node-1");
+
+    announce(&viewer, "False", "no node has an interface for 192.0.2.10").await;
+    viewer.until_text("[data-step=balancer].broken", "AddressNotAnnounced").await;
+    viewer
+        .until(
+            "document.querySelectorAll('.edge.cut').length === 1 && !document.querySelector('.announcing')",
+        )
+        .await;
+    viewer.send("PATCH", &format!("{SERVICES}/web"), &json!({"spec": {"selector": {"app": "wbe"}}})).await;
+    viewer.until_text("[data-step=slices].broken", "app=wbe matches no pods").await;
+    viewer.until_text(".fixes", "Fix: ").await;
+    viewer.browser.look(390, 844, true).await.unwrap();
+    viewer.picture("path-broken-narrow-dark").await;
+    assert_eq!(viewer.value(FITS_WINDOW).await, true);
+    viewer.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn five_thousand_endpoints_fit_a_screen_and_one_bad_one_stands_out() {
+    let viewer = Viewer::start(&[]).await;
+    viewer.browser.look(1400, 900, true).await.unwrap();
+    viewer.create("big", &json!({"ports": [{"port": 80}]})).await;
+    for slice in 0..50 {
+        let endpoint = |index: usize| {
+            let node = (slice * 100 + index) % 1000;
+            let is_ready = (slice, index) != (49, 99);
+            json!({"addresses": [format!("10.1.{slice}.{index}")], "conditions": {"ready": is_ready},
+                "nodeName": format!("node-{node}"), "zone": format!("zone-{}", node % 3)})
+        };
+        let object = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"name": format!("big-{slice}"), "labels": {"kubernetes.io/service-name": "big"}},
+            "ports": [{"port": 80}], "endpoints": (0..100).map(endpoint).collect::<Vec<_>>()});
+        viewer.send("POST", SLICES, &object).await;
+    }
+    viewer.open().await;
+    viewer.go("#/service/default/big").await;
+    viewer.until_text(".slice", "50 slices5,000 endpoints").await;
+    viewer.picture("path-large-dark").await;
+    let height = viewer.value("document.querySelector('.stages').offsetHeight").await;
+    assert!(height.as_u64().unwrap() < 900, "{height}");
+    viewer.click("button.tile.condition-unready").await;
+    viewer.until("document.querySelector('.endpoints-list').getAttribute('aria-rowcount') === '6'").await;
+    viewer.until_text(".endpoints-list", "10.1.49.99not ready").await;
+    viewer.browser.look(390, 844, true).await.unwrap();
+    assert_eq!(viewer.value(FITS_WINDOW).await, true);
+    viewer.end().await;
+}
+
+#[tokio::test]
+#[ignore = "needs chromedriver"]
+async fn load_balancer_addresses_and_pools_are_listed_and_found() {
+    let viewer = viewer_with_load_balancer(Host::Lab).await;
+    viewer.until_text(".services-list", "192.0.2.10").await;
+    viewer.create("legacy", &json!({"externalIPs": ["198.51.100.7"], "ports": [{"port": 80}]})).await;
+    for (text, selector, expected) in [
+        ("192.0.2.10", ".panel", "default/web"),
+        ("198.51.100.7", "main", "1 shown of 3 Services"),
+        ("lan", ".chosen", "load balancer poollan"),
+        ("203.0.113.1", "main", "No Service matches “203.0.113.1”"),
+    ] {
+        viewer.value(&format!("document.querySelector('#go-to').value = '{text}'")).await;
+        viewer.value("document.querySelector('#search').requestSubmit()").await;
+        viewer.until_text(selector, expected).await;
+    }
+    assert_eq!(viewer.value("document.querySelector('.nothing').hidden").await, false);
+    viewer.end().await;
+}

@@ -1,0 +1,134 @@
+//! A lab, a process that serves the web UI, and a browser that shows it.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use serde_json::Value;
+use service_tests::{
+    browser::{self, Browser},
+    cluster::{Lab, SERVICES, service},
+    http::{Client, Target, request},
+    launch::{kubeconfig_text, secure_port, start_controllers},
+    process::Process,
+};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+/// The command that runs the endpoint controllers and serves the web UI.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Host {
+    Lab,
+    Run,
+}
+
+pub(crate) struct Viewer {
+    pub(crate) lab: Lab,
+    pub(crate) browser: Browser,
+    run: Option<Process>,
+}
+
+impl Viewer {
+    pub(crate) async fn start(lab_flags: &[&str]) -> Self {
+        Self::start_on(Host::Lab, lab_flags).await
+    }
+
+    pub(crate) async fn start_on(host: Host, lab_flags: &[&str]) -> Self {
+        assert!(browser::is_there().await, "this test needs chromedriver on PATH");
+        let mut flags = lab_flags.to_vec();
+        if host == Host::Run {
+            flags.push("--controllers=*,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller");
+        }
+        let ranges = ["10.96.0.0/12", "fd00:10:96::/112"];
+        let lab = Lab::start_with(BINARY, &ranges, "30000-32767", &flags).await.unwrap();
+        let run = match host {
+            Host::Lab => None,
+            Host::Run => Some(start_run(&lab).await),
+        };
+        Self { lab, browser: Browser::start().await.unwrap(), run }
+    }
+
+    /// Opens the link that the lab printed, or one that `run` hands out.
+    pub(crate) async fn open(&self) {
+        let link = if let Some(run) = &self.run {
+            let token = self.lab.server.target.token.clone();
+            let client = Client::new(Target { token, ..secure_port(run).unwrap() });
+            let response = client.send(request("GET", "/page/link", Bytes::new()).unwrap()).await.unwrap();
+            String::from_utf8(response.body.to_vec()).unwrap()
+        } else {
+            let output = self.lab.server.process.output();
+            output.lines().find_map(|line| line.strip_prefix("Web UI: ")).unwrap().to_owned()
+        };
+        self.browser.open(link.trim()).await.unwrap();
+        self.until("document.querySelector('#state').textContent === 'live'").await;
+    }
+
+    pub(crate) async fn go(&self, hash: &str) {
+        self.browser.run(&format!("location.hash = {}", Value::from(hash))).await.unwrap();
+    }
+
+    /// Waits until a JavaScript expression is true.
+    pub(crate) async fn until(&self, script: &str) -> Value {
+        match self.browser.until(&format!("return {script}")).await {
+            Ok(value) => value,
+            Err(error) => panic!("{error}\n{}", self.value("document.body.innerText").await),
+        }
+    }
+
+    /// Waits until the first element that matches `selector` contains `text`.
+    pub(crate) async fn until_text(&self, selector: &str, text: &str) {
+        self.until(&format!("{}?.textContent.includes({})", element(selector), Value::from(text))).await;
+    }
+
+    /// Waits for an element, and clicks it.
+    pub(crate) async fn click(&self, selector: &str) {
+        self.until(&format!("[{}].filter(Boolean).map((found) => found.click()).length", element(selector)))
+            .await;
+    }
+
+    pub(crate) async fn value(&self, script: &str) -> Value {
+        self.browser.run(&format!("return {script}")).await.unwrap()
+    }
+
+    /// Saves a screenshot if `PAGE_PICTURES` names a directory.
+    pub(crate) async fn picture(&self, name: &str) {
+        if let Some(dir) = std::env::var_os("PAGE_PICTURES") {
+            std::fs::create_dir_all(&dir).unwrap();
+            self.browser.picture(&PathBuf::from(dir).join(format!("{name}.png"))).await.unwrap();
+        }
+    }
+
+    /// Sends a request to the API server that must succeed.
+    pub(crate) async fn send(&self, method: &str, path: &str, body: &Value) {
+        let (code, response) = self.lab.client.call(method, path, body).await.unwrap();
+        assert!(code < 300, "{method} {path}: {response}");
+    }
+
+    pub(crate) async fn create(&self, name: &str, spec: &Value) {
+        self.send("POST", SERVICES, &service(name, spec)).await;
+    }
+
+    /// Checks that the browser logged no errors, and stops everything.
+    pub(crate) async fn end(self) {
+        let complaints = self.browser.complaints().await.unwrap();
+        assert!(complaints.is_empty(), "{complaints:#?}");
+        self.browser.end().await.unwrap();
+        if let Some(run) = self.run {
+            run.terminate().await.unwrap();
+        }
+        self.lab.stop().await.unwrap();
+    }
+}
+
+fn element(selector: &str) -> String {
+    format!("document.querySelector({})", Value::from(selector))
+}
+
+async fn start_run(lab: &Lab) -> Process {
+    let dir = lab.server.dir.path();
+    let kubeconfig = dir.join("run.kubeconfig");
+    std::fs::write(&kubeconfig, kubeconfig_text(&lab.server.target.url())).unwrap();
+    let mut command = Command::new(BINARY);
+    command.args(["run", "--page", "--kubeconfig"]).arg(&kubeconfig);
+    start_controllers(command, &dir.join("run.log")).await.unwrap()
+}
