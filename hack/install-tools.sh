@@ -10,7 +10,8 @@
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
-#   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge
+#   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
+#                   Biome and TypeScript from npm
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser and
@@ -27,6 +28,8 @@ mypy=1.18.2
 machete=0.9.1
 deny=0.19.0
 actionlint=1.7.12
+biome=2.3.8
+typescript=5.9.3
 
 cache=$(realpath -m "${SCM_TOOLS_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/service-controller-manager}")
 path_prefix=
@@ -133,6 +136,14 @@ conda_install() {
     path_prefix+=$cache/$1-$2/bin:
 }
 
+# npm_install PROGRAM PACKAGE VERSION: no package's install script is run.
+npm_install() {
+    ! command -v "$1" >/dev/null || return 0
+    command -v npm >/dev/null || die "Node.js and npm are required to install $2"
+    once "$cache/$1-$3" npm install --prefix "$cache/$1-$3" --ignore-scripts --no-audit --no-fund --loglevel error "$2@$3"
+    path_prefix+=$cache/$1-$3/node_modules/.bin:
+}
+
 install_group() {
     case $1 in
         kubernetes)
@@ -165,6 +176,8 @@ install_group() {
             conda_install cargo-machete "$machete"
             conda_install cargo-deny "$deny"
             conda_install actionlint "$actionlint"
+            npm_install biome @biomejs/biome "$biome"
+            npm_install tsc typescript "$typescript"
             ;;
         -h | --help) sed -n '2,/^set /s/^# \?//p' "$0"; exit ;;
         *) die "unknown group '$1'; see $0 --help" ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks that need no build: rustfmt, unused dependencies, deny.toml, actionlint, shellcheck, ruff and mypy.
+# The checks that need no build: rustfmt, unused dependencies, deny.toml, actionlint, shellcheck, ruff, mypy, Biome and tsc.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,6 +15,9 @@ mapfile -t shell < <(scripts sh 'sh$' | sort -u)
 # These have no type annotations yet.
 untyped='^(hack/(protobuf-messages|bench/bounded\.py)|tests/tests/lab/clients/.*)$'
 mapfile -t python < <(scripts py python | sort -u | grep -vE "$untyped")
+# These predate the JavaScript linters.
+unchecked='/(app|cells|dom|endpoints|explain|explained|list|map|model|ranges|reconciles|services|store)\.js$'
+mapfile -t javascript < <(git ls-files '*.js' | grep -vE "$unchecked")
 
 status=0
 cargo fmt --all --check || status=1
@@ -26,4 +29,10 @@ for script in "${python[@]}"; do
     ruff check --quiet --no-cache "$script" || status=1
     mypy --strict --no-error-summary --cache-dir target/mypy "$script" || status=1
 done
+biome ci --error-on-warnings --indent-style=space --line-width=120 "${javascript[@]}" || status=1
+# tsc checks only the files that opt in, so that it can import the older ones.
+for script in "${javascript[@]}"; do
+    grep -qx '// @ts-check' "$script" || { echo "$script: start the file with // @ts-check"; status=1; }
+done
+tsc --noEmit --allowJs --strict --skipLibCheck --target es2023 --module es2022 --moduleResolution bundler "${javascript[@]}" || status=1
 exit "$status"
