@@ -134,7 +134,7 @@ pub(crate) async fn service(
     let slices: Api<kinds::Slice> =
         Api::namespaced_with(shared.client.clone(), &namespace, &Kind::Slices.resource());
     let of_service = ListParams::default().labels(&format!("{SERVICE_LABEL}={name}"));
-    let read = futures::try_join!(objects.get_opt(&name), slices.list(&of_service));
+    let read = futures::try_join!(named(&objects, &name), slices.list(&of_service));
     match read {
         Ok((object, slices)) => {
             let object = object.and_then(|object| serde_json::to_value(object).ok());
@@ -162,13 +162,24 @@ pub(crate) async fn object(
     } else {
         Api::namespaced_with(client, namespace, &resource)
     };
-    match objects.get_opt(name).await {
+    match named(&objects, name).await {
         Ok(Some(mut object)) => {
             object.managed_fields_mut().clear();
             Json(view::bare(serde_json::to_value(object).unwrap_or_default())).into_response()
         }
         Ok(None) => refuse(StatusCode::NOT_FOUND, "object not found"),
         Err(error) => failed(&error),
+    }
+}
+
+/// Reads one object. The controllers' role may list most kinds but not get them, and then a list of that name serves.
+async fn named(objects: &Api<DynamicObject>, name: &str) -> Result<Option<DynamicObject>, kube::Error> {
+    match objects.get_opt(name).await {
+        Err(kube::Error::Api(status)) if status.code == StatusCode::FORBIDDEN.as_u16() => {
+            let by_name = ListParams::default().fields(&format!("metadata.name={name}"));
+            Ok(objects.list(&by_name).await?.items.pop())
+        }
+        result => result,
     }
 }
 

@@ -10,16 +10,20 @@ use service_controllers::explain::Kind;
 pub(crate) struct Want {
     pub(crate) kind: Kind,
     query: Query,
+    /// For one object, a list of that name. The web UI reads with the controllers' role, which has `list` but not `get`.
+    if_forbidden: Option<Query>,
 }
 
 impl Want {
     /// All objects of a kind, in one namespace or in all.
     pub(crate) fn all(kind: Kind, namespace: Option<&str>) -> Self {
-        Self { kind, query: Query::list(kind.path(namespace)) }
+        Self { kind, query: Query::list(kind.path(namespace)), if_forbidden: None }
     }
 
     pub(crate) fn one(kind: Kind, namespace: Option<&str>, name: &str) -> Self {
-        Self { kind, query: Query::one(&kind.path(namespace), name) }
+        let by_name =
+            Query::list(kind.path(namespace)).selected("fieldSelector", &format!("metadata.name={name}"));
+        Self { kind, query: Query::one(&kind.path(namespace), name), if_forbidden: Some(by_name) }
     }
 
     pub(crate) fn is_one(&self) -> bool {
@@ -44,5 +48,11 @@ impl Want {
 
 /// Passes the wanted objects to `sink`.
 pub(crate) async fn fetch(client: &Client, want: &Want, sink: &mut Sink<'_>) -> Result<Fetched, FetchError> {
-    source::fetch(client, &want.query, sink).await
+    let fetched = source::fetch(client, &want.query, sink).await?;
+    if let (Fetched::Refused(_), Some(list)) = (&fetched, &want.if_forbidden)
+        && source::fetch(client, list, sink).await? == Fetched::Whole
+    {
+        return Ok(Fetched::Whole);
+    }
+    Ok(fetched)
 }

@@ -18,9 +18,9 @@ const VIEWS = [
 ];
 /** The view that opens first, because it shows what is wrong. */
 const HOME = VIEWS.find((view) => view.name === "services");
-const TITLES = { servicecidrs: "ServiceCIDRs", ipaddresses: "IPAddresses", endpointslices: "EndpointSlices", services: "Services", nodes: "Nodes", nodeports: "NodePorts", nodeportranges: "NodePortRanges", servicepools: "ServicePools" };
+const TITLES = { servicecidrs: "ServiceCIDRs", ipaddresses: "IPAddresses", endpointslices: "EndpointSlices", services: "Services", nodes: "Nodes" };
 /** Kinds that a cluster may do without. */
-const OPTIONAL = new Set(["nodeports", "nodeportranges", "servicepools"]);
+const OPTIONAL = new Set(["nodeports", "nodeportranges", "servicepools", ...BALANCER_POOLS]);
 
 const [main, views, state, trouble] = ["main", "views", "state", "trouble"].map((id) => document.getElementById(id));
 const store = new Store();
@@ -90,10 +90,10 @@ function tellState() {
 /** What cannot be read, and what a cluster does without. */
 function tellTrouble() {
   const told = Object.entries(store.kinds).map(([kind, { state: how, why }]) => {
-    // Without the load balancer, its pools are not readable either. The view of addresses mentions that.
-    if (BALANCER_POOLS.includes(kind)) return null;
+    // Without the feature that uses a kind, the controllers may not read it. The views of ranges mention that.
+    if (OPTIONAL.has(kind)) return null;
     if (how === "failing") return h("p", { class: "problem" }, `${TITLES[kind]} cannot be read: ${why}`);
-    if (how === "absent" && !OPTIONAL.has(kind)) return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
+    if (how === "absent") return h("p", { class: "problem" }, `This server has no ${TITLES[kind]}.`);
     return null;
   });
   const text = told.map((one) => one?.textContent ?? "").join();

@@ -151,9 +151,10 @@ export class RangesView {
       set(this.summary, "Loading…");
       return;
     }
+    const unreadable = this.subject.kinds.filter((kind) => this.store.kinds[kind]?.state === "failing");
     set(this.summary, `${count(holders.length, this.subject.noun, this.subject.nouns)} allocated in ${count(this.spaces.length, "range")}`,
       wrong > 0 ? h("span", { class: "problem" }, `; ${count(wrong, "allocation problem")}`) : "; no allocation problems", ".",
-      this.name === "addresses" && this.store.kinds.loadbalancerpools?.state === "failing" && ` Load balancer pools cannot be read: ${this.store.kinds.loadbalancerpools.why}`);
+      unreadable.length > 0 && h("span", { title: unreadable.map((kind) => this.store.kinds[kind].why).join("\n") }, ` The controllers cannot read ${unreadable.join(", ")}.`));
   }
 
   #drawCards() {

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod browser;
+mod permissions;
 mod request_path;
 mod routes;
 mod viewer;
