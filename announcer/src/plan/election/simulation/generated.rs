@@ -9,6 +9,7 @@ use rand::RngExt as _;
 
 use super::world::{LAN, SIDE, Service, World, ipv4, ipv6};
 use crate::plan::candidates::Endpoint;
+use crate::plan::election::REFRESH;
 use crate::plan::model::{NodeId, Standing};
 use crate::plan::timers::Millis;
 
@@ -145,8 +146,12 @@ fn run(seed: u64) -> Result<(), String> {
                 )
             })?;
         }
+        let mute_nodes = |world: &World| world.nodes.values().filter(|node| node.is_mute).count();
+        let mute_before = mute_nodes(&world);
         history.push(inject(&mut world, seed));
-        world.run(BOUND);
+        // A sole candidate cannot know that its announcements were dropped, so only the periodic one repairs the caches.
+        let can_send_again = mute_nodes(&world) < mute_before;
+        world.run(if can_send_again { REFRESH + BOUND } else { BOUND });
     }
     Ok(())
 }
