@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod cmd;
 mod generated;
 mod objects;
+mod open_files;
 mod output;
 mod page;
 mod paint;
@@ -64,6 +65,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         Some(wget::NAME) => return in_a_pod(wget::run, &arguments[1..]),
         _ => {}
     }
+    open_files::raise_limit();
     let called_as = CalledAs::of(arguments.first().map(OsString::as_os_str));
     if called_as == CalledAs::Completion {
         let words = arguments.into_iter().skip(1).collect();
