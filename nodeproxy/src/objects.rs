@@ -71,7 +71,11 @@ macro_rules! kind {
 
 /// The condition that `load-balancer-controller` sets on a Service whose addresses it assigned.
 const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
-/// Carries that condition among the annotations of a [`ServiceWire`]. The API server accepts no annotation with this key.
+/// The condition that an announcer sets once it has found no other host with these addresses.
+const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
+/// The reason of a true [`ASSIGNED_CONDITION`] if the Service keeps an address that a Node or a ServiceCIDR has.
+const EXCLUDED_REASON: &str = "AddressExcluded";
+/// Carries the result of these conditions among the annotations of a [`ServiceWire`]. The API server accepts no annotation with this key.
 const ASSIGNED_MARKER: &str = "status: AddressAssigned";
 
 /// A Service as it is decoded.
@@ -103,11 +107,23 @@ struct Condition {
     kind: String,
     #[prost(string, tag = 2)]
     status: String,
+    #[prost(string, tag = 5)]
+    reason: String,
+}
+
+impl DecodedStatus {
+    /// Whether the load balancer addresses are known to belong to no other host. Rejecting the unused ports of another host's
+    /// address would cut the cluster off from that host.
+    fn owns_addresses(&self) -> bool {
+        let true_condition = |kind| self.conditions.iter().find(|of| of.kind == kind && of.status == "True");
+        true_condition(ASSIGNED_CONDITION).is_some_and(|assigned| assigned.reason != EXCLUDED_REASON)
+            && true_condition(ANNOUNCED_CONDITION).is_some()
+    }
 }
 
 impl From<DecodedService> for ServiceWire {
     fn from(DecodedService { mut metadata, spec, status }: DecodedService) -> Self {
-        if status.conditions.iter().any(|of| of.kind == ASSIGNED_CONDITION && of.status == "True") {
+        if status.owns_addresses() {
             metadata.annotations.get_or_insert_default().insert(ASSIGNED_MARKER.to_owned(), String::new());
         }
         Self { metadata, spec, status: ServiceStatusWire { load_balancer: status.load_balancer } }
@@ -119,8 +135,8 @@ impl ServiceWire {
         self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
     }
 
-    /// Whether `load-balancer-controller` assigned the addresses. The annotation that names the pool is no evidence, because the
-    /// Service's author can write it.
+    /// Whether `load-balancer-controller` assigned the addresses and a node announces them. The annotation that names the pool is
+    /// no evidence, because the Service's author can write it.
     pub(crate) fn has_assigned_addresses(&self) -> bool {
         self.annotation(ASSIGNED_MARKER).is_some()
     }

@@ -86,7 +86,7 @@ pub struct Cluster {
     default_scheduler: Scheduler,
     /// The values of the scheduler annotation, which may be invalid.
     schedulers: HashMap<ServiceKey, Box<str>>,
-    /// The load balancer addresses that `load-balancer-controller` assigned.
+    /// The load balancer addresses that `load-balancer-controller` assigned and that a node announces.
     assigned: HashMap<ServiceKey, Vec<IpAddr>>,
     slices: HashMap<ServiceKey, Slices>,
     /// Which Service a slice belongs to, by `namespace/name`: a deleted slice may have lost its label.

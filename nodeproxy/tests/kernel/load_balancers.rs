@@ -8,7 +8,7 @@ use std::{
 
 use rstest::rstest;
 use rustix::net::{self, AddressFamily, SocketType, ipproto};
-use serde_json::json;
+use serde_json::{Value, json};
 use service_nodeproxy::{
     plan::RuleLayout::{self, KubeProxy, Shared},
     track::Touched,
@@ -28,14 +28,25 @@ const ADDRESSES: [&str; 2] = ["203.0.113.50", "2001:db8:9::50"];
 
 /// Sets a Service with a local endpoint for IPv4 and a remote one for IPv6. `assigned` is the status of the controller's condition.
 pub(crate) fn put(scene: &mut Scene, assigned: &str) -> Touched {
+    put_with(
+        scene,
+        &[condition("AddressAssigned", assigned, "Assigned"), condition("Announced", "True", "Announced")],
+    )
+}
+
+fn condition(kind: &str, status: &str, reason: &str) -> Value {
+    json!({"type": format!("service-control-plane.io/{kind}"), "status": status, "reason": reason, "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"})
+}
+
+fn put_with(scene: &mut Scene, conditions: &[Value]) -> Touched {
     let ingress = [ADDRESSES[0], ADDRESSES[1], "203.0.113.51", "203.0.113.60", "192.168.7.1"]
         .map(|ip| json!({"ip": ip}));
     let mut touched = scene.service(
         "pooled",
         &json!({"type": "LoadBalancer", "clusterIPs": ["10.96.0.50", "fd00:96::50"], "externalTrafficPolicy": "Local",
             "ports": [{"name": "http", "port": 80}], "annotations": {"service-control-plane.io/ip-allocated-from-pool": "lan"},
-            "status": {"loadBalancer": {"ingress": ingress}, "conditions": [{"type": "service-control-plane.io/AddressAssigned",
-                "status": assigned, "reason": "Test", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}),
+            "status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}}),
     );
     touched.merge(scene.slice("pooled", "TCP", &json!([ready("10.7.0.2", "one")])));
     touched.merge(scene.slice("pooled", "TCP", &json!([ready("fd00:70::1:2", "two")])));
@@ -93,6 +104,30 @@ fn an_assigned_address_answers_ping_and_refuses_unused_ports(
     assert_eq!(ask(&network.outside, "203.0.113.50:80", false), "pod from 203.0.113.9");
     assert_eq!(ask(&network.outside, "[2001:db8:9::50]:80", true), "nothing", "no local endpoint");
     network.outside.enter(|| std::net::TcpStream::connect("192.168.7.1:22").unwrap());
+}
+
+#[rstest]
+#[case::in_conflict("Assigned", Some(("False", "AddressConflict")))]
+#[case::of_another_node("AddressExcluded", Some(("True", "Announced")))]
+#[case::not_probed_yet("Assigned", None)]
+#[ignore = "needs root, ip, nft and iptables"]
+fn another_host_stays_reachable_when_a_service_gets_its_address(
+    #[case] assigned: &str,
+    #[case] announced: Option<(&str, &str)>,
+    #[values(Some(Shared), None)] layout: Option<RuleLayout>,
+) {
+    let network = Network::new();
+    network.outside.ip(&["address", "add", &format!("{}/32", ADDRESSES[0]), "dev", "lo"]);
+    let _server = network.outside.enter(|| std::net::TcpListener::bind("[::]:22").unwrap());
+    let mut conditions = vec![condition("AddressAssigned", "True", assigned)];
+    conditions.extend(announced.map(|(status, reason)| condition("Announced", status, reason)));
+    let mut scene = Scene::new();
+    put_with(&mut scene, &conditions);
+    match layout {
+        Some(layout) => drop(start(&network.node, layout, &scene)),
+        None => drop(Iptables::start(&network.node, &scene)),
+    }
+    network.node.enter(|| std::net::TcpStream::connect((ADDRESSES[0], 22)).unwrap());
 }
 
 #[rstest]
