@@ -61,6 +61,12 @@ pub fn endpoint_base(service: &ServiceKey, protocol: Protocol, port_name: &str, 
     hashed(&format!("{}__{address}/{}", port_path(service, protocol, port_name), place.port))
 }
 
+/// The address in a name of [`endpoint_base`], unless the name was cut.
+pub(crate) fn endpoint_address(name: &str) -> Option<IpAddr> {
+    let (address, _port) = name.rsplit_once("__")?.1.split_once('/')?;
+    address.parse().or_else(|_| address.replace('.', ":").parse()).ok()
+}
+
 /// Whether a chain belongs to a Service: only those have slashes.
 pub fn of_service(chain: &str) -> bool {
     chain.contains('/')

@@ -1,16 +1,25 @@
 //! How a new connection is assigned to one of a Service's endpoints. Pure.
 
-use std::fmt;
+use std::{
+    fmt,
+    hash::{DefaultHasher, Hash, Hasher as _},
+    ops::RangeInclusive,
+};
 
 use ring::digest::{SHA256, digest};
 
-use crate::{endpoint::Place, names::Name};
+use crate::{
+    endpoint::Place,
+    names::{self, Name},
+};
 
 /// The Service annotation that selects a [`Scheduler`].
 pub const SCHEDULER_ANNOTATION: &str = "service-control-plane.io/scheduler";
-/// The number of buckets into which client addresses are hashed. Like the seed and the weights, it must be the same in every
+/// The number of values to which client addresses are hashed. Like [`POINTS`] and the seed, it must be the same in every
 /// release, or nodes would disagree during an upgrade.
-const BUCKETS: u64 = 1024;
+const HASH_VALUES: u32 = 1 << 20;
+/// How many hash values each endpoint claims. More points spread clients more evenly, and cost more kernel memory.
+const POINTS: u64 = 16;
 /// The seed of the kernel's hash. Without one, the kernel would choose a random seed on each node.
 pub(crate) const SEED: u32 = 0x5ca1_ab1e;
 
@@ -33,40 +42,85 @@ impl Scheduler {
         [Self::Random, Self::RoundRobin, Self::SourceHash].into_iter().find(|of| of.to_string() == text)
     }
 
-    /// The values of the map from the number that the kernel draws to an endpoint.
-    ///
-    /// Hashing gives each bucket to the target with the highest weight for it (rendezvous hashing). A weight depends only on the
-    /// bucket and the target's `identity`, so adding or removing a target moves no bucket between the others.
-    fn slots<T>(self, targets: &[T], identity: impl Fn(&T) -> String) -> Vec<&T> {
-        if self != Self::SourceHash || targets.len() < 2 {
-            return targets.iter().collect();
+    fn slots<T>(self, targets: &[T], identity: impl Fn(&T) -> String) -> Slots<'_, T> {
+        if self == Self::SourceHash && targets.len() > 1 {
+            return Slots::hashed(targets, identity);
         }
-        let seed = |target| {
-            let hash = digest(&SHA256, identity(target).as_bytes());
-            hash.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
-        };
-        let seeded: Vec<(u64, &T)> = targets.iter().map(|target| (seed(target), target)).collect();
-        let winner = |bucket| seeded.iter().max_by_key(|(seed, _)| weight(*seed, bucket));
-        (0..BUCKETS).filter_map(winner).map(|(_, target)| *target).collect()
+        Slots((0..).zip(targets).map(|(number, target)| (number..=number, target)).collect())
     }
 
     /// The slots of a map of endpoints. Only their addresses are hashed, so a client reaches the same pod on all ports.
-    pub(crate) fn endpoint_slots(self, endpoints: &[Place]) -> Vec<&Place> {
+    pub(crate) fn endpoint_slots(self, endpoints: &[Place]) -> Slots<'_, Place> {
         self.slots(endpoints, |endpoint| endpoint.ip.to_string())
     }
 
-    /// The slots of a map of endpoint chains, which a Service with session affinity has.
-    pub(crate) fn chain_slots(self, chains: &[Name]) -> Vec<&Name> {
-        self.slots(chains, ToString::to_string)
+    /// Like [`Self::endpoint_slots`], for the endpoint chains that a Service with session affinity has.
+    pub(crate) fn chain_slots(self, chains: &[Name]) -> Slots<'_, Name> {
+        self.slots(chains, |chain| {
+            names::endpoint_address(chain).map_or_else(|| chain.to_string(), |ip| ip.to_string())
+        })
+    }
+
+    /// Chooses the target at which round robin starts. The kernel's counter starts at zero whenever its rule is written, so a fixed
+    /// order would send the first connection of every node to the same endpoint. `salt` differs between nodes and between changes.
+    pub(crate) fn rotate<T: Hash>(self, targets: &mut [T], salt: u64) {
+        if self != Self::RoundRobin || targets.is_empty() {
+            return;
+        }
+        let mut hasher = DefaultHasher::new();
+        (salt, &*targets).hash(&mut hasher);
+        let start = hasher.finish() % targets.len() as u64;
+        targets.rotate_left(usize::try_from(start).unwrap_or(0));
     }
 }
 
-/// Output number `bucket` of the generator `SplitMix64`.
-const fn weight(seed: u64, bucket: u64) -> u64 {
-    let mut bits = seed.wrapping_add(bucket.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+/// The map from the number that the kernel draws to a target: ranges in ascending order, from zero and without gaps.
+#[derive(Debug)]
+pub(crate) struct Slots<'a, T>(pub Vec<(RangeInclusive<u32>, &'a T)>);
+
+impl<'a, T> Slots<'a, T> {
+    /// Consistent hashing: each target has points that depend only on its `identity`, and a hash value belongs to the nearest
+    /// point. Adding or removing a target therefore moves no client between the others.
+    fn hashed(targets: &'a [T], identity: impl Fn(&T) -> String) -> Self {
+        let mut points = Vec::new();
+        for (index, target) in targets.iter().enumerate() {
+            let hash = digest(&SHA256, identity(target).as_bytes());
+            let seed = hash.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes);
+            points.extend((0..POINTS).map(|number| (position(seed, number), seed, index)));
+        }
+        points.sort_unstable();
+        points.dedup_by_key(|(position, ..)| *position);
+        let mut slots = Vec::new();
+        let mut first = 0;
+        for (at, &(position, _, index)) in points.iter().enumerate() {
+            let last = match points.get(at + 1) {
+                Some(&(_, _, next)) if next == index => continue,
+                Some(&(next, ..)) => position.midpoint(next),
+                None => HASH_VALUES - 1,
+            };
+            slots.push((first..=last, &targets[index]));
+            first = last + 1;
+        }
+        Self(slots)
+    }
+
+    /// The kernel draws a number below this one.
+    pub(crate) fn modulus(&self) -> u32 {
+        self.0.last().map_or(0, |(range, _)| range.end() + 1)
+    }
+
+    /// Whether a slot has more than one number.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.modulus() as usize != self.0.len()
+    }
+}
+
+/// Output `number` of the generator `SplitMix64`, reduced to a hash value.
+const fn position(seed: u64, number: u64) -> u32 {
+    let mut bits = seed.wrapping_add(number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
+    (bits >> 32) as u32 % HASH_VALUES
 }
 
 impl fmt::Display for Scheduler {
@@ -83,18 +137,59 @@ impl fmt::Display for Scheduler {
 mod tests {
     use super::*;
 
-    #[test]
-    fn hashing_is_roughly_even_and_a_removal_moves_only_the_buckets_of_that_endpoint() {
+    fn endpoints(network: u8, count: u8) -> Vec<Place> {
+        (1..=count).map(|host| Place { ip: [10, network, 0, host].into(), port: 80 }).collect()
+    }
+
+    /// The targets of 1,024 evenly spaced hash values.
+    fn sample<T: Clone>(slots: &Slots<'_, T>) -> Vec<T> {
+        let target = |value| slots.0.iter().find(|(range, _)| range.contains(&value)).unwrap().1.clone();
+        (0..HASH_VALUES).step_by(1024).map(target).collect()
+    }
+
+    #[rstest::rstest]
+    fn hashing_is_roughly_even_and_a_removal_moves_only_the_clients_of_that_endpoint(
+        #[values(2, 4, 10)] count: u8,
+    ) {
+        let mut squares = Vec::new();
         for network in 0..10 {
-            let all: Vec<_> = (1..=10).map(|n| Place { ip: [10, network, 0, n].into(), port: 80 }).collect();
-            let before = Scheduler::SourceHash.endpoint_slots(&all);
+            let all = endpoints(network, count);
+            let slots = Scheduler::SourceHash.endpoint_slots(&all);
+            assert!(slots.0.len() <= 16 * all.len());
+            let before = sample(&slots);
             for removed in &all {
-                let buckets = before.iter().filter(|endpoint| **endpoint == removed).count();
-                assert!((65..145).contains(&buckets), "{removed} has {buckets} buckets");
+                let share =
+                    before.iter().filter(|endpoint| *endpoint == removed).map(|_| 1.0 / 1024.0).sum::<f64>();
+                squares.push((share * f64::from(count) - 1.0).powi(2));
                 let rest: Vec<_> = all.iter().copied().filter(|endpoint| endpoint != removed).collect();
-                let after = Scheduler::SourceHash.endpoint_slots(&rest);
-                assert!(before.iter().zip(after).all(|(old, new)| *old == removed || *old == new));
+                if rest.len() > 1 {
+                    let after = sample(&Scheduler::SourceHash.endpoint_slots(&rest));
+                    assert!(before.iter().zip(after).all(|(old, new)| old == removed || *old == new));
+                }
             }
+        }
+        let deviation = (squares.iter().sum::<f64>() / (10.0 * f64::from(count))).sqrt();
+        assert!(deviation < 0.2, "shares deviate by {deviation}");
+    }
+
+    #[rstest::rstest]
+    #[case("10.0.0.")]
+    #[case("fd00::")]
+    fn with_affinity_a_client_reaches_the_same_pod_on_every_port(#[case] network: &str) {
+        let service = crate::endpoint::ServiceKey::new("demo", "web");
+        let places = |port| -> Vec<Place> {
+            (1..=5).map(|host| Place { ip: format!("{network}{host}").parse().unwrap(), port }).collect()
+        };
+        let plain = places(80);
+        let expected: Vec<_> =
+            sample(&Scheduler::SourceHash.endpoint_slots(&plain)).iter().map(|place| place.ip).collect();
+        for (name, port) in [("http", 80), ("https", 443)] {
+            let chain =
+                |place| names::endpoint_base(&service, crate::endpoint::Protocol::Tcp, name, place).into();
+            let chains: Vec<Name> = places(port).into_iter().map(chain).collect();
+            let reached = sample(&Scheduler::SourceHash.chain_slots(&chains));
+            let index = |name| chains.iter().position(|chain| chain == name).unwrap();
+            assert_eq!(reached.iter().map(|name| plain[index(name)].ip).collect::<Vec<_>>(), expected);
         }
     }
 }

@@ -28,6 +28,8 @@ pub struct Sysctls {
     pub udp_stream: Duration,
     /// Route loopback addresses, which node ports on 127.0.0.1 need.
     pub route_localnet: bool,
+    /// Forward IPv4 packets, which kube-proxy turns on in mode `ipvs`.
+    pub ip_forward: bool,
 }
 
 /// Some settings were not applied; the others were.
@@ -68,6 +70,7 @@ impl Sysctls {
             ("net.netfilter.nf_conntrack_udp_timeout", self.udp.as_secs(), false),
             ("net.netfilter.nf_conntrack_udp_timeout_stream", self.udp_stream.as_secs(), false),
             ("net.ipv4.conf.all.route_localnet", self.route_localnet.into(), false),
+            ("net.ipv4.ip_forward", self.ip_forward.into(), false),
         ] {
             let path = root.join(name.replace('.', "/"));
             let current: Option<u64> =

@@ -354,10 +354,13 @@ impl Port<'_> {
                 format!("{comment} -m recent --name {to} --rcheck --seconds {seconds} --reap -j {to}"),
             );
         }
+        let scheduler = text.known.cluster.scheduler(self.key);
+        let mut places = places.to_vec();
+        scheduler.rotate(&mut places, text.known.cluster.salt(self.key));
         for (i, place) in places.iter().enumerate() {
             let (to, comment) = (self.endpoint_chain(*place), self.comment(&format!("-> {place}")));
             let left = u32::try_from(places.len() - i).unwrap_or(u32::MAX);
-            let chance = match text.known.cluster.scheduler(self.key) {
+            let chance = match scheduler {
                 _ if left == 1 => String::new(),
                 Scheduler::RoundRobin => format!("-m statistic --mode nth --every {left} --packet 0 "),
                 Scheduler::Random | Scheduler::SourceHash => {

@@ -13,8 +13,9 @@ use super::{
     step::PING_CHAIN,
 };
 use crate::{
+    endpoint::Place,
     names::{Name, TABLE, TABLE_COMMENT},
-    scheduler::{SEED, Scheduler},
+    scheduler::{SEED, Scheduler, Slots},
 };
 
 /// All tables as one document.
@@ -177,7 +178,24 @@ fn port() -> Value {
     json!({"payload": {"protocol": "th", "field": "dport"}})
 }
 
-fn draw(slots: usize, family: Family, scheduler: Scheduler) -> Value {
+/// The key and the data of a map that chooses one of the slots.
+fn choice<T>(
+    slots: &Slots<'_, T>,
+    value: impl Fn(&T) -> Value,
+    family: Family,
+    scheduler: Scheduler,
+) -> Value {
+    let elements = slots.0.iter().map(|(range, target)| {
+        if range.start() == range.end() {
+            json!([range.start(), value(target)])
+        } else {
+            json!([{"range": [range.start(), range.end()]}, value(target)])
+        }
+    });
+    json!({"key": draw(slots.modulus(), family, scheduler), "data": {"set": elements.collect::<Vec<_>>()}})
+}
+
+fn draw(slots: u32, family: Family, scheduler: Scheduler) -> Value {
     let numgen = |mode| json!({"numgen": {"mode": mode, "mod": slots, "offset": 0}});
     match scheduler {
         Scheduler::Random => numgen("random"),
@@ -240,23 +258,12 @@ fn decide(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
             json!({"vmap": {"key": {"concat": [meta("l4proto"), port()]}, "data": format!("@{map}")}})
         }
         Statement::SendToOneOf(places) => {
-            let data: Vec<Value> = scheduler
-                .endpoint_slots(places)
-                .iter()
-                .enumerate()
-                .map(|(i, place)| json!([i, {"concat": [place.ip.to_string(), place.port]}]))
-                .collect();
-            let map = json!({"map": {"key": draw(data.len(), family, scheduler), "data": {"set": data}}});
+            let value = |place: &Place| json!({"concat": [place.ip.to_string(), place.port]});
+            let map = json!({"map": choice(&scheduler.endpoint_slots(places), value, family, scheduler)});
             json!({"dnat": {"family": family_word(family), "addr": map}})
         }
         Statement::GotoOneOf(chains) => {
-            let data: Vec<Value> = scheduler
-                .chain_slots(chains)
-                .iter()
-                .enumerate()
-                .map(|(i, chain)| json!([i, goto(chain)]))
-                .collect();
-            json!({"vmap": {"key": draw(data.len(), family, scheduler), "data": {"set": data}}})
+            json!({"vmap": choice(&scheduler.chain_slots(chains), |chain| goto(chain), family, scheduler)})
         }
         Statement::SendTo(place) => json!({"dnat": {"addr": place.ip.to_string(), "port": place.port}}),
         Statement::Masquerade => json!({"masquerade": {"flags": "fully-random"}}),

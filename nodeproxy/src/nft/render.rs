@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     names::{TABLE, TABLE_COMMENT},
-    scheduler::{SEED, Scheduler},
+    scheduler::{SEED, Scheduler, Slots},
 };
 
 /// The whole table of a family, in the order of names.
@@ -266,7 +266,7 @@ fn scheduled_rule_text(rule: &Rule, family: Family, scheduler: Scheduler) -> Str
 
 fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -> String {
     let ip = family_word(family);
-    let draw = |slots: usize| match scheduler {
+    let draw = |slots: u32| match scheduler {
         Scheduler::Random => format!("numgen random mod {slots}"),
         Scheduler::RoundRobin => format!("numgen inc mod {slots}"),
         Scheduler::SourceHash => format!("jhash {ip} saddr mod {slots} seed {SEED:#x}"),
@@ -297,19 +297,14 @@ fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -
         Statement::ByAddress(map) => format!("{ip} daddr . meta l4proto . th dport vmap @{map}"),
         Statement::ByPort(map) => format!("meta l4proto . th dport vmap @{map}"),
         Statement::SendToOneOf(places) => {
-            let elements: Vec<String> = (scheduler.endpoint_slots(places).iter().enumerate())
-                .map(|(i, place)| format!("{i} : {} . {}", place.ip, place.port))
-                .collect();
-            format!("dnat {ip} addr . port to {} map {{ {} }}", draw(elements.len()), elements.join(", "))
+            let slots = scheduler.endpoint_slots(places);
+            let elements = slots_text(&slots, |place| format!("{} . {}", place.ip, place.port));
+            format!("dnat {ip} addr . port to {} map {{ {elements} }}", draw(slots.modulus()))
         }
         Statement::GotoOneOf(chains) => {
-            let elements: Vec<String> = scheduler
-                .chain_slots(chains)
-                .iter()
-                .enumerate()
-                .map(|(i, chain)| format!("{i} : goto {chain}"))
-                .collect();
-            format!("{} vmap {{ {} }}", draw(elements.len()), elements.join(", "))
+            let slots = scheduler.chain_slots(chains);
+            let elements = slots_text(&slots, |chain| format!("goto {chain}"));
+            format!("{} vmap {{ {elements} }}", draw(slots.modulus()))
         }
         Statement::SendTo(place) => format!("dnat to {place}"),
         Statement::Masquerade => "masquerade fully-random".to_owned(),
@@ -318,6 +313,17 @@ fn statement_text(statement: &Statement, family: Family, scheduler: Scheduler) -
         Statement::Jump(chain) => format!("jump {chain}"),
         Statement::Goto(chain) => format!("goto {chain}"),
     }
+}
+
+fn slots_text<T>(slots: &Slots<'_, T>, value: impl Fn(&T) -> String) -> String {
+    let elements = slots.0.iter().map(|(range, target)| {
+        if range.start() == range.end() {
+            format!("{} : {}", range.start(), value(target))
+        } else {
+            format!("{}-{} : {}", range.start(), range.end(), value(target))
+        }
+    });
+    elements.collect::<Vec<_>>().join(", ")
 }
 
 fn net_text(net: &ipnet::IpNet) -> String {

@@ -7,7 +7,7 @@ use crate::{
     endpoint::ServiceKey,
     nft::{
         diff::{Change, Part, ServiceRules, Table},
-        model::Fragment,
+        model::{Fragment, Statement},
         shared::Capacity,
     },
     plan::{RuleLayout, View, load_balancer_chains, plan_base_in, plan_service_in},
@@ -66,9 +66,24 @@ impl<'a> Known<'a> {
         let scheduler = self.cluster.scheduler(key);
         // A counter or a table of hash buckets cannot be shared, so such a Service has its own chains in either layout.
         let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
-        let (fragment, shared) = plan_service_in(layout, key, service, slices, &unplaced, self.view(family));
+        let (mut fragment, shared) =
+            plan_service_in(layout, key, service, slices, &unplaced, self.view(family));
+        if scheduler == Scheduler::RoundRobin {
+            rotate_choices(&mut fragment, self.cluster.salt(key));
+        }
         (!fragment.elements.is_empty())
             .then(|| Part::new(ServiceRules { created: service.created, fragment }, shared, scheduler))
+    }
+}
+
+fn rotate_choices(fragment: &mut Fragment, salt: u64) {
+    let rules = fragment.chains.iter_mut().flat_map(|chain| &mut chain.rules);
+    for statement in rules.flat_map(|rule| &mut rule.statements) {
+        match statement {
+            Statement::SendToOneOf(endpoints) => Scheduler::RoundRobin.rotate(endpoints, salt),
+            Statement::GotoOneOf(chains) => Scheduler::RoundRobin.rotate(chains, salt),
+            _ => {}
+        }
     }
 }
 

@@ -9,6 +9,7 @@ mod slice;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     net::IpAddr,
     sync::Arc,
 };
@@ -93,6 +94,8 @@ pub struct Cluster {
     owners: HashMap<Arc<str>, ServiceKey>,
     /// The endpoints without a `nodeName`, for the slices that have any.
     unplaced: HashMap<Arc<str>, Vec<IpAddr>>,
+    /// A hash of the `resourceVersion` at which each slice last changed.
+    versions: HashMap<Arc<str>, u64>,
     node: Option<NodeInfo>,
     node_listed: bool,
     cidrs: BTreeMap<String, Vec<IpNet>>,
@@ -115,6 +118,7 @@ impl Cluster {
             slices: HashMap::new(),
             owners: HashMap::new(),
             unplaced: HashMap::new(),
+            versions: HashMap::new(),
             node: None,
             node_listed: true,
             cidrs: BTreeMap::new(),
@@ -144,6 +148,16 @@ impl Cluster {
 
     pub(crate) fn scheduler(&self, key: &ServiceKey) -> Scheduler {
         self.scheduler_annotation(key).and_then(Scheduler::parse).unwrap_or(self.default_scheduler)
+    }
+
+    /// A number for [`Scheduler::rotate`]. It differs between nodes and after each change of the endpoints, but not after a restart.
+    pub(crate) fn salt(&self, key: &ServiceKey) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (&self.node_name, key).hash(&mut hasher);
+        for path in self.slices(key).into_iter().flat_map(Slices::keys) {
+            self.versions.get(path).hash(&mut hasher);
+        }
+        hasher.finish()
     }
 
     /// The addresses that `load-balancer-controller` assigned, in order. The Node's own are left out: it has other uses for them.
@@ -257,7 +271,7 @@ impl Cluster {
                     if !unplaced.is_empty() {
                         self.unplaced.insert(Arc::clone(&path), unplaced);
                     }
-                    self.put_slice(path, owner, info, &mut touched);
+                    self.put_slice(path, owner, info, &wire, &mut touched);
                 }
             }
             Seen::Gone(wire) => {
@@ -350,10 +364,20 @@ impl Cluster {
         }
     }
 
-    fn put_slice(&mut self, path: Arc<str>, owner: ServiceKey, info: SliceInfo, touched: &mut Touched) {
+    fn put_slice(
+        &mut self,
+        path: Arc<str>,
+        owner: ServiceKey,
+        info: SliceInfo,
+        wire: &SliceWire,
+        touched: &mut Touched,
+    ) {
         let slices = self.slices.entry(owner.clone()).or_default();
         if slices.get(&path) != Some(&info) {
             slices.insert(Arc::clone(&path), info);
+            let mut version = DefaultHasher::new();
+            wire.metadata.resource_version.hash(&mut version);
+            self.versions.insert(Arc::clone(&path), version.finish());
             touched.services.insert(owner.clone());
         }
         self.owners.insert(path, owner);
@@ -362,6 +386,7 @@ impl Cluster {
     fn drop_slice(&mut self, path: &str, touched: &mut Touched) {
         let Some(owner) = self.owners.remove(path) else { return };
         self.unplaced.remove(path);
+        self.versions.remove(path);
         if let Some(slices) = self.slices.get_mut(&owner) {
             slices.remove(path);
             if slices.is_empty() {

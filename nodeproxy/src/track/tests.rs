@@ -139,3 +139,19 @@ fn a_node_deleted_during_an_outage_is_leaving() {
     cluster.on_node(Seen::ListEnds);
     assert!(cluster.node().unwrap().leaving);
 }
+
+#[test]
+fn round_robin_starts_elsewhere_on_other_nodes_and_after_changes() {
+    let start = |node: &str, version: u32| {
+        let mut cluster = Cluster::new(node);
+        let slice = serde_json::json!({"addressType": "IPv4", "metadata": {"namespace": "demo", "name": "web",
+            "resourceVersion": version.to_string(), "labels": {SERVICE_LABEL: "web"}}});
+        cluster.on_slice(Seen::Object(serde_json::from_value(slice).unwrap()));
+        let mut endpoints: Vec<u8> = (0..10).collect();
+        Scheduler::RoundRobin.rotate(&mut endpoints, cluster.salt(&ServiceKey::new("demo", "web")));
+        endpoints[0]
+    };
+    let on_nodes: BTreeSet<u8> = (0..100).map(|node| start(&format!("n{node}"), 1)).collect();
+    let after_changes: BTreeSet<u8> = (0..100).map(|version| start("n1", version)).collect();
+    assert_eq!([on_nodes.len(), after_changes.len()], [10, 10]);
+}

@@ -119,10 +119,33 @@ fn round_robin_is_exact_while_two_services_alternate(
         let frontends =
             [cluster_ip(family, 1), cluster_ip(family, 2), node_port(family, 1), node_port(family, 2)];
         let reached = node.reached((0..200).map(|n| (1, frontends[n % 4])));
-        let wanted: Vec<_> =
-            (0..200).map(|n| address(family, ENDPOINTS, 1 + n % 2 * 10 + n / 2 % 4)).collect();
-        assert_eq!(reached, wanted);
+        for (service, hosts) in [1..5, 11..15].into_iter().enumerate() {
+            let reached: Vec<_> = reached.iter().copied().skip(service).step_by(2).collect();
+            let endpoints = hosts.map(|host| address(family, ENDPOINTS, host)).cycle();
+            let wanted: Vec<_> = endpoints.take(104).skip_while(|ip| *ip != reached[0]).take(100).collect();
+            assert_eq!(reached, wanted);
+        }
     }
+}
+
+/// A layout of `None` is the iptables back end.
+#[rstest]
+#[ignore = "needs root, ip, nft and iptables"]
+fn round_robin_does_not_return_to_the_lowest_address_after_each_change(
+    #[values(Some(Shared), None)] layout: Option<RuleLayout>,
+) {
+    let node = Node::new();
+    let mut scene = Scene::new();
+    let mut first = BTreeSet::new();
+    for last in 10..20 {
+        put(&mut scene, 1, "round-robin", "None", 1..last);
+        match layout {
+            Some(layout) => drop(start(&node.network.node, layout, &scene)),
+            None => drop(Iptables::start(&node.network.node, &scene)),
+        }
+        first.extend(node.reached(std::iter::once((1, cluster_ip(V4, 1)))));
+    }
+    assert!(first.len() > 3, "{first:?}");
 }
 
 #[rstest]
@@ -156,7 +179,9 @@ fn round_robin_assigns_only_the_new_clients_of_a_service_with_affinity(
     start(&node.network.node, layout, &scene);
     let reached =
         node.reached([1, 1, 2, 1, 3, 2, 4, 5].into_iter().map(|client| (client, cluster_ip(V4, 1))));
-    assert_eq!(reached, [1, 1, 2, 1, 3, 2, 4, 1].map(|host| address(V4, ENDPOINTS, host)));
+    let turns = [0, 2, 4, 6].map(|connection| reached[connection]);
+    assert_eq!(BTreeSet::from(turns).len(), 4);
+    assert_eq!(reached, [0, 0, 1, 0, 2, 1, 3, 0].map(|turn| turns[turn]));
 }
 
 #[rstest]

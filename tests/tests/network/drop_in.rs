@@ -175,13 +175,14 @@ async fn what_cannot_be_removed_is_reported() {
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_ipvs_replaces_what_that_mode_left() {
     let node = Node::start().await;
-    sh("ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0; ip addr add fd00:96::77/128 dev kube-ipvs0
+    sh("echo 0 >/proc/sys/net/ipv4/ip_forward
+        ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0; ip addr add fd00:96::77/128 dev kube-ipvs0
         iptables -N KUBE-IPVS-FILTER; iptables -A INPUT -j KUBE-IPVS-FILTER
         for chain in SERVICES NODE-PORT MARK-MASQ; do iptables -t nat -N KUBE-$chain; done
         iptables -t nat -A KUBE-SERVICES -j KUBE-NODE-PORT; iptables -t nat -A KUBE-NODE-PORT -j KUBE-MARK-MASQ");
     node.configure("mode: ipvs\nipvs: {scheduler: lc, strictARP: true}", "");
     let ours = node.ours("").await;
-    has(&ours.output(), &["removed kube-ipvs0", "ipvsadm --clear", "ipvs.strictARP"]);
+    has(&ours.output(), &["removed kube-ipvs0", "ipvsadm --clear", "ipvs.strictARP", "answering ARP"]);
     assert_eq!(ours.output().matches("using round robin").count(), 1);
     let left = sh("ip addr; iptables-save");
     assert!(!left.contains("kube-ipvs0") && !left.contains("KUBE-"), "{left}");

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("bind-address", "IP", "bindAddress", "Override the node's primary IP address"),
         ("iptables-localhost-nodeports", "BOOL", "iptables.localhostNodePorts", "Serve node ports on 127.0.0.1 in mode iptables [default: true]"),
         ("iptables-masquerade-bit", "BIT", "iptables.masqueradeBit", "Same as --masquerade-bit, in modes iptables and ipvs"),
-        ("ipvs-scheduler", "NAME", "ipvs.scheduler", "Default scheduler in mode ipvs: rr and wrr select round-robin, sh and mh select source-hash [default: rr]"),
+        ("ipvs-scheduler", "NAME", "ipvs.scheduler", "Default scheduler in mode ipvs: rr and wrr select round-robin, sh selects source-hash, mh and random select random [default: rr]"),
     ]),
     ("Running", &[
         ("iptables-sync-period", "DURATION", ".syncPeriod", "Same as --sync-period"),

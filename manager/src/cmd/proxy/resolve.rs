@@ -10,6 +10,7 @@ use service_nodeproxy::{
     agent::{Options, Settings},
     config::{Backend, LocalTraffic, NodePortAddresses, RuleSettings},
     endpoint::ServiceKey,
+    plan::RuleLayout,
     scheduler::Scheduler,
     sysctl::Sysctls,
 };
@@ -110,6 +111,14 @@ pub(super) fn resolve(
     let mut warnings = Vec::from_iter(warning.map(str::to_owned));
     if mode == IPVS {
         warnings.extend(ipvs_scheduler(&mut fields, &mut options)?);
+        if options.layout == RuleLayout::Shared && options.scheduler != Scheduler::Random {
+            warnings.push(format!(
+                "the scheduler {} gives every Service its own chains, which is slow with thousands of Services; to use the \
+                 shared layout, set --ipvs-scheduler=random",
+                options.scheduler
+            ));
+        }
+        options.sysctls.ip_forward = true;
     }
     let settings = settings(&mut fields, section, node_port_addresses, families)?;
     options.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {
@@ -173,7 +182,9 @@ fn ipvs_scheduler(fields: &mut Fields, options: &mut Options) -> Result<Option<S
     let equivalent = match name.as_str() {
         // kube-proxy gives all endpoints the same weight.
         "" | "rr" | "wrr" => Some(Scheduler::RoundRobin),
-        "sh" | "mh" if backend == Backend::Nftables => Some(Scheduler::SourceHash),
+        // kube-proxy makes `mh` hash the client's port too, which spreads connections as a random choice does.
+        "mh" | "random" => Some(Scheduler::Random),
+        "sh" if backend == Backend::Nftables => Some(Scheduler::SourceHash),
         _ => None,
     };
     options.scheduler = equivalent.unwrap_or(Scheduler::RoundRobin);

@@ -141,9 +141,11 @@ fn a_gate_turns_external_ips_off(#[case] flags: &str, #[case] file: &str) {
 #[case("--proxy-mode=ipvs --ipvs-scheduler=", "", Scheduler::RoundRobin, 0)]
 #[case("--proxy-mode=ipvs --ipvs-scheduler=wrr", "", Scheduler::RoundRobin, 0)]
 #[case("--ipvs-scheduler=sh", "mode: ipvs\nipvs: {scheduler: rr}", Scheduler::SourceHash, 0)]
-#[case("", "mode: ipvs\nipvs: {scheduler: mh}", Scheduler::SourceHash, 0)]
+#[case("", "mode: ipvs\nipvs: {scheduler: mh}", Scheduler::Random, 0)]
+#[case("--rule-layout=shared", "mode: ipvs", Scheduler::RoundRobin, 1)]
+#[case("--rule-layout=shared --ipvs-scheduler=random", "mode: ipvs", Scheduler::Random, 0)]
 #[case("", "mode: ipvs\nipvs: {scheduler: lc}", Scheduler::RoundRobin, 1)]
-#[case("--backend=iptables", "mode: ipvs\nipvs: {scheduler: mh}", Scheduler::RoundRobin, 1)]
+#[case("--backend=iptables", "mode: ipvs\nipvs: {scheduler: sh}", Scheduler::RoundRobin, 1)]
 fn mode_ipvs_selects_the_default_scheduler(
     #[case] flags: &str,
     #[case] file: &str,

@@ -16,8 +16,8 @@ use super::{
     encode::{datatype, note as note_kind},
     expr::{Expr, Header, LoweredRule, OwnKey, OwnSet, SetRef, VERDICT},
     instructions::{
-        DYNSET_TIMEOUT, HASH_ATTRIBUTES, HASH_OFFSET, INCREMENTAL, LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET,
-        LOOKUP_TO,
+        BYTEORDER_ATTRIBUTES, DYNSET_TIMEOUT, HASH_ATTRIBUTES, HASH_OFFSET, HOST_TO_NETWORK, INCREMENTAL,
+        LOOKUP_FLAGS, LOOKUP_FROM, LOOKUP_SET, LOOKUP_TO,
     },
     shared::entry_of,
     snapshot::{KernelRule, KernelSet, Snapshot},
@@ -277,6 +277,12 @@ impl Snapshot {
                 let [from, to, len, below, seed] = HASH_ATTRIBUTES.map(number);
                 Some(Expr::Hash { from: from?, len: len?, seed: seed?, below: below?, to: to? })
             }
+            b"byteorder" => match BYTEORDER_ATTRIBUTES.map(number) {
+                [Some(reg), Some(to), Some(HOST_TO_NETWORK), Some(4), Some(4)] if reg == to => {
+                    Some(Expr::ToNetworkOrder { reg })
+                }
+                _ => None,
+            },
             b"dynset" if number(3) == Some(1) => {
                 let timeout = find_attr(attrs, DYNSET_TIMEOUT).and_then(|bytes| bytes.try_into().ok());
                 Some(Expr::Update {

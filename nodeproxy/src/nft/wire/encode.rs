@@ -306,7 +306,8 @@ fn rule_body(buffer: &mut Vec<u8>, table: &[u8], chain: &str, rule: &LoweredRule
 fn add_own_set(batch: &mut Batch<'_>, set: &OwnSet, family: Family) -> OwnRef {
     let (made, table) = (batch.own_set(), batch.table);
     let (address, length) = key_type(KeyShape::Address, family);
-    let own = set_flag::ANONYMOUS | set_flag::CONSTANT;
+    let has_ranges = set.elements.last().is_some_and(|element| element.ends);
+    let own = set_flag::ANONYMOUS | set_flag::CONSTANT | if has_ranges { set_flag::INTERVAL } else { 0 };
     batch.add(Kind::NewSet, CREATE | EXCLUSIVE, |buffer| {
         let attrs = PushSetAttrs::new(buffer).push_table_bytes(table).push_name_bytes(made.name.as_bytes());
         let index = |attrs: PushSetAttrs<_>| {

@@ -14,7 +14,7 @@ use super::elements::{Bytes, Raw, RawVerdict, address_bytes, index_key, interval
 use crate::{
     endpoint::Place,
     names::Name,
-    scheduler::{SEED, Scheduler},
+    scheduler::{SEED, Scheduler, Slots},
 };
 
 /// The verdict register, and the first of those for data (`enum nft_registers`).
@@ -87,6 +87,8 @@ pub(crate) enum Expr {
     Counter { below: u32, to: u32 },
     /// Loads a hash of `len` bytes, scaled to be below `below`.
     Hash { from: u32, len: u32, seed: u32, below: u32, to: u32 },
+    /// Converts a number of four bytes to network byte order, in place.
+    ToNetworkOrder { reg: u32 },
     /// Looks into a set; into a map if there is a register for what it says.
     Lookup { from: u32, set: SetRef, to: Option<u32>, absent: bool },
     /// Loads a value.
@@ -321,14 +323,11 @@ impl Lowering {
             }
             Statement::SendToOneOf(places) => self.send_to_one_of(places),
             Statement::GotoOneOf(chains) => {
-                let chains = self.scheduler.chain_slots(chains);
-                self.draw(chains.len());
-                let elements = (0..).zip(chains).map(|(i, chain)| Raw {
-                    key: index_key(i),
+                let elements = self.draw(&self.scheduler.chain_slots(chains), |chain| Raw {
                     jump: Some(RawVerdict::Goto(chain.clone())),
                     ..Raw::default()
                 });
-                let set = self.own(OwnKey::Chains, elements.collect());
+                let set = self.own(OwnKey::Chains, elements);
                 self.lookup(set, Some(VERDICT));
             }
             Statement::SendTo(place) => {
@@ -353,9 +352,9 @@ impl Lowering {
         self.push(Expr::Nat { family: family_number(self.family).into(), address: REG1, port });
     }
 
-    /// Loads the number of one of so many slots.
-    fn draw(&mut self, slots: usize) {
-        let below = u32::try_from(slots).unwrap_or(u32::MAX);
+    /// Loads the number of one of the slots, and returns the elements of the map from that number to `value`.
+    fn draw<T>(&mut self, slots: &Slots<'_, T>, value: impl Fn(&T) -> Raw) -> Vec<Raw> {
+        let below = slots.modulus();
         match self.scheduler {
             Scheduler::Random => self.push(Expr::Numgen { below, offset: 0, to: REG1 }),
             Scheduler::RoundRobin => self.push(Expr::Counter { below, to: REG1 }),
@@ -365,17 +364,30 @@ impl Lowering {
                 self.push(Expr::Hash { from, len, seed: SEED, below, to: REG1 });
             }
         }
+        let elements = |key: fn(u32) -> Bytes| {
+            slots
+                .0
+                .iter()
+                .map(|(range, target)| Raw { key: key(*range.start()), ..value(target) })
+                .collect::<Vec<_>>()
+        };
+        if !slots.has_ranges() {
+            return elements(index_key);
+        }
+        // The kernel compares the bounds of ranges byte by byte. A range ends where the next one starts.
+        self.push(Expr::ToNetworkOrder { reg: REG1 });
+        let bound = |number: u32| Bytes::from(&number.to_be_bytes()[..]);
+        let mut ranges = elements(bound);
+        ranges.push(Raw { key: bound(below), ends: true, ..Raw::default() });
+        ranges
     }
 
     fn send_to_one_of(&mut self, places: &[Place]) {
-        let places = self.scheduler.endpoint_slots(places);
-        self.draw(places.len());
-        let elements = (0..).zip(places).map(|(i, place)| Raw {
-            key: index_key(i),
+        let elements = self.draw(&self.scheduler.endpoint_slots(places), |place| Raw {
             data: Some(place_bytes(*place)),
             ..Raw::default()
         });
-        let set = self.own(OwnKey::Places, elements.collect());
+        let set = self.own(OwnKey::Places, elements);
         self.nat_by_map(set);
     }
 

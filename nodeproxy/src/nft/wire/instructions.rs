@@ -32,6 +32,9 @@ const RANDOM: u32 = 1;
 /// The source register, destination register, length, modulus and seed of `hash` (`enum nft_hash_attributes`).
 pub(super) const HASH_ATTRIBUTES: [u16; 5] = [1, 2, 3, 4, 5];
 pub(super) const HASH_OFFSET: u16 = 6;
+/// The source register, destination register, operation, length and word size of `byteorder` (`enum nft_byteorder_attributes`).
+pub(super) const BYTEORDER_ATTRIBUTES: [u16; 5] = [1, 2, 3, 4, 5];
+pub(super) const HOST_TO_NETWORK: u32 = 1;
 const DIFFERS: u32 = 1;
 const DROP: i32 = 0;
 const JUMP: i32 = -3;
@@ -104,6 +107,7 @@ pub(super) fn push_expr<P: Pusher>(
         Expr::Reject { code } => elem.nested_data_reject().push_type(0).push_icmp_code(*code).end_nested(),
         Expr::Lookup { .. }
         | Expr::Hash { .. }
+        | Expr::ToNetworkOrder { .. }
         | Expr::Redirect
         | Expr::Masquerade
         | Expr::Update { .. }
@@ -136,6 +140,11 @@ fn by_hand<P: Pusher>(elem: PushExprAttrs<P>, expr: &Expr, own: &[OwnRef]) -> Pu
         Expr::Hash { from, len, seed, below, to } => raw(elem, b"hash", |buffer| {
             for (kind, value) in HASH_ATTRIBUTES.into_iter().zip([from, to, len, below, seed]) {
                 number(buffer, kind, *value);
+            }
+        }),
+        Expr::ToNetworkOrder { reg } => raw(elem, b"byteorder", |buffer| {
+            for (kind, value) in BYTEORDER_ATTRIBUTES.into_iter().zip([*reg, *reg, HOST_TO_NETWORK, 4, 4]) {
+                number(buffer, kind, value);
             }
         }),
         Expr::Redirect => raw(elem, b"redir", |_| {}),
