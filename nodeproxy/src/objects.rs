@@ -7,6 +7,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
+pub use service_client::objects::{EndpointConditionsWire as ConditionsWire, HintsWire, NamedWire};
 
 /// A list that the API may leave out or give as `null`.
 fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
@@ -334,47 +335,6 @@ pub struct EndpointWire {
     /// Whom it should serve.
     #[prost(message, optional, tag = 8)]
     pub hints: Option<HintsWire>,
-}
-
-/// An endpoint's conditions; what is absent has the default that the API names.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(default)]
-#[prost(skip_debug)]
-pub struct ConditionsWire {
-    /// Absent means yes.
-    #[prost(bool, optional, tag = 1)]
-    pub ready: Option<bool>,
-    /// Absent means yes.
-    #[prost(bool, optional, tag = 2)]
-    pub serving: Option<bool>,
-    /// Absent means no.
-    #[prost(bool, optional, tag = 3)]
-    pub terminating: Option<bool>,
-}
-
-/// Hints of an endpoint.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(rename_all = "camelCase", default)]
-#[prost(skip_debug)]
-pub struct HintsWire {
-    /// Zones to serve.
-    #[serde(deserialize_with = "list")]
-    #[prost(message, repeated, tag = 1)]
-    pub for_zones: Vec<NamedWire>,
-    /// Nodes to serve.
-    #[serde(deserialize_with = "list")]
-    #[prost(message, repeated, tag = 2)]
-    pub for_nodes: Vec<NamedWire>,
-}
-
-/// Something with a name.
-#[derive(Clone, Debug, Deserialize, prost::Message)]
-#[serde(default)]
-#[prost(skip_debug)]
-pub struct NamedWire {
-    /// The name.
-    #[prost(string, tag = 1)]
-    pub name: String,
 }
 
 /// A `Node`.

@@ -45,6 +45,30 @@ impl Dataplane {
         })
     }
 
+    /// Fails if the kernel cannot take the rules that these settings need. Writes nothing.
+    pub(super) async fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.check_support(known),
+            Self::Iptables(syncer) => syncer.check_support(known).await,
+        }
+    }
+
+    /// The missing kernel options that keep a family from being synced.
+    pub(super) fn obstacle(&self) -> Option<RunError> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.obstacle(),
+            Self::Iptables(_) => None,
+        }
+    }
+
+    /// What does not work on this kernel, although the proxy does.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        match self {
+            Self::Nftables { syncer, .. } => syncer.warnings(),
+            Self::Iptables(_) => Vec::new(),
+        }
+    }
+
     pub(super) fn touch(&mut self, touched: &Touched, known: Known<'_>) {
         match self {
             Self::Nftables { syncer, .. } => syncer.touch(touched, known),

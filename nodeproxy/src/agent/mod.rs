@@ -6,6 +6,7 @@ mod listeners;
 mod local;
 mod messages;
 mod pod_ranges;
+mod preflight;
 mod report;
 mod schedulers;
 mod stand_in;
@@ -40,6 +41,7 @@ use crate::{
 };
 use event_loop::Agent;
 use listeners::Listeners;
+pub use preflight::{PreflightError, preflight};
 pub(crate) use schedulers::SchedulerProblem;
 
 /// How a proxy runs.

@@ -49,6 +49,9 @@ pub(super) struct Reporter {
     node_problem: Option<&'static str>,
     last_edit: Instant,
     edits: usize,
+    /// The steps of repairs that are not logged yet.
+    repairs: usize,
+    logged_warnings: BTreeSet<String>,
     /// The families whose pod range was reported as wrong.
     wrong_ranges: Vec<Family>,
     scheduler_problems: HashMap<ServiceKey, SchedulerProblem>,
@@ -66,6 +69,8 @@ impl Reporter {
             node_problem: None,
             last_edit: Instant::now(),
             edits: 0,
+            repairs: 0,
+            logged_warnings: BTreeSet::new(),
             wrong_ranges: Vec::new(),
             scheduler_problems: HashMap::new(),
         }
@@ -120,8 +125,8 @@ impl Reporter {
         self.metrics.transactions.inc_by(steps(report.transactions));
         self.metrics.steps.inc_by(steps(report.steps));
         self.metrics.put_right.inc_by(steps(report.put_right));
-        if started && report.put_right > 0 {
-            self.edited(report.put_right);
+        if started {
+            self.repairs += report.put_right;
         }
         if let Some(error) = &report.stopped {
             self.metrics.failed(error.category());
@@ -144,7 +149,25 @@ impl Reporter {
         }
     }
 
-    fn edited(&mut self, count: usize) {
+    /// Logs a warning, unless this process has logged it before.
+    pub(super) fn warn_once(&mut self, warning: String) {
+        if !self.logged_warnings.contains(&warning) {
+            tracing::warn!("{warning}");
+            self.logged_warnings.insert(warning);
+        }
+    }
+
+    /// Drops the repairs that a starting kube-proxy made necessary.
+    pub(super) fn forget_repairs(&mut self) {
+        self.repairs = 0;
+    }
+
+    /// Logs the repairs since the last call. Call it only when it is clear that kube-proxy did not cause them.
+    pub(super) fn log_repairs(&mut self) {
+        let count = std::mem::take(&mut self.repairs);
+        if count == 0 {
+            return;
+        }
         let previous = std::mem::replace(&mut self.last_edit, Instant::now());
         self.edits = if previous.elapsed() < QUIET { self.edits + 1 } else { 1 };
         if self.edits == 1 {

@@ -13,6 +13,8 @@ use crate::{endpoint::ServiceKey, health::HealthPorts, sync::Known};
 
 /// How long kube-proxy may take to sync, in addition to the minimum sync period.
 const SYNC: Duration = Duration::from_secs(2);
+/// How long kube-proxy may take to bind the ports after it has written its rules.
+const BIND: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct StandIn {
@@ -22,11 +24,21 @@ pub(super) struct StandIn {
 }
 
 impl StandIn {
+    /// Closes the ports for a sync that kube-proxy has yet to do.
     pub(super) fn close(&mut self, ports: &mut HealthPorts, min_sync_period: Duration) {
+        self.close_for(ports, SYNC + min_sync_period);
+    }
+
+    /// Closes the ports for a sync whose rules are already in the kernel.
+    pub(super) fn close_briefly(&mut self, ports: &mut HealthPorts) {
+        self.close_for(ports, BIND);
+    }
+
+    fn close_for(&mut self, ports: &mut HealthPorts, pause: Duration) {
         self.closed.extend(ports.services().cloned());
         ports.close_all();
         if self.is_pending() {
-            self.reopen_at.get_or_insert_with(|| Instant::now() + SYNC + min_sync_period);
+            self.reopen_at.get_or_insert_with(|| Instant::now() + pause);
         }
     }
 

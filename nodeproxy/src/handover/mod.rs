@@ -4,7 +4,9 @@
 //! kernel shows a sign of it. `docs/decisions/0022-one-writer-a-node.md` has the reasons and limits.
 
 mod lookout;
+mod peers;
 mod search;
+mod successor;
 mod traces;
 
 use std::{
@@ -36,8 +38,10 @@ pub(crate) enum Role {
     Serving,
     /// It serves, and leaves the metrics port free in case kube-proxy has started.
     Listening,
-    /// It leaves all ports to kube-proxy, and keeps its rules up to date until kube-proxy has its own.
+    /// It leaves the health and metrics ports to kube-proxy, and serves the rest until kube-proxy has its own rules.
     Yielding,
+    /// Like `Yielding`, but kube-proxy has just written its rules and is about to bind the health check node ports.
+    Releasing,
     /// It leaves all ports and the rules to kube-proxy, which has yet to be found.
     Paused,
     /// Another proxy serves the node.
@@ -46,11 +50,11 @@ pub(crate) enum Role {
 
 impl Role {
     pub(crate) const fn writes_rules(self) -> bool {
-        matches!(self, Self::Serving | Self::Listening | Self::Yielding)
+        matches!(self, Self::Serving | Self::Listening | Self::Yielding | Self::Releasing)
     }
 
     pub(crate) const fn holds_health_ports(self) -> bool {
-        matches!(self, Self::Serving | Self::Listening)
+        matches!(self, Self::Serving | Self::Listening | Self::Yielding)
     }
 }
 
@@ -61,9 +65,13 @@ pub(crate) struct Handover {
     since: Instant,
     proxy_name: Option<String>,
     families: Vec<Family>,
+    /// The families that have Services, once they are known.
+    used: Option<Vec<Family>>,
     backend: Backend,
     /// An abstract socket belongs to the network namespace, and is released however the process ends.
     lock: Option<UnixListener>,
+    /// An unprivileged process has the lock, so the proxy runs without it.
+    ignores_lock: bool,
     lookout: Lookout,
     search: Search,
     runtime: Handle,
@@ -73,6 +81,8 @@ pub(crate) struct Handover {
     /// The strongest sign that is not yet explained, or that led to the withdrawal.
     sign: Option<Sign>,
     has_served: bool,
+    /// Whether it was logged that this kube-proxy has not synced.
+    has_warned: bool,
     /// The families in which rules of ours may still be beside kube-proxy's.
     leftovers: Vec<Family>,
 }
@@ -91,8 +101,10 @@ impl Handover {
             since: Instant::now(),
             proxy_name,
             families: families.to_vec(),
+            used: None,
             backend,
             lock: None,
+            ignores_lock: false,
             lookout: Lookout::new(families, backend),
             search,
             runtime,
@@ -100,6 +112,7 @@ impl Handover {
             kube_proxy: None,
             sign: None,
             has_served: false,
+            has_warned: false,
             leftovers: Vec::new(),
         };
         handover.search_after(Duration::ZERO);
@@ -113,19 +126,41 @@ impl Handover {
     /// Whether the other proxy is known to have bound the ports that it wants, and we never competed for them.
     pub(crate) fn other_has_its_ports(&self) -> bool {
         let responds = self.kube_proxy.as_ref().is_some_and(|found| found.address.is_some());
-        !self.has_served && self.since.elapsed() > 4 * POLL && (responds || self.lock.is_none())
+        !self.has_served && self.since.elapsed() > 4 * POLL && (responds || !self.has_lock())
     }
 
-    /// Whether kube-proxy has finished a sync, after which it binds the health check node ports.
-    pub(crate) fn other_has_synced(&self) -> bool {
-        !self.role.writes_rules() || self.families.iter().any(|family| self.has_iptables_rules(*family))
+    /// Sets the families that have Services. Only these must be synced before kube-proxy gets the node.
+    pub(crate) fn set_used(&mut self, has_services: impl Fn(Family) -> bool) {
+        let mut used: Vec<Family> =
+            self.families.iter().copied().filter(|family| has_services(*family)).collect();
+        if used.is_empty() {
+            used.extend(self.families.first());
+        }
+        self.used = Some(used);
+    }
+
+    /// Whether rules of kube-proxy's mode `iptables` or `ipvs` are on the node, and can serve what our table does not.
+    pub(crate) fn has_previous_rules(&self) -> bool {
+        let has_chains =
+            self.families.iter().any(|family| self.lookout.traces(*family).iptables_node_ports.is_some());
+        self.proxy_name.is_none()
+            && self.backend == Backend::Nftables
+            && (has_chains || migrate::has_ipvs_interface())
     }
 
     /// Checks the kernel for signs of kube-proxy. Call it before and after each write, with the transactions committed.
     pub(crate) fn look(&mut self, own_transactions: usize) {
         if self.proxy_name.is_none() {
+            let had_chains = self.has_iptables_chains();
             let sign = self.lookout.look(own_transactions);
             self.notice(sign);
+            let is_first_sync = self.backend == Backend::Nftables
+                && sign.is_none()
+                && !had_chains
+                && self.has_iptables_chains();
+            if is_first_sync && matches!(self.role, Role::Listening | Role::Yielding) {
+                self.role = Role::Releasing;
+            }
         }
     }
 
@@ -144,8 +179,8 @@ impl Handover {
         tracing::debug!(?sign, "kube-proxy may have started");
         (self.sign, self.since) = (self.sign.max(sign), Instant::now());
         self.role = match (self.sign, self.backend) {
+            (Some(Sign::Disturbed | Sign::Restored), _) if self.kube_proxy.is_none() => Role::Listening,
             (Some(Sign::Nftables), _) | (_, Backend::Iptables) => Role::Paused,
-            (Some(Sign::Disturbed), _) if self.kube_proxy.is_none() => Role::Listening,
             _ => Role::Yielding,
         };
         self.search_after(Duration::ZERO);
@@ -176,7 +211,7 @@ impl Handover {
         let present = self.kube_proxy.is_some();
         match self.role {
             Role::Starting | Role::Waiting => {
-                let locked = self.take_lock();
+                let locked = self.take_lock().await;
                 if locked && absent {
                     if self.role == Role::Waiting {
                         tracing::info!("the other proxy has stopped; taking over");
@@ -184,10 +219,16 @@ impl Handover {
                     self.serve();
                 } else if self.role == Role::Starting {
                     self.wait();
+                } else if locked && self.rules_would_freeze() {
+                    self.resume();
                 }
             }
+            Role::Paused if present => self.wait(),
             _ if present && self.other_has_synced() => self.wait(),
             Role::Listening if present => self.role = Role::Yielding,
+            _ if present && (self.other_has_failed() || began > self.since + GRACE) => {
+                self.warn_of_missing_sync();
+            }
             _ if absent && began > self.since + GRACE => {
                 if self.sign > Some(Sign::Disturbed) {
                     tracing::warn!(
@@ -200,7 +241,7 @@ impl Handover {
             }
             _ => {}
         }
-        if self.role == Role::Waiting && self.lock.is_some() {
+        if self.role == Role::Waiting && self.has_lock() {
             self.remove_leftovers(false).await;
         }
         if self.role != Role::Serving {
@@ -216,40 +257,88 @@ impl Handover {
                 if let Some(finding) = self.wake().await {
                     self.decide(finding).await;
                 }
+                if self.other_has_failed() && !self.other_has_synced() {
+                    break;
+                }
             }
         };
         let _ = timeout(EXIT_LIMIT, settle).await;
-        if self.kube_proxy.is_some() && self.has_served {
-            if self.role != Role::Waiting {
-                self.wait();
-            }
-            self.remove_leftovers(true).await;
+        if self.kube_proxy.is_none() || !self.has_served {
+            return;
         }
+        if self.role.writes_rules() && !self.other_has_synced() {
+            tracing::warn!(
+                "kube-proxy has not synced yet, so this proxy's rules stay and will override its rules; restart kube-proxy to remove them"
+            );
+            return;
+        }
+        if self.role != Role::Waiting {
+            self.wait();
+        }
+        self.remove_leftovers(true).await;
     }
 
     fn has_leftovers(&self) -> bool {
         self.has_served && self.kube_proxy.is_some() && !self.leftovers.is_empty()
     }
 
+    const fn has_lock(&self) -> bool {
+        self.lock.is_some() || self.ignores_lock
+    }
+
     /// Whether no other of our proxies with the same name runs on the node.
-    fn take_lock(&mut self) -> bool {
-        if self.lock.is_some() {
+    async fn take_lock(&mut self) -> bool {
+        if self.has_lock() {
             return true;
         }
-        let table = names::table(self.proxy_name.as_deref());
-        match UnixListener::bind(format!("\0service-controller-manager/{table}")) {
+        let socket = format!("\0service-controller-manager/{}", names::table(self.proxy_name.as_deref()));
+        let mut bound = UnixListener::bind(&socket);
+        if bound.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+            if !peers::is_impostor(&socket).await {
+                return false;
+            }
+            // The holder may have been a proxy that has just exited.
+            bound = UnixListener::bind(&socket);
+            if bound.is_err() && !peers::is_impostor(&socket).await {
+                return false;
+            }
+        }
+        match bound {
             Ok(lock) => self.lock = Some(lock),
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => return false,
             Err(error) => {
-                tracing::warn!(%error, "cannot take the node's lock; make sure that no second proxy runs");
+                tracing::warn!(%error, "cannot take the node's lock, and no proxy has it; make sure that no second proxy runs");
+                self.ignores_lock = true;
             }
         }
         true
     }
 
     fn serve(&mut self) {
-        (self.role, self.sign, self.has_served) = (Role::Serving, None, true);
+        self.role = Role::Serving;
+        self.sign = None;
+        self.has_served = true;
+        self.has_warned = false;
         self.leftovers.clear();
+    }
+
+    /// Serves the node alongside a kube-proxy that has no rules.
+    fn resume(&mut self) {
+        self.role = Role::Yielding;
+        self.since = Instant::now();
+        self.has_served = true;
+        self.leftovers.clear();
+        self.warn_of_missing_sync();
+    }
+
+    fn warn_of_missing_sync(&mut self) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let families: Vec<String> = self.unsynced().map(|family| family.to_string()).collect();
+            tracing::warn!(
+                families = families.join(", "),
+                "kube-proxy runs but has not synced; this proxy keeps the rules up to date until it has. If this lasts, read \
+                 kube-proxy's log, or stop it"
+            );
+        }
     }
 
     fn wait(&mut self) {
@@ -269,7 +358,7 @@ impl Handover {
             return;
         }
         let (search, previous) = (self.search.clone(), self.kube_proxy.clone());
-        let with_synced = self.role.writes_rules() || !self.leftovers.is_empty();
+        let with_synced = self.role.writes_rules() || !self.leftovers.is_empty() || !self.other_has_synced();
         // A named proxy runs beside kube-proxy, and waits only for the lock.
         let named = self.proxy_name.is_some();
         self.searching = Some(self.runtime.spawn(async move {
@@ -281,18 +370,12 @@ impl Handover {
         }));
     }
 
-    /// Only metrics show the rules of legacy iptables and IPVS.
-    fn has_iptables_rules(&self, family: Family) -> bool {
-        self.lookout.traces(family).iptables_node_ports.is_some()
-            || self.kube_proxy.as_ref().is_some_and(|found| found.synced.contains(&family))
-    }
-
-    /// Removes our rules from each family in which kube-proxy has its own, or with `force` from all.
+    /// Removes our rules from each family in which kube-proxy has its own, and with `force` also from those without Services.
     async fn remove_leftovers(&mut self, force: bool) {
         let Some(found) = &self.kube_proxy else { return };
         let theirs = found.backend.or(match self.sign {
             Some(Sign::Nftables) => Some(Backend::Nftables),
-            Some(Sign::Iptables) => Some(Backend::Iptables),
+            Some(Sign::Iptables | Sign::Restored) => Some(Backend::Iptables),
             _ => None,
         });
         // kube-proxy may serve only one family.
@@ -300,13 +383,14 @@ impl Handover {
         for family in std::mem::take(&mut self.leftovers) {
             let traces = self.lookout.traces(family);
             let complete = match theirs {
-                Some(Backend::Iptables) if traces.table.is_some() => self.has_iptables_rules(family),
+                Some(Backend::Iptables) if traces.table.is_some() => self.has_synced(family),
                 Some(Backend::Nftables) if self.has_served => traces.base_chain.is_some(),
                 None if self.has_served => false,
                 _ => continue,
             };
             let result = match theirs {
                 _ if !complete && !force => Ok(false),
+                Some(_) if !complete && self.used().contains(&family) => Ok(false),
                 Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
                 Some(Backend::Nftables) if self.backend == Backend::Iptables => {
                     migrate::remove_rules(&[family], theirs, 0).await.map(|()| true)

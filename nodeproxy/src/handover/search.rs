@@ -17,6 +17,7 @@ use tokio::{
     time::timeout,
 };
 
+use super::peers::{self, Listener};
 use crate::{config::Backend, health::IDENTITY};
 
 pub(crate) const HEALTH_PORT: u16 = 10256;
@@ -32,8 +33,10 @@ pub(super) struct KubeProxy {
     pub(super) pid: Option<u32>,
     /// Where its mode keeps the rules, if it says so. Mode `ipvs` counts as iptables.
     pub(super) backend: Option<Backend>,
-    /// The families that it has synced, if they were requested.
-    pub(super) synced: Vec<Family>,
+    /// The families that it has synced, if its metrics were read.
+    pub(super) synced: Option<Vec<Family>>,
+    /// Whether its metrics count a failed sync.
+    pub(super) has_failed: bool,
 }
 
 /// The addresses at which kube-proxy may listen.
@@ -50,7 +53,10 @@ impl Search {
 
     /// `previous` is the result of the last search. A kube-proxy that has become too slow to respond still runs.
     pub(super) async fn run(&self, previous: Option<KubeProxy>, with_synced: bool) -> Option<KubeProxy> {
-        let (modes, checks) = join(ask(&self.metrics, "/proxyMode"), ask(&self.health, "/livez")).await;
+        let listeners = peers::listeners();
+        let metrics = refine(&self.metrics, &listeners);
+        let health = refine(&self.health, &listeners);
+        let (modes, checks) = join(ask(&metrics, "/proxyMode"), ask(&health, "/livez")).await;
         let mut found = KubeProxy::default();
         for (address, body) in &modes {
             let backend = match body.as_deref() {
@@ -59,8 +65,11 @@ impl Search {
                 _ => continue,
             };
             (found.address, found.backend) = (Some(*address), Some(backend));
-            if with_synced {
-                found.synced = synced(&get(*address, "/metrics").await.unwrap_or_default());
+            if !with_synced {
+                found.synced = previous.and_then(|previous| previous.synced);
+            } else if let Ok(metrics) = get(*address, "/metrics").await {
+                found.synced = Some(synced(&metrics));
+                found.has_failed = has_failed(&metrics);
             }
             return Some(found);
         }
@@ -95,6 +104,29 @@ fn candidates(configured: Option<SocketAddr>, usual: u16) -> Vec<SocketAddr> {
     all
 }
 
+/// Adds the other addresses on which a privileged process has one of the ports, such as the node's own address. Removes the ports
+/// that only unprivileged processes have.
+fn refine(candidates: &[SocketAddr], listeners: &[Listener]) -> Vec<SocketAddr> {
+    let mut refined = Vec::new();
+    for candidate in candidates {
+        let (privileged, others): (Vec<&Listener>, Vec<&Listener>) = (listeners.iter())
+            .filter(|listener| listener.address.port() == candidate.port())
+            .partition(|listener| peers::is_privileged(listener.user));
+        if others.is_empty() || !privileged.is_empty() {
+            refined.push(*candidate);
+        }
+        refined.extend(
+            privileged
+                .iter()
+                .map(|listener| listener.address)
+                .filter(|address| !address.ip().is_unspecified()),
+        );
+    }
+    refined.sort_unstable();
+    refined.dedup();
+    refined
+}
+
 async fn ask(addresses: &[SocketAddr], path: &str) -> Vec<(SocketAddr, io::Result<String>)> {
     let bodies = join_all(addresses.iter().map(|address| get(*address, path)).collect::<Vec<_>>()).await;
     addresses.iter().copied().zip(bodies).collect()
@@ -127,6 +159,13 @@ fn synced(metrics: &str) -> Vec<Family> {
         .collect()
 }
 
+/// Whether kube-proxy's metrics count a sync that failed.
+fn has_failed(metrics: &str) -> bool {
+    let counters = ["iptables_restore_failures_total", "nftables_sync_failures_total"];
+    let mut series = metrics.lines().filter_map(|line| line.strip_prefix("kubeproxy_sync_proxy_rules_"));
+    series.any(|series| counters.iter().any(|counter| series.starts_with(counter)) && !series.ends_with(" 0"))
+}
+
 /// A kube-proxy among the visible processes, whatever its ports.
 fn process() -> Option<u32> {
     let entries = fs::read_dir("/proc").ok()?.flatten();
@@ -135,11 +174,10 @@ fn process() -> Option<u32> {
 
 fn is_kube_proxy(pid: u32) -> bool {
     let read = |file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let network = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
     read("comm").trim_end() == "kube-proxy"
         // This program may be installed under kube-proxy's name.
         && !read("cmdline").split('\0').any(|word| word == "proxy")
-        && network(&pid.to_string()).is_some_and(|theirs| Some(theirs) == network("thread-self"))
+        && peers::can_write_rules(pid)
 }
 
 #[cfg(test)]

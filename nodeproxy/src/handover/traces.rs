@@ -27,6 +27,8 @@ const NFTA_TABLE_HANDLE: u16 = 4;
 pub(super) enum Sign {
     /// Our table was deleted, as modes `iptables` and `ipvs` do, or written to while we created it.
     Disturbed,
+    /// The canary and the chains of a complete sync appeared together, as when a firewall loads saved rules.
+    Restored,
     /// The canary of mode `iptables` appeared.
     Iptables,
     /// The base chains of our table were recreated, as the first sync of mode `nftables` does.
@@ -38,7 +40,7 @@ pub(super) enum Sign {
 pub(super) struct Traces {
     pub(super) table: Option<u64>,
     pub(super) base_chain: Option<u64>,
-    canary: Option<u64>,
+    pub(super) canary: Option<u64>,
     /// Only a complete sync creates this chain in the table `nat`.
     pub(super) iptables_node_ports: Option<u64>,
 }
@@ -52,7 +54,9 @@ impl Traces {
         if self.base_chain.is_some() && self.base_chain != before.base_chain && !restored {
             Some(Sign::Nftables)
         } else if self.canary.is_some() && self.canary != before.canary {
-            Some(Sign::Iptables)
+            let synced =
+                self.iptables_node_ports.is_some() && self.iptables_node_ports != before.iptables_node_ports;
+            Some(if synced { Sign::Restored } else { Sign::Iptables })
         } else {
             (ours && deleted).then_some(Sign::Disturbed)
         }

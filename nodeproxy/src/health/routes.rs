@@ -72,16 +72,20 @@ fn check(name: &str, with_node: bool, registry: &mut Registry) -> MethodRouter<H
     })
 }
 
-async fn ready(State(health): State<Health>) -> (StatusCode, &'static str) {
-    verdict(health.is_ready(), "waiting for the first sync, or for another proxy to stop")
+async fn ready(State(health): State<Health>) -> (StatusCode, String) {
+    let passes = health.is_ready() && health.obstacle().is_none();
+    verdict(passes, &health, "waiting for the first sync, or for another proxy to stop")
 }
 
-async fn started(State(health): State<Health>) -> (StatusCode, &'static str) {
-    verdict(health.has_started(), "waiting for the API server or the first sync")
+async fn started(State(health): State<Health>) -> (StatusCode, String) {
+    verdict(health.has_started(), &health, "waiting for the API server or the first sync")
 }
 
-const fn verdict(passes: bool, otherwise: &'static str) -> (StatusCode, &'static str) {
-    if passes { (StatusCode::OK, "ok") } else { (StatusCode::SERVICE_UNAVAILABLE, otherwise) }
+fn verdict(passes: bool, health: &Health, usual_cause: &str) -> (StatusCode, String) {
+    if passes {
+        return (StatusCode::OK, "ok".to_owned());
+    }
+    (StatusCode::SERVICE_UNAVAILABLE, health.obstacle().unwrap_or_else(|| usual_cause.to_owned()))
 }
 
 async fn scrape(State(registry): State<Arc<Mutex<Registry>>>) -> Response {

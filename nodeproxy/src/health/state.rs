@@ -19,6 +19,8 @@ struct Inner {
     /// Another proxy serves the node.
     standby: bool,
     started: bool,
+    /// Why the proxy cannot serve all of the node's Services.
+    obstacle: Option<String>,
 }
 
 /// The state, shared by who changes it and who shows it.
@@ -50,6 +52,7 @@ impl Health {
             eligible: true,
             standby: false,
             started: false,
+            obstacle: None,
         })))
     }
 
@@ -79,6 +82,15 @@ impl Health {
     /// The proxy serves the node, or could take over.
     pub(crate) fn set_started(&self) {
         self.0.lock().started = true;
+    }
+
+    /// An obstacle fails `/readyz`, and is the body of a failed `/readyz` or `/startupz`.
+    pub(crate) fn set_obstacle(&self, obstacle: Option<String>) {
+        self.0.lock().obstacle = obstacle;
+    }
+
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.0.lock().obstacle.clone()
     }
 
     pub(super) fn has_started(&self) -> bool {

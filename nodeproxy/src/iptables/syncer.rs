@@ -137,6 +137,17 @@ impl IptablesSyncer {
         self
     }
 
+    /// Fails if iptables rejects the rules that belong to no Service. Writes nothing.
+    pub(crate) async fn check_support(&self, known: Known<'_>) -> Result<(), RunError> {
+        let services = known.cluster.services().map(|(key, _)| key.clone()).collect();
+        for tables in &self.families {
+            let rules = parse(&render(known, tables.family, self.variant, &services));
+            let tool = Tool::system(tables.family).for_proxy(known.cluster.proxy_name());
+            tool.test(&diff::script(&Ruleset::new(), &rules)).await.map_err(failure)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn touch(&mut self, services: &BTreeSet<ServiceKey>) {
         self.rejected.retain(|key| !services.contains(key));
         self.pending = true;

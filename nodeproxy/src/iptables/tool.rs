@@ -72,6 +72,11 @@ impl Tool {
         self.run("restore", &["-w", "5", "--noflush"], script).await.map(drop)
     }
 
+    /// Checks a script without applying it.
+    pub(crate) async fn test(self, script: &str) -> io::Result<()> {
+        self.run("restore", &["-w", "5", "--noflush", "--test"], script).await.map(drop)
+    }
+
     async fn run(self, verb: &str, arguments: &[&str], input: &str) -> io::Result<String> {
         let program = format!("{}-{verb}", self.0);
         let renamed = self.1.map(|prefix| prefix.apply(input));

@@ -8,13 +8,23 @@ const INTERFACE: &str = "kube-ipvs0";
 const REMEDY: &str =
     "run `kube-proxy --cleanup` on the node, or `ipvsadm --clear && ip link delete kube-ipvs0`";
 
-fn exists() -> bool {
+pub(crate) fn has_ipvs_interface() -> bool {
     proc_net("dev").lines().any(|line| line.split(':').next().map(str::trim) == Some(INTERFACE))
+}
+
+/// What the node loses with `kube-ipvs0`, if it has that interface.
+pub(crate) fn ipvs_warning() -> Option<String> {
+    has_ipvs_interface().then(|| {
+        format!(
+            "a takeover removes {INTERFACE}: the node then stops answering ARP for external IPs, which need a route or an \
+             announcer instead, and it reaches cluster IPs only if it has a default route or a route to them"
+        )
+    })
 }
 
 /// For `--cleanup`, which leaves the interface because no other rules would serve its addresses.
 pub(super) fn report_interface() {
-    if exists() {
+    if has_ipvs_interface() {
         tracing::warn!(
             "found the interface of kube-proxy's IPVS mode, which intercepts Service traffic; {REMEDY}"
         );
@@ -23,7 +33,7 @@ pub(super) fn report_interface() {
 
 /// Deletes `kube-ipvs0` and its addresses, if it exists. IPVS needs them, so call this only once other rules serve the Services.
 pub(crate) fn remove_ipvs_interface() {
-    if !exists() {
+    if !has_ipvs_interface() {
         return;
     }
     match addresses::delete_interface(INTERFACE) {

@@ -22,7 +22,7 @@ use crate::{
     },
     sync::Syncer,
 };
-pub(crate) use ipvs::remove_ipvs_interface;
+pub(crate) use ipvs::{has_ipvs_interface, ipvs_warning, remove_ipvs_interface};
 pub(crate) use node_ports::warn_of_closed_addresses;
 use plan::{Inventory, Jump, Outcome, is_removable};
 

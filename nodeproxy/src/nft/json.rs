@@ -263,7 +263,7 @@ fn decide(of: &Statement, family: Family, scheduler: Scheduler) -> Value {
             json!({"dnat": {"family": family_word(family), "addr": map}})
         }
         Statement::GotoOneOf(chains) => {
-            json!({"vmap": choice(&scheduler.chain_slots(chains), |chain| goto(chain), family, scheduler)})
+            json!({"vmap": choice(&scheduler.chain_slots(chains), goto, family, scheduler)})
         }
         Statement::SendTo(place) => json!({"dnat": {"addr": place.ip.to_string(), "port": place.port}}),
         Statement::Masquerade => json!({"masquerade": {"flags": "fully-random"}}),

@@ -4,6 +4,7 @@
 
 pub mod diff;
 pub mod fake;
+pub mod features;
 pub mod inspect;
 pub mod json;
 pub mod model;

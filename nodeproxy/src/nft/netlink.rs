@@ -10,14 +10,15 @@ use service_api::address::Family;
 
 pub use super::monitor::Notifications;
 use super::{
+    features::{Feature, TRIAL_TABLE, trial_start},
     model::Op,
     monitor::Monitor,
-    run::{Interference, Kernel, RunError, Transaction},
+    run::{Interference, Kernel, RunError, Transaction, means_unsupported},
     shared::SharedSet,
     step::Step,
     wire::{
-        Kind, OwnNames, Snapshot, Socket, SocketError, encode, family_number, generation_of, is_our_table,
-        message, of_family,
+        Kind, OwnNames, Snapshot, Socket, SocketError, encode, encode_trial, family_number, generation_of,
+        is_our_table, message, of_family,
     },
 };
 use crate::{
@@ -134,6 +135,22 @@ impl Netlink {
         }
     }
 
+    /// Whether the kernel has all of these features.
+    fn supports(&mut self, features: &[Feature], family: Family) -> Result<bool, RunError> {
+        let mut steps = trial_start();
+        steps.extend(features.iter().flat_map(|feature| feature.trial(family)));
+        match self.socket.transact(&encode_trial(&steps, family, TRIAL_TABLE)) {
+            Ok(()) => Ok(true),
+            Err(SocketError::Refused { source, .. }) if means_unsupported(&source) => Ok(false),
+            // A trial that fails for another reason must not keep a working kernel from getting its rules.
+            Err(SocketError::Refused { source, .. }) if source.kind() != io::ErrorKind::PermissionDenied => {
+                tracing::debug!(error = %source, ?features, "cannot try kernel features");
+                Ok(true)
+            }
+            Err(error) => Err(request_error(error)),
+        }
+    }
+
     /// Reads the elements of one set into `snapshot`.
     pub(super) fn read_set(
         &mut self,
@@ -211,6 +228,22 @@ impl Kernel for Netlink {
     fn interference(&mut self, family: Family) -> Option<Interference> {
         self.drain_notifications(false);
         self.monitor.as_mut().map(|monitor| monitor.take(family))
+    }
+
+    fn missing_features(&mut self, family: Family) -> Result<Vec<Feature>, RunError> {
+        let mut missing = Vec::new();
+        if self.supports(&Feature::ALL, family)? {
+            return Ok(missing);
+        }
+        for feature in Feature::ALL {
+            if !self.supports(&[feature], family)? {
+                missing.push(feature);
+            }
+            if missing == [Feature::Tables] {
+                break;
+            }
+        }
+        Ok(missing)
     }
 
     fn routes_loopback(&self) -> bool {

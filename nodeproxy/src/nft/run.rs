@@ -5,6 +5,7 @@ use std::io;
 use service_api::address::Family;
 
 use super::{
+    features::Feature,
     model::{Op, Statement},
     shared::Term,
     step::Step,
@@ -35,6 +36,11 @@ pub trait Kernel: Send {
     /// Whether another process changed the table since the last call. `None` if only [`Self::generation`] can show that.
     fn interference(&mut self, _family: Family) -> Option<Interference> {
         None
+    }
+
+    /// The features that the kernel lacks for a family. Finding them changes no rule.
+    fn missing_features(&mut self, _family: Family) -> Result<Vec<Feature>, RunError> {
+        Ok(Vec::new())
     }
 
     /// Whether `route_localnet` is on, so that neighbours could reach 127.0.0.0/8.
@@ -116,6 +122,12 @@ mod errno {
     pub(super) const EMSGSIZE: i32 = 90;
     pub(super) const EPROTONOSUPPORT: i32 = 93;
     pub(super) const EOPNOTSUPP: i32 = 95;
+    pub(super) const EAFNOSUPPORT: i32 = 97;
+}
+
+/// Whether this is how the kernel rejects a family, chain type or expression that it was built without.
+pub(super) fn means_unsupported(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(errno::ENOENT | errno::EOPNOTSUPP | errno::EAFNOSUPPORT))
 }
 
 impl RunError {

@@ -17,11 +17,11 @@ const UNSERVED: &str = "load-balancer/unserved";
 /// A NAT chain of a later priority sees only the new connections that no proxy has translated.
 const PRIORITY: i32 = PRIORITY_DSTNAT + 10;
 
-/// Answers ping and rejects the rest.
+/// Answers ping if the kernel `can_redirect`, and rejects the rest.
 ///
 /// Rejecting in the forward hook would be too late: the ICMP redirect that routing sends to a client on the same link uses up the
 /// rate limit for the rejection.
-pub(crate) fn load_balancer_chains(addresses: &[IpAddr]) -> Vec<Chain> {
+pub(crate) fn load_balancer_chains(addresses: &[IpAddr], can_redirect: bool) -> Vec<Chain> {
     if addresses.is_empty() {
         return Vec::new();
     }
@@ -33,12 +33,19 @@ pub(crate) fn load_balancer_chains(addresses: &[IpAddr]) -> Vec<Chain> {
             ..Chain::new(name, [Rule::new([assigned, Statement::Goto(UNSERVED.into())])])
         }
     };
-    let unserved =
-        [Statement::Jump(PING_CHAIN.into()), Statement::Jump(ENDPOINTS_CHECK.into()), Statement::Reject];
-    vec![
-        Chain::new(PING_CHAIN, []),
-        Chain::new(UNSERVED, unserved.map(|statement| Rule::new([statement]))),
+    let mut chains = Vec::new();
+    let mut unserved = Vec::new();
+    if can_redirect {
+        chains.push(Chain::new(PING_CHAIN, []));
+        unserved.push(Rule::new([Statement::Jump(PING_CHAIN.into())]));
+    }
+    unserved.extend(
+        [Statement::Jump(ENDPOINTS_CHECK.into()), Statement::Reject].map(|statement| Rule::new([statement])),
+    );
+    chains.extend([
+        Chain::new(UNSERVED, unserved),
         entry("load-balancer/prerouting", Hook::Prerouting),
         entry("load-balancer/output", Hook::Output),
-    ]
+    ]);
+    chains
 }

@@ -10,6 +10,7 @@ use service_api::address::Family;
 
 use super::{
     known::{Known, empty_table},
+    support::Support,
     writer::{STEPS, Writer},
 };
 use crate::{
@@ -53,6 +54,7 @@ impl Retry {
 pub(super) struct FamilySync {
     pub family: Family,
     pub table: Table,
+    pub support: Support,
     /// The chains that belong to no Service may be out of date.
     pub base_changed: bool,
     pub waiting: BTreeSet<ServiceKey>,
@@ -78,6 +80,7 @@ impl FamilySync {
         Self {
             family,
             table,
+            support: Support::Unknown,
             base_changed: true,
             waiting: BTreeSet::new(),
             refused: BTreeMap::new(),
@@ -91,11 +94,11 @@ impl FamilySync {
     }
 
     pub(super) fn is_settled(&self) -> bool {
-        !self.needs_full_sync && !self.base_changed && self.waiting.is_empty()
+        self.is_skipped() || (!self.needs_full_sync && !self.base_changed && self.waiting.is_empty())
     }
 
     pub(super) fn ready(&self, now: Instant) -> bool {
-        self.stopped.is_none_or(|retry| retry.at <= now)
+        !self.is_skipped() && self.stopped.is_none_or(|retry| retry.at <= now)
     }
 
     pub(super) fn due(&self) -> Option<Instant> {

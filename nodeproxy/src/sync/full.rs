@@ -16,7 +16,13 @@ use crate::{
 
 impl FamilySync {
     pub(super) fn full_sync(&mut self, writer: &mut Writer<'_>, known: Known<'_>) -> Result<(), RunError> {
-        let (steps, refused) = (writer.report.steps, writer.report.refused.len());
+        self.check_support(writer.kernel, known)?;
+        if self.is_skipped() {
+            self.stopped = None;
+            return Ok(());
+        }
+        let steps = writer.report.steps;
+        let refused = writer.report.refused.len();
         let actual = self.read(writer)?;
         self.table.routes_loopback = writer.kernel.routes_loopback();
         self.plan_all(known, &actual);

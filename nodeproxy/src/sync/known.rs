@@ -7,6 +7,7 @@ use crate::{
     endpoint::ServiceKey,
     nft::{
         diff::{Change, Part, ServiceRules, Table},
+        features::Feature,
         model::{Fragment, Statement},
         shared::Capacity,
     },
@@ -56,14 +57,18 @@ impl<'a> Known<'a> {
             &self.cluster.cidrs(family),
             table.routes_loopback,
         );
-        base.chains.extend(load_balancer_chains(&self.cluster.assigned_addresses(family)));
+        let can_redirect = !table.missing.contains(&Feature::Redirect);
+        base.chains.extend(load_balancer_chains(&self.cluster.assigned_addresses(family), can_redirect));
         base
     }
 
     pub(super) fn part(self, key: &ServiceKey, table: &Table, family: Family) -> Option<Part> {
         let service = self.cluster.service(key).filter(|service| service.cluster_ip(family).is_some())?;
         let (slices, unplaced) = (self.cluster.slices(key), self.cluster.unplaced(key));
-        let scheduler = self.cluster.scheduler(key);
+        let scheduler = match self.cluster.scheduler(key) {
+            Scheduler::SourceHash if table.missing.contains(&Feature::Hash) => Scheduler::Random,
+            scheduler => scheduler,
+        };
         // A counter or a table of hash buckets cannot be shared, so such a Service has its own chains in either layout.
         let layout = if scheduler == Scheduler::Random { layout_of(table) } else { RuleLayout::KubeProxy };
         let (mut fragment, shared) =

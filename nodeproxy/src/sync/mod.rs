@@ -7,6 +7,7 @@ mod compare;
 mod family;
 mod full;
 mod known;
+mod support;
 mod writer;
 
 use std::time::Instant;
@@ -28,6 +29,7 @@ use crate::{
     track::Touched,
 };
 use family::FamilySync;
+use support::Support;
 use writer::Writer;
 
 /// The tables of a node.
@@ -64,6 +66,9 @@ impl<K: Kernel> Syncer<K> {
     /// Queues what changed for [`Self::step`].
     pub fn touch(&mut self, touched: &Touched, known: Known<'_>) {
         for sync in &mut self.families {
+            if sync.is_skipped() && sync.is_needed(known) {
+                sync.support = Support::Unknown;
+            }
             // A full sync plans every Service but the rejected ones anyway.
             if sync.needs_full_sync && sync.refused.is_empty() {
                 continue;
@@ -93,7 +98,7 @@ impl<K: Kernel> Syncer<K> {
 
     /// Whether a table may be missing or damaged, so that the next step should not be delayed.
     pub fn needs_full_sync(&self) -> bool {
-        self.families.iter().any(|sync| sync.needs_full_sync)
+        self.families.iter().any(|sync| sync.needs_full_sync && !sync.is_skipped())
     }
 
     /// The Services that the kernel rejects.

@@ -82,6 +82,8 @@ pub struct Cluster {
     /// Whose Services these are: without the label, or with this name in it.
     proxy_name: Option<String>,
     services: HashMap<ServiceKey, ServiceInfo>,
+    /// How many Services have a cluster IP of each family.
+    family_counts: HashMap<Family, usize>,
     uids: HashMap<ServiceKey, Box<str>>,
     /// The scheduler of a Service without a valid annotation.
     default_scheduler: Scheduler,
@@ -111,6 +113,7 @@ impl Cluster {
             node_name: node_name.into(),
             proxy_name: None,
             services: HashMap::new(),
+            family_counts: HashMap::new(),
             uids: HashMap::new(),
             default_scheduler: Scheduler::default(),
             schedulers: HashMap::new(),
@@ -194,6 +197,11 @@ impl Cluster {
     /// All Services, in no order.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &ServiceInfo)> {
         self.services.iter()
+    }
+
+    /// Whether a Service has a cluster IP of this family.
+    pub(crate) fn has_services(&self, family: Family) -> bool {
+        self.family_counts.get(&family).is_some_and(|count| *count > 0)
     }
 
     /// The slices of a Service.
@@ -354,6 +362,12 @@ impl Cluster {
         touched: &mut Touched,
     ) {
         let (info, wire) = service.unzip();
+        for ip in self.services.get(&key).iter().flat_map(|before| &before.cluster_ips) {
+            self.family_counts.entry(Family::of(*ip)).and_modify(|count| *count -= 1);
+        }
+        for ip in info.iter().flat_map(|info| &info.cluster_ips) {
+            *self.family_counts.entry(Family::of(*ip)).or_default() += 1;
+        }
         store(&mut self.uids, &key, wire.and_then(|wire| wire.metadata.uid.as_deref()).map(Into::into));
         let assigned = info.as_ref().filter(|_| wire.is_some_and(ServiceWire::has_assigned_addresses));
         touched.base |= store(&mut self.assigned, &key, assigned.map(|info| info.vips.clone()));

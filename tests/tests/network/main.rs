@@ -6,6 +6,7 @@ mod announce;
 mod api_faults;
 mod drop_in;
 mod handover;
+mod missing_features;
 mod networked;
 mod node;
 mod node_proxy;

@@ -150,6 +150,12 @@ impl Node {
         Process::start(command, &dir.join(format!("log-{}", dir.read_dir().unwrap().count()))).unwrap()
     }
 
+    /// Starts our proxy on a kernel that seems to lack these parts of nftables; see `hack/kernel-without.py`.
+    pub(super) fn spawn_without(&self, parts: &str, flags: &str) -> Process {
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../hack/kernel-without.py");
+        self.spawn(script, &format!("{parts} {BINARY} proxy {flags}"))
+    }
+
     /// Makes the tools on `PATH` those of iptables-nft or legacy iptables.
     pub(super) fn use_iptables(&self, variant: &str) {
         sh(&format!(
@@ -165,19 +171,27 @@ impl Node {
     }
 
     pub(super) async fn kube_proxy(&self) -> Process {
+        until_synced(self.spawn_kube_proxy()).await
+    }
+
+    /// Starts kube-proxy without waiting for a sync.
+    pub(super) fn spawn_kube_proxy(&self) -> Process {
         // Under another name, its process is as invisible to our proxy as it is from a pod.
         let link = self.dir.path().join("upstream");
         let _ = std::os::unix::fs::symlink(require::variable("KUBE_PROXY_BINARY"), &link);
-        self.kube_proxy_as(link.to_str().unwrap()).await
+        self.spawn(link.to_str().unwrap(), "--v=2")
     }
 
     pub(super) async fn kube_proxy_as(&self, program: &str) -> Process {
-        let mut process = self.spawn(program, "--v=2");
-        for family in ["IPv4", "IPv6"] {
-            until_logged(&mut process, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
-        }
-        process
+        until_synced(self.spawn(program, "--v=2")).await
     }
+}
+
+async fn until_synced(mut kube_proxy: Process) -> Process {
+    for family in ["IPv4", "IPv6"] {
+        until_logged(&mut kube_proxy, &format!("yncProxyRules complete\" ipFamily=\"{family}\"")).await;
+    }
+    kube_proxy
 }
 
 pub(super) async fn until_logged(process: &mut Process, text: &str) {

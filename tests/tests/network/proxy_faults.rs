@@ -6,8 +6,8 @@ use rstest::rstest;
 use service_tests::person::has;
 
 use crate::node::{
-    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, connect, from_client, get, inside, sh, until, until_logged,
-    until_status,
+    BINARY, CLUSTER_IP, METRICS, NODE_PORT, Node, SERVING, connect, from_client, get, inside, sh, until,
+    until_logged, until_status,
 };
 
 const PODS: &str = "--cluster-cidr=10.244.0.0/16";
@@ -36,6 +36,18 @@ async fn a_wrong_pod_range_is_reported(#[case] flags: &str, #[case] pod_cidr: &s
         .await;
     warns_once(&node.ours(flags).await.output(), &[cause, "set --cluster-cidr"]);
     assert!(from_client(CLUSTER_IP).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn the_soft_limit_on_open_files_is_raised() {
+    let node = Node::start().await;
+    let mut ours = node.spawn("prlimit", &format!("--nofile=16:4096 {BINARY} proxy {PODS}"));
+    until_logged(&mut ours, SERVING).await;
+    assert_eq!(
+        sh(&format!("prlimit --pid {} --nofile --noheadings -o SOFT", ours.id().unwrap())).trim(),
+        "4096"
+    );
 }
 
 #[tokio::test]

@@ -84,7 +84,7 @@ pub struct RuleArgs {
     /// Name prefix of pod interfaces, for InterfaceNamePrefix.
     #[arg(long, env = "SCM_POD_INTERFACE_NAME_PREFIX", value_name = "PREFIX")]
     pub pod_interface_name_prefix: Option<String>,
-    /// Addresses that serve node ports: CIDRs, `primary`, `localhost` and `all`; defaults to `all` in mode iptables, otherwise `primary`.
+    /// Addresses that serve node ports: CIDRs, `primary`, `localhost` and `all`; defaults to `primary` in mode nftables, otherwise `all`.
     #[arg(long, env = "SCM_NODEPORT_ADDRESSES", value_name = "CIDRS", value_delimiter = ',')]
     pub nodeport_addresses: Vec<String>,
     /// Masquerade all traffic to cluster IPs.

@@ -131,6 +131,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
             }
             .map_err(ProxyError::Cleanup)?;
         }
+        Action::Preflight => print(&Box::pin(preflight(resolved)).await?)?,
         Action::InitOnly => resolved.options.sysctls.apply().map_err(ProxyError::from)?,
     }
     Ok(())
@@ -153,7 +154,9 @@ fn load(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<(Resolved, String), Pro
     if !linux && !matches!(resolved.action, Action::DryRun | Action::Version | Action::WriteConfig(..)) {
         return Err(ProxyError::NotLinux);
     }
-    if resolved.settings.node_name.is_empty() && matches!(resolved.action, Action::Run | Action::DryRun) {
+    if resolved.settings.node_name.is_empty()
+        && matches!(resolved.action, Action::Run | Action::DryRun | Action::Preflight)
+    {
         let name = fs::read_to_string("/proc/sys/kernel/hostname").map_err(ProxyError::Hostname)?;
         resolved.settings.node_name = name.trim().to_lowercase();
     }
@@ -210,6 +213,20 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
         tracing::info!(%error, "oomScoreAdj has no effect without CAP_SYS_RESOURCE");
     }
     Ok(agent::run_with(client, settings, options, registry, shutdown).await.map_err(ProxyError::from)?)
+}
+
+async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
+    check(&resolved).await?;
+    let Resolved { settings, options, place, .. } = resolved;
+    let client = cluster::connect_with(place, Watched::default(), cluster::ContentType::Json).await?;
+    let warnings = agent::preflight(&client, &settings, &options).await.map_err(|error| {
+        let step = "pass the preflight check".to_owned();
+        ProxyError::Kernel(RunError::Refused { step, source: io::Error::other(error) })
+    })?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(format!("the proxy can run on node {} with these settings\n", settings.node_name))
 }
 
 async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {

@@ -40,6 +40,7 @@ pub(super) enum Action {
     DryRun,
     WriteConfig(PathBuf, Value),
     ShowEndpoints(ServiceKey),
+    Preflight,
     Cleanup,
     InitOnly,
 }
@@ -256,7 +257,9 @@ fn action(args: &ProxyArgs, fields: &mut Fields) -> Result<Action, InvalidValue>
     if args.instead.dry_run {
         return Ok(Action::DryRun);
     }
-    Ok(if fields.has("--show-endpoints") {
+    Ok(if fields.boolean("--preflight", false)? {
+        Action::Preflight
+    } else if fields.has("--show-endpoints") {
         Action::ShowEndpoints(fields.read("--show-endpoints", "", "NAMESPACE/NAME", |text| {
             text.split_once('/').map(|(namespace, name)| ServiceKey::new(namespace, name))
         })?)

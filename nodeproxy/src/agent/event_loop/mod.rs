@@ -1,6 +1,7 @@
 //! The loop that takes watch events and timers, syncs the rules and does the work that follows a sync.
 
 mod roles;
+mod takeover;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -40,6 +41,7 @@ use crate::{
     sync::{Known, Report},
     track::{Cluster, Seen, Touched},
 };
+use takeover::Takeover;
 
 /// The most watch events between two syncs.
 const BATCH: usize = 1000;
@@ -55,6 +57,7 @@ pub(super) struct Agent {
     handover: Handover,
     /// The role that the ports and the data plane are set up for.
     role: Role,
+    takeover: Takeover,
     listeners: Listeners,
     stand_in: StandIn,
     cluster: Cluster,
@@ -111,6 +114,7 @@ impl Agent {
                 runtime.clone(),
             ),
             role: Role::Starting,
+            takeover: Takeover::Unchecked,
             listeners,
             stand_in: StandIn::default(),
             ports: HealthPorts::new(health.clone()).on(runtime.clone()),
@@ -174,13 +178,16 @@ impl Agent {
                 let Some(Some(input)) = inputs.next().now_or_never() else { break };
                 self.take(input);
             }
+            if self.synced.complete() {
+                self.handover.set_used(|family| self.cluster.has_services(family));
+            }
             self.handover.look(0);
             self.follow_role().await?;
             if !self.synced.complete() {
                 continue;
             }
             if self.role == Role::Waiting {
-                self.stand_by();
+                self.stand_by().await;
             } else if self.role.writes_rules()
                 && self.dataplane.has_work()
                 && self.next_sync() <= Instant::now()
@@ -325,6 +332,7 @@ impl Agent {
         if !stepped || !self.handover.role().writes_rules() {
             return;
         }
+        let became_complete = self.assess_takeover();
         let lagging = self.dataplane.lagging();
         let caught_up = self.lagging.iter().any(|family| !lagging.contains(family));
         self.lagging = lagging;
@@ -344,7 +352,7 @@ impl Agent {
             tracing::warn!(%error, "sysctls were not applied; set them on the node, or run --init-only in a privileged init container");
         }
         let (full, took) = (self.full, start.elapsed());
-        if self.started.is_none() || caught_up {
+        if self.started.is_none() || caught_up || became_complete {
             self.started.get_or_insert(now);
             // Another program's transaction can interrupt the read.
             for _ in 0..3 {
@@ -367,6 +375,9 @@ impl Agent {
 
     fn report(&mut self, report: &Report) {
         self.reporter.synced(report, &self.dataplane.rejected(), &self.cluster, self.started.is_some());
+        if self.handover.role() == Role::Serving {
+            self.reporter.log_repairs();
+        }
     }
 
     /// Removes the previous proxy's rules from the families that have ours, unless they may be those of a new kube-proxy.
@@ -374,17 +385,15 @@ impl Agent {
         let families: Vec<Family> =
             self.unmigrated.iter().copied().filter(|family| !self.lagging.contains(family)).collect();
         self.handover.look(0);
-        if families.is_empty() || self.started.is_none() || self.handover.role() != Role::Serving {
+        let is_replaced = self.started.is_some() && self.takeover != Takeover::Partial;
+        if families.is_empty() || !is_replaced || self.handover.role() != Role::Serving {
             return;
         }
         let backend = Some(self.options.backend);
         let result = match &self.settings.proxy_name {
             None => {
                 // The interface has the addresses of both families.
-                let in_use = |family: &Family| {
-                    self.cluster.services().any(|(_, service)| service.cluster_ip(*family).is_some())
-                };
-                if !self.lagging.iter().any(in_use) {
+                if !self.lagging.iter().any(|family| self.cluster.has_services(*family)) {
                     migrate::remove_ipvs_interface();
                 }
                 migrate::remove_rules(&families, backend, self.settings.rules.mark).await
@@ -469,6 +478,9 @@ impl Agent {
 
     /// The periodic check for changes that no watch reports.
     async fn resync(&mut self) {
+        if self.takeover == Takeover::Impossible {
+            self.takeover = Takeover::Unchecked;
+        }
         if self.started.is_none() || !self.role.writes_rules() {
             return;
         }

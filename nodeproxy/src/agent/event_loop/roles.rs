@@ -1,6 +1,6 @@
 //! What the loop does when it takes the node over, waits for another proxy, or exits.
 
-use super::Agent;
+use super::{Agent, takeover::Takeover};
 use crate::{
     agent::{AgentError, backend::Dataplane, stand_in::StandIn},
     conntrack::UdpServices,
@@ -17,7 +17,12 @@ impl Agent {
             return Ok(());
         }
         if before.holds_health_ports() && !role.holds_health_ports() {
-            self.stand_in.close(&mut self.ports, self.settings.min_sync_period);
+            match role {
+                Role::Releasing => self.stand_in.close_briefly(&mut self.ports),
+                // kube-proxy has already tried to bind the ports, and tries again only after the next change.
+                Role::Waiting => self.ports.forget_failures(),
+                _ => self.stand_in.close(&mut self.ports, self.settings.min_sync_period),
+            }
             self.series.metrics.health_ports_failed.set(0);
         }
         self.listeners.follow(role)?;
@@ -26,16 +31,17 @@ impl Agent {
             self.series.waiting.set((role == Role::Waiting).into());
             self.forget_rules().await?;
         }
-        if role == Role::Serving && !before.holds_health_ports() {
+        if role.holds_health_ports() && !before.holds_health_ports() {
             self.stand_in = StandIn::default();
-            self.unmigrated.clone_from(&self.settings.families);
             self.full = true;
         }
         if role == Role::Serving {
+            self.unmigrated.clone_from(&self.settings.families);
+            self.reporter.log_repairs();
             self.resync().await;
-            if self.full && self.started.is_some() && self.dataplane.is_settled() {
-                self.after_sync().await;
-            }
+        }
+        if role.holds_health_ports() && self.full && self.started.is_some() && self.dataplane.is_settled() {
+            self.after_sync().await;
         }
         Ok(())
     }
@@ -43,7 +49,12 @@ impl Agent {
     /// Returns to the state before the first sync.
     async fn forget_rules(&mut self) -> Result<(), AgentError> {
         self.dataplane = Dataplane::open(&self.settings, &self.options).await?;
-        (self.started, self.last_sync, self.sysctls_applied) = (None, None, false);
+        self.started = None;
+        self.last_sync = None;
+        self.sysctls_applied = false;
+        self.takeover = Takeover::Unchecked;
+        self.health.set_obstacle(None);
+        self.reporter.forget_repairs();
         self.udp = UdpServices::default();
         self.lagging.clear();
         self.triggers.clear();
@@ -55,8 +66,10 @@ impl Agent {
     }
 
     /// The work of a waiting proxy whose caches are synced. A wrong pod range is best reported before the takeover.
-    pub(super) fn stand_by(&mut self) {
-        self.health.set_started();
+    pub(super) async fn stand_by(&mut self) {
+        if self.takeover == Takeover::Unchecked {
+            self.check_takeover().await;
+        }
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         for key in std::mem::take(&mut self.changed) {
             self.reporter.pod_ranges(known, &key, &self.settings.families);
@@ -72,7 +85,7 @@ impl Agent {
             for (key, wanted) in self.ports.again() {
                 self.set_health_port(&key, Some(wanted)).await;
             }
-        } else if self.handover.other_has_synced() {
+        } else {
             let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
             self.stand_in.reopen(&mut self.ports, known).await;
         }

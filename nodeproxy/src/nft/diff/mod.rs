@@ -13,6 +13,7 @@ pub(crate) use part::Part;
 pub use part::ServiceRules;
 
 use super::{
+    features::Feature,
     model::{Chain, Container, Element, Fragment, Key, Op},
     shared::{Capacity, Entry, Route, SharedChain, SharedPart},
     step::Step,
@@ -34,6 +35,8 @@ pub struct Table {
     pub(crate) last_id: u32,
     /// Whether `route_localnet` is on, which needs a guard whatever the settings are.
     pub(crate) routes_loopback: bool,
+    /// The features that the kernel lacks. The plan does without the optional ones.
+    pub(crate) missing: Vec<Feature>,
 }
 
 /// What all sets and maps hold for one key.

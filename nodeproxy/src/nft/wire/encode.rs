@@ -75,6 +75,15 @@ pub(crate) fn encode(
     table: &str,
     names: &mut OwnNames,
 ) -> (Vec<u8>, Vec<u32>) {
+    batch_of(steps, family, table, names).end()
+}
+
+/// The messages of the steps without the one that commits them. The kernel checks such a transaction and then discards it.
+pub(crate) fn encode_trial(steps: &[Step], family: Family, table: &str) -> Vec<u8> {
+    batch_of(steps, family, table, &mut OwnNames::beside(&std::iter::empty())).buffer
+}
+
+fn batch_of<'a>(steps: &[Step], family: Family, table: &'a str, names: &'a mut OwnNames) -> Batch<'a> {
     let mut batch = Batch::begin(family_number(family), table, names);
     let mut done = 0;
     for run in
@@ -97,7 +106,7 @@ pub(crate) fn encode(
             (Step::AddEntry(..) | Step::DeleteEntry(..), _) => {}
         }
     }
-    batch.end()
+    batch
 }
 
 /// The message kind and the set of a step that adds or deletes an element.

@@ -25,7 +25,7 @@ pub use socket::SocketError;
 pub(crate) use batch::{Kind, OwnNames, message, of_family};
 pub(crate) use decode::{generation_of, is_our_table};
 pub(crate) use elements::{RawVerdict, address_bytes, raw_element};
-pub(crate) use encode::{container_key_type, encode, fields_type};
+pub(crate) use encode::{container_key_type, encode, encode_trial, fields_type};
 pub(crate) use expr::family_number;
 pub(crate) use expr::lower_step;
 pub(crate) use snapshot::KernelChain;

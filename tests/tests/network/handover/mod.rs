@@ -1,5 +1,6 @@
 //! One writer a node: our proxy beside kube-proxy, or beside another of its kind.
 
+mod faults;
 mod matrix;
 
 use rstest::rstest;
@@ -29,6 +30,11 @@ async fn until_probes(waiting: bool) {
 #[case::by_our_settings(
     "healthzBindAddress: 192.0.2.1:20256\nmetricsBindAddress: 127.0.0.1:20249",
     "--healthz-bind-address=192.0.2.1:20256",
+    false
+)]
+#[case::on_the_address_of_the_node(
+    "healthzBindAddress: 192.0.2.1:10256\nmetricsBindAddress: 192.0.2.1:10249",
+    "",
     false
 )]
 #[case::by_its_process("healthzBindAddress: 127.0.0.1:20256\nmetricsBindAddress: 127.0.0.1:20249", "", true)]

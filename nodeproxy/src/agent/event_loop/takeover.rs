@@ -1,0 +1,64 @@
+//! Whether this proxy can replace the previous one, and what the probes say if it cannot.
+
+use super::Agent;
+use crate::{agent::preflight::node_warnings, sync::Known};
+
+/// How far the replacement of the previous proxy has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Takeover {
+    Unchecked,
+    /// The kernel cannot take the rules. Each resync checks it again.
+    Impossible,
+    Possible,
+    /// The kernel rejects Services that the previous proxy's rules may still serve, so these rules stay.
+    Partial,
+    Complete,
+}
+
+impl Agent {
+    /// Runs the kernel's part of the preflight while another proxy serves the node. `/startupz` passes only if it does.
+    pub(super) async fn check_takeover(&mut self) {
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        let obstacle = self.dataplane.check_support(known).await.err().map(|error| error.to_string());
+        if let Some(obstacle) = &obstacle {
+            self.reporter
+                .warn_once(format!("this proxy cannot take over, so do not stop the other: {obstacle}"));
+            self.takeover = Takeover::Impossible;
+        } else {
+            self.health.set_started();
+            self.takeover = Takeover::Possible;
+        }
+        self.health.set_obstacle(obstacle);
+        self.log_node_warnings();
+    }
+
+    /// Updates the state after a sync. Returns whether the previous proxy's rules have just become unnecessary.
+    pub(super) fn assess_takeover(&mut self) -> bool {
+        let before = self.takeover;
+        let mut obstacle = self.dataplane.obstacle().map(|error| error.to_string());
+        if before != Takeover::Complete {
+            self.log_node_warnings();
+            let rejected = self.dataplane.rejected();
+            if let Some(service) = rejected.first().filter(|_| self.handover.has_previous_rules()) {
+                let cause = format!(
+                    "the kernel rejects the Service {service}, so kube-proxy's last rules stay; see its Events"
+                );
+                self.reporter.warn_once(cause.clone());
+                obstacle.get_or_insert(cause);
+                self.takeover = Takeover::Partial;
+            } else if self.dataplane.lagging().is_empty() {
+                self.takeover = Takeover::Complete;
+            } else {
+                self.takeover = Takeover::Possible;
+            }
+        }
+        self.health.set_obstacle(obstacle);
+        before == Takeover::Partial && self.takeover != Takeover::Partial
+    }
+
+    fn log_node_warnings(&mut self) {
+        for warning in node_warnings(&self.dataplane, &self.settings) {
+            self.reporter.warn_once(warning);
+        }
+    }
+}

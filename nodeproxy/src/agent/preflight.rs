@@ -1,0 +1,167 @@
+//! Answers whether the proxy would work on this node with these settings, and changes nothing.
+
+use std::{
+    collections::BTreeSet,
+    error::Error,
+    fmt::Debug,
+    io,
+    net::{SocketAddr, TcpListener},
+    time::Duration,
+};
+
+use kube::{
+    Api, Client, Resource,
+    api::{ListParams, WatchParams},
+    core::Request,
+};
+use serde::de::DeserializeOwned;
+
+use super::{Options, Settings, backend::Dataplane};
+use crate::{
+    addresses,
+    config::NodeView,
+    migrate,
+    nft::run::RunError,
+    objects::{NodeWire, ServiceWire, SliceWire},
+    sync::Known,
+    track::{Cluster, Seen},
+};
+
+/// How long the API server has for the list and the watch of one kind.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Why the proxy would not work.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PreflightError {
+    /// The kernel or the back end's programs cannot take the rules.
+    #[error(transparent)]
+    Kernel(#[from] RunError),
+    /// The proxy's account lacks a permission.
+    #[error("{0}; grant the permissions of manifests/proxy/rbac.yaml")]
+    Forbidden(String),
+    /// The API server is unreachable, or rejects the credentials.
+    #[error(
+        "cannot list and watch {resource}: {cause}; check the API server's address and port, and the credentials"
+    )]
+    Api {
+        /// The resource of the request.
+        resource: String,
+        /// Why the request failed.
+        cause: String,
+    },
+    /// A server is to listen on an address that the node does not have.
+    #[error("cannot listen on {address}: {source}; change --{flag}")]
+    Address {
+        /// The address.
+        address: SocketAddr,
+        /// The flag that sets it.
+        flag: &'static str,
+        /// Why it cannot be bound.
+        source: io::Error,
+    },
+}
+
+/// Checks the addresses to listen on, the API server, the permissions, the back end and the kernel. Returns warnings about what
+/// would not work although the proxy does. Another proxy may serve the node meanwhile.
+pub async fn preflight(
+    client: &Client,
+    settings: &Settings,
+    options: &Options,
+) -> Result<BTreeSet<String>, PreflightError> {
+    let mut warnings = BTreeSet::new();
+    for (address, flag, is_required) in [
+        (options.probes, "probe-bind-address", true),
+        (settings.health, "healthz-bind-address", settings.bind_hard_fail),
+        (settings.metrics, "metrics-bind-address", settings.bind_hard_fail),
+    ] {
+        match address.map(|address| check_address(address, flag)) {
+            Some(Err(error)) if is_required => return Err(error),
+            Some(Err(error)) => drop(warnings.insert(error.to_string())),
+            _ => {}
+        }
+    }
+    let mut dataplane = Dataplane::open(settings, options).await?;
+    let cluster = read_cluster(client, settings, options).await?;
+    if cluster.node().is_none() {
+        warnings
+            .insert(format!("the Node {:?} was not found; check --hostname-override", settings.node_name));
+    }
+    let mut info = cluster.node().cloned().unwrap_or_default();
+    info.addresses.splice(0..0, options.node_ip);
+    let rules = options.rules(&settings.rules, &info);
+    let node = NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() };
+    dataplane.check_support(Known { cluster: &cluster, node: &node, settings: &rules }).await?;
+    warnings.extend(node_warnings(&dataplane, settings));
+    Ok(warnings)
+}
+
+/// What does not work on this node, although the proxy does.
+pub(super) fn node_warnings(dataplane: &Dataplane, settings: &Settings) -> Vec<String> {
+    let mut warnings = dataplane.warnings();
+    if settings.proxy_name.is_none() {
+        warnings.extend(migrate::ipvs_warning());
+    }
+    warnings
+}
+
+/// The running proxy has the port, so this binds a free one.
+fn check_address(address: SocketAddr, flag: &'static str) -> Result<(), PreflightError> {
+    if address.ip().is_unspecified() {
+        return Ok(());
+    }
+    TcpListener::bind((address.ip(), 0)).map(drop).map_err(|source| PreflightError::Address {
+        address,
+        flag,
+        source,
+    })
+}
+
+/// Reads the Services, which decide the IP families that must work, and the Node. ServiceCIDRs are optional.
+async fn read_cluster(
+    client: &Client,
+    settings: &Settings,
+    options: &Options,
+) -> Result<Cluster, PreflightError> {
+    let mut cluster = Cluster::new(&settings.node_name).for_proxy(settings.proxy_name.clone());
+    for service in list_and_watch::<ServiceWire>(client, ListParams::default().match_any()).await? {
+        cluster.on_service(options.admit(Seen::Object(service)));
+    }
+    list_and_watch::<SliceWire>(client, ListParams::default().limit(1)).await?;
+    let own_node = ListParams::default().fields(&format!("metadata.name={}", settings.node_name));
+    for node in list_and_watch::<NodeWire>(client, own_node).await? {
+        cluster.on_node(Seen::Object(node));
+    }
+    Ok(cluster)
+}
+
+/// Lists the objects, and checks that a watch is accepted.
+async fn list_and_watch<K>(client: &Client, params: ListParams) -> Result<Vec<K>, PreflightError>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
+{
+    let requests = async {
+        let list = Api::<K>::all(client.clone()).list(&params).await?;
+        let watch = WatchParams { field_selector: params.field_selector.clone(), ..WatchParams::default() };
+        let version = list.metadata.resource_version.unwrap_or_default();
+        let request = Request::new(K::url_path(&(), None))
+            .watch(&watch, &version)
+            .map_err(kube::Error::BuildRequest)?;
+        drop(client.request_stream(request).await?);
+        Ok::<_, kube::Error>(list.items)
+    };
+    let cause = match tokio::time::timeout(PATIENCE, requests).await {
+        Ok(Ok(objects)) => return Ok(objects),
+        Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
+            return Err(PreflightError::Forbidden(status.message.clone()));
+        }
+        Ok(Err(kube::Error::Api(status))) => status.message.clone(),
+        Ok(Err(error)) => root_cause(&error),
+        Err(_) => format!("no response within {} s", PATIENCE.as_secs()),
+    };
+    Err(PreflightError::Api { resource: K::plural(&()).into_owned(), cause })
+}
+
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}

@@ -1,0 +1,85 @@
+//! Tells a proxy from an unprivileged process that only looks like one, and must not keep this proxy from serving.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader},
+    net::{IpAddr, SocketAddr},
+    os::unix::fs::MetadataExt as _,
+};
+
+use tokio::net::UnixStream;
+
+const CAP_NET_ADMIN: u32 = 12;
+/// `TCP_LISTEN` in `/proc/net/tcp`.
+const LISTENING: &str = "0A";
+
+/// A listening TCP socket of this network namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Listener {
+    pub(super) address: SocketAddr,
+    pub(super) user: u32,
+}
+
+/// Whether a socket of this user can be a proxy's: it is root, or the user of this process.
+pub(super) fn is_privileged(user: u32) -> bool {
+    user == 0 || fs::metadata("/proc/self").is_ok_and(|own| own.uid() == user)
+}
+
+/// Whether the holder of an abstract Unix socket is certainly not one of our proxies.
+pub(super) async fn is_impostor(socket: &str) -> bool {
+    match UnixStream::connect(socket).await.and_then(|stream| stream.peer_cred()) {
+        Ok(holder) => !is_privileged(holder.uid()),
+        // A proxy listens. It never accepts a connection, so its queue may be full.
+        Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+    }
+}
+
+/// Whether a process may write the rules of our network namespace.
+pub(super) fn can_write_rules(pid: u32) -> bool {
+    let namespace = |process: &str, kind: &str| fs::read_link(format!("/proc/{process}/ns/{kind}")).ok();
+    let shares = |kind| namespace(&pid.to_string(), kind) == namespace("thread-self", kind);
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let capabilities =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
+    shares("net") && shares("user") && capabilities.is_some_and(|bits| bits & (1 << CAP_NET_ADMIN) != 0)
+}
+
+/// The listening TCP sockets. The kernel lists them before the connections, which are not read.
+pub(super) fn listeners() -> Vec<Listener> {
+    let files = ["tcp", "tcp6"]
+        .into_iter()
+        .filter_map(|name| File::open(format!("/proc/thread-self/net/{name}")).ok());
+    files
+        .flat_map(|file| BufReader::new(file).lines().skip(1).map_while(|line| listener(&line.ok()?)))
+        .collect()
+}
+
+/// Parses a line of `/proc/net/tcp`, whose addresses are words of four bytes in the machine's byte order.
+fn listener(line: &str) -> Option<Listener> {
+    let fields: Vec<&str> = line.split_whitespace().collect();
+    let [_, local, _, LISTENING, _, _, _, user, ..] = fields[..] else { return None };
+    let (words, port) = local.split_once(':')?;
+    let mut bytes = Vec::new();
+    for start in (0..words.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = <[u8; 4]>::try_from(&bytes[..])
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from));
+    let address = SocketAddr::new(ip.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
+    Some(Listener { address, user: user.parse().ok()? })
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_of_this_process_is_found() {
+        let socket = std::net::TcpListener::bind("127.0.0.7:0").unwrap();
+        let address = socket.local_addr().unwrap();
+        // The list can miss a socket while other tests close theirs.
+        let found = (0..10).flat_map(|_| listeners()).find(|listener| listener.address == address);
+        assert!(is_privileged(found.unwrap().user));
+    }
+}

@@ -1,0 +1,59 @@
+//! What is known about kube-proxy's rules. It gets the node only once it has synced every family that has Services.
+
+use service_api::address::Family;
+
+use super::Handover;
+use crate::config::Backend;
+
+impl Handover {
+    /// Until the Services are known, any family may have some.
+    pub(super) fn used(&self) -> &[Family] {
+        self.used.as_deref().unwrap_or(&self.families)
+    }
+
+    pub(super) fn has_synced(&self, family: Family) -> bool {
+        let Some(found) = &self.kube_proxy else { return false };
+        let traces = self.lookout.traces(family);
+        let has_chains = traces.iptables_node_ports.is_some();
+        // Only metrics show the rules of legacy iptables and IPVS. Without metrics, the chains are the only evidence.
+        let Some(synced) = &found.synced else { return has_chains };
+        // Older versions have one series for both families, so the sync of an empty family would count for the other.
+        let lacks_chains = found.backend == Some(Backend::Iptables) && traces.canary.is_some() && !has_chains;
+        synced.contains(&family) && !lacks_chains
+    }
+
+    pub(super) fn unsynced(&self) -> impl Iterator<Item = Family> {
+        self.used().iter().copied().filter(|family| !self.has_synced(*family))
+    }
+
+    pub(super) fn other_has_synced(&self) -> bool {
+        self.unsynced().next().is_none()
+    }
+
+    pub(super) fn other_has_failed(&self) -> bool {
+        self.kube_proxy.as_ref().is_some_and(|found| found.has_failed)
+    }
+
+    /// Whether each family with Services has the chains of a complete sync in mode `iptables`.
+    pub(super) fn has_iptables_chains(&self) -> bool {
+        self.used().iter().all(|family| self.lookout.traces(*family).iptables_node_ports.is_some())
+    }
+
+    /// Whether rules of our back end carry a family's traffic, and kube-proxy does not replace them.
+    pub(super) fn rules_would_freeze(&self) -> bool {
+        let Some(found) = self.kube_proxy.as_ref().filter(|found| found.synced.is_some()) else {
+            return false;
+        };
+        let has_rules = |family| {
+            let traces = self.lookout.traces(family);
+            if self.backend == Backend::Nftables {
+                traces.table.is_some()
+            } else {
+                traces.iptables_node_ports.is_some()
+            }
+        };
+        // With the same back end, our writes would disturb a first sync that is only slow.
+        let may_write = found.has_failed || found.backend != Some(self.backend);
+        self.used.is_some() && may_write && self.unsynced().any(has_rules)
+    }
+}

@@ -1,0 +1,92 @@
+//! Whether the kernel supports a family's rules. Nothing is written to a table that could not be completed.
+
+use service_api::address::Family;
+
+use super::{Syncer, family::FamilySync, known::Known};
+use crate::nft::{
+    features::{self, Feature},
+    run::{Kernel, RunError},
+};
+
+/// What the kernel's features mean for one family.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) enum Support {
+    /// They have not been tried yet.
+    #[default]
+    Unknown,
+    /// At most optional features are missing.
+    Sufficient,
+    /// These required features are missing.
+    Lacking(Vec<Feature>),
+    /// The same, but no Service has the family, so it needs no table.
+    Unneeded(Vec<Feature>),
+}
+
+impl FamilySync {
+    /// Tries the kernel's features until they suffice, because an administrator can load a module at any time.
+    pub(super) fn check_support(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        known: Known<'_>,
+    ) -> Result<(), RunError> {
+        if self.support != Support::Sufficient {
+            self.table.missing = kernel.missing_features(self.family)?;
+        }
+        let base = known.base(&self.table, self.family);
+        let required: Vec<Feature> =
+            self.table.missing.iter().copied().filter(|feature| feature.is_required(&base)).collect();
+        self.support = if required.is_empty() {
+            Support::Sufficient
+        } else if self.is_needed(known) {
+            Support::Lacking(required)
+        } else {
+            Support::Unneeded(required)
+        };
+        self.obstacle().map_or(Ok(()), Err)
+    }
+
+    /// The IPv4 table is always needed, because it also guards 127.0.0.0/8.
+    pub(super) fn is_needed(&self, known: Known<'_>) -> bool {
+        self.family == Family::V4 || known.cluster.has_services(self.family)
+    }
+
+    pub(super) const fn is_skipped(&self) -> bool {
+        matches!(self.support, Support::Unneeded(_))
+    }
+
+    fn obstacle(&self) -> Option<RunError> {
+        let Support::Lacking(required) = &self.support else { return None };
+        Some(features::unsupported(required, self.family))
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        match &self.support {
+            Support::Unknown | Support::Lacking(_) => Vec::new(),
+            Support::Sufficient => {
+                self.table.missing.iter().map(|feature| feature.warning(self.family)).collect()
+            }
+            Support::Unneeded(required) => vec![format!(
+                "the kernel lacks {}, so {} Services would not work; the cluster has none",
+                features::options(required, self.family),
+                self.family
+            )],
+        }
+    }
+}
+
+impl<K: Kernel> Syncer<K> {
+    /// Fails if the kernel lacks a feature that a needed table requires. Writes nothing.
+    pub(crate) fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
+        self.families.iter_mut().try_for_each(|sync| sync.check_support(&mut self.kernel, known))
+    }
+
+    /// The error of the last check, which every full sync repeats.
+    pub(crate) fn obstacle(&self) -> Option<RunError> {
+        self.families.iter().find_map(FamilySync::obstacle)
+    }
+
+    /// What does not work on this kernel, although the proxy does.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.families.iter().flat_map(FamilySync::warnings).collect()
+    }
+}

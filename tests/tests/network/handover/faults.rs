@@ -1,0 +1,174 @@
+//! Hand-overs to a kube-proxy that is slow or cannot sync, and processes that only look like a proxy.
+
+use std::{
+    io::Write as _,
+    net::TcpListener,
+    os::{
+        linux::net::SocketAddrExt as _,
+        unix::net::{SocketAddr, UnixListener},
+    },
+    thread,
+};
+
+use rstest::rstest;
+use rustix::thread::{Uid, set_thread_uid};
+use service_tests::{person::has, process::Process};
+
+use crate::node::{
+    BINARY, METRICS, NODE_PORT, Node, SERVING, WAITING, from_client, get, sh, until, until_logged,
+    until_status,
+};
+
+const PODS: &str = "--cluster-cidr=10.244.0.0/16";
+const NOT_SYNCED: &str = "kube-proxy runs but has not synced";
+const HEALTH_CHECK: &str = "192.0.2.1:30078";
+
+/// Puts a program before the real one on `PATH`. It runs `fault` for a sync's input while the file `fault` exists.
+fn wrap(node: &Node, program: &str, fault: &str) {
+    let dir = node.dir.path().display();
+    let real = sh(&format!("command -v {program}"));
+    let script = format!(
+        r#"#!/bin/sh
+case "$*" in *--noflush*|"-f -") input=$(cat) ;; *) exec {real} "$@" ;; esac
+case "$input" in *KUBE-NODEPORTS*|*"add chain"*) if [ -e {dir}/fault ]; then {fault}; fi ;; esac
+printf '%s\n' "$input" | {real} "$@"
+"#,
+        real = real.trim()
+    );
+    std::fs::write(node.dir.path().join("script"), script).unwrap();
+    sh(&format!("cd {dir}; install script {program}; touch fault"));
+}
+
+fn end_fault(node: &Node) {
+    std::fs::remove_file(node.dir.path().join("fault")).unwrap();
+}
+
+async fn make_local_load_balancer(node: &Node) {
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+}
+
+/// Frozen rules would not follow the endpoint.
+async fn assert_follows_changes(node: &Node) {
+    for ready in [false, true] {
+        let endpoint =
+            format!(r#"{{"addresses":["10.244.1.2"],"nodeName":"n1","conditions":{{"ready":{ready}}}}}"#);
+        node.lab.ok(&format!(r#"patch endpointslice web -p {{"endpoints":[{endpoint}]}}"#)).await;
+        until("the rules follow the endpoint", || from_client(NODE_PORT).is_some() == ready).await;
+    }
+}
+
+async fn restart(node: &Node, old: Process, flags: &str) -> Process {
+    assert!(old.terminate().await.unwrap().success());
+    assert!(from_client(NODE_PORT).is_some(), "the exit removed the rules");
+    node.ours(flags).await
+}
+
+#[rstest]
+#[case::ipv4("iptables", &["iptables-restore"])]
+#[case::both_families("iptables", &["iptables-restore", "ip6tables-restore"])]
+#[case::nftables("nftables", &["nft"])]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str, #[case] failing: &[&str]) {
+    let node = Node::start().await;
+    // This label makes kube-proxy sync IPv6, which has no Services.
+    node.lab.ok("label node n1 topology.kubernetes.io/zone=z").await;
+    node.configure(&format!("mode: {mode}\n{mode}: {{syncPeriod: 1s}}"), "");
+    let mut ours = node.ours(PODS).await;
+    for program in failing {
+        wrap(&node, program, "exit 1");
+    }
+    let mut upstream = node.spawn_kube_proxy();
+    if mode == "iptables" {
+        until_logged(&mut ours, NOT_SYNCED).await;
+        assert_follows_changes(&node).await;
+        assert!(!ours.output().contains(WAITING), "{}", ours.output());
+    } else {
+        // A kube-proxy that writes nothing is noticed only at the next start, once it has bound a port.
+        until_logged(&mut upstream, "sync failed").await;
+        ours.terminate().await.unwrap();
+        until_status(METRICS, "200").await;
+        ours = node.ours(PODS).await;
+    }
+
+    let mut ours = restart(&node, ours, PODS).await;
+    has(&ours.output(), &[NOT_SYNCED]);
+    assert_follows_changes(&node).await;
+
+    end_fault(&node);
+    until("the proxy waits again", || ours.output().matches(WAITING).count() > 1).await;
+    until("our table is gone", || mode == "nftables" || !sh("nft list tables").contains("ip kube-proxy"))
+        .await;
+    assert_follows_changes(&node).await;
+    ours.check_running().unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn health_check_node_ports_stay_open_during_a_slow_first_sync() {
+    let node = Node::start().await;
+    make_local_load_balancer(&node).await;
+    let mut ours = node.ours(PODS).await;
+    let fault = node.dir.path().join("fault");
+    wrap(&node, "iptables-restore", &format!("while [ -e {} ]; do sleep 0.1; done", fault.display()));
+    let _upstream = node.spawn_kube_proxy();
+    until("kube-proxy is known to be slow", || {
+        has(&get(HEALTH_CHECK), &["# 200"]);
+        ours.output().contains(NOT_SYNCED)
+    })
+    .await;
+    end_fault(&node);
+    until_logged(&mut ours, WAITING).await;
+    until_status(HEALTH_CHECK, "200").await;
+    assert!(!ours.output().contains("firewall"), "{}", ours.output());
+}
+
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn saved_rules_of_kube_proxy_close_no_health_port(#[values("", "--backend=iptables")] backend: &str) {
+    let node = Node::start().await;
+    make_local_load_balancer(&node).await;
+    let saved = node.dir.path().join("saved").display().to_string();
+    let upstream = node.kube_proxy().await;
+    sh(&format!("iptables-save >{saved}"));
+    upstream.terminate().await.unwrap();
+    let ours = node.ours(&format!("{PODS} {backend}")).await;
+    sh(&format!("iptables-restore {saved}"));
+    until("the saved rules are replaced", || {
+        for url in [HEALTH_CHECK, "127.0.0.1:10256/healthz"] {
+            has(&get(url), &["# 200"]);
+        }
+        ours.output().contains("save its rules again")
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn an_unprivileged_process_does_not_keep_the_proxy_waiting() {
+    let node = Node::start().await;
+    let bind = || {
+        set_thread_uid(Uid::from_raw(65_534)).unwrap();
+        let name = SocketAddr::from_abstract_name("service-controller-manager/kube-proxy").unwrap();
+        (UnixListener::bind_addr(&name).unwrap(), TcpListener::bind("127.0.0.1:10256").unwrap())
+    };
+    let (_lock, health) = thread::spawn(bind).join().unwrap();
+    thread::spawn(move || {
+        while let Ok((mut stream, _)) = health.accept() {
+            let _ = std::io::Read::read(&mut stream, &mut [0; 1024]);
+            let _ = stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n{\"lastUpdated\": \"\"}");
+        }
+    });
+    // The name of a process is that of the link through which it was started.
+    let link = node.dir.path().join("kube-proxy").display().to_string();
+    sh(&format!("ln -s $(command -v tail) {link}"));
+    let mut named =
+        node.spawn("setpriv", &format!("--bounding-set=-all --inh-caps=-all {link} -f /dev/null --"));
+    let mut ours = node.spawn(BINARY, &format!("proxy {PODS}"));
+    until_logged(&mut ours, SERVING).await;
+    assert!(from_client(NODE_PORT).is_some());
+    named.check_running().unwrap();
+}

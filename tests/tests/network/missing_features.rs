@@ -1,0 +1,203 @@
+//! The proxy and its preflight on kernels that lack a part of nftables, and with other settings that cannot work.
+
+use std::collections::BTreeSet;
+
+use rstest::rstest;
+use service_tests::{person::has, process::Process};
+
+use crate::node::{
+    BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, WAITING, from_client, get, sh, until, until_logged,
+    until_status,
+};
+
+const FLAGS: &str = "--cluster-cidr=10.244.0.0/16 --probe-bind-address=127.0.0.1:10300";
+const STARTUP: &str = "127.0.0.1:10300/startupz";
+const READY: &str = "127.0.0.1:10300/readyz";
+const HASHED: &str = "10.96.0.78:80";
+/// With `web`, this Service makes the proxy use every expression that it has.
+const EVERYTHING: &str = "
+apiVersion: v1
+kind: Service
+metadata: {name: hashed, annotations: {service-control-plane.io/scheduler: source-hash}}
+spec: {type: LoadBalancer, clusterIP: 10.96.0.78, sessionAffinity: ClientIP, ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: hashed, labels: {kubernetes.io/service-name: hashed}}
+addressType: IPv4
+ports: [{name: '', port: 8080}]
+endpoints: [{addresses: [10.244.1.2], nodeName: n1}, {addresses: [10.244.1.3], nodeName: n1}]
+";
+
+/// The kernel option that the proxy must name for a part, and whether it works without it.
+fn expected(part: &str) -> (&'static str, bool) {
+    match part {
+        "hash" | "byteorder" => ("CONFIG_NFT_HASH", true),
+        "redir" => ("CONFIG_NFT_REDIR", true),
+        "ct" => ("CONFIG_NFT_CT", false),
+        "fib" => ("CONFIG_NFT_FIB_IPV4", false),
+        "masq" => ("CONFIG_NFT_MASQ", false),
+        "numgen" => ("CONFIG_NFT_NUMGEN", false),
+        "reject" => ("CONFIG_NFT_REJECT", false),
+        _ if part.starts_with("nat") => ("CONFIG_NFT_NAT", false),
+        _ => ("CONFIG_NF_TABLES_IPV4", false),
+    }
+}
+
+async fn node_with_everything() -> Node {
+    let node = Node::start().await;
+    sh("ip -n pod addr add 10.244.1.3/24 dev eth0
+        ip netns exec pod nft 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; dnat to 10.244.1.2; }'");
+    node.lab.ok_with("create -f -", EVERYTHING).await;
+    let conditions = ["AddressAssigned", "Announced"].map(|kind| {
+        serde_json::json!({"type": format!("service-control-plane.io/{kind}"), "status": "True", "reason": "Test", "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"})
+    });
+    let status = serde_json::json!({"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.7"}]}, "conditions": conditions}});
+    node.lab.ok(&format!("patch service hashed --subresource=status --type=merge -p {status}")).await;
+    node
+}
+
+/// Whether the process succeeded, and its output.
+async fn finished(process: Process) -> (bool, String) {
+    let (status, output) = process.ended().await.unwrap();
+    (status.success(), output)
+}
+
+fn warnings(log: &str) -> Vec<&str> {
+    log.lines().filter(|line| line.contains("WARN")).collect()
+}
+
+/// The parts are those that the proxy is seen to send, so a new expression needs a trial before this test passes.
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, Python and network tools"]
+async fn a_missing_part_costs_only_itself_or_leaves_the_previous_rules(
+    #[values("kube-proxy", "shared")] layout: &str,
+) {
+    let node = node_with_everything().await;
+    let flags = format!("{FLAGS} --rule-layout={layout}");
+    let mut observed = node.spawn_without("none", &flags);
+    until_logged(&mut observed, SERVING).await;
+    let log = observed.output();
+    observed.terminate().await.unwrap();
+    let parts: BTreeSet<&str> = log.lines().filter_map(|line| line.strip_prefix("uses ")).collect();
+    assert!(
+        ["numgen", "hash", "redir", "dynset", "nat@0"].iter().all(|part| parts.contains(part)),
+        "{parts:?}"
+    );
+    let (optional, required): (Vec<&str>, Vec<&str>) = parts.into_iter().partition(|part| expected(part).1);
+
+    node.ours("--backend=iptables").await.terminate().await.unwrap();
+    let previous = sh("nft -s list ruleset");
+    for part in required {
+        let (option, _) = expected(part);
+        let mut ours = node.spawn_without(&format!("ip/{part}"), &flags);
+        until_logged(&mut ours, "failed to sync").await;
+        until(&format!("{option} for {part} in /readyz"), || get(READY).contains(option)).await;
+        has(&get(STARTUP), &[option, "# 503"]);
+        has(&ours.output(), &[option]);
+        ours.terminate().await.unwrap();
+        sh("nft delete table ip6 kube-proxy || true");
+        let ipv4 =
+            |rules: &str| rules.split("table ").filter(|table| table.starts_with("ip ")).collect::<String>();
+        assert_eq!(ipv4(&sh("nft -s list ruleset")), ipv4(&previous), "without {part}");
+        assert!(from_client(CLUSTER_IP).is_some(), "without {part}");
+    }
+    for part in optional {
+        let mut ours = node.spawn_without(part, &flags);
+        until_logged(&mut ours, SERVING).await;
+        until_status(READY, "200").await;
+        let log = ours.output();
+        assert!(
+            matches!(warnings(&log)[..], [only] if only.contains(expected(part).0)),
+            "without {part}: {log}"
+        );
+        assert!(
+            [CLUSTER_IP, HASHED, "203.0.113.7:80"].into_iter().all(|to| from_client(to).is_some()),
+            "without {part}"
+        );
+        ours.terminate().await.unwrap();
+        sh("nft flush ruleset");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy, Python and network tools"]
+async fn a_waiting_proxy_that_could_not_take_over_does_not_start() {
+    let node = Node::start().await;
+    let upstream = node.kube_proxy().await;
+    let mut ours = node.spawn_without("numgen", FLAGS);
+    until_logged(&mut ours, WAITING).await;
+    until("the option in /startupz", || get(STARTUP).contains("CONFIG_NFT_NUMGEN")).await;
+    has(&get(STARTUP), &["# 503"]);
+    upstream.terminate().await.unwrap();
+    until_logged(&mut ours, "failed to sync").await;
+    assert!(sh("iptables-save").contains("KUBE-SVC") && from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, Python and network tools"]
+async fn a_family_needs_its_features_only_once_it_has_services() {
+    let node = Node::start().await;
+    let mut ours = node.spawn_without("ip6/fib", FLAGS);
+    until_logged(&mut ours, SERVING).await;
+    until_status(READY, "200").await;
+    has(&ours.output(), &["CONFIG_NFT_FIB_IPV6", "the cluster has none"]);
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: six}, spec: {ipFamilies: [IPv6], ports: [{port: 80}]}}";
+    node.lab.ok_with("create -f -", &format!("---\n{service}")).await;
+    until("the option in /readyz", || get(READY).contains("CONFIG_NFT_FIB_IPV6")).await;
+    node.lab.ok("delete service six web").await;
+    until_status(READY, "200").await;
+    assert!(from_client(NODE_PORT).is_none());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy, Python and network tools"]
+async fn the_previous_rules_stay_while_they_serve_a_rejected_service() {
+    let node = Node::start().await;
+    let set_policy = async |policy: &str| {
+        node.lab
+            .ok(&format!(r#"patch service web -p {{"spec":{{"externalTrafficPolicy":"{policy}"}}}}"#))
+            .await;
+    };
+    set_policy("Local").await;
+    node.kube_proxy().await.terminate().await.unwrap();
+    // Only the policy Local needs the expression when node ports are on the primary address.
+    let _ours = node.spawn_without("fib", &format!("{FLAGS} --nodeport-addresses=primary"));
+    until("the Service in /readyz", || get(READY).contains("default/web")).await;
+    until_status(STARTUP, "200").await;
+    assert!(from_client(CLUSTER_IP).is_some() && from_client(NODE_PORT).is_some());
+    set_policy("Cluster").await;
+    until_status(READY, "200").await;
+    until("kube-proxy's rules are gone", || !sh("iptables-save").contains("KUBE-SVC")).await;
+    assert!(from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, Python and network tools"]
+async fn the_preflight_names_the_cause_and_changes_nothing() {
+    let node = Node::start().await;
+    let serving = node.ours(FLAGS).await;
+    let before = sh("nft -a list ruleset");
+    for (missing, flags, passes, text) in [
+        ("nothing", "--rule-layout=shared", true, "the proxy can run on node n1"),
+        ("nothing", "--backend=iptables", true, "the proxy can run on node n1"),
+        ("redir", "", true, "CONFIG_NFT_REDIR"),
+        ("fib", "--nodeport-addresses=primary", true, "externalTrafficPolicy: Local"),
+        ("fib", "--nodeport-addresses=primary --rule-layout=shared", false, "CONFIG_NFT_FIB_IPV4"),
+        ("numgen,masq", "", false, "CONFIG_NFT_MASQ and CONFIG_NFT_NUMGEN"),
+        ("nothing", "--master=https://127.0.0.1:1", false, "127.0.0.1:1"),
+        ("nothing", "--probe-bind-address=192.0.2.200:10300", false, "change --probe-bind-address"),
+        ("nothing", "--hostname-override=absent", true, "check --hostname-override"),
+    ] {
+        let (passed, output) = finished(node.spawn_without(missing, &format!("--preflight {flags}"))).await;
+        assert!(passed == passes && output.contains(text), "{flags} without {missing}: {output}");
+    }
+    let without_tools =
+        node.spawn("env", &format!("PATH=/nowhere {BINARY} proxy --preflight --backend=iptables"));
+    let (passed, output) = finished(without_tools).await;
+    assert!(!passed && output.contains("cannot run iptables-save"), "{output}");
+    assert_eq!(sh("nft -a list ruleset"), before);
+    assert_eq!(warnings(&serving.output()), [""; 0]);
+}
