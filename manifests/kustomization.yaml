@@ -10,3 +10,13 @@ images:
   - name: service-controller-manager
     newName: service-controller-manager
     newTag: 0.3.0
+patches:
+  # The Deployment does not run service-cidr-controller. Delete this patch if you add it to --controllers.
+  - target: {kind: ClusterRole, name: service-controller-manager}
+    patch: |-
+      - {op: test, path: /rules/4/resources, value: [servicecidrs]}
+      - {op: remove, path: /rules/4}
+      - {op: test, path: /rules/4/resources, value: [servicecidrs/status]}
+      - {op: remove, path: /rules/4}
+      - {op: test, path: /rules/4/resources, value: [ipaddresses]}
+      - {op: remove, path: /rules/4}

@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [endpoints/finalizers, services/finalizers]
     verbs: [update]
-  # Only for service-cidr-controller.
+  # Only for service-cidr-controller, which `run` starts by default. kustomization.yaml and the chart leave them out.
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list, patch, watch]

@@ -26,6 +26,10 @@ namespaceOverride: ""
 # Added to every object and pod.
 commonLabels: {}
 
+# The pods install and update their CRDs in an init container. Set this to false if another tool applies manifests/crds and
+# manifests/load-balancer/crd.yaml before each upgrade; the pods then have no permission on CRDs.
+installCRDs: true
+
 # Must match kube-apiserver's --service-node-port-range.
 serviceNodePortRange: 30000-32767
 
@@ -73,6 +77,8 @@ proxy:
   ruleLayout: shared
   # Set kube-proxy's sysctls, such as the conntrack timeouts, in a privileged init container.
   initSysctls: true
+  # Try the new image and settings in a Job before an upgrade or a rollback; see docs/upgrade.md. Needs an image of 0.3.0 or later.
+  preflight: true
   # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
   # probePort: 10266
   # updateStrategy: {type: RollingUpdate}

@@ -5,6 +5,7 @@ kind: Kustomization
 resources:
   - rbac.yaml
   - rbac-crds.yaml
+  - policy.yaml
   - flow-control.yaml
   - statefulset.yaml
   - configuration.yaml

@@ -1,4 +1,4 @@
-# The webhook writes only the CA bundles of its two configurations, and its Lease.
+# The webhook writes only its Lease and the CA bundles of its two configurations. policy.yaml enforces the limit to that field.
 apiVersion: v1
 kind: ServiceAccount
 metadata:

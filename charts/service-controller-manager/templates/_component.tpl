@@ -6,10 +6,17 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- define "scm.component" -}}
 {{- $kustomization := include "scm.read" (dict "root" .root "paths" (list (print .folder "kustomization.yaml"))) | fromYamlArray | first -}}
 {{- $paths := list -}}
-{{- range concat (.files | default $kustomization.resources) (.extraFiles | default list) }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
+{{- $installsCrds := ne (toString .root.Values.installCRDs) "false" -}}
+{{- range concat (.files | default $kustomization.resources) (.extraFiles | default list) -}}
+  {{- if or $installsCrds (ne . "rbac-crds.yaml") }}{{ $paths = append $paths (print $.folder .) }}{{ end -}}
+{{- end -}}
 {{- $objects := include "scm.read" (dict "root" .root "paths" $paths) | fromYamlArray -}}
 {{- range $objects -}}
   {{- if has .kind (list "Deployment" "StatefulSet" "DaemonSet") }}{{ include "scm.workload" (set $ "spec" .spec) }}{{ end -}}
+{{- end -}}
+{{- if not $installsCrds -}}
+  {{- $pod := .spec.template.spec -}}
+  {{- range $pod.initContainers }}{{ if eq .name "install-crds" }}{{ $_ := set $pod "initContainers" (without $pod.initContainers .) }}{{ end }}{{ end -}}
 {{- end -}}
 {{- range $objects -}}
   {{- $_ := set $ "object" . -}}

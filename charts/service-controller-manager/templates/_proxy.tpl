@@ -53,6 +53,9 @@ Where the proxy's settings come from, as YAML:
   {{- $main := first $pod.containers -}}
   {{- $port := (first $main.ports).containerPort | int -}}
   {{- include "scm.checkHostNetwork" (dict "object" .object "port" $port "value" "proxy.probePort") -}}
+  {{- if not (has (dig "updateStrategy" "rollingUpdate" "maxSurge" 0 .spec | toString) (list "0" "0%")) -}}
+    {{- fail "proxy.updateStrategy must not set maxSurge: a new pod cannot be scheduled while the old one has the node's probe port" -}}
+  {{- end -}}
   {{- $kubeadm := (.root.Files.Get "manifests/proxy-kubeadm/daemonset.yaml" | fromYaml).spec.template.spec -}}
   {{- with .source.configMap -}}
     {{- $_ := set (first $kubeadm.volumes).configMap "name" . -}}
@@ -69,29 +72,59 @@ Where the proxy's settings come from, as YAML:
     {{- $_ := mergeOverwrite $init (pick $main "image" "imagePullPolicy" "env" "volumeMounts") -}}
     {{- $_ = set $pod "initContainers" (list (set $init "args" (append $main.args "--init-only"))) -}}
   {{- end -}}
-  {{- include "scm.proxy.preflight" . -}}
+  {{- if dig "preflight" true .values }}{{ include "scm.proxy.preflight" . }}{{ end -}}
 {{- end -}}
 {{- end -}}
 
 {{/*
-A node's proxy stops before its replacement starts, so a wrong image or flag would freeze that node's rules. This hook makes
-the new image parse the new settings first. If it fails, the upgrade changes nothing.
+A node's proxy stops before its replacement starts, so a replacement that cannot work would freeze that node's rules. This hook
+runs the new image with the new settings and --preflight on one node. If it fails, the upgrade or rollback changes nothing.
+
+Helm rolls back with the hooks that it stored for the target revision, so every revision has them. Argo CD also runs them before
+the first installation, so they bring their own account and ConfigMap.
 */}}
 {{- define "scm.proxy.preflight" -}}
-{{- $pod := .spec.template.spec -}}
-{{- $main := first $pod.containers -}}
+{{- $name := "service-node-proxy-check" -}}
 {{- $namespace := .object.metadata.namespace -}}
-{{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" | dig "spec" "template" "spec" "containers" list | first -}}
-{{- $mountable := or (not .source.copy) (lookup "v1" "ConfigMap" $namespace .source.configMap) -}}
-{{- if and $installed $mountable (not (deepEqual (pick $installed "image" "args") (pick $main "image" "args"))) -}}
-  {{- $container := omit $main "ports" "startupProbe" "readinessProbe" "livenessProbe" -}}
-  {{- $spec := pick $pod "hostNetwork" "nodeSelector" "imagePullSecrets" "securityContext" "priorityClassName" "serviceAccountName" "enableServiceLinks" "volumes" -}}
-  {{- $_ := set $spec "containers" (list (set $container "args" (append $main.args "--version"))) -}}
-  {{- /* Any node will do, except a failed one, which has a NoExecute taint. */ -}}
-  {{- $_ = merge $spec (dict "restartPolicy" "Never" "tolerations" (list (dict "effect" "NoSchedule" "operator" "Exists"))) -}}
-  {{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
-  {{- $job := dict "apiVersion" "batch/v1" "kind" "Job" "metadata" (dict "name" "service-node-proxy-check-image-and-flags" "namespace" $namespace "annotations" $hook) -}}
-  {{- $_ = set $job "spec" (dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 600 "template" (dict "spec" $spec)) -}}
-  {{- include "scm.print" (dict "root" .root "component" .component "object" $job) -}}
+{{- $pod := deepCopy .spec.template.spec -}}
+{{- $main := first $pod.containers -}}
+{{- $objects := include "scm.read" (dict "root" .root "paths" (list "proxy/rbac.yaml")) | replace "service-node-proxy" $name | fromYamlArray -}}
+{{- with .source.copy -}}
+  {{- $objects = append $objects (dict "apiVersion" "v1" "kind" "ConfigMap" "metadata" (dict "name" $name "namespace" $namespace) "data" .) -}}
+  {{- $_ := set (first $pod.volumes).configMap "name" $name -}}
 {{- end -}}
+
+{{- $container := omit $main "ports" "startupProbe" "readinessProbe" "livenessProbe" -}}
+{{- $spec := pick $pod "hostNetwork" "nodeSelector" "affinity" "imagePullSecrets" "securityContext" "priorityClassName" "enableServiceLinks" "volumes" -}}
+{{- $_ := set $spec "containers" (list (set $container "args" (append $main.args "--preflight"))) -}}
+{{- /* Any node will do, except an unreachable one. The second entry matches no taint, and replaces the default toleration. */ -}}
+{{- $tolerations := list (dict "effect" "NoSchedule" "operator" "Exists") (dict "key" "node.kubernetes.io/unreachable" "effect" "NoExecute" "value" "never") -}}
+{{- $_ = merge $spec (dict "serviceAccountName" $name "restartPolicy" "Never" "tolerations" $tolerations) -}}
+{{- $job := dict "apiVersion" "batch/v1" "kind" "Job" "metadata" (dict "name" (print $name "-image-and-flags") "namespace" $namespace) -}}
+{{- $_ = set $job "spec" (dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 600 "template" (dict "spec" $spec)) -}}
+
+{{- $events := include "scm.proxy.isUnchanged" . | empty | ternary "pre-upgrade,pre-rollback" "pre-rollback" -}}
+{{- range append $objects $job -}}
+  {{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
+  {{- if eq .kind "Job" }}{{ $_ = set (set $hook "helm.sh/hook-weight" "0") "helm.sh/hook-output-log-policy" "hook-failed" }}{{ end -}}
+  {{- $_ = set .metadata "annotations" $hook -}}
+  {{- include "scm.print" (dict "root" $.root "component" "proxy-check" "object" .) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the installed proxy is known to have this image and these settings. `helm template` never knows that. */}}
+{{- define "scm.proxy.isUnchanged" -}}
+{{- $namespace := .object.metadata.namespace -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" | dig "spec" "template" "spec" dict -}}
+{{- $settings := list -}}
+{{- range list $installed .spec.template.spec -}}
+  {{- $container := .containers | default list | first | default dict -}}
+  {{- $values := pick $container "image" "args" -}}
+  {{- /* The API server adds defaults to the other fields. */ -}}
+  {{- range $container.env }}{{ $_ := set $values (print "env/" .name) (.value | default "") }}{{ end -}}
+  {{- range .volumes }}{{ $_ := set $values (print "volume/" .name) (dig "configMap" "name" "" .) }}{{ end -}}
+  {{- $settings = append $settings $values -}}
+{{- end -}}
+{{- $isCopyCurrent := or (not .source.copy) (deepEqual .source.copy (lookup "v1" "ConfigMap" $namespace .source.configMap).data) -}}
+{{- if and $isCopyCurrent (deepEqual (first $settings) (last $settings)) }}true{{ end -}}
 {{- end -}}

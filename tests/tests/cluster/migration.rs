@@ -1,5 +1,5 @@
 //! A stock kubeadm cluster under traffic: the load balancer alone, a failed installation, then
-//! the guide's three steps there and three back.
+//! the guide's three steps there, upgrades and a rollback, and the three steps back.
 
 use crate::{
     harness::{Cluster, Traffic, commands},
@@ -11,6 +11,7 @@ const NODES: [&str; 2] = ["n1", "n2"];
 const SECOND_ADDRESS: &str = "198.51.100.112";
 const DISABLED: &str = "-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller";
 const PROXIES: &str = "-l app.kubernetes.io/name=service-node-proxy";
+const CHECK: &str = "service-node-proxy-check-image-and-flags";
 const UPGRADE: &str = "helm upgrade --install service-controller-manager charts/service-controller-manager";
 
 #[test]
@@ -29,7 +30,7 @@ fn traffic_survives_a_failed_installation_the_move_and_the_way_back() {
     moves(&cluster);
     load_balancer::await_answer(&cluster);
     cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");
-    upgrades(&cluster);
+    upgrades_and_rolls_back(&cluster);
     moves_back(&cluster, &traffic);
 
     runs_from_kustomize_and_cleans_up(&cluster);
@@ -95,7 +96,8 @@ fn fails_and_rolls_back_in_another_namespace(cluster: &Cluster) {
     cluster.assert_in_pool("early");
 
     // The proxy waits for kube-proxy, and the only controller's replacement cannot start.
-    let failing = "--reuse-values --timeout=6s --set proxy.enabled=true,controllers.nodeSelector.node=absent";
+    let failing =
+        "--reuse-values --timeout=20s --set proxy.enabled=true,controllers.nodeSelector.node=absent";
     let (succeeded, output) = cluster.try_sh(&format!("{upgrade} {failing}"));
     assert!(!succeeded && output.contains("DaemonSet/netplane/service-node-proxy"), "{output}");
     await_waiting_proxies(cluster, "netplane");
@@ -139,28 +141,53 @@ fn moves(cluster: &Cluster) {
     assert_eq!(slices, "service-controller-manager");
 }
 
-fn upgrades(cluster: &Cluster) {
+/// Stale rules work until the endpoints change, so this replaces them.
+fn assert_our_proxy_serves(cluster: &Cluster) {
+    cluster.roll_web();
+    await_every_address(cluster, "web");
+}
+
+/// Runs a Helm command that the proxy's check must stop before anything changes.
+fn assert_rejected(cluster: &Cluster, command: &str, expected: &str) {
+    let generations = "kubectl -n kube-system get daemonsets,deployments,statefulsets -o jsonpath='{..metadata.generation}'";
+    let before = cluster.sh(generations);
+    let (succeeded, output) = cluster.try_sh(command);
+    assert!(!succeeded && output.contains(expected), "{output}");
+    assert_eq!(cluster.sh(generations), before);
+}
+
+fn upgrades_and_rolls_back(cluster: &Cluster) {
     let upgrade = format!("{UPGRADE} --namespace kube-system --reuse-values --wait");
+    for (wrong, expected) in [
+        ("--set proxy.extraArgs={--cluster-cidr=10.244.0.0/99}", "10.244.0.0/99"),
+        ("--set proxy.extraArgs={--backend=iptables}", "cannot run iptables-save"),
+        ("--set proxy.apiServer.host=127.0.0.1,proxy.apiServer.port=1", "127.0.0.1:1"),
+        ("--set image.tag=absent,image.pullPolicy=Never --timeout=6s", CHECK),
+    ] {
+        assert_rejected(cluster, &format!("{upgrade} {wrong}"), expected);
+    }
+    assert_our_proxy_serves(cluster);
+
     // The autoscaler's taint fails /healthz, which must not hold up the other nodes.
     cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
     cluster.sh(&format!("{upgrade} --set proxy.extraArgs={{--sync-period=20s}}"));
     cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler-");
+    let flags = format!("kubectl -n kube-system get pods {PROXIES} -o jsonpath='{{..containers[0].args}}'");
+    assert_eq!(cluster.sh(&flags).matches("--sync-period=20s").count(), 2);
+    assert_our_proxy_serves(cluster);
 
-    let generations = "kubectl -n kube-system get daemonsets,deployments,statefulsets -o jsonpath='{..metadata.generation}'";
-    let before = cluster.sh(generations);
-    for (wrong, expected) in [
-        ("--set proxy.extraArgs={--cluster-cidr=10.244.0.0/99}", "10.244.0.0/99"),
-        (
-            "--set image.tag=absent,image.pullPolicy=Never --timeout=6s",
-            "service-node-proxy-check-image-and-flags",
-        ),
-    ] {
-        let (succeeded, output) = cluster.try_sh(&format!("{upgrade} {wrong}"));
-        assert!(!succeeded && output.contains(expected), "{output}");
-    }
-    assert_eq!(cluster.sh(generations), before);
-    cluster
-        .sh("kubectl -n kube-system delete job --ignore-not-found service-node-proxy-check-image-and-flags");
+    // Without a revision, Helm chooses the one with the missing image.
+    assert_rejected(
+        cluster,
+        "helm rollback service-controller-manager --namespace kube-system --timeout=6s",
+        CHECK,
+    );
+    cluster.sh(&commands("upgrade.md", "Roll back"));
+    assert!(!cluster.sh(&flags).contains("--sync-period"));
+    assert_our_proxy_serves(cluster);
+    let left = cluster
+        .sh("kubectl -n kube-system get jobs,serviceaccounts,clusterroles,clusterrolebindings -o name");
+    assert!(!left.contains("service-node-proxy-check"), "{left}");
 }
 
 fn moves_back(cluster: &Cluster, traffic: &Traffic<'_>) {

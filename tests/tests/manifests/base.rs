@@ -239,6 +239,7 @@ struct Kustomization {
     kind: String,
     resources: Vec<String>,
     images: Vec<KustomizeImage>,
+    patches: Vec<Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -257,6 +258,7 @@ fn the_image_is_the_one_that_the_dockerfile_makes() {
         ("kustomize.config.k8s.io/v1beta1", "Kustomization")
     );
     assert_eq!(kustomization.resources, ["rbac.yaml", "deployment.yaml", "disruption-budget.yaml"]);
+    assert!(kustomization.patches.iter().all(|patch| patch["target"]["kind"] == "ClusterRole"));
     let image = container().image.unwrap();
     let (name, tag) = image.split_once(':').unwrap();
     assert_eq!(tag, env!("CARGO_PKG_VERSION"));

@@ -70,7 +70,7 @@ fn has_flags(container: &Value, flags: &str) -> bool {
 )]
 #[ignore = "needs helm and kubectl"]
 fn each_switch_renders_its_folder(#[case] folder: &str, #[case] flags: &str) {
-    let chart = normalized(template(&format!("{NOTHING} {flags}")).unwrap());
+    let chart = normalized(template(&format!("{NOTHING} --no-hooks {flags}")).unwrap());
     let folder = normalized(kustomize(folder));
     assert_eq!(chart.keys().collect::<Vec<_>>(), folder.keys().collect::<Vec<_>>());
     for (name, object) in chart {
@@ -268,6 +268,7 @@ fn a_folder_moves_to_another_namespace(
 
 const CONTROLLERS: &str = "Deployment/service-controller-manager";
 const PROXY: &str = "DaemonSet/service-node-proxy";
+const CHECK: &str = "Job/service-node-proxy-check-image-and-flags";
 const WEBHOOK: &str = "StatefulSet/service-webhook";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
@@ -287,6 +288,11 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
+#[case("proxy.extraArgs[0]=--v=2", CHECK, "~/containers/0/args/6", json!("--preflight"))]
+#[case("proxy.preflight=true", CHECK, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade,pre-rollback"))]
+#[case("installCRDs=false", WEBHOOK, "~/initContainers", json!([]))]
+#[case("installCRDs=false", LOAD_BALANCER, "~/initContainers", json!([]))]
+#[case("controllers.extraArgs[0]=--controllers=*", "ClusterRole/service-controller-manager", "/rules/4/resources/0", json!("servicecidrs"))]
 #[case("proxy.mode=ipvs", PROXY, "~/initContainers/0/args/4", json!("--proxy-mode=ipvs"))]
 #[case("loadBalancer.class=example.com/a", LOAD_BALANCER, "~/containers/0/args/4", json!("--load-balancer-class=example.com/a"))]
 #[case("loadBalancer.class=example.com/a", ANNOUNCER, "~/containers/0/args/2", json!("--load-balancer-class=example.com/a"))]
@@ -330,7 +336,7 @@ fn a_value_has_its_effect(
     #[case] expected: Value,
 ) {
     let chart = normalized(template(&format!("{EVERYTHING} --set '{value}'")).unwrap());
-    let found = chart[name].pointer(&field.replace('~', "/spec/template/spec"));
+    let found = chart[name].pointer(&field.replace("~/", "/spec/template/spec/"));
     assert_eq!(found.unwrap_or(&Value::Null), &expected);
 }
 
@@ -342,6 +348,10 @@ fn a_value_has_its_effect(
 #[case("proxy.clusterCIDRs[0]=10.244.0.0", "clusterCIDRs")]
 #[case("proxy.clusterCIDRs[0]=10.244.0.0/99", "clusterCIDRs")]
 #[case("proxy.mode=userspace", "mode")]
+#[case(
+    "proxy.enabled=true,proxy.configMap=a,proxy.updateStrategy.rollingUpdate.maxSurge=1",
+    "must not set maxSurge"
+)]
 #[case("endpointHealth.cidrs[0]=192.0.256.0/24", "cidrs")]
 #[case("endpointHealth.cidrs[0]=fd00::/129", "cidrs")]
 #[case("endpointHealth.cidrs[0]=fd00::1::/64", "cidrs")]

@@ -19,10 +19,17 @@ kube_proxy() {
 }
 "#;
 
-struct Shell(tempfile::NamedTempFile);
+/// A shell whose kubectl and Helm use one server.
+pub(crate) struct Shell(tempfile::NamedTempFile);
 
 impl Shell {
-    fn run(&self, script: &str) -> Result<String, String> {
+    pub(crate) fn new(server: &ApiServer) -> Self {
+        let shell = Self(tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&shell.0, server.kubeconfig()).unwrap();
+        shell
+    }
+
+    pub(crate) fn run(&self, script: &str) -> Result<String, String> {
         sh(&format!("export KUBECONFIG='{}' CHART={CHART}\n{HELPERS}\n{script}", self.0.path().display()))
     }
 
@@ -44,8 +51,7 @@ impl Shell {
 #[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
 async fn the_chart_takes_its_settings_from_the_cluster() {
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
-    let shell = Shell(tempfile::NamedTempFile::new().unwrap());
-    std::fs::write(&shell.0, server.kubeconfig()).unwrap();
+    let shell = Shell::new(&server);
     rejects_a_wrong_guess(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
     uses_a_copy_in_another_namespace(&shell);
@@ -105,4 +111,13 @@ fn uses_a_copy_in_another_namespace(shell: &Shell) {
         &["mode: nftables"],
         &[],
     );
+    shell.prints(
+        "helm get hooks test --namespace netplane",
+        &["helm.sh/hook: pre-rollback", "kind: ConfigMap", "mode: nftables", "--preflight"],
+        &["pre-upgrade"],
+    );
+    let changed = format!(
+        "upgrade netplane {values},proxy.extraEnv[0].name=A,proxy.extraEnv[0].value=b --dry-run=server"
+    );
+    shell.prints(&changed, &["helm.sh/hook: pre-upgrade,pre-rollback"], &[]);
 }

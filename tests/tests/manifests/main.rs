@@ -16,5 +16,6 @@ mod monitoring;
 mod overlays;
 mod pods;
 mod proxy;
+mod security;
 mod version;
 mod webhook;
