@@ -47,7 +47,7 @@ fn expected(part: &str) -> (&'static str, bool) {
 async fn node_with_everything() -> Node {
     let node = Node::start().await;
     sh("ip -n pod addr add 10.244.1.3/24 dev eth0
-        ip netns exec pod nft 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; dnat to 10.244.1.2; }'");
+        ip netns exec pod nft 'add table ip t; add chain ip t c { type nat hook prerouting priority 0; }; add rule ip t c dnat to 10.244.1.2'");
     node.lab.ok_with("create -f -", EVERYTHING).await;
     let conditions = ["AddressAssigned", "Announced"].map(|kind| {
         serde_json::json!({"type": format!("service-control-plane.io/{kind}"), "status": "True", "reason": "Test", "message": "",
