@@ -288,7 +288,7 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("proxy.updateStrategy.type=OnDelete", PROXY, "/spec/updateStrategy", json!({"type": "OnDelete"}))]
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
-#[case("proxy.extraArgs[0]=--v=2", CHECK, "~/containers/0/args/6", json!("--preflight"))]
+#[case("proxy.extraArgs[0]=--v=2", CHECK, "~/containers/0/args/3", json!("--preflight"))]
 #[case("proxy.preflight=true", CHECK, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade,pre-rollback"))]
 #[case("installCRDs=false", WEBHOOK, "~/initContainers", json!([]))]
 #[case("installCRDs=false", LOAD_BALANCER, "~/initContainers", json!([]))]
