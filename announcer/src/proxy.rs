@@ -47,7 +47,7 @@ pub(crate) async fn follow(address: SocketAddr, starting: Pending, report: impl 
             match state {
                 ProxyState::Healthy => tracing::info!(%address, "this node's proxy is healthy"),
                 ProxyState::Unknown => {
-                    tracing::info!(%address, error, "waiting for this node's proxy to become healthy")
+                    tracing::info!(%address, error, "waiting for this node's proxy to become healthy");
                 }
                 ProxyState::Failed => {
                     tracing::warn!(%address, error, "this node's proxy is unhealthy, so other nodes take over its addresses");

@@ -76,10 +76,10 @@ fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
     for attribute in &route.attributes {
         match attribute {
             RouteAttribute::Destination(RouteAddress::Inet(address)) => {
-                destination = Some(IpAddr::from(*address))
+                destination = Some(IpAddr::from(*address));
             }
             RouteAttribute::Destination(RouteAddress::Inet6(address)) => {
-                destination = Some(IpAddr::from(*address))
+                destination = Some(IpAddr::from(*address));
             }
             RouteAttribute::Oif(index) => link = Some(*index),
             RouteAttribute::Gateway(_) => return None,

@@ -231,7 +231,8 @@ fn reading_can_continue_past_damage_and_leave_paths_out() {
         ("old/c.yaml", "$Ya: b: c\n"),
         ("z.yaml", "$Y"),
     ]);
-    let options = Options { is_excluded: &|path| path.ends_with("old"), keep_going: true };
+    let options =
+        Options { is_excluded: &|path| path.ends_with("old"), keep_going: true, ..Options::default() };
     let summary = read_with(&[root.path().to_owned()], options, &mut |_| Ok(())).unwrap();
     let lines: Vec<_> = summary.unread.iter().map(|unread| (unread.line, unread.cause)).collect();
     assert_eq!(lines, [Some(1), Some(7), None].map(|line| (line, UnreadCause::Error)));

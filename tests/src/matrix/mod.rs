@@ -118,7 +118,7 @@ impl Matrix {
     }
 
     async fn run_cell(&self, cell: Cell) -> Result<Outcome, MatrixError> {
-        let (mut ours, mut upstream) = self.start_sides(&cell).await?;
+        let (mut ours, mut upstream) = Box::pin(self.start_sides(&cell)).await?;
         sleep(WARM_UP).await;
         ours.injector.begin_fault();
         upstream.injector.begin_fault();

@@ -53,7 +53,10 @@ impl Cluster {
         let build = checkout.join("hack/image/build.sh");
         succeed(Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY));
         succeed(cluster.command(&["up"]).env("CONTROLLERS", controllers));
-        cluster.driver(&["load", "image.tar"]);
+        // A kind cluster may already have the image that the Dockerfile builds, under the same tag.
+        if std::env::var_os("SCM_TEST_KEEP_IMAGE").is_none() {
+            cluster.driver(&["load", "image.tar"]);
+        }
         cluster
     }
 

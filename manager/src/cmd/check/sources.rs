@@ -240,7 +240,7 @@ impl<'a> Sources<'a> {
                 self.rendered.insert(file);
             }
             Err(message) => {
-                self.unread.push(Unread { file, line: None, message, is_failure: true, is_unused: false })
+                self.unread.push(Unread { file, line: None, message, is_failure: true, is_unused: false });
             }
         }
         Ok(())

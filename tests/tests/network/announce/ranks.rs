@@ -125,7 +125,9 @@ async fn a_holder_with_a_dead_proxy_or_without_reception_is_replaced() {
     site.create_service("web", json!({})).await;
     let first = site.holder("web", V4).await;
 
-    checks.iter().for_each(|(node, is_healthy)| is_healthy.store(*node != first, Ordering::Relaxed));
+    for (node, is_healthy) in &checks {
+        is_healthy.store(*node != first, Ordering::Relaxed);
+    }
     let second = reached("client", V4, |node| node != first).await;
     until_logged(site.announcers.get_mut(&first).unwrap(), "this node's proxy is unhealthy").await;
 

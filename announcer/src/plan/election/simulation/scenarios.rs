@@ -136,7 +136,7 @@ fn planned_moves_leave_no_gap_and_pass_connections_on_before_they_announce() {
         |world, holder| world.edit_node(holder, |node| node.is_excluded = true),
         |world, holder| world.edit_node(holder, |node| node.is_cordoned = true),
         |world, holder| {
-            world.set_endpoints(first_address(), &[(holder, Terminating), ((holder + 1) % 3, Ready)])
+            world.set_endpoints(first_address(), &[(holder, Terminating), ((holder + 1) % 3, Ready)]);
         },
         |world, holder| {
             world.edit_node((holder + 1) % 3, |node| node.weight = 1);

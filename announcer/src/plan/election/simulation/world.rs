@@ -335,7 +335,7 @@ impl World {
                 Frame::Heartbeat(heartbeat) => election.hear_heartbeat(link, sender, heartbeat, now),
                 Frame::Probe(asker, address) => questions.push((link, asker, address)),
                 Frame::Signed(address, holder) => {
-                    election.hear_answer(link, address, sender.mac, Some(holder), now)
+                    election.hear_answer(link, address, sender.mac, Some(holder), now);
                 }
                 Frame::Rival(address) => election.hear_answer(link, address, RIVAL, None, now),
                 Frame::Gateway => election.hear_gateway(link),
