@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Lists the public Rust items of a release that the working tree has lost or changed.
 
-Usage: hack/check-public-api.py [REVISION]    (default: bf3bfb2, the last release)
+Usage: hack/check-public-api.py [REVISION]    (default: 8bd1481, the last release)
 
 Compares rustdoc's JSON for both trees: paths, signatures, trait implementations, and the members
 of structs and enums that callers can construct or match. cargo-semver-checks does not follow
@@ -136,7 +136,7 @@ def report(old: dict[str, Any], new: dict[str, Any]) -> int:
 
 
 def main() -> int:
-    revision = sys.argv[1] if len(sys.argv) > 1 else "bf3bfb2"
+    revision = sys.argv[1] if len(sys.argv) > 1 else "8bd1481"
     with tempfile.TemporaryDirectory() as released:
         archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
         subprocess.run(["tar", "-xm", "-C", released], input=archive, check=True)
