@@ -9,6 +9,8 @@ const FAKES: &str = r#"
 exec 3>&1
 engine() {
     echo "$*" >&3
+    # Otherwise the writer of a Dockerfile could get SIGPIPE.
+    case $* in *build*" -") cat >/dev/null ;; esac
     case $2 in exec) echo "${FLAGS--endpointslice-controller}" ;; -v) echo "${DOCKER-Docker} version 1" ;; esac
 }
 docker() { engine docker "$@"; }
