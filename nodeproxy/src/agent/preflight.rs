@@ -9,10 +9,12 @@ use std::{
     time::Duration,
 };
 
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+};
 use kube::{
     Api, Client, Resource,
-    api::{ListParams, WatchParams},
-    core::Request,
+    api::{ListParams, PostParams},
 };
 use serde::de::DeserializeOwned;
 
@@ -27,7 +29,7 @@ use crate::{
     track::{Cluster, Seen},
 };
 
-/// How long the API server has for the list and the watch of one kind.
+/// How long the API server has for the requests about one kind.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Why the proxy would not work.
@@ -135,23 +137,24 @@ async fn read_cluster(
     Ok(cluster)
 }
 
-/// Lists the objects, and checks that a watch is accepted.
+/// Lists the objects, and checks the permission to watch them.
 async fn list_and_watch<K>(client: &Client, params: ListParams) -> Result<Vec<K>, PreflightError>
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
 {
     let requests = async {
         let list = Api::<K>::all(client.clone()).list(&params).await?;
-        let watch = WatchParams { field_selector: params.field_selector.clone(), ..WatchParams::default() };
-        let version = list.metadata.resource_version.unwrap_or_default();
-        let request = Request::new(K::url_path(&(), None))
-            .watch(&watch, &version)
-            .map_err(kube::Error::BuildRequest)?;
-        drop(client.request_stream(request).await?);
-        Ok::<_, kube::Error>(list.items)
+        let name = params.field_selector.as_deref().and_then(|fields| fields.strip_prefix("metadata.name="));
+        Ok::<_, kube::Error>((list.items, is_watch_denied::<K>(client, name).await))
     };
     let cause = match tokio::time::timeout(PATIENCE, requests).await {
-        Ok(Ok(objects)) => return Ok(objects),
+        Ok(Ok((objects, false))) => return Ok(objects),
+        Ok(Ok((_, true))) => {
+            return Err(PreflightError::Forbidden(format!(
+                "the proxy's account may not watch {}",
+                K::plural(&())
+            )));
+        }
         Ok(Err(kube::Error::Api(status))) if status.code == 403 => {
             return Err(PreflightError::Forbidden(status.message.clone()));
         }
@@ -160,6 +163,25 @@ where
         Err(_) => format!("no response within {} s", PATIENCE.as_secs()),
     };
     Err(PreflightError::Api { resource: K::plural(&()).into_owned(), cause })
+}
+
+/// Whether the server says that this account may not watch the kind. A server that cannot say so does not fail the check.
+async fn is_watch_denied<K: Resource<DynamicType = ()>>(client: &Client, name: Option<&str>) -> bool {
+    let attributes = ResourceAttributes {
+        group: Some(K::group(&()).into_owned()),
+        resource: Some(K::plural(&()).into_owned()),
+        name: name.map(str::to_owned),
+        verb: Some("watch".to_owned()),
+        ..ResourceAttributes::default()
+    };
+    let spec = SelfSubjectAccessReviewSpec {
+        resource_attributes: Some(attributes),
+        ..SelfSubjectAccessReviewSpec::default()
+    };
+    let review = SelfSubjectAccessReview { spec, ..SelfSubjectAccessReview::default() };
+    let answer =
+        Api::<SelfSubjectAccessReview>::all(client.clone()).create(&PostParams::default(), &review).await;
+    answer.is_ok_and(|review| review.status.is_some_and(|status| !status.allowed))
 }
 
 fn root_cause(error: &dyn Error) -> String {

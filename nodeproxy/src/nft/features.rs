@@ -1,6 +1,6 @@
 //! The kernel options that the rules need, and a small transaction that tries each. Pure.
 
-use std::{io, net::IpAddr};
+use std::net::IpAddr;
 
 use service_api::address::Family;
 
@@ -9,7 +9,6 @@ use super::{
         AffinitySet, Base, BaseKind, Chain, Container, Fragment, Hook, Op, PRIORITY_DSTNAT, PRIORITY_FILTER,
         Rule, Side, Statement,
     },
-    run::RunError,
     shared::Term,
     step::Step,
 };
@@ -155,19 +154,4 @@ fn base_chain(kind: BaseKind, hook: Hook, priority: i32) -> Step {
 /// The kernel options of these features, as a list for messages.
 pub(crate) fn options(features: &[Feature], family: Family) -> String {
     features.iter().map(|feature| feature.option(family)).collect::<Vec<_>>().join(" and ")
-}
-
-/// The error for required features that are missing.
-pub(crate) fn unsupported(features: &[Feature], family: Family) -> RunError {
-    let remedy = format!(
-        "it lacks {}; load the modules or use another kernel, or else keep kube-proxy in mode iptables",
-        options(features, family)
-    );
-    RunError::Lacks {
-        feature: match family {
-            Family::V4 => "support for the proxy's IPv4 rules",
-            Family::V6 => "support for the proxy's IPv6 rules",
-        },
-        source: io::Error::new(io::ErrorKind::Unsupported, remedy),
-    }
 }

@@ -10,7 +10,6 @@ use service_api::address::Family;
 
 use super::{
     known::{Known, empty_table},
-    support::Support,
     writer::{STEPS, Writer},
 };
 use crate::{
@@ -19,6 +18,7 @@ use crate::{
     names::{self, Name},
     nft::{
         diff::{Change, Table},
+        features::Feature,
         model::Op,
         run::{Interference, Kernel, RunError},
         step::Step,
@@ -48,6 +48,20 @@ impl Retry {
         let wait = before.map_or(FIRST_RETRY, |before| (before.wait * 2).min(longest));
         Self { at: now + wait, wait }
     }
+}
+
+/// What the kernel's features mean for one family.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) enum Support {
+    /// They have not been tried yet.
+    #[default]
+    Unknown,
+    /// At most optional features are missing.
+    Sufficient,
+    /// These required features are missing.
+    Lacking(Vec<Feature>),
+    /// The same, but no Service has the family, so it needs no table.
+    Unneeded(Vec<Feature>),
 }
 
 #[derive(Debug)]

@@ -28,8 +28,7 @@ use crate::{
     plan::RuleLayout,
     track::Touched,
 };
-use family::FamilySync;
-use support::Support;
+use family::{FamilySync, Support};
 use writer::Writer;
 
 /// The tables of a node.

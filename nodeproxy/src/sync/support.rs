@@ -1,26 +1,18 @@
 //! Whether the kernel supports a family's rules. Nothing is written to a table that could not be completed.
 
+use std::io;
+
 use service_api::address::Family;
 
-use super::{Syncer, family::FamilySync, known::Known};
+use super::{
+    Syncer,
+    family::{FamilySync, Support},
+    known::Known,
+};
 use crate::nft::{
     features::{self, Feature},
     run::{Kernel, RunError},
 };
-
-/// What the kernel's features mean for one family.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) enum Support {
-    /// They have not been tried yet.
-    #[default]
-    Unknown,
-    /// At most optional features are missing.
-    Sufficient,
-    /// These required features are missing.
-    Lacking(Vec<Feature>),
-    /// The same, but no Service has the family, so it needs no table.
-    Unneeded(Vec<Feature>),
-}
 
 impl FamilySync {
     /// Tries the kernel's features until they suffice, because an administrator can load a module at any time.
@@ -56,7 +48,7 @@ impl FamilySync {
 
     fn obstacle(&self) -> Option<RunError> {
         let Support::Lacking(required) = &self.support else { return None };
-        Some(features::unsupported(required, self.family))
+        Some(unsupported(required, self.family))
     }
 
     fn warnings(&self) -> Vec<String> {
@@ -88,5 +80,20 @@ impl<K: Kernel> Syncer<K> {
     /// What does not work on this kernel, although the proxy does.
     pub(crate) fn warnings(&self) -> Vec<String> {
         self.families.iter().flat_map(FamilySync::warnings).collect()
+    }
+}
+
+/// The error for required features that are missing.
+fn unsupported(required: &[Feature], family: Family) -> RunError {
+    let remedy = format!(
+        "it lacks {}; load the modules or use another kernel, or else keep kube-proxy in mode iptables",
+        features::options(required, family)
+    );
+    RunError::Lacks {
+        feature: match family {
+            Family::V4 => "support for the proxy's IPv4 rules",
+            Family::V6 => "support for the proxy's IPv6 rules",
+        },
+        source: io::Error::new(io::ErrorKind::Unsupported, remedy),
     }
 }
