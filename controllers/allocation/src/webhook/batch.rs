@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::claims::{Claim, Claims};
 use super::decide::{Decision, Doubt, Input};
-use super::metrics::{Stage, WebhookMetrics};
-use super::review::Change;
+use super::metrics::WebhookMetrics;
+use super::review::{Change, Stage};
 use crate::client::request_error_of;
 use crate::ledger::{Known, LONGEST_REQUEST, Ledger};
 use crate::objects::Stored;

@@ -3,8 +3,7 @@
 use service_allocators::pools::Value;
 
 use super::decide::{Decision, Reason};
-use super::metrics::Stage;
-use super::review::{Change, Verdict};
+use super::review::{Change, Stage, Verdict};
 
 /// Logs a decision that chose values, warned of a rule or rejected the request. The others are logged at debug level.
 pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {

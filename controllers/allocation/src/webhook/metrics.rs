@@ -8,16 +8,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
-use super::review::Verdict;
-
-/// Which of the two webhooks receives a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
-pub enum Stage {
-    /// The mutating one.
-    Mutate,
-    /// The validating one.
-    Validate,
-}
+use super::review::{Stage, Verdict};
 
 /// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]

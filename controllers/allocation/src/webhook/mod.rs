@@ -43,9 +43,9 @@ use review::{Change, Subject, Verdict};
 
 use crate::ledger::{Changes, Ledger, Mode};
 
-pub use metrics::{Stage, WebhookMetrics};
+pub use metrics::WebhookMetrics;
 pub use replica::{Replica, ReviewError};
-pub use review::Malformed;
+pub use review::{Malformed, Stage};
 
 /// How long a response is remembered.
 const REMEMBERED: Seconds = 5;

@@ -6,13 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Service;
 use kube::core::admission::META_API_VERSION_V1 as API_VERSION;
+use prometheus_client::encoding::EncodeLabelValue;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{self, values_of};
 
-use super::metrics::Stage;
 use super::patch::{self, Operation, Withdrawn};
 use crate::objects::stored;
 
@@ -28,6 +28,15 @@ pub enum Malformed {
     /// It has no `request`.
     #[error("the AdmissionReview has no request")]
     NoRequest,
+}
+
+/// Which of the two webhooks receives a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelValue)]
+pub enum Stage {
+    /// The mutating one.
+    Mutate,
+    /// The validating one.
+    Validate,
 }
 
 /// A create or update of a Service.

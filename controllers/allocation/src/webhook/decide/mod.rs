@@ -20,8 +20,7 @@ use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, Violation};
 use service_allocators::{Family, RangeUsage};
 
 pub(super) use self::doubt::Doubt;
-use super::metrics::Stage;
-use super::review::{Change, Verdict};
+use super::review::{Change, Stage, Verdict};
 use crate::ledger::Known;
 
 /// Why a value was chosen, or a request rejected or warned.
