@@ -13,7 +13,6 @@ fn oddities() -> Vec<(&'static str, &'static str, Value)> {
     vec![
         ("timeless", "/status", condition_at(None)),
         ("last-second", "/status", condition_at(Some("9999-12-31T23:59:59Z"))),
-        ("year-10000", "/status", condition_at(Some("9999-12-31T23:59:59-12:00"))),
         ("deep", "", json!({"metadata": {"managedFields": [entry]}})),
     ]
 }
@@ -78,7 +77,7 @@ async fn pool_rules_apply_and_ports_are_recorded(cluster: &Cluster) {
     }
     let is_counted = |pool: &Value| {
         let used = |band: &str| pool["status"]["nodePorts"][band]["used"].as_u64().unwrap_or_default();
-        used("lower") + used("upper") == 4
+        used("lower") + used("upper") == 3
     };
     cluster.server.until("the pool's usage", &format!("{OWN}/servicepools/odd"), is_counted).await.unwrap();
     let log = ledger.output();
@@ -90,7 +89,7 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     server.apply(&json!(service_api::crds::load_balancer_definition())).await.unwrap();
     let pools = format!("{OWN}/loadbalancerpools");
     server.until("the kind", &pools, |list| list["items"].is_array()).await.unwrap();
-    define(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.5"]})).await;
+    define(&server.client, "LoadBalancerPool", "lan", json!({"addresses": ["192.0.2.1-192.0.2.4"]})).await;
     let flags = ["run", "--controllers=load-balancer-controller", "--leader-elect=false"];
     let controller = cluster.spawn(Account::LoadBalancer, &flags).await;
     let mut addresses = Vec::new();
@@ -105,13 +104,17 @@ async fn load_balancer_addresses_keep_one_owner(cluster: &Cluster) {
     cluster.create(NAMESPACE, "new", &json!({"type": "LoadBalancer"})).await;
     addresses.push(ingress_of(cluster, "new").await);
     addresses.sort();
-    assert_eq!(addresses, ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "192.0.2.5"]);
+    assert_eq!(addresses, ["192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"]);
     assert!(!controller.output().contains("skipping an object"), "{}", controller.output());
     let (_, text) = call(cluster, "GET", &format!("{}/timeless", services(NAMESPACE)), &Value::Null).await;
     assert!(text.contains(r#""lastTransitionTime":null"#), "another client's condition is kept: {text}");
 }
 
 async fn commands_read_the_cluster(cluster: &Cluster) {
+    // kube-apiserver stores this time, but rejects every later merge patch of the object. So the test only reads it.
+    cluster.create(NAMESPACE, "year-10000", &json!({})).await;
+    let condition = condition_at(Some("9999-12-31T23:59:59-12:00"));
+    assert_eq!(patch(cluster, "year-10000", "/status", &condition).await.0, 200);
     let status = format!("{SERVICE_CIDRS}/kubernetes/status");
     assert_eq!(call(cluster, "PATCH", &status, &condition_at(None)).await.0, 200);
     let kubeconfig = cluster.dir.path().join("admin");
@@ -121,8 +124,8 @@ async fn commands_read_the_cluster(cluster: &Cluster) {
         ("explain servicecidr/kubernetes", "Ready for allocation"),
         ("explain service/timeless -n odd", "30400"),
         ("explain service/last-second -n odd", "30401"),
-        ("explain service/year-10000 -n odd", "30402"),
-        ("explain service/deep -n odd", "30403"),
+        ("explain service/year-10000 -n odd", "ClusterIP"),
+        ("explain service/deep -n odd", "30402"),
         ("check -n odd", "timeless"),
     ];
     for (arguments, expected) in runs {
