@@ -54,6 +54,12 @@ impl Entries {
     }
 }
 
+/// Whether an entry only reserves its value for a create in flight. Adding or dropping one enqueues no Service: otherwise each
+/// failed create would trigger the next one immediately, without any backoff.
+const fn is_reservation(entry: &Entry) -> bool {
+    entry.version == 0
+}
+
 impl Known {
     /// The entries whose parent is this Service.
     pub fn entries_of(&self, key: &ServiceKey) -> impl Iterator<Item = &Entry> {
@@ -173,7 +179,9 @@ impl Known {
         }
         self.notify_services_of(&old, &(kind.event(EntryChange::Deleted), Some(name.into())));
         self.changes.usage();
-        self.wake_waiting();
+        if !is_reservation(&old) {
+            self.wake_waiting();
+        }
     }
 
     /// Makes the entry share the memory of its parent's key with the Service and its other entries.
@@ -217,6 +225,9 @@ impl Known {
 
     /// Notifies the entry's parent, and every Service that has its value.
     fn notify_services_of(&mut self, entry: &Entry, happened: &Happened) {
+        if is_reservation(entry) {
+            return;
+        }
         if let Some(parent) = &entry.parent {
             self.changes.service(parent, happened);
         }

@@ -139,6 +139,20 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_create_enqueues_no_service() {
+        ledger().with(|known| {
+            let mut waiting = service(5);
+            waiting.spec = Some(k8s_openapi::api::core::v1::ServiceSpec::default());
+            known.set_service(&waiting, NOW);
+            assert!(known.lacking().contains(&key()));
+            known.take_changes();
+            known.set_entry(entry("", 0), NOW);
+            known.remove_entry(EntryKind::Address, "10.96.0.5", NOW);
+            assert!(known.take_changes().services.is_empty());
+        });
+    }
+
+    #[test]
     fn a_list_replaces_newer_objects() {
         ledger().with(|known| {
             known.set_service(&service(50), NOW);
