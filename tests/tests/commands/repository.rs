@@ -1,5 +1,6 @@
 //! `check` as one CI step for a repository: damaged files, exclusions, kustomizations and SARIF.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -173,9 +174,12 @@ fn every_file_is_checked_or_listed_as_not_read() {
 }
 
 #[test]
-#[ignore = "needs kubectl and helm"]
+#[ignore = "needs kubectl"]
 fn kustomizations_and_their_charts_are_checked_together() {
-    require::programs(&["kubectl", "helm"]);
+    require::programs(&["kubectl"]);
+    // A stand-in, because the kustomize in kubectl 1.32 cannot run Helm 4.
+    let helm =
+        "#!/bin/sh\nif [ \"$1\" = version ]; then echo v3.17.0; else cat \"$CHART/templates/web.yaml\"; fi\n";
     let ingress = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: edge}\n\
         spec: {defaultBackend: {service: {name: web, port: {number: 81}}}}";
     let repository = Repository::with(&[
@@ -185,11 +189,16 @@ fn kustomizations_and_their_charts_are_checked_together() {
         ("web/charts/web/Chart.yaml", "apiVersion: v2\nname: web\nversion: 1.0.0"),
         ("web/charts/web/values.yaml", "{}"),
         ("web/charts/web/templates/web.yaml", WEB),
+        ("bin/helm", helm),
     ]);
-    has(
-        &repository.check("-k . --enable-helm", 1),
-        &["IngressPortMissing: Service default/web (./web/kustomization.yaml)"],
-    );
+    let bin = repository.0.path().join("bin");
+    std::fs::set_permissions(bin.join("helm"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    let mut command = repository.command("-k . --enable-helm");
+    command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    let output = command.env("CHART", repository.0.path().join("web/charts/web")).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    has(&text, &["IngressPortMissing: Service default/web (./web/kustomization.yaml)"]);
+    assert_eq!(output.status.code(), Some(1), "{text}");
 }
 
 #[test]
