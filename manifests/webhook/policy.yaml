@@ -26,7 +26,7 @@ spec:
     - expression: variables.after.map(hook, hook.name) == variables.before.map(hook, hook.name)
       message: the webhook's account may change only caBundle, not the list of webhooks
       reason: Forbidden
-    - expression: >-
+    - expression: |-
         variables.after.all(hook, variables.before.all(old, old.name != hook.name || (
           size(hook) == size(old) &&
           hook.all(field, field == 'clientConfig' || (field in old && hook[field] == old[field])) &&
@@ -35,7 +35,7 @@ spec:
             : !(field in old.clientConfig)))))
       message: the webhook's account may change only caBundle, not the other fields of a webhook
       reason: Forbidden
-    - expression: >-
+    - expression: |-
         ['labels', 'annotations', 'finalizers', 'ownerReferences'].all(field, field in dyn(object.metadata)
           ? (field in dyn(oldObject.metadata) && dyn(object.metadata)[field] == dyn(oldObject.metadata)[field])
           : !(field in dyn(oldObject.metadata)))
