@@ -225,12 +225,14 @@ async fn a_scheduler_that_cannot_be_used_gets_one_event() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
-async fn an_assigned_address_refuses_unused_ports() {
+async fn an_announced_address_refuses_unused_ports() {
     let node = Node::start().await;
     let _ours = node.ours("").await;
     node.lab.ok(r#"patch service web -p {"spec":{"type":"LoadBalancer"}}"#).await;
     let status = serde_json::json!({"status": {"loadBalancer": {"ingress": [{"ip": "198.51.100.7"}]}, "conditions": [{
         "type": service_allocators::load_balancer::ASSIGNED_CONDITION, "status": "True", "reason": "Assigned", "message": "",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"}, {
+        "type": "service-control-plane.io/Announced", "status": "True", "reason": "Announced", "message": "",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]}});
     node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
     until("the address works", || from_client("198.51.100.7:80").is_some()).await;
