@@ -1,7 +1,7 @@
-//! The objects that an explanation is made from, taken in one at a time.
+//! The objects from which an explanation is built, added one at a time.
 //!
-//! Owns how much is kept of each: the index that the controllers have, and beside it what only a person wants to know of
-//! the objects that are asked about. Never where they come from, and never what they mean.
+//! This module decides how much of each object is kept: the controllers' index, and further details of the objects that are
+//! being explained. It neither reads the objects from their source nor interprets them.
 
 mod evidence;
 mod health;
@@ -37,7 +37,7 @@ use crate::objects::{
 use crate::subsets::{Subset, SubsetAddress};
 use crate::text::{Labels, Text};
 
-/// What is asked about: it decides how much of an object is kept.
+/// The subject of an explanation, which decides how much of each object is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// A Service.
@@ -73,10 +73,10 @@ pub enum Subject {
         kind: Kind,
         /// The namespace.
         namespace: String,
-        /// What their labels have to meet.
+        /// The selector that their labels must match.
         selector: Selector,
     },
-    /// Everything: what would be written for all Services.
+    /// All Services, with the objects that the controllers would write for them.
     All,
 }
 
@@ -93,17 +93,17 @@ impl Subject {
         }
     }
 
-    /// Whether objects of this namespace are wanted whole.
+    /// Whether objects of this namespace are kept in full.
     fn is_in(&self, namespace: &str) -> bool {
         self.namespace().is_none_or(|own| own == namespace)
     }
 
-    /// Whether Services are asked about.
+    /// Whether the subject includes Services.
     pub(crate) fn is_of_services(&self) -> bool {
         matches!(self, Self::Service { .. } | Self::Selected { kind: Kind::Service, .. })
     }
 
-    /// Whether the Service of this name is asked about, or may be.
+    /// Whether the subject includes, or may include, the Service of this name.
     fn concerns(&self, namespace: &str, service: &str) -> bool {
         match self {
             Self::Service { namespace: own, name } => own == namespace && name == service,
@@ -112,23 +112,23 @@ impl Subject {
     }
 }
 
-/// The namespace and name of the Service, pod or slice that something tells of; no namespace for what is in none.
+/// The namespace and name of the object that a history or an Event describes. A cluster-scoped object has an empty namespace.
 pub(super) type Told = (String, String);
 
-/// What is known of a cluster, as far as it is asked about.
+/// The state of a cluster, limited to the objects and details that the subject needs.
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the input")]
 pub struct Snapshot {
     pub(super) subject: Subject,
-    /// Whether objects come as a server has them: with all that it knows of who changed them.
+    /// Whether the objects come from an API server, and so include their managed fields.
     pub(crate) of_server: bool,
-    /// What the controllers know.
+    /// The same index that the controllers use.
     pub index: Index,
     pub(crate) services: BTreeMap<(String, String), Service>,
     pub(super) pods: BTreeMap<(String, String), PodDetail>,
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
-    /// Who changed what, by what it tells of, and the kind and name of the object.
+    /// The history of changes, keyed by the object that it describes and by the kind and name of the changed object.
     pub(super) histories: BTreeMap<(Told, String), History>,
     pub(super) events: BTreeMap<Told, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
@@ -154,14 +154,14 @@ pub struct Snapshot {
     pub(crate) port_ranges: Vec<NodePortRange>,
     pub(crate) pools: Vec<ServicePool>,
     pool_names: BTreeSet<Option<String>>,
-    /// Kinds that were looked at.
+    /// The kinds that were read.
     known: BTreeSet<Kind>,
-    /// Kinds that could not be, and why.
+    /// The kinds that could not be read, with the reason.
     unknown: BTreeMap<Kind, String>,
 }
 
 impl Snapshot {
-    /// Nothing is known yet.
+    /// Creates an empty snapshot.
     #[must_use]
     pub fn new(subject: Subject) -> Self {
         Self {
@@ -196,7 +196,7 @@ impl Snapshot {
         }
     }
 
-    /// The same, of a server: what its objects do not say is not left out.
+    /// Creates an empty snapshot for objects from an API server, which omit no fields.
     #[must_use]
     pub fn of_server(subject: Subject) -> Self {
         Self { of_server: true, ..Self::new(subject) }
@@ -213,34 +213,34 @@ impl Snapshot {
         !self.health.slices.is_empty()
     }
 
-    /// What is asked about.
+    /// The subject of the explanation.
     #[must_use]
     pub fn subject(&self) -> &Subject {
         &self.subject
     }
 
-    /// All objects of a kind that matter are there.
+    /// Records that all relevant objects of a kind have been added.
     pub fn know(&mut self, kind: Kind) {
         self.known.insert(kind);
     }
 
-    /// The objects of a kind could not be looked at.
+    /// Records that the objects of a kind could not be read.
     pub fn miss(&mut self, kind: Kind, why: impl Into<String>) {
         self.unknown.insert(kind, why.into());
     }
 
-    /// Whether the objects of a kind were looked at.
+    /// Whether the objects of a kind were read.
     #[must_use]
     pub fn knows(&self, kind: Kind) -> bool {
         self.known.contains(&kind)
     }
 
-    /// The kinds that could not be looked at, and why.
+    /// The kinds that could not be read, with the reason.
     pub fn missing(&self) -> impl Iterator<Item = (Kind, &str)> {
         self.unknown.iter().filter(|(kind, _)| !self.known.contains(kind)).map(|(k, why)| (*k, why.as_str()))
     }
 
-    /// The names of the Services or pods that are selected by labels, in their order; none if one is asked for by its name.
+    /// The sorted names of the Services or pods that the subject's selector matches. Empty if the subject has no selector.
     #[must_use]
     pub fn selected(&self) -> Vec<String> {
         let Subject::Selected { kind, namespace, selector } = &self.subject else { return Vec::new() };
@@ -277,7 +277,7 @@ impl Snapshot {
         (addresses, own.into_iter().collect())
     }
 
-    /// The selector of a Service as a request has it, if it selects pods.
+    /// The selector of a Service in the format of a `labelSelector` parameter, if it selects pods.
     #[must_use]
     pub fn selector_of(&self, namespace: &str, name: &str) -> Option<String> {
         let service = self.index.service(namespace, name).filter(|service| service.has_slices())?;
@@ -285,10 +285,10 @@ impl Snapshot {
         Some(pairs.collect::<Vec<_>>().join(","))
     }
 
-    /// Takes in an object.
+    /// Adds an object.
     ///
     /// # Errors
-    /// If it is not what its kind says.
+    /// If the JSON cannot be decoded as that kind.
     pub fn add(&mut self, kind: Kind, json: &[u8]) -> Result<(), serde_json::Error> {
         self.know(kind);
         match kind {
@@ -353,14 +353,14 @@ impl Snapshot {
     fn add_service(&mut self, json: &[u8]) -> Result<(), serde_json::Error> {
         let wire: ServiceWire = read(json)?;
         let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
-        // Every Service is kept, because any of them may hold an address or port that this one asks for.
+        // Every Service is kept, because any of them may hold an address or port that this one requests.
         // The others may come as PartialObjectMetadata, for their names alone.
         let concerned = self.subject.concerns(&key.0, &key.1);
         let mut object: Service = if concerned { read(json)? } else { read(json).unwrap_or_default() };
         object.metadata.managed_fields = None;
         if concerned {
             self.index.apply_service(&wire);
-            // What it says of its values is their history, too.
+            // The Service's history is also the history of its addresses and node ports.
             let told = match self.subject {
                 Subject::Address(ip) => claims::has_address(&object, ip).then(|| ip.to_string()),
                 Subject::NodePort(port) => claims::has_port(&object, port).then(|| port.to_string()),
@@ -492,7 +492,7 @@ impl Snapshot {
         ours.chain(foreign.map(|(_, name)| name.as_str()))
     }
 
-    /// Keeps who changed an object that tells of something.
+    /// Records who changed an object, under the object that this history describes.
     fn remember(
         &mut self,
         (namespace, told): (&str, &str),
