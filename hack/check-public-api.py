@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Lists the public Rust items of a release that the working tree has lost or changed.
+"""Lists the public Rust items of the releases that the working tree has lost or changed.
 
-Usage: hack/check-public-api.py [REVISION]    (default: 8bd1481, the last release)
+Usage: hack/check-public-api.py [REVISION...]    (default: 8bd1481 and bf3bfb2)
 
-Compares rustdoc's JSON for both trees: paths, signatures, trait implementations, and the members
+Compares rustdoc's JSON for each tree: paths, signatures, trait implementations, and the members
 of structs and enums that callers can construct or match. cargo-semver-checks does not follow
 re-exports between crates, on which the service-controllers facade relies.
 Exits with status 1 if anything differs.
@@ -11,6 +11,7 @@ Exits with status 1 if anything differs.
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -21,6 +22,7 @@ from typing import Any
 Json = dict[str, Any]
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+RELEASES = ["8bd1481", "bf3bfb2"]
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
 # Types that are re-exported under their released names, which signatures no longer use.
@@ -124,27 +126,40 @@ def fields(body: Json) -> tuple[list[int | None], bool]:
     return form["fields"], not form["has_stripped_fields"]
 
 
-def report(old: dict[str, Any], new: dict[str, Any]) -> int:
+def report(revision: str, old: dict[str, Any], new: dict[str, Any]) -> int:
     """Prints the differences and returns the exit status."""
     old = {path: item for path, item in old.items() if not path.endswith(UNOBSERVABLE)}
     broken = [path for path in old if path not in new or old[path] != new[path]]
     for path in broken:
         listed = path in new and path.endswith("(member list)")
         print("changed" if path in new else "missing", path, *(sorted({*old[path]} ^ {*new[path]}) if listed else []))
-    print(f"{len(old) - len(broken)} of {len(old)} public items are unchanged")
+    print(f"{len(old) - len(broken)} of {len(old)} public items of {revision} are unchanged")
     return int(bool(broken) or not old)
 
 
-def main() -> int:
-    revision = sys.argv[1] if len(sys.argv) > 1 else "8bd1481"
-    with tempfile.TemporaryDirectory() as released:
+def released_items(revision: str) -> dict[str, Any]:
+    with tempfile.TemporaryDirectory() as tree:
         archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
-        subprocess.run(["tar", "-xm", "-C", released], input=archive, check=True)
-        old = Api(document(Path(released))).items()
-    # Both trees share the target directory, where cargo compares modification times.
-    for root in subprocess.check_output(["git", "ls-files", "*/src/lib.rs"], cwd=ROOT, text=True).split():
-        (ROOT / root).touch()
-    return report(old, Api(document(ROOT)).items())
+        # All trees share the target directory, where cargo compares modification times, so the files get the current time.
+        subprocess.run(["tar", "-xm", "-C", tree], input=archive, check=True)
+        return Api(document(Path(tree))).items()
+
+
+def current_items() -> dict[str, Any]:
+    """Documents a copy of the working tree, for the same reason. Touching the originals would make other builds stale."""
+    command = "git ls-files -z --cached --others --exclude-standard"
+    names = subprocess.check_output(command.split(), cwd=ROOT, text=True).split("\0")
+    with tempfile.TemporaryDirectory() as tree:
+        for name in filter(lambda name: (ROOT / name).is_file(), names):
+            copy = Path(tree, name)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(ROOT / name, copy)
+        return Api(document(Path(tree))).items()
+
+
+def main() -> int:
+    current = current_items()
+    return max(report(revision, released_items(revision), current) for revision in sys.argv[1:] or RELEASES)
 
 
 if __name__ == "__main__":

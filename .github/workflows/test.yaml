@@ -21,7 +21,8 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        # The check of the public API needs the releases' commits.
+        with: {persist-credentials: false, fetch-depth: 0}
       - uses: mamba-org/setup-micromamba@v3
       - uses: actions/setup-node@v5
         with: {node-version: 20}
@@ -43,21 +44,13 @@ jobs:
           rustup toolchain install "$version" --profile minimal
           cargo "+$version" check --workspace --all-targets --locked
 
-  public-api:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v5
-        with: {persist-credentials: false, fetch-depth: 0}
-      - uses: ./.github/actions/rust
-      - run: hack/check-public-api.py
-
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@v5
-        with: {persist-credentials: false}
+        # The check of the public API needs the releases' commits.
+        with: {persist-credentials: false, fetch-depth: 0}
       - uses: mamba-org/setup-micromamba@v3
       - uses: ./.github/actions/rust
       - run: |
