@@ -3,7 +3,7 @@
 #
 # Usage: hack/bench/controllers.sh                                   against kube-controller-manager, on one kube-apiserver
 #        hack/bench/controllers.sh backlog                           only one of its figures: an unready pod behind 600 Services
-#        hack/bench/controllers.sh takeover                          only another: a takeover with 200 changed Services
+#        hack/bench/controllers.sh takeover                          only those of a change of leader, with 200 changed Services
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)

@@ -1,4 +1,4 @@
-//! The cost of a takeover: the leader is killed, and a pod that many Services select changes before the standby leads.
+//! The cost of a takeover: the leader is stopped, and a pod that many Services select changes before the standby leads.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -34,21 +34,37 @@ struct Takeover<'a> {
     changes: usize,
 }
 
+/// What one change of leader cost.
+struct Cost {
+    /// From the signal until the standby holds the Lease.
+    without_leader: Duration,
+    /// From then until everything is published.
+    catching_up: Duration,
+    /// The CPU time of kube-apiserver and etcd while the new leader catches up.
+    server_cpu: Duration,
+}
+
 pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
     let server = RealServer::start(assets, &ranges()).await?;
     let mut takeover = Takeover::create(&server).await?;
+    let mut after_sigterm = Vec::new();
+    let mut after_sigkill = Vec::new();
     let mut times = Vec::new();
     let mut cpu_times = Vec::new();
     for line in std::io::stdin().lines() {
         let line = line?;
         let (name, command) = parse(&line)?;
-        let (time, cpu) = timeout(PATIENCE, takeover.turn(command))
-            .await
-            .map_err(|_| format!("`{command}` is stuck"))??;
-        eprintln!("{name}: {time:.1?}, with {cpu:.1?} of CPU");
-        times.push((name.to_owned(), time));
-        cpu_times.push((name.to_owned(), cpu));
+        let stuck = |_| format!("`{command}` is stuck");
+        let terminated = timeout(PATIENCE, takeover.turn(command, "TERM")).await.map_err(stuck)??;
+        let killed = timeout(PATIENCE, takeover.turn(command, "KILL")).await.map_err(stuck)??;
+        eprintln!("{name}: {:.1?}, with {:.1?} of CPU", killed.catching_up, killed.server_cpu);
+        after_sigterm.push((name.to_owned(), terminated.without_leader));
+        after_sigkill.push((name.to_owned(), killed.without_leader));
+        times.push((name.to_owned(), killed.catching_up));
+        cpu_times.push((name.to_owned(), killed.server_cpu));
     }
+    print_medians("The leader gets SIGTERM", "Time until the standby leads", &after_sigterm);
+    print_medians("The leader gets SIGKILL", "Time until the standby leads", &after_sigkill);
     let title = format!("A takeover with {CHANGED} changed Services");
     print_medians(&title, "Time from getting the Lease", &times);
     print_medians(&title, "CPU of kube-apiserver and etcd", &cpu_times);
@@ -76,8 +92,8 @@ impl<'a> Takeover<'a> {
         Ok(Self { server, client: Client::new(server.target.clone()), published, changes: 0 })
     }
 
-    /// Returns the time from the change of leader until everything is published, and the server's CPU time in between.
-    async fn turn(&mut self, command: &str) -> Outcome<(Duration, Duration)> {
+    /// Starts a leader and a standby, and stops the leader with the signal of this name.
+    async fn turn(&mut self, command: &str, signal: &str) -> Outcome<Cost> {
         // Otherwise the first process would wait for the Lease of the previous turn to expire.
         self.client.call("DELETE", LEASE, &Value::Null).await?;
         let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
@@ -92,21 +108,29 @@ impl<'a> Takeover<'a> {
         sleep(3 * QUIET).await;
 
         let first_holder = self.holder().await?;
-        leader.kill().await?;
+        let signalled = Instant::now();
+        leader.signal(signal).await?;
+        leader.ended().await?;
         let address = self.change_shared_pod().await?;
         self.client.get("/debug/pprof/heap?gc=1").await?;
         // The measurement starts at the last poll that found the old holder, so that it misses no work.
         let mut before = (Instant::now(), self.server_cpu()?);
         loop {
             let polled = (Instant::now(), self.server_cpu()?);
-            if self.holder().await? != first_holder {
+            let holder = self.holder().await?;
+            // A released Lease has no holder.
+            if holder != first_holder && holder.as_str().is_some_and(|name| !name.is_empty()) {
                 break;
             }
             before = polled;
             sleep(Duration::from_millis(20)).await;
         }
         self.until_published(&address).await?;
-        let cost = (before.0.elapsed(), self.server_cpu()?.saturating_sub(before.1));
+        let cost = Cost {
+            without_leader: before.0 - signalled,
+            catching_up: before.0.elapsed(),
+            server_cpu: self.server_cpu()?.saturating_sub(before.1),
+        };
         standby.kill().await?;
         Ok(cost)
     }
