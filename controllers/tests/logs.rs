@@ -43,7 +43,7 @@ impl Write for Lines {
 
 type Answer = UnsyncBoxBody<Bytes, io::Error>;
 
-/// An API server with one Service that has no slices. It can be away, and refuses creates at will.
+/// An API server with one Service that has no slices. It can be made unreachable, or made to reject creates.
 #[derive(Default)]
 struct Server {
     away: AtomicBool,
@@ -53,7 +53,7 @@ struct Server {
     refuses_events: AtomicBool,
     /// Whether our kinds are not installed.
     lacks_ours: AtomicBool,
-    /// Whether it refuses whatever is asked of leases.
+    /// Whether it rejects every request for Leases.
     refuses_leases: AtomicBool,
     /// Whether the Lease exists and names this replica.
     has_lease: AtomicBool,
@@ -287,7 +287,7 @@ async fn the_first_answer_after_an_outage_ends_the_wait_of_all_watches() {
     run.server.cut.notify_waiters();
     run.lines_of(400).await;
     run.server.away.store(false, Ordering::Relaxed);
-    // Whether it is back is asked every two seconds.
+    // An unreachable server is probed every two seconds.
     run.lines_of(3).await;
     assert_eq!(
         (all, watches() - all),

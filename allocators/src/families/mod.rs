@@ -77,7 +77,7 @@ pub(crate) fn settle(
     Ok(())
 }
 
-/// The linked fields contradict each other, wherever the Service would live.
+/// The errors of fields that contradict each other, whatever families the cluster has.
 fn contradictions(new: &mut ServiceSpec) -> FieldErrors {
     let service = Service { spec: Some(std::mem::take(new)), ..Service::default() };
     let errors = validate_cluster_ips(&service);
@@ -89,8 +89,8 @@ fn refuse(errors: FieldErrors) -> Result<(), FieldErrors> {
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
-/// A Service that prefers two stacks stays as it is when the cluster has become single- or
-/// dual-stack since: only a change of the policy, the families or the addresses moves it.
+/// A `PreferDualStack` Service stays as it is when the cluster gains or loses a family. Only a change of its policy, its
+/// families or its addresses converts it.
 pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let prefers = |policy: Option<&str>| policy.is_none_or(|p| p == PREFER);
     new.ip_family_policy.as_deref() == Some(PREFER)
@@ -101,14 +101,14 @@ pub(crate) fn is_unchanged_preference(old: &ServiceSpec, new: &ServiceSpec) -> b
         && families(old) == families(new)
 }
 
-/// The policy of a Service that names none. An update keeps the old one, so that nobody moves
-/// between one and two stacks without asking.
+/// The default policy. An update keeps the old one, so that a Service never changes between single-stack and dual-stack
+/// unless that is requested.
 fn default_policy(new: &ServiceSpec, old: Option<&ServiceSpec>) -> String {
     let kept = old.and_then(|old| old.ip_family_policy.clone());
     kept.unwrap_or_else(|| if is_headless_without_selector(new) { REQUIRE } else { SINGLE }.to_owned())
 }
 
-/// Going back to one stack: clear when the policy says so, an error when only the lists shrink.
+/// Handles a downgrade to single-stack. It requires the policy `SingleStack`; shortening only the lists is an error.
 fn release_second(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     let shrunk = |now: &[String], before: &[String]| !now.is_empty() && now.len() < before.len();
     if new.ip_family_policy.as_deref() == Some(SINGLE) {
@@ -133,7 +133,7 @@ fn release_second(new: &mut ServiceSpec, old: &ServiceSpec) -> FieldErrors {
     errors
 }
 
-/// One stack, but two addresses or two families.
+/// The errors of a single-stack Service with two addresses or two families.
 fn policy_contradictions(new: &ServiceSpec) -> FieldErrors {
     if policy(new) != SINGLE {
         return FieldErrors::new();
@@ -148,7 +148,7 @@ fn policy_contradictions(new: &ServiceSpec) -> FieldErrors {
     ips.into_iter().chain(both).collect()
 }
 
-/// Adds the families of the addresses that were asked for.
+/// Adds the families of the requested addresses.
 fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     let ips = cluster_ips(new).to_vec();
     let mut errors = FieldErrors::new();
@@ -164,7 +164,7 @@ fn infer_families(new: &mut ServiceSpec, cluster: ClusterFamilies) -> FieldError
     errors
 }
 
-/// What is asked for and the cluster does not have.
+/// The errors of a Service that requests families that the cluster lacks.
 fn unconfigured(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     let mut errors = FieldErrors::new();
     if policy(new) == REQUIRE && !cluster.is_dual() {
@@ -179,9 +179,8 @@ fn unconfigured(new: &ServiceSpec, cluster: ClusterFamilies) -> FieldErrors {
     errors
 }
 
-/// The cluster's primary family for a Service that names none, and a second one for a Service that
-/// wants two. A headless Service without a selector gets both even where the cluster has one: its
-/// endpoints are somebody else's.
+/// Adds the cluster's primary family if the Service names none, and the second family if it is dual-stack. A headless Service
+/// without a selector gets both even in a single-stack cluster, because another client manages its endpoints.
 fn complete_families(new: &mut ServiceSpec, cluster: ClusterFamilies) {
     let wants_two = policy(new) != SINGLE && (cluster.is_dual() || is_headless_without_selector(new));
     let list = new.ip_families.get_or_insert_default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Kind;
 
-/// How far below a threshold the fill must come before that threshold is told of again, in per cent.
+/// How far below a threshold the fill must fall before that threshold is reported again, in per cent.
 const SLACK: u128 = 5;
 
 /// How full a pool is.

@@ -90,7 +90,7 @@ struct Held {
 /// All pools, and the values that they withhold.
 #[derive(Debug, Clone, Default)]
 pub struct Pools {
-    /// In the order in which they are asked whether they are for a Service.
+    /// In the order in which they are matched against a Service.
     all: Vec<Definition>,
     faults: Vec<PoolFault>,
     parts: BTreeMap<Kind, Parts>,

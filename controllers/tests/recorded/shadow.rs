@@ -35,7 +35,7 @@ pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String>
             continue;
         }
         let mut lists = step["expectObjects"].as_array().cloned().unwrap_or_default();
-        // What is owned comes after what owns it.
+        // Owners are created before their dependents.
         lists.sort_by_key(|list| list["path"].as_str().unwrap().ends_with("endpointslices"));
         if lists.iter().any(|list| list["groups"].is_array()) {
             // Which endpoint was in which slice is not recorded.
@@ -56,7 +56,7 @@ pub(crate) async fn compare(case: &Value) -> Result<(usize, Vec<Found>), String>
     Ok((states, found))
 }
 
-/// Whether the lists say what each of the controllers keeps.
+/// Whether the recorded lists include the objects of every controller.
 fn covers(replay: &Replay, lists: &[Value]) -> bool {
     let listed = |plural: &str| lists.iter().any(|list| split(list["path"].as_str().unwrap()).0 == plural);
     replay.enabled.iter().all(|controller| match controller {
@@ -65,7 +65,7 @@ fn covers(replay: &Replay, lists: &[Value]) -> bool {
     })
 }
 
-/// The server notes who edits `Endpoints`.
+/// The server records the field manager that edits `Endpoints`.
 fn sign(replay: &mut Replay, step: &Value) {
     let (plural, namespace, name, ..) = split(step["path"].as_str().unwrap());
     let edits = plural == "endpoints" && step["method"] != "GET" && !step["body"]["subsets"].is_null();
@@ -81,7 +81,7 @@ fn sign(replay: &mut Replay, step: &Value) {
     }
 }
 
-/// Puts what was recorded in the place of what is there.
+/// Replaces the stored objects with the recorded ones.
 fn as_recorded(replay: &mut Replay, list: &Value) {
     let (plural, namespace, ..) = split(list["path"].as_str().unwrap());
     let mut made = BTreeMap::new();
@@ -101,7 +101,7 @@ fn as_recorded(replay: &mut Replay, list: &Value) {
     replay.store.set_all(&plural, &namespace, made);
 }
 
-/// Puts the uid of what is referred to where the record only says that there is one.
+/// Replaces each placeholder for a UID in the recording with the referenced object's UID.
 fn identify(value: &mut Value, store: &Store) {
     if let (Some("$uid"), Some(kind), Some(name)) =
         (value["uid"].as_str(), value["kind"].as_str(), value["name"].as_str())
@@ -116,7 +116,7 @@ fn identify(value: &mut Value, store: &Store) {
     }
 }
 
-/// The uid of an object of the default namespace, or the one that a user's `Endpoints` says of it.
+/// The UID of an object in the default namespace, or the one that a user's `Endpoints` object specifies for it.
 fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
     let plural =
         if kind == "Endpoints" { "endpoints".to_owned() } else { format!("{}s", kind.to_lowercase()) };
@@ -131,7 +131,7 @@ fn uid_of(store: &Store, kind: &str, name: &str) -> Option<Value> {
     references.find(|reference| reference["name"] == name).map(|reference| reference["uid"].clone())
 }
 
-/// An object that the recorded one takes.
+/// An object that the recorded one replaces.
 fn instance(expected: &Value, bound: &mut Bindings, made: &mut u32) -> Value {
     match expected {
         Value::String(text) if text.starts_with('$') && !text.starts_with("${") => {

@@ -92,7 +92,7 @@ impl Gauges {
     }
 }
 
-#[allow(clippy::cast_possible_wrap)] // counts of values; a gauge of more than 2^63 says as much
+#[allow(clippy::cast_possible_wrap)] // These count allocated values, which are far fewer than 2^63.
 fn set(gauge: &Gauge, count: u64) {
     gauge.set(count.min(i64::MAX as u64) as i64);
 }

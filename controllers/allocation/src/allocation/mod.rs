@@ -20,6 +20,6 @@ mod writes;
 
 pub use audit::reconcile::Repair;
 pub use gauges::Gauges;
-pub(crate) use ranges::plan::{Said, with_condition};
+pub(crate) use ranges::plan::{WantedCondition, with_condition};
 pub(crate) use ranges::pools::{level_in, level_named};
 pub use run::{LedgerControllers, Settings, start};

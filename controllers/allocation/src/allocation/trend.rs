@@ -32,7 +32,7 @@ impl Trend {
             return None;
         }
         let pace = self.pace(now, used).filter(|pace| *pace > 0.0)?;
-        #[allow(clippy::cast_precision_loss)] // of more than 2^53 values nobody misses one
+        #[allow(clippy::cast_precision_loss)] // An estimate needs no exact count above 2^53.
         Duration::try_from_secs_f64(free as f64 / pace).ok()
     }
 
@@ -61,7 +61,7 @@ mod tests {
         Duration::from_mins(minutes)
     }
 
-    /// What is said at the end of counts that come each minute.
+    /// The estimate after these counts, which are a minute apart.
     fn after(counts: impl IntoIterator<Item = u64>, free: u64) -> Option<Duration> {
         let (mut trend, mut said) = (Trend::default(), None);
         for (minute, count) in (0..).zip(counts) {

@@ -21,7 +21,7 @@ use super::metrics::LoadBalancerMetrics;
 use super::plan::service::{ASSIGNED, Decision};
 use super::plan::{pool, service};
 use super::state::{Caches, State};
-use crate::allocation::Said;
+use crate::allocation::WantedCondition;
 
 const CONCURRENCY: usize = 8;
 /// The shortest time between two writes of a pool's status.
@@ -206,7 +206,7 @@ impl Pools {
         &self,
         name: &ObjectName,
         usage: &service_allocators::load_balancer::Usage,
-        filling: &Said,
+        filling: &WantedCondition,
     ) -> Vec<(&'static str, String)> {
         let level = crate::allocation::level_named(&filling.reason);
         let faults = usage.faults.iter().map(|fault| fault.message.clone()).collect();

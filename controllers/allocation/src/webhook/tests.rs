@@ -1,4 +1,4 @@
-//! Questions as an API server asks them, and what comes back.
+//! Admission requests as an API server sends them, and the responses.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -286,7 +286,7 @@ fn the_same_question_has_the_same_answer_and_another_has_another() {
     assert_eq!(patched(&after, &ask(&webhook, Stage::Mutate, &question("again", &after, None))), after);
 }
 
-/// Another webhook changes the Service after this one did, and the API server asks again with what came of both.
+/// Another webhook changes the Service after this one did, and the API server calls it again with both changes.
 #[test]
 fn what_another_webhook_adds_is_completed_and_what_was_chosen_stays() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden"}));
@@ -300,7 +300,7 @@ fn what_another_webhook_adds_is_completed_and_what_was_chosen_stays() {
     assert!((31000..=31009).contains(&port), "{port}");
     let answer = ask(&webhook, Stage::Validate, &question("1", &again, None));
     assert_eq!(answer, json!({"uid": "1", "allowed": true}));
-    // What the other one puts in the place of a chosen value is looked at as what a user asks for.
+    // If the other webhook replaces a chosen value, the new value is checked like a user's request.
     both["spec"]["clusterIP"] = json!("10.96.1.1");
     both["spec"]["clusterIPs"] = json!(["10.96.1.1"]);
     assert_eq!(ask(&webhook, Stage::Validate, &question("1", &both, None))["allowed"], json!(false));
@@ -397,7 +397,7 @@ fn what_is_no_question_has_no_answer(#[case] body: &str, #[case] text: &str) {
     assert!(error.contains(text), "{error}");
 }
 
-/// A server that has the kinds of Kubernetes and none of ours; its watches say nothing.
+/// A server that has the built-in kinds but not our CRDs. Its watches deliver no events.
 fn server_without_our_kinds() -> kube::Client {
     use http_body_util::BodyExt as _;
     use kube::client::Body;

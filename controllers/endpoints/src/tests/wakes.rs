@@ -1,4 +1,4 @@
-//! What calls for a look at once, what later and what not at all.
+//! Which changes trigger a reconcile immediately, which later, and which never.
 
 use service_client::objects::{IgnoredValue, PortWire};
 use service_controllers_runtime::{controller::Controller, reconcile::pacing::Urgency};

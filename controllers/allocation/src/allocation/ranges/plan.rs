@@ -67,7 +67,7 @@ pub(crate) fn decide(known: &Known, range: &NodePortRange, now: Timestamp) -> Ra
 fn event_for(
     range: &NodePortRange,
     before: &NodePortRangeStatus,
-    ready: &Said,
+    ready: &WantedCondition,
     ports: Option<BandFill>,
 ) -> Option<(&'static str, String)> {
     if ready.reason == TERMINATING
@@ -89,7 +89,7 @@ fn conditions(
     known: &Known,
     range: &NodePortRange,
     before: &NodePortRangeStatus,
-    ready: Said,
+    ready: WantedCondition,
     now: Timestamp,
 ) -> Vec<Condition> {
     let generation = range.metadata.generation;
@@ -115,9 +115,9 @@ fn is_within(range: &NodePortRange, ports: service_allocators::NodePortRange) ->
 }
 
 /// The `Compliant` condition of a pool or range with these violations.
-pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> Said {
+pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> WantedCondition {
     let Some((_, first)) = violations.first() else {
-        return Said {
+        return WantedCondition {
             kind: COMPLIANT,
             holds: true,
             reason: "NoViolations".to_owned(),
@@ -132,10 +132,15 @@ pub(crate) fn compliance(violations: &[(&ServiceKey, &Violation)]) -> Said {
     if violations.len() > NAMED {
         named.push(format!("and {} more", violations.len() - NAMED));
     }
-    Said { kind: COMPLIANT, holds: false, reason: first.reason().to_owned(), message: named.join("; ") }
+    WantedCondition {
+        kind: COMPLIANT,
+        holds: false,
+        reason: first.reason().to_owned(),
+        message: named.join("; "),
+    }
 }
 
-fn status_in_words(wanted: &Said, ports: Option<BandFill>) -> String {
+fn status_in_words(wanted: &WantedCondition, ports: Option<BandFill>) -> String {
     let used = ports.map_or_else(String::new, |BandFill { lower, upper }| {
         let used = lower.used.saturating_add(upper.used);
         let all = used.saturating_add(lower.free).saturating_add(upper.free);
@@ -158,14 +163,14 @@ fn set_finalizer(meta: &ObjectMeta, is_wanted: bool) -> Option<Write> {
 
 /// The wanted state of a condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct WantedCondition {
     pub(crate) kind: &'static str,
     pub(crate) holds: bool,
     pub(crate) reason: String,
     pub(crate) message: String,
 }
 
-impl Said {
+impl WantedCondition {
     /// The condition in words, such as `Ready is true (InUse)`.
     pub(crate) fn in_words(&self) -> String {
         format!("{} is {} ({})", self.kind, self.holds, self.reason)
@@ -175,7 +180,7 @@ impl Said {
 /// The conditions with one of them set. Its transition time is kept unless its status changes.
 pub(crate) fn with_condition(
     before: &[Condition],
-    wanted: Said,
+    wanted: WantedCondition,
     generation: Option<i64>,
     now: Timestamp,
 ) -> Vec<Condition> {
@@ -215,7 +220,7 @@ fn strength(role: Role) -> u8 {
     }
 }
 
-fn usable(known: &Known, range: &NodePortRange) -> Said {
+fn usable(known: &Known, range: &NodePortRange) -> WantedCondition {
     let name = range.metadata.name.as_deref().unwrap_or_default();
     let overlaps = known.port_ranges().iter().filter(|(other, object)| {
         *other != name
@@ -239,7 +244,7 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
     }
     if range.spec.first_port > range.spec.last_port {
         let message = "lastPort must not be less than firstPort".to_owned();
-        return Said { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
+        return WantedCondition { kind: "Ready", holds: false, reason: "NoPorts".to_owned(), message };
     }
     if let Some(limit) = known.allocations().ports.limit()
         && range.spec.role != Role::Excluded
@@ -249,9 +254,14 @@ fn usable(known: &Known, range: &NodePortRange) -> Said {
             "the API server accepts only node ports {limit}; recreate this range within them, or change --service-node-port-range \
              on the API server, the ledger and the webhook"
         );
-        return Said { kind: "Ready", holds: false, reason: "OutsideServerRange".to_owned(), message };
+        return WantedCondition {
+            kind: "Ready",
+            holds: false,
+            reason: "OutsideServerRange".to_owned(),
+            message,
+        };
     }
-    Said { kind: "Ready", holds: true, reason: "InUse".to_owned(), message }
+    WantedCondition { kind: "Ready", holds: true, reason: "InUse".to_owned(), message }
 }
 
 /// The allocated ports of a range that no other range contains, each with its Service.
@@ -275,7 +285,7 @@ fn blockers(known: &Known, range: &NodePortRange) -> Vec<(u16, String)> {
     inside.filter_map(|(port, holders)| Some((port, holders.first()?.owner.to_string()))).collect()
 }
 
-fn blocked(blockers: &[(u16, String)]) -> Said {
+fn blocked(blockers: &[(u16, String)]) -> WantedCondition {
     let owners: BTreeSet<&str> = blockers.iter().map(|(_, owner)| owner.as_str()).collect();
     let named: Vec<&str> = owners.iter().copied().take(NAMED).collect();
     let more = match owners.len().saturating_sub(NAMED) {
@@ -290,7 +300,7 @@ fn blocked(blockers: &[(u16, String)]) -> Said {
         blockers.len(),
         named.join(", ")
     );
-    Said { kind: "Ready", holds: false, reason: TERMINATING.to_owned(), message }
+    WantedCondition { kind: "Ready", holds: false, reason: TERMINATING.to_owned(), message }
 }
 
 fn is_full(ports: Option<BandFill>) -> bool {

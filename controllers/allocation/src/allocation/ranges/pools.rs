@@ -8,7 +8,7 @@ use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
 
-use super::plan::{RangeDecision, Said, Write, compliance, with_condition};
+use super::plan::{RangeDecision, WantedCondition, Write, compliance, with_condition};
 use crate::ledger::Known;
 use crate::report::words::few;
 
@@ -28,7 +28,7 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     let generation = pool.metadata.generation;
     let is_news = filling.level > level_in(&before.conditions);
     let event = is_news.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
-    let filling_condition = Said {
+    let filling_condition = WantedCondition {
         kind: FILLING,
         holds: filling.level != Level::Normal,
         reason: filling.level.reason().to_owned(),
@@ -66,7 +66,7 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
-fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> Said {
+fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> WantedCondition {
     let faults = known.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
     let empty = usage.into_iter().flat_map(|usage| &usage.kinds).find(|(_, bands)| !has_values(**bands));
@@ -77,11 +77,11 @@ fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> Said {
         Some((kind, _)) => ("OutsideOfRanges", format!("none of the pool's {} can be allocated automatically{}", kind.noun(), outside(known, name))),
         None => ("InUse", format!("the pool is in use{}", outside(known, name))),
     };
-    Said { kind: "Ready", holds: reason == "InUse", reason: reason.to_owned(), message }
+    WantedCondition { kind: "Ready", holds: reason == "InUse", reason: reason.to_owned(), message }
 }
 
 /// Whether every stored Service keeps to the pool's rules.
-fn compliant(known: &Known, name: &str) -> Said {
+fn compliant(known: &Known, name: &str) -> WantedCondition {
     let mut found: Vec<_> =
         known.violations().filter(|(_, violation)| violation.pool() == Some(name)).collect();
     found.sort_by_key(|(_, violation)| violation.is_fallback());

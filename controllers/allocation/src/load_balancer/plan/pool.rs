@@ -12,7 +12,7 @@ use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::report::words::few;
 
 use super::service::ASSIGNED;
-use crate::allocation::{Said, level_in, with_condition};
+use crate::allocation::{WantedCondition, level_in, with_condition};
 
 /// How many namespaces the status names.
 const USERS: usize = 5;
@@ -23,13 +23,18 @@ pub(crate) fn conditions<'a>(
     usage: &Usage,
     before: Level,
     services: impl Iterator<Item = &'a Service>,
-) -> [Said; 3] {
-    let said = |kind, holds, reason: &str, message| Said { kind, holds, reason: reason.to_owned(), message };
+) -> [WantedCondition; 3] {
+    let wanted = |kind, holds, reason: &str, message| WantedCondition {
+        kind,
+        holds,
+        reason: reason.to_owned(),
+        message,
+    };
     let ready = match usage.faults.first() {
         Some(first) => {
-            said("Ready", false, first.reason, few(usage.faults.iter().map(|fault| fault.message.clone())))
+            wanted("Ready", false, first.reason, few(usage.faults.iter().map(|fault| fault.message.clone())))
         }
-        None => said("Ready", true, "InUse", "the pool is in use".to_owned()),
+        None => wanted("Ready", true, "InUse", "the pool is in use".to_owned()),
     };
     let families = [("IPv4", usage.v4, usage.withheld_v4), ("IPv6", usage.v6, usage.withheld_v6)];
     let levels = families.into_iter().filter_map(|(family, fill, withheld)| {
@@ -53,25 +58,25 @@ pub(crate) fn conditions<'a>(
             let named = violations
                 .iter()
                 .map(|(service, condition)| format!("Service {service}: {}", condition.message));
-            said("Compliant", false, &first.reason, few(named))
+            wanted("Compliant", false, &first.reason, few(named))
         }
-        None => said("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
+        None => wanted("Compliant", true, "NoViolations", "no Service violates the rules".to_owned()),
     };
-    [ready, said("Filling", level != Level::Normal, level.reason(), text), compliant]
+    [ready, wanted("Filling", level != Level::Normal, level.reason(), text), compliant]
 }
 
 /// The merge patch of a LoadBalancerPool, if its status is out of date.
 pub(crate) fn own_status(
     pool: &LoadBalancerPool,
     usage: &Usage,
-    said: [Said; 3],
+    wanted: [WantedCondition; 3],
     now: Timestamp,
 ) -> Option<Value> {
     let before = pool.status.clone().unwrap_or_default();
     let mut status = before.clone();
     status.observed_generation = pool.metadata.generation;
-    for said in said {
-        status.conditions = with_condition(&status.conditions, said, pool.metadata.generation, now);
+    for wanted in wanted {
+        status.conditions = with_condition(&status.conditions, wanted, pool.metadata.generation, now);
     }
     (status.v4, status.v6) = (usage.v4, usage.v6);
     status.largest_users = usage

@@ -13,7 +13,7 @@ use service_allocators::load_balancer::{
 use service_allocators::pools::Seconds;
 
 use super::ownership::Ownership;
-use crate::allocation::{Said, with_condition};
+use crate::allocation::{WantedCondition, with_condition};
 
 /// The reason of the condition when nothing is wrong.
 pub(crate) const ASSIGNED: &str = "Assigned";
@@ -91,7 +91,7 @@ pub(crate) fn decide(
         .filter(|other| other.addresses.len() >= stored.len() && other.addresses.iter().all(is_usable));
     let assignment = replacement.unwrap_or_else(|| all.plan(service, current, namespace, second));
     let addresses = assignment.addresses;
-    let said = match (assignment.problem, rival) {
+    let condition = match (assignment.problem, rival) {
         (Some(problem), _) if addresses.is_empty() => (problem.reason.as_str(), problem.message),
         (Some(problem), _) => (
             problem.reason.as_str(),
@@ -105,7 +105,7 @@ pub(crate) fn decide(
             (ASSIGNED, format!("assigned {}", list(addresses.iter().filter_map(from))))
         }
     };
-    let mut decision = with_status(service, !addresses.is_empty(), said, now);
+    let mut decision = with_status(service, !addresses.is_empty(), condition, now);
     if addresses != stored || takes_over {
         let mut entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
@@ -143,8 +143,8 @@ fn with_status(
     let is_known = condition(service, ASSIGNED_CONDITION)
         .is_some_and(|old| old.reason == reason && old.message == message);
     let event = (!is_known).then(|| (reason, message.clone()));
-    let said = Said { kind: ASSIGNED_CONDITION, holds, reason: reason.to_owned(), message };
-    let updated = with_condition(conditions(service), said, None, now);
+    let condition = WantedCondition { kind: ASSIGNED_CONDITION, holds, reason: reason.to_owned(), message };
+    let updated = with_condition(conditions(service), condition, None, now);
     let patch = (updated != conditions(service)).then(|| json!({"status": {"conditions": updated}}));
     Decision { patch, event, ..Decision::default() }
 }
