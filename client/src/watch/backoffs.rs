@@ -8,7 +8,7 @@ use crate::objects::ObjectKind;
 
 /// Longest backoff while the server is unreachable. Such attempts cost it nothing, and recovery waits for the next one.
 const UNREACHABLE: Duration = Duration::from_secs(3);
-/// Longest backoff before a watch is reopened, or after 401.
+/// Longest backoff before a watch is reopened, or after 401 or 403, which cost the server almost nothing.
 const REOPEN: Duration = Duration::from_secs(6);
 /// Longest backoff before a list, which is expensive.
 pub(super) const RELIST: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ impl Backoffs {
             WatchError::Refused(error @ RequestError::Unreachable(_)) => {
                 self.unreachable.after_at_most(error, UNREACHABLE)
             }
-            WatchError::Refused(error @ RequestError::Rejected { code: 401, .. }) => {
+            WatchError::Refused(error @ RequestError::Rejected { code: 401 | 403, .. }) => {
                 self.rejected.after_at_most(error, REOPEN)
             }
             WatchError::Refused(error) => self.rejected.after_at_most(error, longest),
