@@ -25,6 +25,7 @@ mod reconcilers;
 mod repairs;
 pub mod requests;
 mod slices;
+mod stale_nodes;
 mod start;
 mod state;
 mod takeover;

@@ -16,6 +16,7 @@ use crate::context::Context;
 use crate::reconcilers::endpoints::EndpointsController;
 use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
+use crate::stale_nodes;
 use crate::state::State;
 use crate::takeover::Takeover;
 
@@ -59,6 +60,8 @@ impl EndpointControllers {
         }
         if slices || endpoints {
             this.context.state.lock().lacks_nodes = true;
+            let health = runtime.metrics().watches().health().clone();
+            runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health));
             this.watch(runtime, |state, node| {
                 state.apply_node(&node);
                 false

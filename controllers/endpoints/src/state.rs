@@ -30,6 +30,8 @@ pub(crate) struct State {
     pub(crate) running: BTreeSet<Controller>,
     /// Whether Nodes are watched, but have not been listed yet.
     pub(crate) lacks_nodes: bool,
+    /// Whether the watch of Nodes is failing, so that the cache may lack new ones.
+    pub(crate) nodes_are_stale: bool,
     /// Reconciles to request when the lock is released.
     pub(crate) work: Vec<WorkItem>,
 }
@@ -65,7 +67,20 @@ impl State {
 
     /// Whether a Node exists, or might. The Endpoints controller runs even if Nodes cannot be listed.
     pub(crate) fn may_have_node(&self, name: &Text) -> bool {
-        self.lacks_nodes || self.index.nodes.contains_key(name)
+        self.may_lack_nodes() || self.index.nodes.contains_key(name)
+    }
+
+    /// Whether a Node that is not in the cache might exist.
+    pub(crate) fn may_lack_nodes(&self) -> bool {
+        self.lacks_nodes || self.nodes_are_stale
+    }
+
+    /// Reconciles all of a controller's keys, because the assumption about Nodes that are not in the cache has changed.
+    pub(crate) fn enqueue_for_nodes(&mut self, controller: Controller) {
+        let keys: Vec<Key> = self.keys.keys().filter(|key| key.controller == controller).cloned().collect();
+        for key in keys {
+            self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged));
+        }
     }
 
     /// Requests a reconcile that covers all pods, if the controller runs.

@@ -246,11 +246,7 @@ impl State {
         }
         // The Endpoints controller has so far assumed that every Node exists.
         if kind == ObjectKind::Nodes && std::mem::take(&mut self.lacks_nodes) {
-            let keys: Vec<Key> =
-                self.keys.keys().filter(|key| key.controller == Controller::Endpoints).cloned().collect();
-            for key in keys {
-                self.enqueue(WorkItem::new(key, Urgency::Now, Event::NodeChanged));
-            }
+            self.enqueue_for_nodes(Controller::Endpoints);
         }
         let needs_read = |state: &mut KeyState| match kind {
             ObjectKind::Slices => state.slices.relisted(),

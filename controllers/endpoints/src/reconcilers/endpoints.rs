@@ -112,7 +112,8 @@ impl EndpointsController {
         let key @ Key { namespace, name, .. } = attempt.key();
         let state = &mut *self.0.state.lock();
         let old = state.endpoints(key);
-        let State { index, keys, lacks_nodes, .. } = state;
+        let may_lack_nodes = state.may_lack_nodes();
+        let State { index, keys, .. } = state;
         let state = keys.entry(key.clone()).or_default();
         let Some(service) = index.service(namespace, name) else {
             state.is_orphaned &=
@@ -130,7 +131,7 @@ impl EndpointsController {
         attempt.hold_back(pause(index.pods_of(namespace, name)));
         state.begin_plan(service, pods);
         let desired = plan::desired(service, pods.pods_of(name).map(Arc::as_ref), |node| {
-            *lacks_nodes || index.nodes.contains_key(node)
+            may_lack_nodes || index.nodes.contains_key(node)
         });
         let new = plan::after(old.as_ref(), &desired, state.trigger_time)?;
         Some(Job::Put { old, new, desired })

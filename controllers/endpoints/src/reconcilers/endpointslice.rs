@@ -21,6 +21,7 @@ use crate::endpointslice::plan::{self, SlicePlan};
 use crate::mirroring;
 use crate::requests::slices::SliceWrite;
 use crate::slices::changes_traffic;
+use crate::stale_nodes::assume_all_exist;
 use crate::state::State;
 
 /// Slices that could be fewer are merged when their Service has had no write for this long.
@@ -86,7 +87,7 @@ impl SliceController {
         let (key, max_per_slice) = (attempt.key(), self.0.max_per_slice);
         let state = &mut *self.0.state.lock();
         let slices = state.slices(key);
-        let State { index, keys, .. } = state;
+        let State { index, keys, nodes_are_stale, .. } = state;
         let (Some(namespace), Some(service)) =
             (index.namespace(&key.namespace), index.service(&key.namespace, &key.name))
         else {
@@ -104,8 +105,12 @@ impl SliceController {
 
         let changed = state.begin_plan(service, &namespace.pods);
         let live: Vec<Arc<Slice>> = slices.iter().filter(|slice| !slice.deleting).cloned().collect();
-        let (nodes, topology, trigger) = (&index.nodes, &index.topology, state.trigger_time);
-        let inputs = Inputs { service, slices: &live, nodes, topology, max_per_slice, trigger };
+        let assumed =
+            nodes_are_stale.then(|| assume_all_exist(namespace.pods.pods_of(&service.name), &index.nodes));
+        let nodes = assumed.as_ref().unwrap_or(&index.nodes);
+        let trigger = state.trigger_time;
+        let inputs =
+            Inputs { service, slices: &live, nodes, topology: &index.topology, max_per_slice, trigger };
         // The cache knows which slice holds each pod, but only by its position among the cached slices.
         let is_indexed = state.slices.is_empty() && live.len() == slices.len();
         let plan = plan_from_pods(&inputs, namespace, changed.as_ref().filter(|_| is_indexed));

@@ -64,6 +64,15 @@ async fn a_node_that_the_server_cannot_decode_stops_no_replica() {
     namespace.set_status("web", POD, false).await;
     until_both_ready(&both, "web", &[]).await;
 
+    // The cache cannot show whether this pod's Node is new or deleted.
+    let pod = json!({"metadata": {"name": "new", "labels": {"app": "web"}},
+        "spec": {"nodeName": "new-node", "containers": [{"name": "c", "image": "x"}]}});
+    namespace.send("POST", "pods", &pod).await;
+    namespace.set_status("new", "10.1.0.2", true).await;
+    until_both_ready(&both, "web", &["10.1.0.2"]).await;
+    namespace.set_status("new", "10.1.0.2", false).await;
+    until_both_ready(&both, "web", &[]).await;
+
     // Like upstream's, a new process can run every controller but that of the slices.
     standby.terminate().await.unwrap();
     let (mut command, dir) = run(&server, &url).await;

@@ -1,0 +1,63 @@
+//! Publishes the pods of unknown Nodes while the watch of Nodes is failing.
+//!
+//! Normally such a pod is left out, because its Node has been deleted. A stale cache cannot tell that from a new Node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use service_client::api::{RequestError, WatchError};
+use service_client::objects::ObjectKind;
+use service_client::text::Text;
+use service_client::watch::health::{WatchFailure, WatchHealth};
+use service_controllers_runtime::cache::{Hints, Node, Pod};
+use service_controllers_runtime::controller::Controller;
+
+use crate::context::Context;
+
+/// The watch must be failing at two checks in a row, so that a short fault does not bring back the pods of deleted Nodes.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Keeps `State::nodes_are_stale` current. Never returns.
+pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth) {
+    let mut was_failing = false;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let is_failing = health.failures().iter().any(hides_new_nodes);
+        let is_stale = was_failing && is_failing;
+        was_failing = is_failing;
+        context.update(|state| {
+            if std::mem::replace(&mut state.nodes_are_stale, is_stale) != is_stale {
+                state.enqueue_for_nodes(Controller::Slices);
+                state.enqueue_for_nodes(Controller::Endpoints);
+            }
+        });
+    }
+}
+
+/// An unreachable server delivers no new pods either.
+fn hides_new_nodes(failure: &WatchFailure) -> bool {
+    let is_unreachable = matches!(failure.error, WatchError::Refused(RequestError::Unreachable(_)));
+    failure.kind == ObjectKind::Nodes && failure.stale && !is_unreachable
+}
+
+/// The Nodes of these pods. One that is not cached is assumed to exist, without a zone.
+pub(crate) fn assume_all_exist<'a>(
+    pods: impl Iterator<Item = &'a Arc<Pod>>,
+    cached: &HashMap<Text, Node>,
+) -> HashMap<Text, Node> {
+    let node = |name: &Text| cached.get(name).cloned().unwrap_or_else(|| unknown_node(name));
+    pods.filter_map(|pod| pod.node.as_ref()).map(|name| (name.clone(), node(name))).collect()
+}
+
+fn unknown_node(name: &Text) -> Node {
+    let node_hints = Hints { nodes: [name.clone()].into_iter().collect(), ..Hints::default() };
+    Node {
+        zone: None,
+        cpu: 0,
+        ready: false,
+        control_plane: false,
+        zone_hints: None,
+        node_hints: Arc::new(node_hints),
+    }
+}
