@@ -3,7 +3,7 @@
 //! The watches run on every replica, so a standby's caches are warm. The controllers run only on the leader, and each starts when
 //! the kinds that it reads have been listed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,12 +26,11 @@ use crate::client::KubeApi;
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
 use crate::readiness::{Pending, Readiness};
 use crate::reconcile::{self, Patcher, Reconciler, Reports, WorkQueue};
-use crate::report::cause::Cause;
 use crate::report::events::Reporter;
-use crate::report::failures::Origin;
-use crate::report::log::{About, Failure, FailureLog};
+use crate::report::log::FailureLog;
 use crate::report::metrics::Metrics;
 use crate::report::reconcile::Told;
+use crate::report::watch::WatchReport;
 
 /// How long a shutdown waits for writes in flight. The next leader sees their results.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
@@ -76,8 +75,7 @@ struct WatchStatus {
     listed: CancellationToken,
     readiness: Mutex<Option<Pending>>,
     has_objects: AtomicBool,
-    /// The names of the controllers that read it.
-    readers: Mutex<BTreeSet<&'static str>>,
+    report: WatchReport,
 }
 
 impl Runtime {
@@ -207,7 +205,7 @@ impl Runtime {
         watches: Vec<Watch>,
     ) {
         for watch in &watches {
-            watch.status.readers.lock().insert(queue.controller.name());
+            watch.status.report.add_reader(queue.controller.name());
         }
         let reports = self.shared.reports.clone();
         let start = Box::new(|stop| reconcile::run(queue, key_of, reconciler, reports, stop).boxed());
@@ -234,7 +232,7 @@ impl Runtime {
             resource,
             shared: Arc::clone(&self.shared),
             listed: CancellationToken::new(),
-            readers: Mutex::default(),
+            report: WatchReport::new(resource, self.metrics().watches(), &self.shared.reports.failures),
             readiness: Mutex::new(Some(self.readiness.wait_for(resource))),
             has_objects: AtomicBool::new(false),
         })
@@ -419,12 +417,6 @@ impl std::fmt::Debug for Watch {
 }
 
 impl WatchStatus {
-    /// This watch in the failure log.
-    fn origin(&self) -> Origin {
-        let readers: Vec<&str> = self.readers.lock().iter().copied().collect();
-        Origin::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
-    }
-
     fn finish_first_list(&self) {
         drop(self.readiness.lock().take());
         self.listed.cancel();
@@ -436,27 +428,20 @@ impl Observer for WatchStatus {
         self.shared.server_responded();
     }
 
-    fn listed(&self, _: ObjectKind) {
-        self.shared.reports.metrics.watches().count_list(self.resource);
+    fn listed(&self, kind: ObjectKind) {
+        self.report.listed(kind);
     }
 
-    fn works(&self, _: ObjectKind) {
-        self.shared.reports.failures.record_success(&self.origin());
+    fn works(&self, kind: ObjectKind) {
+        self.report.works(kind);
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        self.report.failed(kind, error, again);
         if error.is_not_served(kind) {
             self.answered(kind);
-            self.works(kind);
             self.has_objects.store(false, Ordering::Relaxed);
-            return self.finish_first_list();
-        }
-        let Reports { metrics, failures, .. } = &self.shared.reports;
-        metrics.watches().count_error(self.resource);
-        // The list that follows a restore reports it, once for all kinds.
-        if !matches!(error, WatchError::Back { .. }) {
-            let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-            failures.record_failure(&self.origin(), &[failure], Some(again));
+            self.finish_first_list();
         }
     }
 }

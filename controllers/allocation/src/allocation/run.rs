@@ -100,7 +100,7 @@ impl LedgerControllers {
         let ledger = Ledger::new(settings.node_ports, settings.sharing, move |changes| {
             listener.ledger_changed(&changes);
         })
-        .silent();
+        .muted();
         if settings.controllers.contains(&Controller::Allocation) {
             ledger.with(|known| known.set_mode(Mode::Allocate));
         }
@@ -134,7 +134,7 @@ impl LedgerControllers {
             return Ok(());
         }
         add_controllers(&mut self.runtime, &self.settings, &self.ledger, &self.queues);
-        self.ledger.tell();
+        self.ledger.unmute();
         self.runtime.run(stop).await
     }
 }
@@ -144,17 +144,15 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger, 
     let client = runtime.api().fenced_client();
     let server = Server::new(client.clone());
     let audits = [Controller::Addresses, Controller::NodePorts].map(|controller| {
-        let (server, ledger, queues) = (server.clone(), ledger.clone(), queues.clone());
-        let (policy, found) = (PolicyAudit::default(), Mutex::default());
         let audit = Arc::new(Audit {
             controller,
-            server,
-            ledger,
-            queues,
-            policy,
+            server: server.clone(),
+            ledger: ledger.clone(),
+            queues: queues.clone(),
+            policy: PolicyAudit::default(),
             repair: *repair,
             protect: *protect,
-            found,
+            found: Mutex::default(),
         });
         runtime.add_controller(controller, Arc::clone(&audit));
         audit

@@ -25,15 +25,14 @@ use super::lean::Lean;
 use super::pool::WatchedPool;
 use crate::api::WatchError;
 use crate::objects::{IdentityWire, Lenient, ObjectKind, Read, Watched};
-use crate::report::cause::Cause;
-use crate::report::failures::Subject;
-use crate::report::log::{About, Failure, FailureLog};
+use crate::report::log::FailureLog;
 use crate::report::metrics::WatchMetrics;
+use crate::report::watch::WatchReport;
 use crate::watch::guard::{Guard, Observer};
 use crate::watch::outage::Outage;
 use crate::watch::stream::{WatchEvent, follow};
 
-/// The namespace and name of an object; no namespace for one of the cluster.
+/// The namespace and name of an object. The namespace of a cluster-scoped object is empty.
 type Name = (String, String);
 
 /// How the objects of a kind are cached.
@@ -50,7 +49,7 @@ struct Handlers<K> {
 /// A list in progress.
 #[derive(Default)]
 struct List {
-    /// What was cached when it began.
+    /// The objects that were cached when it began.
     before: HashMap<Name, u64>,
     listed: HashSet<Name>,
     /// How many listed objects are older than the cached ones were.
@@ -59,22 +58,23 @@ struct List {
     restored: bool,
 }
 
-/// What [`feed`] starts.
+/// The progress of the watches that [`feed`] starts.
 #[derive(Debug)]
 pub struct Fed {
-    /// Cancelled when every kind was listed once, or is known not to be there.
+    /// Cancelled when every kind has been listed once, or is known not to be served.
     pub complete: CancellationToken,
 }
 
-/// Which kinds are watched beside Services, IPAddresses, NodePorts and the ranges.
+/// Which kinds are watched in addition to Services, IPAddresses, NodePorts and the ranges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
     /// ServicePools, and the namespaces that they select.
     pub pools: bool,
 }
 
-/// Keeps `ledger` knowing what the server says until `shutdown`; lists, failures and what cannot be read are counted in
-/// `metrics`, and `failures` tells of those. The future is the work; what it gives with is `Fed`.
+/// Keeps `ledger` up to date until `shutdown`. The caller must poll the returned future, which runs the watches.
+///
+/// Lists, failures and objects that cannot be decoded are counted in `metrics`, and failures are logged through `failures`.
 pub fn feed(
     client: &Client,
     ledger: &Ledger,
@@ -85,7 +85,7 @@ pub fn feed(
 ) -> (Fed, impl Future<Output = ()> + use<>) {
     let complete = CancellationToken::new();
     let source = Arc::new(Source {
-        // The guards of the watches end what takes too long.
+        // This client needs no timeout, because the guard of each watch has its own.
         client: client.clone(),
         ledger: ledger.clone(),
         complete: complete.clone(),
@@ -104,20 +104,20 @@ pub fn feed(
         all.extend([source.follow(namespaces()), source.follow(pools())]);
     }
     let work = async move {
-        // Each in a task of its own; they end with this one.
+        // Each watch has its own task, which is aborted when this future is dropped.
         let mut watches: JoinSet<()> = all.into_iter().collect();
-        // A server that stops with us ends its watches, which is nothing to warn of.
+        // The lab stops together with its controllers and closes their watches, which deserves no warning.
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
-            ended = watches.join_next() => raise(ended),
+            ended = watches.join_next() => propagate_panic(ended),
         }
     };
     (Fed { complete }, work)
 }
 
-/// A watch ends by a panic alone, which ends the work.
-fn raise(ended: Option<Result<(), JoinError>>) {
+/// Propagates the panic of a watch, which is the only way in which its task can finish.
+fn propagate_panic(ended: Option<Result<(), JoinError>>) {
     if let Some(Err(error)) = ended
         && let Ok(panic) = error.try_into_panic()
     {
@@ -129,7 +129,7 @@ fn now() -> i64 {
     Timestamp::now().as_second()
 }
 
-fn of_cluster<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<Name, u64> {
+fn cluster_scoped<'a>(names: impl Iterator<Item = &'a str>) -> HashMap<Name, u64> {
     names.map(|name| ((String::new(), name.to_owned()), 0)).collect()
 }
 
@@ -154,7 +154,7 @@ fn services() -> Handlers<Lean<Service>> {
 
 fn namespaces() -> Handlers<Namespace> {
     Handlers {
-        cached: |known| of_cluster(known.namespaces()),
+        cached: |known| cluster_scoped(known.namespaces()),
         set: |known, namespace| {
             known.set_namespace(namespace.name_any(), namespace.metadata.labels.unwrap_or_default());
         },
@@ -174,7 +174,7 @@ fn addresses() -> Handlers<Lean<IPAddress>> {
 
 fn cidrs() -> Handlers<ServiceCIDR> {
     Handlers {
-        cached: |known| of_cluster(known.cidrs().keys().map(String::as_str)),
+        cached: |known| cluster_scoped(known.cidrs().keys().map(String::as_str)),
         set: |known, cidr| known.set_cidr(&cidr),
         remove: |known, (_, name), _| known.remove_cidr(name),
         begin_list: |_| {},
@@ -192,7 +192,7 @@ fn ports() -> Handlers<NodePort> {
 
 fn port_ranges() -> Handlers<NodePortRange> {
     Handlers {
-        cached: |known| of_cluster(known.port_ranges().keys().map(String::as_str)),
+        cached: |known| cluster_scoped(known.port_ranges().keys().map(String::as_str)),
         set: |known, range| known.set_port_range(&range),
         remove: |known, (_, name), _| known.remove_port_range(name),
         begin_list: |_| {},
@@ -201,7 +201,7 @@ fn port_ranges() -> Handlers<NodePortRange> {
 
 fn pools() -> Handlers<WatchedPool> {
     Handlers {
-        cached: |known| of_cluster(known.pools().keys().map(String::as_str)),
+        cached: |known| cluster_scoped(known.pools().keys().map(String::as_str)),
         set: |known, WatchedPool(pool, ports)| {
             known.set_pool(pool);
             known.live.pools.restore_ports(ports);
@@ -211,7 +211,7 @@ fn pools() -> Handlers<WatchedPool> {
     }
 }
 
-/// What the watches share.
+/// The state that the watches share.
 struct Source {
     client: Client,
     ledger: Ledger,
@@ -222,20 +222,22 @@ struct Source {
 }
 
 impl Source {
-    /// The work of one kind.
+    /// Runs the watch of one kind.
     fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> BoxFuture<'static, ()> {
         self.ledger.with(|known| known.awaits(K::KIND.resource()));
         let source = Arc::clone(self);
         Box::pin(async move {
-            let observer: Arc<dyn Observer> = source.clone();
+            let report = WatchReport::new(K::KIND.resource(), &source.metrics, &source.failures);
+            report.add_reader("the ledger");
+            let observer = Arc::new(LedgerWatch { source: Arc::clone(&source), report });
             let guard = source.metrics.health().guard(K::KIND, observer, None);
             let mut list = None;
-            let take = |event| source.take(&handlers, event, &mut list, &guard);
-            follow(&source.client, &guard, &source.outage, take).await;
+            let handle = |event| source.handle(&handlers, event, &mut list, &guard);
+            follow(&source.client, &guard, &source.outage, handle).await;
         })
     }
 
-    fn take<K: Watched>(
+    fn handle<K: Watched>(
         &self,
         handlers: &Handlers<K>,
         event: WatchEvent<Lenient<K>>,
@@ -252,8 +254,8 @@ impl Source {
                 list.get_or_insert_default().restored = true;
             }
             WatchEvent::ListEnds => {
-                let (List { listed, older, restored, .. }, version) =
-                    (list.take().unwrap_or_default(), guard.resource_version());
+                let List { listed, older, restored, .. } = list.take().unwrap_or_default();
+                let version = guard.resource_version();
                 self.ledger.with(|known| {
                     for name in (handlers.cached)(known).keys().filter(|name| !listed.contains(name)) {
                         (handlers.remove)(known, name, version);
@@ -268,14 +270,15 @@ impl Source {
             }
             WatchEvent::Seen(object) => {
                 if let Some(list) = list {
-                    let (name, version) = (name_of(object.identity()), version_in(object.version()));
+                    let name = name_of(object.identity());
+                    let version = version_in(object.version());
                     list.older += usize::from(list.before.get(&name).is_some_and(|cached| version < *cached));
                     list.listed.insert(name);
                 }
                 match object.read {
                     Read::Whole(whole) => self.ledger.with(|known| (handlers.set)(known, *whole)),
-                    Read::Unreadable(unreadable) => self.pass_over(K::KIND, &unreadable.0, &unreadable.1),
-                    // Nobody asks for metadata alone.
+                    Read::Unreadable(unreadable) => self.skip(K::KIND, &unreadable.0, &unreadable.1),
+                    // The ledger never requests only metadata.
                     Read::Partial(_) => {}
                 }
             }
@@ -287,22 +290,24 @@ impl Source {
         }
     }
 
-    /// Counts and names an object that cannot be read; what was known of it stays.
-    fn pass_over(&self, kind: ObjectKind, identity: &IdentityWire, error: &str) {
+    /// Counts and logs an object that cannot be decoded. Its cached state is kept.
+    fn skip(&self, kind: ObjectKind, identity: &IdentityWire, error: &str) {
         self.metrics.unreadable(kind);
         identity.log_undecodable(kind, error);
     }
 
-    fn settle(&self, kind: ObjectKind, said: fn(&mut Known, &'static str)) {
+    /// Records that a kind is listed or is not served, and reports when that holds for every kind.
+    fn settle(&self, kind: ObjectKind, record: fn(&mut Known, &'static str)) {
         let complete = self.ledger.with(|known| {
-            said(known, kind.resource());
+            record(known, kind.resource());
             known.is_complete()
         });
         if complete && !self.complete.is_cancelled() {
             let sizes = self.ledger.with(|known| {
-                let [addresses, ports] =
-                    [EntryKind::Address, EntryKind::Port].map(|kind| known.names_of(kind).count());
-                let (services, pools) = (known.services().count(), known.pools().len());
+                let services = known.services().count();
+                let addresses = known.names_of(EntryKind::Address).count();
+                let ports = known.names_of(EntryKind::Port).count();
+                let pools = known.pools().len();
                 format!(
                     "Services: {services}, IPAddresses: {addresses}, NodePorts: {ports}, ServicePools: {pools}"
                 )
@@ -311,34 +316,36 @@ impl Source {
             self.complete.cancel();
         }
     }
-
-    fn server_answered(&self) {
-        self.failures.answered();
-        self.outage.answered();
-    }
 }
 
-impl Observer for Source {
-    fn answered(&self, _: ObjectKind) {
-        self.server_answered();
+/// Observes the watch of one kind.
+struct LedgerWatch {
+    source: Arc<Source>,
+    report: WatchReport,
+}
+
+impl Observer for LedgerWatch {
+    fn answered(&self, kind: ObjectKind) {
+        self.report.answered(kind);
+        self.source.outage.answered();
     }
 
     fn listed(&self, kind: ObjectKind) {
-        self.metrics.listed(kind);
+        self.report.listed(kind);
     }
 
     fn works(&self, kind: ObjectKind) {
-        self.failures.works(&Subject::LedgerWatch(kind));
+        self.report.works(kind);
+        self.source.ledger.with(|known| known.set_stale(kind.resource(), false));
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
-        if error.is_not_served(kind) {
-            self.failures.works(&Subject::LedgerWatch(kind));
-            return self.settle(kind, Known::lacks);
+        self.report.failed(kind, error, again);
+        let is_served = !error.is_not_served(kind);
+        self.source.ledger.with(|known| known.set_stale(kind.resource(), is_served));
+        if !is_served {
+            self.source.settle(kind, Known::lacks);
         }
-        self.metrics.failed(kind);
-        let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
-        self.failures.failed(&Subject::LedgerWatch(kind), &[failure], Some(again));
     }
 }
 

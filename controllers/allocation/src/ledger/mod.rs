@@ -63,13 +63,13 @@ impl Ledger {
 
     /// Stops notifying the listener. A controller that starts later reconciles everything that is cached by then.
     #[must_use]
-    pub(crate) fn silent(self) -> Self {
+    pub(crate) fn muted(self) -> Self {
         self.0.known.lock().mute_changes(true);
         self
     }
 
     /// Resumes notifying the listener.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn unmute(&self) {
         self.0.known.lock().mute_changes(false);
     }
 

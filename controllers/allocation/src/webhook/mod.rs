@@ -79,7 +79,7 @@ impl std::fmt::Debug for Webhook {
 impl Webhook {
     /// A webhook with an empty cache, which [`crate::ledger::feed`] fills.
     pub fn new(settings: &Settings, metrics: WebhookMetrics) -> Self {
-        let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).silent();
+        let ledger = Ledger::new(settings.node_ports, PortSharing::WithinService, |_: Changes| {}).muted();
         ledger.with(|known| known.set_mode(Mode::Admit));
         let claims = Arc::new(Mutex::new(Claims::new(rand::random())));
         Self { ledger, claims, answers: Arc::default(), share: settings.share, metrics }

@@ -31,6 +31,11 @@ pub enum ReviewError {
     /// The caches are not synced, or the replica is shutting down.
     #[error("the webhook is not ready")]
     NotReady,
+    /// The webhook would reject the request, but only on the evidence of a cache whose watch is failing.
+    #[error(
+        "the webhook cannot check the Service, because its cache of {0} is stale; its log names the cause"
+    )]
+    Stale(&'static str),
 }
 
 /// One of any number of replicas of the webhook.
@@ -78,7 +83,7 @@ impl Replica {
         let deadline = request.arrived + timeout * 7 / 10;
         let decision = match (self.webhook.recall(&request), &request.subject) {
             (Some(decision), _) => decision,
-            (None, Subject::Change(change)) => self.decide(stage, change, deadline).await?,
+            (None, Subject::Change(change)) => self.decide_unless_stale(stage, change, deadline).await?,
             (None, Subject::Undecodable { key, error }) => {
                 self.caches_filled(deadline).await?;
                 self.webhook.decide_undecodable(key, error)
@@ -93,6 +98,39 @@ impl Replica {
             timeout_at(deadline, sleep(RETRY)).await.map_err(|_| ReviewError::NotReady)?;
         }
         Ok(())
+    }
+
+    fn stale_kind(&self) -> Option<&'static str> {
+        self.webhook.ledger.with(|known| known.stale_kind())
+    }
+
+    /// A stale cache still chooses values, but rejects nothing: the pool may be gone, or have free values again.
+    async fn decide_unless_stale(
+        &self,
+        stage: Stage,
+        change: &Arc<Change>,
+        deadline: Instant,
+    ) -> Result<Decision, ReviewError> {
+        let mut decision = self.decide(stage, change, deadline).await?;
+        let Some(kind) = self.stale_kind() else { return Ok(decision) };
+        if !decision.rejects() {
+            if !decision.claim.is_empty() {
+                decision.warnings.push(format!(
+                    "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; its log names the cause"
+                ));
+            }
+            return Ok(decision);
+        }
+        // After a restart of the API server, the watches resume within a moment.
+        let patience = call_deadline(deadline);
+        while let Some(kind) = self.stale_kind() {
+            if timeout_at(patience, sleep(RETRY)).await.is_err() {
+                let error = ReviewError::Stale(kind);
+                tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
+                return Err(error);
+            }
+        }
+        self.decide(stage, change, deadline).await
     }
 
     async fn decide(
@@ -192,7 +230,7 @@ impl Replica {
         self.read(key, deadline).await?
     }
 
-    /// `None` if the API server does not say.
+    /// `None` if the API server does not respond.
     async fn read(&self, key: &ServiceKey, deadline: Instant) -> Option<Option<Service>> {
         let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
         let found = timeout_at(call_deadline(deadline), services.get_opt(key.name())).await.ok()?.ok()?;

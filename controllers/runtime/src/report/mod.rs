@@ -11,5 +11,6 @@ pub mod metrics;
 pub mod note;
 pub mod reconcile;
 pub mod trigger;
+pub mod watch;
 pub mod words;
 mod written;

@@ -7,6 +7,7 @@ mod load;
 mod other_webhooks;
 mod restore;
 mod rules;
+mod stale;
 
 use std::collections::VecDeque;
 use std::sync::Arc;

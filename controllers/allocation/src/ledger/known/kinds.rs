@@ -1,4 +1,4 @@
-//! Which kinds have been listed, and which the API server does not serve. Kinds are given by their plural names.
+//! Which kinds have been listed, which are stale, and which the API server does not serve. Kinds are given by their plural names.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,8 @@ pub(super) struct Kinds {
     /// Their first list is not complete yet.
     unlisted: BTreeSet<&'static str>,
     not_served: BTreeSet<&'static str>,
+    /// Their watches have failed and have not recovered yet.
+    stale: BTreeSet<&'static str>,
 }
 
 impl Known {
@@ -40,7 +42,21 @@ impl Known {
         self.kinds.not_served.insert(kind);
     }
 
-    /// Whether the server serves a kind. That is assumed until it says otherwise.
+    /// Records whether the watch of a kind is failing.
+    pub(in crate::ledger) fn set_stale(&mut self, kind: &'static str, is_stale: bool) {
+        if is_stale {
+            self.kinds.stale.insert(kind);
+        } else {
+            self.kinds.stale.remove(kind);
+        }
+    }
+
+    /// A kind whose watch is failing, if there is one.
+    pub(crate) fn stale_kind(&self) -> Option<&'static str> {
+        self.kinds.stale.first().copied()
+    }
+
+    /// Whether the server serves a kind. That is assumed until a list shows otherwise.
     pub fn serves(&self, kind: &str) -> bool {
         !self.kinds.not_served.contains(kind)
     }

@@ -220,12 +220,12 @@ mod tests {
         let told = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
         let heard = std::sync::Arc::clone(&told);
         let note = move |changes: Changes| heard.lock().extend(changes.services.into_keys());
-        let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, note).silent();
+        let ledger = Ledger::new("30000-30009".parse().unwrap(), PortSharing::WithinService, note).muted();
         ledger.with(|known| {
             known.set_service(&service(5), NOW);
             known.set_entry(entry("e", 6), NOW);
         });
-        ledger.tell();
+        ledger.unmute();
         ledger
             .with(|known| assert!(known.service(&key()).is_some() && known.entries_of(&key()).count() == 1));
         assert!(told.lock().is_empty());

@@ -1,0 +1,70 @@
+//! Counts and logs the lists and failures of one watch.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use service_client::api::WatchError;
+use service_client::objects::ObjectKind;
+use service_client::watch::guard::Observer;
+
+use super::cause::Cause;
+use super::failures::Origin;
+use super::log::{About, Failure, FailureLog};
+use super::metrics::WatchMetrics;
+
+/// The [`Observer`] that reports on the watch of one resource.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct WatchReport {
+    resource: &'static str,
+    metrics: WatchMetrics,
+    failures: Arc<FailureLog>,
+    readers: Mutex<BTreeSet<&'static str>>,
+}
+
+impl WatchReport {
+    /// Reports on the resource with this plural name.
+    #[must_use]
+    pub fn new(resource: &'static str, metrics: &WatchMetrics, failures: &Arc<FailureLog>) -> Self {
+        Self { resource, metrics: metrics.clone(), failures: Arc::clone(failures), readers: Mutex::default() }
+    }
+
+    /// Adds a component that the log names as affected when the watch fails.
+    pub fn add_reader(&self, name: &'static str) {
+        self.readers.lock().insert(name);
+    }
+
+    /// This watch in the failure log.
+    fn origin(&self) -> Origin {
+        let readers: Vec<&str> = self.readers.lock().iter().copied().collect();
+        Origin::Watch(self.resource, (!readers.is_empty()).then(|| readers.join(",").into()))
+    }
+}
+
+impl Observer for WatchReport {
+    fn answered(&self, _: ObjectKind) {
+        self.failures.answered();
+    }
+
+    fn listed(&self, _: ObjectKind) {
+        self.metrics.count_list(self.resource);
+    }
+
+    fn works(&self, _: ObjectKind) {
+        self.failures.record_success(&self.origin());
+    }
+
+    fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        if error.is_not_served(kind) {
+            return self.works(kind);
+        }
+        self.metrics.count_error(self.resource);
+        // The list that follows a restore reports it, once for all kinds.
+        if !matches!(error, WatchError::Back { .. }) {
+            let failure = Failure { about: About::default(), cause: &Cause::of_watch(error), why: error };
+            self.failures.record_failure(&self.origin(), &[failure], Some(again));
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! A webhook whose watch is failing while the API server otherwise works.
+
+use super::*;
+
+const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+const POOL_CRD: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/servicepools.service-control-plane.io";
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn a_pool_whose_deletion_the_webhook_cannot_see_rejects_nothing() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    let client = &cluster.server.client;
+    cluster.team("gold", json!({"nodePorts": [span(31000, 31007)], "exclusive": true})).await;
+    cluster.synced().await;
+    cluster.rejects("default", "web", &node_port(31003), "exclusive").await;
+
+    let mut binding = succeed(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
+    remove(client, &format!("{BINDINGS}/service-webhook")).await;
+    // An open watch outlives its permission, but not a change of the CRD.
+    succeed(client, "PATCH", POOL_CRD, &json!({"spec": {"names": {"shortNames": ["renamed"]}}})).await;
+    let logged = |text: &str| cluster.replicas.lock()[0].output().contains(text).then_some(());
+    eventually("the failure of the watch", async || logged("missing RBAC permission")).await;
+    remove(client, &format!("{OWN}/servicepools/gold")).await;
+
+    cluster.create("default", "web", &node_port(31003)).await;
+    assert!(logged("its cache of servicepools is stale").is_some());
+    let chosen = cluster.post("gold", "member", &node_port(0)).await;
+    assert_eq!(chosen.code, 201, "{}", chosen.json());
+    assert!(chosen.headers["warning"].to_str().unwrap().contains("cache of servicepools is stale"));
+
+    binding["metadata"] = json!({"name": "service-webhook"});
+    succeed(client, "POST", BINDINGS, &binding).await;
+    cluster.synced().await;
+}
