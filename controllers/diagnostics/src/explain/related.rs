@@ -186,6 +186,8 @@ pub(crate) struct Related {
     pub lacks_announcers: bool,
     /// A path of the input that was not read.
     pub unread: Option<String>,
+    /// A manifest that could not be parsed, by its folder.
+    pub damaged: HashMap<PathBuf, String>,
     /// Whether files that are checked separately may be for the same cluster.
     pub is_partial: bool,
     /// Files that belong to another set, and are here only because these objects may refer to theirs.

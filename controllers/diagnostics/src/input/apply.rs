@@ -322,15 +322,16 @@ fn start(
             snapshot.related.report(ObjectId::clone(id), Code::PodsNotReady.warning(message));
         }
         let wanted = replicas.unwrap_or(nodes.len());
-        for ordinal in 0..wanted {
+        for replica in 0..wanted {
             // DaemonSets and stored workloads were not counted against `MAX_PODS` when they were read.
-            if ordinal > 0
+            if replica > 0
                 && (number >= MAX_PODS || endpoints >= MAX_ENDPOINTS || fields >= MAX_LABELS_AND_PORTS)
             {
-                notes.push(format!("size limit reached: {description} gets {ordinal} of {wanted} pods"));
+                notes.push(format!("size limit reached: {description} gets {replica} of {wanted} pods"));
                 break;
             }
             fields += workload.labels.iter().len() + workload.ports.len();
+            let ordinal = workload.first_ordinal + replica;
             let mut name =
                 if id.kind == "Pod" { id.key.1.clone() } else { format!("{}-{ordinal}", id.key.1) };
             if snapshot.index.namespace(&namespace).is_some_and(|space| space.pods.get(&name).is_some()) {
@@ -342,7 +343,7 @@ fn start(
                 endpoints += snapshot.predict_pod(&wire, &description);
             }
             let key = (Arc::clone(&namespace), Text::from(name));
-            snapshot.related.first_replicas.extend((ordinal == 0).then(|| key.clone()));
+            snapshot.related.first_replicas.extend((replica == 0).then(|| key.clone()));
             snapshot.related.profiles.insert(key, Arc::clone(&workload.profile));
             started(pod);
             number += 1;

@@ -167,6 +167,13 @@ impl Input {
         self.snapshot.related.unread.get_or_insert_with(|| path.to_owned());
     }
 
+    /// Records a manifest that could not be parsed, and so may define what the files next to it lack.
+    pub fn miss_manifest(&mut self, file: &str) {
+        if let Some(folder) = std::path::Path::new(file).parent() {
+            self.snapshot.related.damaged.entry(folder.to_owned()).or_insert_with(|| file.to_owned());
+        }
+    }
+
     /// Records that the cluster has no pod of the announcer.
     pub fn miss_announcers(&mut self) {
         self.snapshot.related.lacks_announcers = true;

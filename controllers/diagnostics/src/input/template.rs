@@ -32,6 +32,7 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
             ))
         });
         found.extend(invalid.take(MAX_FINDINGS));
+        found.extend(unquoted_variables(kind, container, &path).take(MAX_FINDINGS));
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             for action in ["httpGet", "tcpSocket"] {
                 // The kubelet resolves the name in the probed container only.
@@ -52,6 +53,17 @@ pub(super) fn findings(kind: &str, object: &Value) -> Vec<(Finding, String)> {
         found.truncate(MAX_FINDINGS);
     }
     found
+}
+
+/// The variables whose value YAML reads as a number or a boolean. The message omits the value, which may be a password.
+fn unquoted_variables(kind: &str, container: &Value, path: &str) -> impl Iterator<Item = (Finding, String)> {
+    let variables = container["env"].as_array().into_iter().flatten().enumerate();
+    let unquoted =
+        variables.filter(|(_, variable)| matches!(variable["value"], Value::Number(_) | Value::Bool(_)));
+    unquoted.map(move |(place, _)| {
+        let path = format!("{path}.env[{place}].value");
+        (admission::rejection(kind, &format!("{path}: must be a string; put it in quotes")), path)
+    })
 }
 
 /// A finding, and its field, for a beta version that clusters no longer serve.

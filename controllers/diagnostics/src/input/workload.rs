@@ -40,6 +40,8 @@ pub(crate) struct Workload {
     pub autoscaled: bool,
     /// Whether it comes from a cluster.
     pub stored: bool,
+    /// The number of a StatefulSet's first pod.
+    pub first_ordinal: usize,
     recreates: bool,
     hostname: String,
     subdomain: String,
@@ -107,6 +109,9 @@ impl Workload {
             recreates: object["spec"]["strategy"]["type"] == "Recreate",
             profile: profile.into(),
             stored: false,
+            first_ordinal: field::<u32>(object, &["spec", "ordinals", "start"])?
+                .try_into()
+                .unwrap_or_default(),
             rolls_out,
             autoscaled: replicas.is_none(),
             hostname: pod.hostname,

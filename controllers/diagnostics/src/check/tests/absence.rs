@@ -42,6 +42,52 @@ fn severity_follows_what_the_input_could_lack(#[case] other: String, #[case] exp
     assert_eq!(first.message.contains("Chart.yaml"), expected[2].starts_with("Note"), "{first:?}");
 }
 
+/// Checks manifests that are all in `shop/all.yaml`, while the file `damaged` cannot be parsed.
+fn first_finding_in_folder(manifests: &[&str], damaged: &str) -> String {
+    let mut input = input(Subject::All, "", "");
+    for manifest in manifests {
+        let value: serde_json::Value = serde_saphyr::from_str(manifest).unwrap();
+        let group = value["apiVersion"].as_str().unwrap().split_once('/').map_or("", |(group, _)| group);
+        let json = value.to_string();
+        let object = Object::new(group, value["kind"].as_str().unwrap(), json.as_bytes());
+        input.add(object.at("shop/all.yaml", 1, &|_| 1)).unwrap();
+    }
+    input.miss_manifest(damaged);
+    let first = check(&input.finish(0), &Scope::default(), &Question::default()).findings.remove(0);
+    format!("{} {}: {}", first.severity, first.code, first.message)
+}
+
+#[rstest]
+#[case("app: x", "shop/x.yaml", "Note NoPods")]
+#[case("app: x", "other/x.yaml", "Problem NoPods")]
+#[case("app: wbe", "shop/x.yaml", "Problem NoPods")]
+fn a_damaged_manifest_in_the_same_folder_may_have_the_pods_unless_there_is_a_typo(
+    #[case] selector: &str,
+    #[case] damaged: &str,
+    #[case] expected: &str,
+) {
+    let service = extra(&format!("selector: {{{selector}}},")).replace("9000", "80");
+    let first = first_finding_in_folder(&[&service, DEPLOYMENT], damaged);
+    assert!(first.starts_with(expected), "{first}");
+    assert_eq!(first.contains(damaged), expected.starts_with("Note"), "{first}");
+}
+
+#[test]
+fn the_pods_of_a_stateful_set_are_numbered_from_its_first_ordinal() {
+    let set = DEPLOYMENT
+        .replace("Deployment", "StatefulSet")
+        .replace("replicas: 2", "replicas: 2, ordinals: {start: 5}");
+    let objects = |ordinal: usize| {
+        let labels = format!(
+            "statefulset.kubernetes.io/pod-name: web-{ordinal}, apps.kubernetes.io/pod-index: '{ordinal}'"
+        );
+        [SERVICE.replace("app: web", &labels), set.clone()].join("\n")
+    };
+    let findings = report(&objects(6), "").findings;
+    assert!(findings.is_empty(), "{findings:?}");
+    assert_first(&objects(0), "", "Problem NoPods");
+}
+
 #[test]
 fn a_service_of_another_tool_is_not_read() {
     let json = br#"{"kind": "Service", "metadata": {"name": "a"}, "spec": {"mode": "WEB", "port": 80}}"#;
@@ -74,6 +120,11 @@ fn a_placeholder_is_not_an_invalid_value() {
 #[case(SELECTOR, "selectors: {app: web}, ", "UnknownField")]
 #[case("{port: 80}", "{port: 81, targetport: 80}", "UnknownField")]
 #[case("{labels: {app: web}}", "{labels: {app: wbe}}", "Rejected")]
+#[case(
+    "name: c,",
+    "name: c, env: [{name: A, value: '1'}, {name: B}, {name: DEBUG, value: true}],",
+    "Rejected"
+)]
 #[case(
     "name: c, ports: [{containerPort: 80}]",
     "env: [{name: PORT, value: '81'}], ports: [{containerPort: 82}]",

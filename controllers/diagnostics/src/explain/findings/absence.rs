@@ -97,6 +97,9 @@ impl Evidence<'_> {
         if let Some(resource) = self.operator() {
             return Some(format!("an operator may create {} from {resource}", self.absent.name()));
         }
+        if let Some(file) = self.damaged_neighbour() {
+            return Some(format!("{} may be in {file}, which was not read", self.absent.name()));
+        }
         if fit == Fit::Likely {
             return None;
         }
@@ -170,6 +173,12 @@ impl Evidence<'_> {
             Absent::Service { namespace, name, .. } => operators.of_service(namespace, name),
             Absent::Autoscaler | Absent::PolicyRule | Absent::Pool => None,
         }
+    }
+
+    /// A manifest in the subject's folder that could not be parsed, such as a template for `envsubst`.
+    fn damaged_neighbour(&self) -> Option<&String> {
+        let related = &self.snapshot.related;
+        related.damaged.get(related.directory_of(self.subject)?)
     }
 
     /// A resource that installs a chart or a repository into the namespace.
