@@ -193,11 +193,12 @@ fn kustomizations_and_their_charts_are_checked_together() {
     ]);
     let bin = repository.0.path().join("bin");
     std::fs::set_permissions(bin.join("helm"), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut command = repository.command("-k . --enable-helm");
+    let mut command = repository.command("-f . -k . --enable-helm");
     command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
     let output = command.env("CHART", repository.0.path().join("web/charts/web")).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     has(&text, &["IngressPortMissing: Service default/web (./web/kustomization.yaml)"]);
+    assert!(!text.contains("Not read"), "{text}");
     assert_eq!(output.status.code(), Some(1), "{text}");
 }
 

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use serde_json::Value;
 use service_client::source::{self, Kustomization, printable};
 
 use crate::args::CheckArgs;
@@ -80,8 +81,33 @@ pub(super) async fn render(
     if !enable_helm && errors.contains("must specify --enable-helm") {
         return Ok(Err("it uses helmCharts; pass --enable-helm to render them".to_owned()));
     }
+    // Older versions of kustomize run `helm version -c`, and then ask whether Helm is installed.
+    if errors.contains("unknown shorthand flag: 'c'") {
+        return Ok(Err("this kubectl cannot run Helm 4; put Helm 3 first on PATH".to_owned()));
+    }
     let cause = cause(&errors).unwrap_or_else(|| output.status.to_string());
     Ok(Err(format!("kubectl kustomize failed: {cause}")))
+}
+
+/// The canonical directories of the local charts that a kustomization and its bases render.
+///
+/// The kustomization must have been rendered, which proves that its bases have no cycle.
+pub(super) fn rendered_charts(kustomization: &Kustomization) -> HashSet<PathBuf> {
+    let text = std::fs::read_to_string(kustomization.file()).unwrap_or_default();
+    let content: Value = serde_saphyr::from_str(&text).unwrap_or_default();
+    let home =
+        kustomization.directory().join(content["helmGlobals"]["chartHome"].as_str().unwrap_or("charts"));
+    let own = content["helmCharts"].as_array().into_iter().flatten().filter_map(|chart| {
+        let name = chart["name"].as_str()?;
+        // Kustomize keeps each version that it downloads in a folder of its own.
+        let folder = match chart["version"].as_str().filter(|_| chart["repo"].is_string()) {
+            Some(version) => home.join(format!("{name}-{version}")),
+            None => home.clone(),
+        };
+        folder.join(name).canonicalize().ok()
+    });
+    let bases = kustomization.bases().filter_map(|base| Kustomization::at(&base));
+    own.chain(bases.flat_map(|base| rendered_charts(&base))).collect()
 }
 
 /// The end of kubectl's error, which has the cause. What precedes it may quote a chart's values.

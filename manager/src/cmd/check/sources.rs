@@ -113,6 +113,9 @@ impl<'a> Sources<'a> {
         if let Some(unread) = self.unread.iter().find(|unread| !unread.is_unused) {
             input.miss_path(&unread.file);
         }
+        for damaged in self.unread.iter().filter(|unread| unread.line.is_some()) {
+            input.miss_manifest(&damaged.file);
+        }
         input
     }
 
@@ -215,6 +218,14 @@ impl<'a> Sources<'a> {
         Ok(input)
     }
 
+    /// Stops listing as unread the charts in these directories, which `-f` skipped and `-k` has rendered.
+    fn forget_charts(&mut self, charts: &HashSet<PathBuf>) {
+        self.unread.retain(|unread| {
+            let path = Path::new(&unread.file).canonicalize().unwrap_or_default();
+            !path.ancestors().any(|folder| charts.contains(folder))
+        });
+    }
+
     async fn read_kustomization(&mut self, kustomization: &Kustomization) -> Result<(), KustomizeError> {
         let file = name_of(kustomization.file());
         let read = kustomize::render(kustomization, self.args.enable_helm).await?.and_then(|yaml| {
@@ -238,6 +249,9 @@ impl<'a> Sources<'a> {
                     let _ = self.keep(item.as_item(), true);
                 }
                 self.rendered.insert(file);
+                if self.args.enable_helm {
+                    self.forget_charts(&kustomize::rendered_charts(kustomization));
+                }
             }
             Err(message) => {
                 self.unread.push(Unread { file, line: None, message, is_failure: true, is_unused: false });
