@@ -63,13 +63,9 @@ async fn every_suggestion_works_in_another_terminal() {
         let output =
             shell.env("PATH", &path).env("HOME", dir.path()).current_dir("/").output().await.unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        if command.starts_with(&format!("{PROGRAM} probe ")) {
-            assert!(text.contains("start the lab with --network"), "{command}: {text}");
-        } else {
-            // `check` finds the Service that is broken on purpose.
-            let expected = i32::from(command == format!("{PROGRAM} check -A"));
-            assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
-        }
+        // `check` finds the Service that is broken on purpose.
+        let expected = i32::from(command == format!("{PROGRAM} check -A"));
+        assert_eq!(output.status.code(), Some(expected), "{command}: {text}");
         assert!(!text.contains("AddressNotAnnounced"), "{command}: {text}");
         pending.extend(suggestions(&text));
     }

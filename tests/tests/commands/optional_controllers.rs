@@ -52,10 +52,14 @@ async fn the_commands_show_what_the_controllers_report() {
 
     // No address is allowed, so nothing is probed.
     let beside = Beside::on(server, BINARY, Account::Admin, &FLAGS).await.unwrap();
-    has(&until("explain service web", "NoAnnouncer").await, &["192.0.2.10", "from LoadBalancerPool lan"]);
+    // The reason depends on whether the server has Nodes.
+    has(
+        &until("explain service web", "No node announces").await,
+        &["192.0.2.10", "from LoadBalancerPool lan"],
+    );
     has(
         &output("explain ip 192.0.2.10").await,
-        &["Held: the load balancer address of Service", "NoAnnouncer"],
+        &["Held: the load balancer address of Service", "No node announces"],
     );
     has(&output("check --from-server -f web.yaml").await, &["Problem AddressNotAssigned", "PoolFull"]);
     beside.send("POST", SERVICES, &service("late", &balancer)).await.unwrap();

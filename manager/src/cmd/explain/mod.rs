@@ -133,7 +133,7 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
         now: jiff::Timestamp::now().as_second(),
     };
     let paint = Paint::of(args.color);
-    let show = args.show.get();
+    let (show, can_probe) = (args.show.get(), snapshot.may_run_pods());
     let (format, subject) = (args.output, snapshot.subject());
     let not_there =
         |kind, name: String| missing(snapshot, kind, &name, explain::near_names(snapshot, subject));
@@ -141,7 +141,7 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
         Subject::Service { namespace, name } => {
             let found = explain::service(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_there(Kind::Service, format!("{namespace}/{name}")))?;
-            printed(format, &found, || text::service(&found, paint, show))
+            printed(format, &found, || text::service(&found, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
             let found = explain::pod(snapshot, namespace, name, &question)
@@ -173,7 +173,9 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
             let found = explain::services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
             let found = non_empty(snapshot, Kind::Service, found)?;
-            list(format, "ServiceExplanationList", &found, &|found| text::service(found, paint, show))
+            list(format, "ServiceExplanationList", &found, &|found| {
+                text::service(found, can_probe, paint, show)
+            })
         }
         Subject::Selected { namespace, .. } => {
             let explain = |name: &String| explain::pod(snapshot, namespace, name, &question);

@@ -255,3 +255,23 @@ fn the_nodes_that_a_label_excludes_are_named() {
     let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced False NoLocalEndpoint"]), node].join("\n");
     assert_first(&objects, "", "Problem AddressNotAnnounced: without --ignore-exclude-lb: n1");
 }
+
+#[rstest]
+#[case(None, "the cluster has no Nodes", false)]
+#[case(Some("Debian"), "(NoAnnouncer)", true)]
+#[case(Some("simulated"), "(NoAnnouncer)", false)]
+fn advice_depends_on_the_nodes_of_the_cluster(
+    #[case] system: Option<&str>,
+    #[case] cause: &str,
+    #[case] can_probe: bool,
+) {
+    let node = system
+        .map(|system| NODE.replace("status: {", &format!("status: {{nodeInfo: {{osImage: {system}}}, ")));
+    let objects = [cluster("192.0.2.10", &[ASSIGNED]), node.unwrap_or_default()].join("\n");
+    let mut snapshot = input(Subject::All, &objects, "").finish(0);
+    snapshot.of_server = true;
+    snapshot.know(explain::Kind::Node);
+    let findings = check(&snapshot, &Scope::default(), &Question::default()).findings;
+    assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
+    assert_eq!(snapshot.may_run_pods(), can_probe);
+}

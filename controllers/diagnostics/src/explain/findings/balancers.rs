@@ -196,6 +196,9 @@ impl<'a> Balancers<'a> {
                 return None;
             }
             (is_assigned && !is_planned && !has_bgp && !self.snapshot.related.changed.contains(key)).then(|| {
+                if self.snapshot.lacks_nodes() {
+                    return silent(&subject, "NoEligibleNode", "the cluster has no Nodes", false);
+                }
                 let why = "no announcer has written the Service's status; check that the DaemonSet that runs \
                            `announce` is ready, with the controller's --load-balancer-class";
                 silent(&subject, "NoAnnouncer", why, false)

@@ -77,6 +77,18 @@ impl Snapshot {
         self.knows(Kind::Node) && !self.related.predicted_nodes
     }
 
+    /// Whether the objects come from a cluster that is known to have no Nodes.
+    pub(crate) fn lacks_nodes(&self) -> bool {
+        self.of_server && self.knows(Kind::Node) && self.related.pools.nodes.is_empty()
+    }
+
+    /// Whether `probe` may be able to start pods. It cannot without nodes, or on the simulated nodes of the lab.
+    #[must_use]
+    pub fn may_run_pods(&self) -> bool {
+        !self.lacks_nodes()
+            && !self.related.pools.nodes.values().any(crate::explain::pools::Node::is_simulated)
+    }
+
     pub(crate) fn knows_all_cidrs(&self) -> bool {
         self.families().is_some()
     }

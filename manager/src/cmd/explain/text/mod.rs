@@ -20,9 +20,12 @@ use crate::paint::{Look, Paint};
 pub(super) use others::{address, cidr, node_port, pod, slice};
 
 /// The page of a Service.
-pub(super) fn service(found: &ServiceExplanation, paint: Paint, show: usize) -> String {
+pub(super) fn service(found: &ServiceExplanation, can_probe: bool, paint: Paint, show: usize) -> String {
     let mut page = Page::new(paint, show);
     page.head(found);
+    if can_probe {
+        page.suggest_probe(found);
+    }
     page.values(found);
     page.pods(found);
     // The sibling components of a healthy Service are one label off by design.
@@ -133,7 +136,11 @@ impl Page {
         let (look, verdict) = verdict(found);
         self.line(look, &format!("Verdict: {verdict}"));
         self.findings(&found.findings);
+    }
+
+    fn suggest_probe(&mut self, found: &ServiceExplanation) {
         if found.unknown.iter().any(Unknown::is_next_step) {
+            let service = &found.service;
             let command = format!("service-controller-manager probe {}/{}", service.namespace, service.name);
             self.line(Look::Plain, &format!("If connections fail, test them from the cluster: {command}"));
         }
@@ -473,6 +480,6 @@ NEAR MISSES
 UNKNOWN
   managedFields: the dump was made without --show-managed-fields; the change history is incomplete
 ";
-        assert_eq!(service(&found, Paint::plain(), 20), expected);
+        assert_eq!(service(&found, true, Paint::plain(), 20), expected);
     }
 }
