@@ -170,6 +170,7 @@ impl ExplainArgs {
     fn kind_and_name(&self) -> Result<(String, &str), SubjectError> {
         let (kind, name) = match self.target.as_slice() {
             [kind, name] => (kind.as_str(), name.as_str()),
+            [address] if address.parse::<IpAddr>().is_ok() => ("ip", address.as_str()),
             [both] => match both.split_once('/') {
                 // As for `probe`, NAMESPACE/NAME is a Service.
                 Some((first, name)) if !is_kind(first) && !name.is_empty() && !name.contains('/') => {
@@ -257,6 +258,7 @@ mod tests {
     #[case(&["svc/demo/hello"], service("demo", "hello"))]
     #[case(&["node-port", "30080"], Subject::NodePort(30080))]
     #[case(&["ip", "fd00::1"], Subject::Address("fd00::1".parse().unwrap()))]
+    #[case(&["10.96.0.10"], Subject::Address("10.96.0.10".parse().unwrap()))]
     #[case(&["servicecidr", "kubernetes"], Subject::Cidr("kubernetes".to_owned()))]
     fn what_is_asked_is_understood(#[case] arguments: &[&str], #[case] expected: Subject) {
         assert_eq!(subject(arguments).unwrap(), expected);
