@@ -3,6 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 use service_allocators::load_balancer::Pool;
+use service_api::crds::servicepool::CoolingValue;
 use service_api::crds::{LoadBalancerPool, loadbalancerpool::AddressReservation, metallb::IPAddressPool};
 
 use super::{Kind, Shown, text};
@@ -15,6 +16,8 @@ struct Row<'a> {
     name: &'a str,
     ranges: Vec<RangeRow>,
     reservations: &'a [AddressReservation],
+    cool_down_seconds: i64,
+    cooling_down: &'a [CoolingValue],
     #[serde(skip_serializing_if = "Option::is_none")]
     not_ready: Option<&'a str>,
 }
@@ -39,6 +42,8 @@ impl<'a> Row<'a> {
             name: metadata.name.as_deref().unwrap_or_default(),
             ranges: ranges.collect(),
             reservations: &[],
+            cool_down_seconds: 0,
+            cooling_down: &[],
             not_ready: None,
         }
     }
@@ -56,6 +61,8 @@ impl Shown for LoadBalancerPool {
         let not_ready = conditions.find(|condition| condition.type_ == "Ready" && condition.status != "True");
         text(&Row {
             reservations: &self.spec.reservations,
+            cool_down_seconds: self.spec.cool_down_seconds,
+            cooling_down: self.status.as_ref().map_or(&[], |status| &status.cooling_down),
             not_ready: not_ready.map(|condition| condition.message.as_str()),
             ..Row::new(&self.metadata, &Pool::all([self], [], []))
         })

@@ -9,6 +9,7 @@ use service_allocators::{
     bands::{address_band, port_band},
     prefix::ServicePrefix,
 };
+use service_api::crds::servicepool::CoolingValue;
 use service_api::crds::{NodePortRangeSpec, NodePortSpec, Role, ServicePoolSpec, nodeport::Purpose};
 
 use super::{Kind, Shown, created, list, slim, text};
@@ -81,6 +82,9 @@ pub(crate) struct Cidr {
 struct Status {
     #[serde(default, deserialize_with = "list")]
     conditions: Vec<Condition>,
+    /// Only a ServicePool has this.
+    #[serde(default, rename = "coolingDown", deserialize_with = "list")]
+    cooling_down: Vec<CoolingValue>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -268,6 +272,7 @@ impl Shown for Pool {
             name: &'a str,
             parts: Vec<RangeRow>,
             spec: &'a ServicePoolSpec,
+            cooling_down: &'a [CoolingValue],
             #[serde(skip_serializing_if = "Option::is_none")]
             not_ready: Option<&'a str>,
             #[serde(skip_serializing_if = "Option::is_none")]
@@ -281,6 +286,7 @@ impl Shown for Pool {
             name: self.metadata.name.as_deref().unwrap_or_default(),
             parts: parts.map(RangeRow::of).collect(),
             spec: &self.spec,
+            cooling_down: self.status.as_ref().map_or(&[], |status| &status.cooling_down),
             not_ready: not_ready(conditions).map(|condition| &*condition.message),
             filling: filling.map(|condition| &*condition.reason),
         })

@@ -26,10 +26,19 @@ const [main, views, state, trouble] = ["main", "views", "state", "trouble"].map(
 const store = new Store();
 let shown = null;
 
+/** Decodes a part of the address. One that was cut or mistyped is kept as it is, and then names nothing. */
+function decoded(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
 /** The view that the address asks for, its parts, and its query. */
 function route() {
   const [path, query] = location.hash.replace(/^#\/?/, "").split("?");
-  const [name, ...parts] = path.split("/").map(decodeURIComponent);
+  const [name, ...parts] = path.split("/").map(decoded);
   return { name: name || HOME.name, parts, query: new URLSearchParams(query ?? "") };
 }
 
@@ -102,7 +111,7 @@ function tellTrouble() {
   set(trouble, told);
 }
 
-/** Asks for a token, or for another link. */
+/** Asks for a token, or for another link. The server's refusal says how to get one, which differs between `lab` and `run`. */
 function signIn(why) {
   shown?.instance.destroy();
   shown = null;
@@ -119,9 +128,7 @@ function signIn(why) {
     }
   };
   set(main, h("div", { class: "card sign-in" }, h("h1", { tabindex: "-1" }, "Sign in"),
-    h("p", null, "Open the single-use link that ", h("code", null, "lab"), " prints when it starts. To get another, run ",
-      h("code", null, "kubectl get --raw /page/link"), "."),
-    h("p", null, "Or enter a bearer token. It is sent only to this server and is not stored in the browser."),
+    h("p", null, "Open a single-use link, or enter a bearer token. It is sent only to this server and is not stored in the browser."),
     h("form", { class: "find wide", onsubmit: enter }, h("label", { for: "token" }, "Token"), input, h("button", { type: "submit" }, "Sign in")), said));
   state.textContent = "";
   main.querySelector("h1").focus();

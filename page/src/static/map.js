@@ -158,7 +158,7 @@ export class RangeMap {
     const taken = this.bins.counts[cell];
     if (to - from === 1n) {
       const holder = taken ? this.space.holders[this.bins.start[cell]] : null;
-      const what = holder ? ownersText(holder) : this.space.isUsable(from) ? "free" : "never allocated";
+      const what = holder ? ownersText(holder) : vacancy(this.space, from).toLowerCase();
       return `${this.space.nameOf(from)}: ${what}${where ? ` (${where})` : ""}`;
     }
     const some = taken ? `, first ${ownersText(this.space.holders[this.bins.start[cell]])}` : "";
@@ -171,8 +171,12 @@ export class RangeMap {
     if (from < band.to && to > band.from) notes.push("lower band");
     for (const part of parts) if (from < part.to && to > part.from && !notes.includes(`pool ${part.name}`)) notes.push(`pool ${part.name}`);
     const kept = keptBetween(this.space, from, to);
-    if (to - from === 1n) for (const one of kept) notes.push(`reserved for ${one.ns}/${one.name}`);
-    else if (kept.length > 0) notes.push(`${number(kept.length)} reserved`);
+    if (to - from === 1n) for (const one of kept) notes.push(one.isCooling ? "cooling down" : `reserved for ${one.ns}/${one.name}`);
+    else {
+      const cooling = kept.filter((one) => one.isCooling).length;
+      if (kept.length > cooling) notes.push(`${number(kept.length - cooling)} reserved`);
+      if (cooling > 0) notes.push(`${number(cooling)} cooling down`);
+    }
     return notes;
   }
 
@@ -204,27 +208,35 @@ export class RangeMap {
     const title = single ? space.nameOf(from) : `${space.nameOf(from)} – ${space.nameOf(to - 1n)}`;
     const notes = this.#notes(from, to);
     const more = this.bins.counts[cell] - holders.length;
+    const kept = keptBetween(space, from, to);
     set(this.panel,
       h("h3", null, title),
       notes.length > 0 && h("p", { class: "tags" }, notes.map((note) => h("span", { class: "tag" }, note))),
       !single && h("p", null, `${number(this.bins.counts[cell])} of ${number(to - from)} allocated`),
       !single && h("button", { type: "button", onclick: () => this.#open(cell) }, "Open this block"),
-      single && holders.length === 0 && h("p", { class: "muted" }, space.isUsable(from) ? "Free." : "Never allocated."),
+      single && holders.length === 0 && h("p", { class: "muted" }, `${vacancy(space, from)}.`),
       h("ul", { class: "holders" }, holders.map((holder) => holderItem(holder, space, single))),
-      keptList(keptBetween(space, from, to), space),
+      keptList("Reserved", kept.filter((one) => !one.isCooling), space),
+      keptList("Cooling down", kept.filter((one) => one.isCooling), space),
       more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`));
   }
 }
 
+/** The state of a value that nothing holds. */
+function vacancy(space, offset) {
+  if (!space.isUsable(offset)) return "Never allocated";
+  return keptBetween(space, offset, offset + 1n).length > 0 ? "Unused, but not free" : "Free";
+}
+
 /** What pools keep for single Services, with a way to them. */
-function keptList(kept, space) {
+function keptList(title, kept, space) {
   if (kept.length === 0) return null;
   const until = (one) => (one.until ? ` until ${new Date(one.until).toLocaleString()}` : "");
   const items = kept.slice(0, OWNERS_SHOWN).map((one) => h("li", null, h("div", null,
-    h("span", { class: "mono" }, space.nameOf(one.at)), " for ", objectLink("services", one.ns, one.name),
+    h("span", { class: "mono" }, space.nameOf(one.at)), one.name && [" for ", objectLink("services", one.ns, one.name)],
     h("span", { class: "muted" }, ` by pool ${one.pool}${until(one)}`))));
   const more = kept.length - items.length;
-  return [h("h4", null, "Reserved"), h("ul", { class: "holders" }, items), more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`)];
+  return [h("h4", null, title), h("ul", { class: "holders" }, items), more > 0 && h("p", { class: "muted" }, `and ${number(more)} more`)];
 }
 
 function ownersText(holder) {
@@ -254,7 +266,7 @@ export function legend(space) {
     swatch("density-0", "free"), h("li", null, [1, 2, 3, 4, 5].map((n) => h("span", { class: `swatch density-${n}`, "aria-hidden": "true" })), "allocated: few to all"),
     space.band.to > space.band.from && swatch("band", "lower band: chosen automatically only when the rest is full"),
     parts.map((part) => swatch(category(part.n).colour, `pool ${part.name}`)),
-    space.kept.length > 0 && swatch("kept", "reserved for a Service"),
+    space.kept.length > 0 && swatch("kept", "reserved for a Service, or cooling down"),
     swatch("problem-corner", "problem"));
 }
 

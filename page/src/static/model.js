@@ -163,15 +163,24 @@ export function lowerBound(holders, number) {
   return low;
 }
 
-/** What pools keep for single Services, by offset; `valueOf` gives the offset of a reservation in the range, or null. */
+/** The values that cool down in a pool, as reservations for the Services that released them. */
+function coolDowns(pool) {
+  return (pool.coolingDown ?? []).map(({ value, service, since }) => {
+    const [namespace, name] = (service ?? "").split("/");
+    const until = new Date((since + (pool.spec.coolDownSeconds ?? 0)) * 1000).toJSON();
+    return { [/^\d+$/.test(value) ? "nodePort" : "address"]: value, namespace, name, until, isCooling: true };
+  });
+}
+
+/** What pools reserve or let cool down, by offset; `valueOf` gives the offset of a reservation in the range, or null. */
 function reservations(pools, valueOf, size) {
   const kept = [];
   pools.forEach((pool, n) => {
-    for (const one of pool.spec.reservations ?? []) {
+    for (const one of [...(pool.spec.reservations ?? []), ...coolDowns(pool)]) {
       const at = valueOf(one);
       const over = one.until && Date.parse(one.until) <= Date.now();
       if (at === null || at < 0n || at >= size || over) continue;
-      kept.push({ at, near: Number(at), pool: pool.name, n, ns: one.namespace, name: one.name, until: one.until });
+      kept.push({ at, near: Number(at), pool: pool.name, n, ns: one.namespace, name: one.name, until: one.until, isCooling: one.isCooling });
     }
   });
   return kept.sort(byAt);
@@ -214,7 +223,7 @@ export function balancerSpace(kind, pool, range, holders) {
     limit: 2048n, unit: "address", units: "addresses", base, size, usable: size, band: { from: 0n, to: 0n }, parts: [], isBalancer: true,
     holders: between(ours, base, base + size),
     isUsable: () => true,
-    ...addressCells(family, base, size, [{ name: pool.name, spec: pool }]),
+    ...addressCells(family, base, size, [{ name: pool.name, spec: pool, coolingDown: pool.coolingDown }]),
   };
 }
 

@@ -150,6 +150,22 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
         .await;
     viewer.browser.look(1400, 1000, true).await.unwrap();
     viewer.picture("kept-dark").await;
+
+    let pools = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
+    let pool = json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "LoadBalancerPool",
+        "metadata": {"name": "lan"}, "spec": {"addresses": ["192.0.2.10-192.0.2.29"], "coolDownSeconds": 3600}});
+    viewer.send("POST", pools, &pool).await;
+    let cooling = json!([
+        {"value": "192.0.2.10", "service": "default/old", "since": jiff::Timestamp::now().as_second()},
+        {"value": "192.0.2.11", "service": "default/older", "since": 1},
+    ]);
+    viewer.send("PATCH", &format!("{pools}/lan/status"), &json!({"status": {"coolingDown": cooling}})).await;
+    viewer.go("#/addresses").await;
+    viewer.until("document.querySelector('.cards').textContent.includes('192.0.2.10')").await;
+    viewer.go("#/find/address/192.0.2.10").await;
+    viewer.until(&format!("{PANEL}.includes('Cooling down') && {PANEL}.includes('default/old') && !{PANEL}.includes('Free.')")).await;
+    viewer.go("#/find/address/192.0.2.11").await;
+    viewer.until(&format!("{PANEL}.includes('192.0.2.11') && {PANEL}.includes('Free.')")).await;
     viewer.end().await;
 }
 
@@ -157,8 +173,14 @@ async fn what_a_pool_keeps_for_a_service_is_on_the_maps() {
 #[ignore = "needs chromedriver"]
 async fn who_has_no_session_is_asked_for_a_token() {
     let viewer = Viewer::start(&[]).await;
-    viewer.browser.open(&format!("{}/page/", viewer.lab.server.target.url())).await.unwrap();
+    // The link was cut in the middle of an escape.
+    viewer
+        .browser
+        .open(&format!("{}/page/#/service/default/web%2", viewer.lab.server.target.url()))
+        .await
+        .unwrap();
     viewer.until("document.querySelector('h1')?.textContent === 'Sign in'").await;
+    viewer.until_text(".sign-in", "kubectl get --raw /page/link").await;
     viewer.picture("sign-in-light").await;
     viewer.browser.run("document.querySelector('#token').focus()").await.unwrap();
     let token = viewer.lab.server.target.token.clone().unwrap();
@@ -166,6 +188,7 @@ async fn who_has_no_session_is_asked_for_a_token() {
     let keys: Vec<&str> = keys.iter().map(String::as_str).chain(["Enter"]).collect();
     viewer.browser.press(&keys).await.unwrap();
     viewer.until("document.querySelector('#state').textContent === 'live'").await;
+    viewer.until_text("h1", "default/web%2").await;
     // The refusals before are in the browser's log, and are meant.
     viewer.browser.complaints().await.unwrap();
     viewer.end().await;
