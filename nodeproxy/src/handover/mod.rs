@@ -33,7 +33,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(15);
 /// What the proxy does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The first search has not finished.
+    /// The first search has not finished, or kube-proxy's rules are on the node and the Services are not yet known.
     Starting,
     Serving,
     /// It serves, and leaves the metrics port free in case kube-proxy has started.
@@ -213,10 +213,7 @@ impl Handover {
             Role::Starting | Role::Waiting => {
                 let locked = self.take_lock().await;
                 if locked && absent {
-                    if self.role == Role::Waiting {
-                        tracing::info!("the other proxy has stopped; taking over");
-                    }
-                    self.serve();
+                    self.take_over();
                 } else if self.role == Role::Starting {
                     self.wait();
                 } else if locked && self.rules_would_freeze() {
@@ -311,6 +308,21 @@ impl Handover {
             }
         }
         true
+    }
+
+    /// Serves a node on which no other proxy runs, unless it may be restarting and this one could not replace it.
+    ///
+    /// A restarting kube-proxy finds its chains in place and so leaves no sign. It would never get its ports back.
+    fn take_over(&mut self) {
+        let has_canary = self.families.iter().any(|family| self.lookout.traces(*family).canary.is_some());
+        let knows_services = self.used.is_some();
+        if !knows_services && (self.role == Role::Waiting || has_canary) {
+            return;
+        }
+        if self.role == Role::Waiting {
+            tracing::info!("the other proxy has stopped; taking over");
+        }
+        self.serve();
     }
 
     fn serve(&mut self) {

@@ -8,6 +8,7 @@ use std::{
         unix::net::{SocketAddr, UnixListener},
     },
     thread,
+    time::Duration,
 };
 
 use rstest::rstest;
@@ -103,6 +104,56 @@ async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str,
         .await;
     assert_follows_changes(&node).await;
     ours.check_running().unwrap();
+}
+
+/// Starts an API server that denies everything but its version, and returns the path of a kubeconfig for it.
+fn denying_server(node: &Node) -> String {
+    const VERSION: &str = r#"{"major":"1","minor":"34","gitVersion":"v1.34.0"}"#;
+    const DENIAL: &str = r#"{"kind":"Status","status":"Failure","reason":"Forbidden","code":403}"#;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let path = node.dir.path().join("denied");
+    let kubeconfig = serde_json::json!({
+        "current-context": "denied",
+        "contexts": [{"name": "denied", "context": {"cluster": "denied"}}],
+        "clusters": [{"name": "denied", "cluster": {"server": format!("http://{}", listener.local_addr().unwrap())}}],
+    });
+    std::fs::write(&path, kubeconfig.to_string()).unwrap();
+    thread::spawn(move || {
+        while let Ok((mut stream, _)) = listener.accept() {
+            let mut request = [0; 4096];
+            let _ = std::io::Read::read(&mut stream, &mut request);
+            let (status, body) =
+                if request.starts_with(b"GET /version") { (200, VERSION) } else { (403, DENIAL) };
+            let _ = write!(stream, "HTTP/1.0 {status} \r\nContent-Type: application/json\r\n\r\n{body}");
+        }
+    });
+    path.display().to_string()
+}
+
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
+    #[values(true, false)] was_waiting: bool,
+) {
+    let node = Node::start().await;
+    let flags = format!("proxy {PODS} --kubeconfig={}", denying_server(&node));
+    let upstream = node.kube_proxy().await;
+    let mut ours = if was_waiting {
+        let mut ours = node.spawn(BINARY, &flags);
+        until_logged(&mut ours, WAITING).await;
+        upstream.terminate().await.unwrap();
+        ours
+    } else {
+        upstream.terminate().await.unwrap();
+        node.spawn(BINARY, &flags)
+    };
+    until_logged(&mut ours, "code 403").await;
+    // A takeover would follow two searches, which are half a second apart.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let upstream = node.kube_proxy().await;
+    assert!(!upstream.output().contains("address already in use"), "{}", ours.output());
+    until_logged(&mut ours, WAITING).await;
 }
 
 #[tokio::test]
