@@ -94,9 +94,12 @@ pub fn parse(text: &str) -> Result<ConfigFile, ConfigFileError> {
 
 /// The `KubeProxyConfiguration` among the YAML documents of a file, without its null fields.
 pub fn document(text: &str) -> Result<Value, ConfigFileError> {
-    let documents: Vec<Value> = serde_saphyr::from_str_multiple(text).map_err(|error| {
-        ConfigFileError::Parse(error.to_string().trim_start_matches("error: ").to_owned())
-    })?;
+    // kube-proxy accepts a key that a script has appended to a file which already had it.
+    let options = serde_saphyr::options! { duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins };
+    let documents: Vec<Value> =
+        serde_saphyr::from_str_multiple_with_options(text, options).map_err(|error| {
+            ConfigFileError::Parse(error.to_string().trim_start_matches("error: ").to_owned())
+        })?;
     let mut matching = documents.iter().filter(|document| document["kind"] == KIND);
     let mut document = matching.next().or(documents.first()).cloned().unwrap_or_default();
     if matching.next().is_some() {
@@ -133,6 +136,12 @@ mod tests {
         assert_eq!((file.cluster_cidr.as_str(), file.mode.as_str()), ("172.20.0.0/16", "nftables"));
         assert_eq!(file.client_connection.kubeconfig, "/var/lib/kube-proxy/kubeconfig.conf");
         assert_eq!(file.node_port_addresses, None);
+    }
+
+    #[test]
+    fn the_last_of_duplicate_keys_counts_as_in_kube_proxy() {
+        let text = "apiVersion: kubeproxy.config.k8s.io/v1alpha1\nkind: KubeProxyConfiguration\nmode: ''\nmode: ipvs\n";
+        assert_eq!(parse(text).unwrap().mode, "ipvs");
     }
 
     #[test]
