@@ -5,6 +5,7 @@ mod event_loop;
 mod listeners;
 mod local;
 mod messages;
+mod node_problem;
 mod pod_ranges;
 mod preflight;
 mod report;

@@ -18,7 +18,7 @@ use kube::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{Options, Settings, backend::Dataplane};
+use super::{Options, Settings, backend::Dataplane, node_problem::NodeProblem};
 use crate::{
     addresses,
     config::NodeView,
@@ -62,10 +62,21 @@ pub enum PreflightError {
         /// Why it cannot be bound.
         source: io::Error,
     },
+    /// The probe server would take the port of another server.
+    #[error("cannot listen on {address}: --{flag} has that port; change --probe-bind-address")]
+    SharedPort {
+        /// The address of the probe server.
+        address: SocketAddr,
+        /// The flag of the other server.
+        flag: &'static str,
+    },
+    /// The cluster has no Node of this name, so no endpoint would count as local.
+    #[error("the Node {0:?} was not found; check --hostname-override")]
+    NoNode(String),
 }
 
-/// Checks the addresses to listen on, the API server, the permissions, the back end and the kernel. Returns warnings about what
-/// would not work although the proxy does. Another proxy may serve the node meanwhile.
+/// Checks the addresses to listen on, the API server, the permissions, the Node, the back end and the kernel. Returns warnings about
+/// what would not work although the proxy does. Another proxy may serve the node meanwhile.
 pub async fn preflight(
     client: &Client,
     settings: &Settings,
@@ -83,17 +94,26 @@ pub async fn preflight(
             _ => {}
         }
     }
+    for (other, flag) in
+        [(settings.health, "healthz-bind-address"), (settings.metrics, "metrics-bind-address")]
+    {
+        if let Some((address, other)) = options.probes.zip(other)
+            && collide(address, other)
+        {
+            return Err(PreflightError::SharedPort { address, flag });
+        }
+    }
     let mut dataplane = Dataplane::open(settings, options).await?;
     let cluster = read_cluster(client, settings, options).await?;
-    if cluster.node().is_none() {
-        warnings
-            .insert(format!("the Node {:?} was not found; check --hostname-override", settings.node_name));
-    }
-    let mut info = cluster.node().cloned().unwrap_or_default();
+    let mut info =
+        cluster.node().cloned().ok_or_else(|| PreflightError::NoNode(settings.node_name.clone()))?;
     info.addresses.splice(0..0, options.node_ip);
     let rules = options.rules(&settings.rules, &info);
     let node = NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() };
-    dataplane.check_support(Known { cluster: &cluster, node: &node, settings: &rules }).await?;
+    let known = Known { cluster: &cluster, node: &node, settings: &rules };
+    dataplane.check_support(known).await?;
+    // These depend on the node that the check happens to run on, so they must not stop an upgrade.
+    warnings.extend(NodeProblem::of(known).map(|problem| problem.to_string()));
     warnings.extend(node_warnings(&dataplane, settings));
     Ok(warnings)
 }
@@ -105,6 +125,12 @@ pub(super) fn node_warnings(dataplane: &Dataplane, settings: &Settings) -> Vec<S
         warnings.extend(migrate::ipvs_warning());
     }
     warnings
+}
+
+/// Whether two servers cannot both listen. An unspecified address stands for all addresses of both families.
+fn collide(one: SocketAddr, other: SocketAddr) -> bool {
+    let share_an_address = one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
+    share_an_address && one.port() == other.port() && one.port() != 0
 }
 
 /// The running proxy has the port, so this binds a free one.

@@ -20,7 +20,7 @@ use kube::{
 
 use service_api::address::Family;
 
-use super::{SchedulerProblem, pod_ranges};
+use super::{SchedulerProblem, node_problem::NodeProblem, pod_ranges};
 use crate::{
     config::Backend,
     endpoint::ServiceKey,
@@ -46,7 +46,7 @@ pub(super) struct Reporter {
     metrics: Metrics,
     stopped: bool,
     refused: BTreeSet<ServiceKey>,
-    node_problem: Option<&'static str>,
+    node_problem: Option<NodeProblem>,
     last_edit: Instant,
     edits: usize,
     /// The steps of repairs that are not logged yet.
@@ -76,15 +76,8 @@ impl Reporter {
         }
     }
 
-    /// Logs when the Node becomes unusable or usable. Call it only once Nodes have been listed.
-    pub(super) fn node(&mut self, cluster: &Cluster, needs_address: bool) {
-        let problem = if cluster.node().is_none() {
-            Some(
-                "the Node was not found; node ports and Local traffic policies may not work; check --hostname-override",
-            )
-        } else {
-            needs_address.then_some("the Node has no address; node ports are unreachable until it has one")
-        };
+    /// Logs when the Node becomes unusable or usable.
+    pub(super) fn node(&mut self, cluster: &Cluster, problem: Option<NodeProblem>) {
         if std::mem::replace(&mut self.node_problem, problem) == problem {
             return;
         }

@@ -21,6 +21,8 @@ struct Inner {
     started: bool,
     /// Why the proxy cannot serve all of the node's Services.
     obstacle: Option<String>,
+    /// The same, if the cause is the Node object.
+    node_obstacle: Option<String>,
 }
 
 /// The state, shared by who changes it and who shows it.
@@ -53,6 +55,7 @@ impl Health {
             standby: false,
             started: false,
             obstacle: None,
+            node_obstacle: None,
         })))
     }
 
@@ -89,8 +92,14 @@ impl Health {
         self.0.lock().obstacle = obstacle;
     }
 
+    /// Like [`Self::set_obstacle`], for a cause that comes and goes with the Node instead of with a sync.
+    pub(crate) fn set_node_obstacle(&self, obstacle: Option<String>) {
+        self.0.lock().node_obstacle = obstacle;
+    }
+
     pub(crate) fn obstacle(&self) -> Option<String> {
-        self.0.lock().obstacle.clone()
+        let inner = self.0.lock();
+        inner.obstacle.as_ref().or(inner.node_obstacle.as_ref()).cloned()
     }
 
     pub(super) fn has_started(&self) -> bool {

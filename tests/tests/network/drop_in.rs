@@ -285,14 +285,14 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
 async fn a_first_sync_that_keeps_failing_is_unhealthy() {
     let node = Node::start().await;
     sh("nft 'add table ip kube-proxy { comment \"foreign\"; chain other {}; }'");
-    let ours = node.spawn(BINARY, "proxy --sync-period=1s --hostname-override=absent");
+    let ours = node.spawn(BINARY, "proxy --sync-period=1s");
     for status in ["503", "200"] {
         for path in ["readyz", "livez", "healthz"] {
             until_status(&format!("127.0.0.1:10256/{path}"), status).await;
         }
         sh("nft flush ruleset");
     }
-    has(&ours.output(), &["the Node was not found", "failed to sync"]);
+    has(&ours.output(), &["failed to sync"]);
 }
 
 #[rstest]

@@ -189,7 +189,9 @@ async fn the_preflight_names_the_cause_and_changes_nothing() {
         ("numgen,masq", "", false, "CONFIG_NFT_MASQ and CONFIG_NFT_NUMGEN"),
         ("nothing", "--master=https://127.0.0.1:1", false, "127.0.0.1:1"),
         ("nothing", "--probe-bind-address=192.0.2.200:10300", false, "change --probe-bind-address"),
-        ("nothing", "--hostname-override=absent", true, "check --hostname-override"),
+        ("nothing", "--probe-bind-address=127.0.0.1:10256", false, "--healthz-bind-address has that port"),
+        ("nothing", "--hostname-override=absent", false, "check --hostname-override"),
+        ("nothing", "--nodeport-addresses=198.51.100.0/24", true, "check --nodeport-addresses"),
     ] {
         let (passed, output) = finished(node.spawn_without(missing, &format!("--preflight {flags}"))).await;
         assert!(passed == passes && output.contains(text), "{flags} without {missing}: {output}");

@@ -40,6 +40,35 @@ async fn a_wrong_pod_range_is_reported(#[case] flags: &str, #[case] pod_cidr: &s
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
+async fn a_proxy_is_ready_only_once_it_knows_its_node() {
+    const READY: &str = "127.0.0.1:10256/readyz";
+    const HEALTH: &str = "127.0.0.1:10256/healthz";
+    let node = Node::start().await;
+    let set_addresses = async |addresses: &str| {
+        let status = format!(r#"{{"status":{{"addresses":[{addresses}]}}}}"#);
+        node.lab.ok(&format!("patch node n2 --subresource=status --type=merge -p {status}")).await;
+    };
+    let _ours = node.ours(&format!("{PODS} --proxy-mode=nftables --hostname-override=n2")).await;
+    assert!(from_client(CLUSTER_IP).is_some());
+    has(&get(READY), &["check --hostname-override", "# 503"]);
+    has(&get(HEALTH), &["# 503"]);
+
+    node.lab.ok_with("create -f -", "apiVersion: v1\nkind: Node\nmetadata: {name: n2}").await;
+    until("the address is missed", || get(READY).contains("has no address")).await;
+    set_addresses(r#"{"type":"InternalIP","address":"192.0.2.1"}"#).await;
+    until_status(READY, "200").await;
+    until("the node port opens", || from_client(NODE_PORT).is_some()).await;
+
+    // The taint shows that the proxy has seen the earlier change.
+    set_addresses("").await;
+    node.lab.ok("taint node n2 ToBeDeletedByClusterAutoscaler:NoSchedule").await;
+    until_status(HEALTH, "503").await;
+    has(&get(READY), &["# 200"]);
+    assert!(from_client(NODE_PORT).is_some());
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
 async fn the_soft_limit_on_open_files_is_raised() {
     let node = Node::start().await;
     let mut ours = node.spawn("prlimit", &format!("--nofile=16:4096 {BINARY} proxy {PODS}"));

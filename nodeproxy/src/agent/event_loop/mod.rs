@@ -25,6 +25,7 @@ use super::{
     backend::Dataplane,
     listeners::Listeners,
     local,
+    node_problem::NodeProblem,
     report::Reporter,
     stand_in::StandIn,
     watches::{self, Input, Synced, watches},
@@ -278,14 +279,14 @@ impl Agent {
     fn see_node(&mut self) -> bool {
         let mut info = self.cluster.node().cloned().unwrap_or_default();
         info.addresses.splice(0..0, self.options.node_ip);
-        self.health.set_eligible(!info.leaving);
-        let primary_only = self.settings.rules.node_port_addresses == NodePortAddresses::Primary;
-        if self.synced.node {
-            self.reporter.node(&self.cluster, primary_only && info.addresses.is_empty());
+        // A Node that is registered again has no addresses at first, but the machine still has them.
+        if info.addresses.is_empty() {
+            info.addresses.clone_from(&self.node.info.addresses);
         }
+        let primary_only = self.settings.rules.node_port_addresses == NodePortAddresses::Primary;
         self.settings.rules = self.options.rules(&self.configured, &info);
         self.node.info = info;
-        match addresses::of_interfaces() {
+        let changed = match addresses::of_interfaces() {
             Ok(mut found) => {
                 // Every pod's interface has a link-local address; those must not cause full syncs.
                 found.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
@@ -295,7 +296,25 @@ impl Agent {
                 tracing::warn!(%error, "cannot list interface addresses; node ports may be unreachable");
                 false
             }
+        };
+        if self.synced.node {
+            self.reporter.node(&self.cluster, self.node_problem());
         }
+        // Load balancers keep a node whose Node is missing for as long as its node ports work.
+        let is_closed = self.synced.node && primary_only && self.node.info.addresses.is_empty();
+        self.health.set_eligible(!self.node.info.leaving && !is_closed);
+        self.health.set_node_obstacle(self.node_obstacle());
+        changed
+    }
+
+    fn node_problem(&self) -> Option<NodeProblem> {
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        NodeProblem::of(known).filter(|_| self.synced.node)
+    }
+
+    /// Why the Node keeps the proxy from being ready.
+    fn node_obstacle(&self) -> Option<String> {
+        self.node_problem().filter(|problem| problem.fails_readiness()).map(|problem| problem.to_string())
     }
 
     async fn sync(&mut self, shutdown: &CancellationToken) {

@@ -7,7 +7,7 @@ use crate::{agent::preflight::node_warnings, sync::Known};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Takeover {
     Unchecked,
-    /// The kernel cannot take the rules. Each resync checks it again.
+    /// The kernel cannot take the rules, or the Node is unusable. Each resync checks it again.
     Impossible,
     Possible,
     /// The kernel rejects Services that the previous proxy's rules may still serve, so these rules stay.
@@ -16,13 +16,15 @@ pub(super) enum Takeover {
 }
 
 impl Agent {
-    /// Runs the kernel's part of the preflight while another proxy serves the node. `/startupz` passes only if it does.
+    /// Checks the kernel and the Node while another proxy serves the node. `/startupz` passes only if both are usable.
     pub(super) async fn check_takeover(&mut self) {
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let obstacle = self.dataplane.check_support(known).await.err().map(|error| error.to_string());
         if let Some(obstacle) = &obstacle {
             self.reporter
                 .warn_once(format!("this proxy cannot take over, so do not stop the other: {obstacle}"));
+            self.takeover = Takeover::Impossible;
+        } else if self.node_obstacle().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
             self.health.set_started();

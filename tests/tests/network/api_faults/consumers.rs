@@ -56,7 +56,7 @@ impl Consumers {
         };
         let start =
             async |log: &str, args: &[&str]| start_controllers(command(args), &dir.join(log)).await.unwrap();
-        let proxy = command(&["proxy", "--hostname-override=node"]);
+        let proxy = command(&["proxy", "--hostname-override=node", "--nodeport-addresses=all"]);
         let proxy = setup.proxy.then(|| Process::start(proxy, &dir.join("proxy.log")).unwrap());
         let run = start("run.log", &["run", "--leader-elect=false", "--page", OPEN]).await;
         let ledger = start("ledger.log", &["run", "--leader-elect=false", "--context=c", LEDGER, OPEN]).await;
