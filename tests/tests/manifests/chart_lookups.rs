@@ -2,6 +2,7 @@
 
 use service_tests::{
     api_server::{ApiServer, ranges},
+    eventually::eventually,
     require,
 };
 
@@ -55,6 +56,54 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     rejects_a_wrong_guess(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
     uses_a_copy_in_another_namespace(&shell);
+    server.stop().await.unwrap();
+}
+
+/// Argo CD applies the output of `helm template`, and the hook's objects before any others.
+#[tokio::test]
+#[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
+async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
+    const PREFLIGHT: &str = concat!(
+        "token=$(kubectl -n kube-system create token service-node-proxy-check)
+        kubectl config view --raw >$KUBECONFIG.check; trap 'rm $KUBECONFIG.check' EXIT
+        kubectl --kubeconfig $KUBECONFIG.check config set-credentials check --token=$token
+        kubectl --kubeconfig $KUBECONFIG.check config set-context --current --user=check\n",
+        env!("CARGO_BIN_EXE_control-plane-under-test"),
+        " proxy --preflight --hostname-override=one --kubeconfig=$KUBECONFIG.check"
+    );
+    require::private_namespaces();
+    // kube-apiserver takes its advertised address from the default route.
+    sh("ip link add v0 up type veth peer name v1; ip link set v1 up; ip addr add 192.0.2.1/24 dev v0
+        ip route add default via 192.0.2.2")
+    .unwrap();
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell::new(&server);
+    shell.prints(
+        "printf '%s\\n' 'apiVersion: v1' 'kind: Node' 'metadata: {name: one}' | kubectl create -f -
+        helm template test $CHART --namespace kube-system --set proxy.enabled=true,proxy.configMap=kube-proxy |
+            kubectl apply -l app.kubernetes.io/component=proxy-check -f - \\
+            -o go-template='{{range .items}}{{.kind}} {{index .metadata.annotations \"helm.sh/hook-weight\"}} \
+            {{index .metadata.annotations \"helm.sh/hook\"}};{{end}}'",
+        &["ServiceAccount -1 pre-upgrade", "ClusterRole -1 pre-upgrade", "Binding -1 pre-upgrade", "Job 0 pre-upgrade"],
+        &["DaemonSet"],
+    );
+    let until_preflight = async |text: &str, passes: bool| {
+        eventually(text, async || {
+            let result = shell.run(PREFLIGHT);
+            let passed = result.is_ok();
+            (passed == passes && result.unwrap_or_else(|error| error).contains(text)).then_some(())
+        })
+        .await;
+    };
+    until_preflight("the proxy can run on node one", true).await;
+    for (verb, text) in [("list", "may not watch services; grant"), ("watch", "at the cluster scope; grant")]
+    {
+        let patch = format!(r#"[{{"op":"replace","path":"/rules/0/verbs","value":["{verb}"]}}]"#);
+        shell
+            .run(&format!("kubectl patch clusterrole service-node-proxy-check --type=json -p '{patch}'"))
+            .unwrap();
+        until_preflight(text, false).await;
+    }
     server.stop().await.unwrap();
 }
 
