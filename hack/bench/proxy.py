@@ -1,7 +1,8 @@
 """Measures one proxy at one size and prints a table row. proxy.sh runs it in an empty network namespace.
 
 CPU and memory include child processes, because kube-proxy runs nft. "Repair" is the wall time from `nft flush ruleset` until the
-last Service accepts a connection. Repair and restart are not measured for kube-proxy.
+last Service accepts a connection. Repair and restart are not measured for kube-proxy. "Kernel" is how much the whole machine's
+kernel memory grows with the first sync, so it needs an otherwise idle machine.
 """
 
 import contextlib
@@ -33,6 +34,13 @@ def setting(name: str, default: int) -> int:
 def memory_kib(pid: str, field: str) -> int:
     found = re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
     return int(found[1]) if found else 0
+
+
+def kernel_mib() -> float:
+    """The kinds of kernel memory in which nftables keeps its objects."""
+    time.sleep(3)  # The kernel frees transactions and the previous run's namespace in the background.
+    sizes = re.findall(r"^(?:SUnreclaim|VmallocUsed|Percpu):\s*(\d+)", Path("/proc/meminfo").read_text(), re.MULTILINE)
+    return sum(map(int, sizes)) / 1024
 
 
 class Proxy:
@@ -135,8 +143,10 @@ def main(name: str, services: int) -> None:
     api = Api(services, setting("ENDPOINTS", 10), setting("AFFINITY_EVERY", 0))
     threading.Thread(target=api.serve_forever, daemon=True).start()
     repair = restart = "-"
+    kernel_before = kernel_mib()
     with synced_proxy(name, api) as proxy:
         start = proxy.cpu_seconds()
+        kernel = kernel_mib() - kernel_before
         change = change_cpu_seconds(proxy, api, services)
         peak = proxy.peak_kib / 1024
         connect = statistics.median(connect_seconds(listener, i * 7919 % services) or float("inf") for i in range(5000))
@@ -149,7 +159,8 @@ def main(name: str, services: int) -> None:
         with synced_proxy(name, api) as proxy:
             restart = f"{proxy.cpu_seconds():.2f}"
     label = "kube-proxy" if name == "upstream" else f"`{' '.join(own_flags(name))}`"
-    print(f"| {label} | {services:,} | {start:.2f} | {change * 1e3:.2f} | {peak:.0f} | {connect * 1e6:.1f} | {repair} | {restart} |")
+    print(f"| {label} | {services:,} | {start:.2f} | {change * 1e3:.2f} | {peak:.0f} | {kernel:.1f} "
+          f"| {connect * 1e6:.1f} | {repair} | {restart} |")
 
 
 if __name__ == "__main__":
