@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{
@@ -79,13 +79,21 @@ impl Scope {
         let is_unavailable = is_true("NetworkUnavailable") == Some(true);
         NodeFacts {
             id: NodeId::of(&node.metadata.name.unwrap_or_default()),
-            addresses: status.addresses.iter().flatten().filter_map(|one| one.address.parse().ok()).collect(),
+            addresses: own_addresses(status.addresses.as_deref().unwrap_or_default()),
             is_excluded: is_unavailable || (labels.contains_key(EXCLUDE_LABEL) && !self.ignore_exclude_label),
             is_cordoned: node.spec.is_some_and(|spec| spec.unschedulable == Some(true)),
             is_ready: is_true("Ready") != Some(false),
             labels,
         }
     }
+}
+
+/// The addresses that a node is sure to have on its interfaces. An `ExternalIP` may be that of a load balancer in front of it.
+fn own_addresses(listed: &[NodeAddress]) -> Vec<IpAddr> {
+    let is_internal = |one: &NodeAddress| one.type_ == "InternalIP";
+    let has_internal = listed.iter().any(is_internal);
+    let own = listed.iter().filter(|one| is_internal(one) || !has_internal);
+    own.filter_map(|one| one.address.parse().ok()).collect()
 }
 
 const fn is_unicast(address: IpAddr) -> bool {

@@ -141,8 +141,12 @@ impl State {
                 self.slices_by_service.remove(&(service.clone(), name.clone()));
             }
             self.slices_by_service.extend(new.clone().map(|service| (service, name)));
-            let services = old.iter().chain(&new).filter_map(|service| self.services.get(service));
-            for service in services.filter(|service| service.is_local) {
+            let services = old.iter().chain(&new).filter_map(|service| self.services.get_key_value(service));
+            for (name, service) in services.filter(|(_, service)| service.is_local) {
+                // The condition can change although the candidates of a shared address do not.
+                if service.addresses.iter().any(|address| self.users(*address).count() > 1) {
+                    self.enqueue(name, Event::AddressChanged);
+                }
                 self.outdated.extend(&service.addresses);
                 self.changed.notify_one();
             }
@@ -265,7 +269,10 @@ impl State {
             .or_else(of_recorded_pool)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let was_announced = old.map_or_else(
-            || stored.is_some_and(|stored| stored.status == "True" || stored.reason == NO_ANNOUNCER),
+            || {
+                let mut conditions = services.iter().filter_map(|(_, service)| service.announced.as_ref());
+                conditions.any(|stored| stored.status == "True" || stored.reason == NO_ANNOUNCER)
+            },
             |old| old.was_announced,
         );
         let eligible = self.eligible(address, &services, advertisements.as_deref());
@@ -387,7 +394,18 @@ impl State {
     pub(super) fn wanted(&self, name: &ObjectName, service: &ServiceFacts) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
             let Tracked { eligible, standing, .. } = self.tracked.get(&address)?;
-            Some(AddressState { address, obstacle: eligible.as_ref().err(), standing })
+            let holder = match standing {
+                Standing::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
+                Standing::HeldBy(node) => Some(*node),
+                _ => None,
+            };
+            // A holder that is no candidate is about to be replaced.
+            let is_held_for_others = service.is_local
+                && holder.is_some_and(|holder| {
+                    eligible.iter().flat_map(|eligible| &eligible.candidates).any(|one| one.node == holder)
+                        && !self.endpoints(name, address).contains_key(&holder)
+                });
+            Some(AddressState { address, obstacle: eligible.as_ref().err(), standing, is_held_for_others })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {

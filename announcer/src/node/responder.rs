@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::plan::candidates::Eligible;
 use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Forward, Heartbeat, LinkId, NodeId, ProcessId, Standing};
+use crate::plan::model::{ClusterId, Forward, Heartbeat, Lack, LinkId, NodeId, ProcessId, Standing};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
 use crate::wire::frame::{Question, Statement, solicited_node};
@@ -147,7 +147,8 @@ impl Responder {
                     self.election.hear_heartbeat(index, from, heartbeat, now);
                 }
                 if let Some(Statement { address, mac, holder }) = received.statement {
-                    if is_remote || holder.is_some() {
+                    // A switch that suppresses ARP may answer in the name of this node.
+                    if (is_remote && mac != link.station.mac) || holder.is_some() {
                         self.election.hear_answer(index, address, mac, holder, now);
                     }
                     let is_gateway = self.interface(index).is_some_and(|one| one.gateways.contains(&address));
@@ -191,8 +192,13 @@ impl Responder {
         }
         if !output.standings.is_empty() {
             let name = |index| Some(self.interface(index)?.name.clone());
-            let named =
-                output.standings.into_iter().map(|(address, standing)| (address, standing.with_names(name)));
+            let named = output.standings.into_iter().map(|(address, mut standing)| {
+                if let Standing::Held { interfaces, lack: lack @ None, .. } = &mut standing {
+                    let mut used = interfaces.iter().filter_map(|index| self.interface(*index));
+                    *lack = used.any(|one| one.broadcasts_to(address)).then_some(Lack::HostAddress);
+                }
+                (address, standing.with_names(name))
+            });
             self.report(Report::Standings(named.collect()));
         }
         if let Some(membership) = output.membership {

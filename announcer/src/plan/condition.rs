@@ -24,6 +24,8 @@ pub(crate) struct AddressState<'a> {
     pub(crate) address: IpAddr,
     pub(crate) obstacle: Option<&'a Obstacle>,
     pub(crate) standing: &'a Standing,
+    /// Whether its holder cannot serve this Service, and is a candidate only because of others that share the address.
+    pub(crate) is_held_for_others: bool,
 }
 
 /// The content of the condition.
@@ -72,7 +74,9 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
         message: parts.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; "),
         warning: addresses.iter().find_map(|state| match state.standing {
             Standing::Held { rival: Some(_), .. } => Some(ADDRESS_CONFLICT),
-            Standing::Held { lack: Some(Lack::Reception | Lack::Proxy), .. } => Some(DEGRADED),
+            Standing::Held { lack: Some(Lack::Reception | Lack::Proxy | Lack::HostAddress), .. } => {
+                Some(DEGRADED)
+            }
             _ => None,
         }),
         is_doubtful: match first.standing {
@@ -98,11 +102,21 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
             ("NoLocalEndpoint", "externalTrafficPolicy is Local, and no node has an endpoint that serves".to_owned())
         }
         (None, Standing::Electing) => return None,
+        (None, Standing::Held { .. } | Standing::HeldBy(_)) if state.is_held_for_others => {
+            let message = format!(
+                "{address} is announced for another Service that shares it, but externalTrafficPolicy is Local, and \
+                 this Service has no endpoint that serves on that node"
+            );
+            return Some(("NoLocalEndpoint", message));
+        }
         (None, Standing::Held { interfaces, rival, lack, .. }) => {
             let lack = match lack {
                 None => "",
                 Some(Lack::Reception) => ", although it receives nothing there, not even from the gateway",
                 Some(Lack::Proxy) => ", although its Service proxy fails its health check",
+                Some(Lack::HostAddress) => {
+                    ", although hosts there cannot connect to their subnet's broadcast address, so request another one"
+                }
                 Some(Lack::Subnet) => ", the interface of its default route, because it has none in that subnet",
             };
             let rival = rival.map(|host| format!(", but {}", describe_host(host, "answers for it too", writer)));
@@ -121,7 +135,8 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
         (None, Standing::Vacant { has_candidate: true }) => (
             "NoInterface",
             "no eligible node has carrier on an interface that the pool names, that is in the address's subnet, or that \
-             has the default route; for IPv6, the interface also needs an IPv6 address"
+             has the default route; for IPv6, the interface also needs an IPv6 address, and if the pool was deleted, \
+             only the subnet counts"
                 .to_owned(),
         ),
         (None, Standing::Vacant { has_candidate: false }) => {

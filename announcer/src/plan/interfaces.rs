@@ -42,6 +42,12 @@ impl Interface {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
+    /// Whether an address is the broadcast address of one of its subnets. A /31 has none.
+    pub(crate) fn broadcasts_to(&self, address: IpAddr) -> bool {
+        address.is_ipv4()
+            && self.subnets.iter().any(|subnet| subnet.prefix_len() < 31 && subnet.broadcast() == address)
+    }
+
     fn attachment(&self, address: IpAddr) -> Option<Attachment> {
         if self.has_subnet_of(address) {
             Some(Attachment::Attached)

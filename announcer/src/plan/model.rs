@@ -160,6 +160,8 @@ pub(crate) enum Lack {
     Reception,
     Proxy,
     Subnet,
+    /// The address is the broadcast address of the link's subnet.
+    HostAddress,
 }
 
 /// The outcome of the election of an address, as one process sees it.

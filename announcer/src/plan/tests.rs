@@ -111,6 +111,13 @@ fn an_interface_without_ipv6_is_not_used_for_ipv6() {
 }
 
 #[test]
+fn only_an_ipv4_subnet_with_more_than_two_addresses_has_a_broadcast_address() {
+    let link = interface(0, &["192.0.2.5/25", "198.51.100.0/31", "fd00::1/16"], &[]);
+    let addresses = ["192.0.2.127", "192.0.2.126", "198.51.100.1", "fd00:ffff:ffff:ffff:ffff:ffff:ffff:ffff"];
+    assert_eq!(addresses.map(|one| link.broadcasts_to(one.parse().unwrap())), [true, false, false, false]);
+}
+
+#[test]
 fn of_two_interfaces_in_one_subnet_only_the_one_with_the_route_is_used() {
     let all = [
         Interface { routed: Vec::new(), ..interface(0, &["192.0.2.5/24"], &[]) },
@@ -128,6 +135,7 @@ fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
             address: [10, 0, 0, 1].into(),
             obstacle: None,
             standing,
+            is_held_for_others: false,
         });
         let membership = Membership { has_joined: true, peers, blocked_peers: 0, has_link, is_reporter };
         let writer =

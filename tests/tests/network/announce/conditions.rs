@@ -135,6 +135,10 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
     let mut site = Site::start(Server::Lab, 2).await;
     site.holder("web", V4).await;
     site.control_plane.pop();
+    // A node may list the address of a load balancer as its external one.
+    let addresses =
+        json!([{"type": "InternalIP", "address": "192.0.2.11"}, {"type": "ExternalIP", "address": V4}]);
+    site.send("PATCH", "/api/v1/nodes/n1/status", json!({"status": {"addresses": addresses}})).await;
     site.send("PATCH", &format!("{POOLS}/lan"), json!({"spec": {"addresses": ["192.0.2.11-192.0.2.109"]}}))
         .await;
     for (name, address) in [("node", "192.0.2.11"), ("outside", "192.0.2.200")] {
@@ -148,6 +152,7 @@ async fn case_17_neither_the_address_of_a_node_nor_one_from_outside_the_pools_is
     )
     .await;
     only_answering("192.0.2.11", "n1").await;
+    site.holder("web", V4).await;
     assert_eq!(
         (site.condition("outside").await, answering("192.0.2.200").await),
         (String::new(), Vec::new())

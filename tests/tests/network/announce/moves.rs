@@ -92,6 +92,8 @@ async fn case_11_a_shared_address_has_one_holder_while_the_pods_of_one_service_r
     assert_eq!(site.holder("two", V4).await, first);
 
     site.set_endpoints("two", &[]).await;
+    site.until_condition("two", "False NoLocalEndpoint").await;
+    assert_eq!(site.holder("one", V4).await, first);
     only_answering(V4, &first).await;
     let other = if first == "n1" { "n2" } else { "n1" };
     site.set_endpoints("two", &[(other, "ready"), ("n3", "ready")]).await;

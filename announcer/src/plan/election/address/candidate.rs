@@ -209,7 +209,9 @@ impl Address {
             }
         };
         if sent < probes.count && round.may_send_at(next) {
-            round.send(address, &self.setup.links, Notice::Probe);
+            // A switch that suppresses ARP answers broadcasts in the name of an earlier holder, so a node must confirm its answer.
+            let blocking_node = self.blocked_by.filter(|mac| round.peers.node_of(*mac).is_some());
+            round.send(address, &self.setup.links, blocking_node.map_or(Notice::Probe, Notice::ProbeHost));
             if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
                 round.probe_node(address, &self.setup.links, node);
             }
@@ -253,6 +255,11 @@ impl Address {
     /// How long the candidates may need to fill a vacancy.
     pub(super) fn longest_election(&self, round: &Round<'_>) -> Millis {
         round.timers.vacancy() + if self.is_new() { 2 * self.probes(round).duration() } else { 0 }
+    }
+
+    /// How long a candidate that has just started may need, because it takes the address for a new one.
+    pub(super) fn first_election() -> Millis {
+        Probes::FIRST_USE.duration()
     }
 
     /// How long this process leaves an address to the better candidates. `probing` is how long they check a new address.

@@ -370,6 +370,10 @@ impl Address {
             return Standing::HeldBy(process.node);
         }
         self.vacant_since.get_or_insert(round.now);
+        let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
+        if has_candidate && self.standing == Some(Standing::Vacant { has_candidate: false }) {
+            self.electing_since = Some(round.now + Self::first_election());
+        }
         let since = *self.electing_since.get_or_insert(round.now);
         let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| mac));
         if let Some(mac) = conflict.filter(|_| !self.is_established(round.now)) {
@@ -379,8 +383,7 @@ impl Address {
         let is_competing = !matches!(self.phase, Phase::Standby);
         let patience = if self.setup.candidates.is_empty() { 0 } else { self.longest_election(round) };
         if !is_competing && round.stage != Stage::Starting && round.is_due(since + patience) {
-            let is_candidate = self.placement(round.own.node).is_some();
-            return Standing::Vacant { has_candidate: is_candidate || self.has_successor(peers) };
+            return Standing::Vacant { has_candidate };
         }
         // A holder whose heartbeats are blocked is probed again and again, which is no news.
         self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(_))).unwrap_or(Standing::Electing)

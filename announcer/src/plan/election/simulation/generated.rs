@@ -149,7 +149,8 @@ fn run(seed: u64) -> Result<(), String> {
         let mute_nodes = |world: &World| world.nodes.values().filter(|node| node.is_mute).count();
         let mute_before = mute_nodes(&world);
         history.push(inject(&mut world, seed));
-        // A sole candidate cannot know that its announcements were dropped, so only the periodic one repairs the caches.
+        // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing
+        // acknowledges them. Real clients also ask again when their entry fails, but here only an announcement repairs it.
         let can_send_again = mute_nodes(&world) < mute_before;
         world.run(if can_send_again { REFRESH + BOUND } else { BOUND });
     }

@@ -378,3 +378,36 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
     world.run_without_gap(15_000);
     assert_eq!(rivals(&world), [None]);
 }
+
+#[test]
+fn a_node_blocks_an_address_only_if_it_answers_itself() {
+    for is_real in [false, true] {
+        let (mut world, holder) = with_holder(2);
+        world.suppresses_arp = true;
+        world.rival = neighbour(holder, LAN).mac;
+        set_rival(&mut world, is_real);
+        world.processes.clear();
+        world.set_endpoints(first_address(), &[(1 - holder, Ready)]);
+        world.settle();
+        world.run_checking(60_000, |world| assert_eq!(world.is_consistent(), !is_real));
+        assert_eq!(world.holders(first_address()).is_empty(), is_real);
+    }
+}
+
+#[test]
+fn a_candidate_that_returns_is_not_said_to_lack_an_interface() {
+    let mut world = World::new(0, 2, 1);
+    world.set_endpoints(first_address(), &[(0, Ready)]);
+    world.settle();
+    world.kill(0);
+    world.run(SETTLE);
+    assert_eq!(world.standings(first_address()), [&Standing::Vacant { has_candidate: false }]);
+    // The new process probes the address as if it had never been announced.
+    world.cache.clear();
+    world.start(0);
+    world.run_checking(SETTLE, |world| {
+        let mut standings = world.processes.values().flat_map(|process| process.standings.values());
+        assert!(standings.all(|standing| *standing != Standing::Vacant { has_candidate: true }));
+    });
+    assert!(world.is_consistent());
+}

@@ -84,7 +84,7 @@ enum Frame {
     Heartbeat(Heartbeat),
     Probe(usize, IpAddr),
     Signed(IpAddr, Holder),
-    Rival(IpAddr),
+    Rival(IpAddr, Mac),
     Gateway,
 }
 
@@ -111,6 +111,10 @@ pub(super) struct World {
     pub(super) broadcast_loss: f64,
     pub(super) blocks_heartbeats: bool,
     pub(super) has_gateway: bool,
+    /// The switch answers broadcast probes itself, with the node that announced the address last.
+    pub(super) suppresses_arp: bool,
+    /// The host that answers for the Services that have a rival.
+    pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
     pub(super) cache: BTreeMap<IpAddr, u64>,
     /// How often an entry of the cache has changed.
@@ -133,6 +137,8 @@ impl World {
             broadcast_loss: 0.0,
             blocks_heartbeats: false,
             has_gateway: true,
+            suppresses_arp: false,
+            rival: RIVAL,
             cache: BTreeMap::new(),
             moves: 0,
             notices: 0,
@@ -337,7 +343,7 @@ impl World {
                 Frame::Signed(address, holder) => {
                     election.hear_answer(link, address, sender.mac, Some(holder), now);
                 }
-                Frame::Rival(address) => election.hear_answer(link, address, RIVAL, None, now),
+                Frame::Rival(address, mac) => election.hear_answer(link, address, mac, None, now),
                 Frame::Gateway => election.hear_gateway(link),
             }
         }
@@ -369,11 +375,18 @@ impl World {
             match notice {
                 Notice::Probe => {
                     if gets_replies && service.has_rival && link == service.link {
-                        replies.push((link, None, Frame::Rival(address)));
+                        replies.push((link, None, Frame::Rival(address, self.rival)));
+                    }
+                    let cached = self.cache.get(&address).filter(|cached| **cached != number);
+                    if let Some(cached) = cached.filter(|_| self.suppresses_arp) {
+                        replies.push((link, None, Frame::Rival(address, neighbour(*cached, link).mac)));
                     }
                     frames.push((link, None, Frame::Probe(id, address)));
                 }
                 Notice::ProbeHost(mac) => {
+                    if gets_replies && service.has_rival && mac == self.rival {
+                        replies.push((link, None, Frame::Rival(address, mac)));
+                    }
                     let addressed =
                         self.processes.iter().filter(|(_, one)| neighbour(one.node, link).mac == mac);
                     frames.push((
