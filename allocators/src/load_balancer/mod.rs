@@ -34,6 +34,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
+use service_api::service::spec_of;
 
 pub use plan::{Assignment, Problem, Reason};
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
@@ -166,7 +167,10 @@ impl LoadBalancers {
 
     /// Records a Service and the addresses that it holds. Returns whether that freed an address.
     pub fn set_service(&mut self, service: &Service, addresses: &[IpAddr], now: Seconds) -> bool {
-        let requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
+        let mut requested = Request::of(service).map(|request| request.addresses).unwrap_or_default();
+        // Two Services with the same address and port would take each other's traffic.
+        let external = spec_of(service).external_ips.iter().flatten();
+        requested.extend(external.filter_map(|text| text.parse::<IpAddr>().ok()));
         let claim = Claim { addresses: addresses.to_vec(), requested, sharing: Sharing::of(service) };
         self.set_claim(&key_of(service), claim, now)
     }

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 
 use super::pool::{Labels, Pool, PoolKind};
 use super::range::is_subnet_edge;
-use super::request::{Request, Sharing, recorded_pools};
+use super::request::{Request, Sharing, listed_families, recorded_pools};
 use super::{LoadBalancers, key_of};
 use crate::pools::{Kind, PoolId, Seconds, Value};
 use crate::prefix::Family;
@@ -92,7 +92,10 @@ impl LoadBalancers {
             Ok(request) => request,
             Err(error) => {
                 let problem = Some(Problem { reason: Reason::InvalidRequest, message: error.to_string() });
-                return Assignment { addresses: current.to_vec(), problem, is_waiting: false };
+                let families = listed_families(service);
+                let mut addresses = current.to_vec();
+                addresses.retain(|address| families.is_empty() || families.contains(&Family::of(*address)));
+                return Assignment { addresses, problem, is_waiting: false };
             }
         };
         let (key, sharing) = (key_of(service), Sharing::of(service));

@@ -70,6 +70,11 @@ pub fn recorded_pools(service: &Service) -> impl Iterator<Item = &str> {
     annotation(service, POOL_RECORDS).into_iter().flat_map(|names| names.split(','))
 }
 
+/// The IP families in a Service's spec. A manifest may list none.
+pub(super) fn listed_families(service: &Service) -> Vec<Family> {
+    spec_of(service).ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect()
+}
+
 /// The first of these annotations that is not empty.
 fn annotation<'a>(service: &'a Service, keys: [&str; 3]) -> Option<&'a str> {
     let annotations = service.metadata.annotations.as_ref()?;
@@ -110,8 +115,7 @@ impl<'a> Request<'a> {
             (Some(_), Some(_)) => return Err(RequestError::Twice),
             (field, annotation) => field.or(annotation),
         };
-        let listed: Vec<Family> =
-            spec.ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect();
+        let listed = listed_families(service);
         let (mut addresses, mut requested_families) = (Vec::new(), Vec::new());
         for entry in text.into_iter().flat_map(|text| text.split(',')).map(str::trim) {
             let address =

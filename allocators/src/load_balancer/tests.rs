@@ -269,3 +269,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_external_ip_of_another_service_goes_last() {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1-10.0.0.2"]}})));
+    all.set_service(&service("old", &json!({"type": "ClusterIP", "externalIPs": ["10.0.0.1"]})), &[], 0);
+    assert_eq!(["a", "b"].map(|name| assign(&mut all, name, &json!({}))), ["10.0.0.2", "10.0.0.1"]);
+}
+
+#[test]
+fn an_invalid_request_keeps_only_the_addresses_of_the_families_of_the_service() {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.1", "fd00::1"]}})));
+    assert_eq!(assign(&mut all, "web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "10.0.0.1 fd00::1");
+    assert_eq!(
+        assign(&mut all, "web", &json!({"metallb.io/loadBalancerIPs": "web"})),
+        "10.0.0.1 InvalidRequest"
+    );
+}

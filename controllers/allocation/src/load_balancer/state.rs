@@ -16,6 +16,7 @@ use service_allocators::load_balancer::{
 use service_allocators::pools::Seconds;
 use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::IPAddressPool;
+use service_api::service::spec_of;
 use service_client::objects::Lenient;
 use service_client::watch::cache::{Cache, ObjectName};
 use service_client::watch::stream::WatchEvent;
@@ -45,7 +46,7 @@ pub(super) struct State {
 
 #[derive(Default)]
 pub(super) struct Caches {
-    /// LoadBalancers of every class, and Services that still have one of our conditions.
+    /// LoadBalancers of every class, and Services that have external IPs or still have one of our conditions.
     pub(super) services: Cache<CachedService>,
     pub(super) own_pools: Cache<LoadBalancerPool>,
     pub(super) metallb_pools: Cache<IPAddressPool>,
@@ -95,7 +96,9 @@ impl State {
                 .any(|one| condition(&service, one).is_some());
             let manager = other_manager(&service, ControllerId::LoadBalancer.name());
             service.metadata.managed_fields = None;
-            (is_load_balancer(&service) || has_condition).then(|| (Arc::new(service), manager))
+            let has_external_ips = spec_of(&service).external_ips.as_ref().is_some_and(|all| !all.is_empty());
+            (is_load_balancer(&service) || has_condition || has_external_ips)
+                .then(|| (Arc::new(service), manager))
         });
         for (name, old) in changed {
             self.service_changed(&name, old.as_ref().map(|(old, _)| &**old));
