@@ -3,6 +3,8 @@
 
     SCM_BINARY=target/dist/service-controller-manager hack/bench/failover.py
     SCM_BINARY=target/dist/service-controller-manager hack/bench/failover.py --soak 600
+    SCM_BINARY=target/dist/service-controller-manager hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20
+    SCM_BINARY=target/dist/service-controller-manager hack/bench/failover.py --impaired
 
 One node holds all addresses. A power loss unplugs it without a change of carrier, and kills its process. The gap lasts until a
 client has had a UDP reply for every address. The API server is the lab; "down" means that its process is stopped. A connection
@@ -23,10 +25,11 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from failover_lan import NODES, Traffic, create_lan, fetch, holders, pin_neighbours, relay, sh
+from failover_lan import NODES, Traffic, create_lan, dropping, fetch, holders, pin_neighbours, relay, serve_health, sh
 
 BINARY = os.path.abspath(os.environ.get("SCM_BINARY", "target/release/service-controller-manager"))
 IDLE_SECONDS = 10
+HEALTH_PORT = 10256
 Process = subprocess.Popen[bytes]
 
 
@@ -187,9 +190,10 @@ class Group:
 class Announcers(Group):
     name = "announce"
     stopped_in_failover: Process | None = None
+    flags: tuple[str, ...] = ()
 
     def launch(self, node: str) -> Process:
-        flags = ["--kubeconfig", self.bench.kubeconfig, "--authorization-always-allow-paths=/metrics"]
+        flags = ["--kubeconfig", self.bench.kubeconfig, "--authorization-always-allow-paths=/metrics", *self.flags]
         return self.bench.spawn(node, "ip", "netns", "exec", node, BINARY, "announce", "--node-name", node, *flags)
 
     def metric(self, node: str, pattern: str) -> int:
@@ -297,7 +301,30 @@ def compare(bench: Bench, server: Process, trials: int) -> None:
             theirs.stop(*theirs.running)
 
 
-def soak(bench: Bench, seconds: int, busy_loops: int) -> None:
+def impaired(bench: Bench, trials: int) -> None:
+    """Measures how long a holder keeps its address if it is still heard, but has lost its proxy or the API server."""
+    ours = Announcers(bench, addresses_of(1))
+    ours.flags = (f"--proxy-healthz-address=127.0.0.1:{HEALTH_PORT}",)
+    bench.grow_to(ours.addresses)
+    for node in NODES:
+        serve_health(node, HEALTH_PORT)
+    faults = {
+        "Dead proxy": f"tcp dport {HEALTH_PORT} reject with tcp reset",
+        "API connection hangs": "tcp dport 6443 drop; tcp sport 6443 drop",
+    }
+    for what, rules in faults.items():
+        gaps = []
+        for _ in range(trials):
+            ours.gather()
+            with dropping(NODES[0], "inet", "hook input priority 0", rules):
+                start = time.monotonic()
+                until("a successor", lambda: holders(ours.addresses)[ours.addresses[0]] != NODES[0])
+                gaps.append(time.monotonic() - start)
+            ours.stop(*NODES)
+        row(ours, what, f"moved after {min(gaps):.1f}-{max(gaps):.1f} s")
+
+
+def soak(bench: Bench, seconds: int, busy_loops: int, broadcast_loss: int) -> None:
     ours, theirs = Announcers(bench, addresses_of(30)), Keepalived(bench, addresses_of(30, subnet=8), 0.1)
     bench.grow_to(ours.addresses)
     theirs.start(*NODES)
@@ -311,8 +338,14 @@ def soak(bench: Bench, seconds: int, busy_loops: int) -> None:
     before = counts()
     for _ in range(busy_loops):
         bench.spawn("busy", "sh", "-c", "while :; do :; done")
-    time.sleep(seconds)
-    after, what = counts(), f"False failovers in {seconds} s, load average {os.getloadavg()[1]:.1f}"
+    with contextlib.ExitStack() as losses:
+        # Each node loses its own share. Multicast counts too, because keepalived uses it.
+        rule = f"ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00 numgen random mod 100 < {broadcast_loss} drop"
+        if broadcast_loss:
+            losses.enter_context(dropping(None, "bridge", "hook forward priority 0", rule))
+        time.sleep(seconds)
+        after = counts()
+    what = f"False failovers in {seconds} s, load average {os.getloadavg()[1]:.1f}, {broadcast_loss}% of broadcasts lost"
     row(ours, what, f"{after[0] - before[0]} addresses taken over")
     row(theirs, what, f"{after[1] - before[1]} changes of master")
 
@@ -322,6 +355,8 @@ def main() -> None:
     parser.add_argument("--trials", type=int, default=2, help="power losses for each row")
     parser.add_argument("--soak", type=int, metavar="SECONDS", help="count false failovers instead")
     parser.add_argument("--busy-loops", type=int, default=os.cpu_count(), help="the load that --soak adds")
+    parser.add_argument("--broadcast-loss", type=int, default=0, metavar="PERCENT", help="the loss that --soak adds")
+    parser.add_argument("--impaired", action="store_true", help="time the move from a holder without a proxy or API server instead")
     arguments = parser.parse_args()
     if "FAILOVER_UNSHARED" not in os.environ:
         command = ["unshare", "--net", "--mount", sys.executable, "-B", *sys.argv]
@@ -332,7 +367,9 @@ def main() -> None:
         server = bench.start_api()
         print("| Implementation | Addresses | Scenario | Result |\n| --- | --- | --- | --- |")
         if arguments.soak:
-            soak(bench, arguments.soak, arguments.busy_loops)
+            soak(bench, arguments.soak, arguments.busy_loops, arguments.broadcast_loss)
+        elif arguments.impaired:
+            impaired(bench, arguments.trials)
         else:
             compare(bench, server, arguments.trials)
 

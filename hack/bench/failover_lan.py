@@ -67,6 +67,30 @@ def serve_streams(server: socket.socket, name: bytes) -> None:
             stream.sendall(name)
 
 
+def serve_health(node: str, port: int) -> None:
+    """Answers the health checks of a Service proxy."""
+
+    def respond(server: socket.socket) -> None:
+        while True:
+            with contextlib.suppress(OSError), server.accept()[0] as stream:
+                stream.recv(1024)
+                stream.sendall(b"HTTP/1.0 200 OK\r\n\r\n")
+
+    with inside(node):
+        background(respond, socket.create_server(("127.0.0.1", port)))
+
+
+@contextlib.contextmanager
+def dropping(node: str | None, family: str, hook: str, rules: str) -> Iterator[None]:
+    """Applies nftables rules on a node, or else on the switch."""
+    nft = f"ip netns exec {node} nft" if node else "nft"
+    sh(f"{nft} 'table {family} fault {{ chain fault {{ type filter {hook}; {rules}; }}; }}'")
+    try:
+        yield
+    finally:
+        sh(f"{nft} delete table {family} fault")
+
+
 def relay(node: str, port: int) -> None:
     """Makes a port of this namespace's loopback interface available on that of a node."""
 
