@@ -3,18 +3,19 @@
 #
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
-# Groups (default: all of them):
+# Groups (default: all but keepalived):
 #   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30 and 1.32 with etcd from conda-forge    KUBE_BIN_1_30, KUBE_BIN_1_32
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
+#   keepalived      keepalived from Debian, for the benchmarks
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
 #                   Biome and TypeScript from npm
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
-# Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser and
+# Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, keepalived and
 # ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
 
@@ -163,6 +164,7 @@ install_group() {
             ;;
         network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq xxd:xxd ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
+        keepalived) apt_install keepalived:keepalived ;;
         promtool)
             if ! command -v promtool >/dev/null; then
                 once "$cache/promtool" unpack_promtool "$cache/promtool"

@@ -5,7 +5,8 @@ Usage: SCM_BINARY=path hack/bench/check.py [SERVICES...]
 
 Each Service has ten pods, an EndpointSlice and an Endpoints object, and one selector in a hundred is wrong.
 NAMESPACES (default 100) sets how many namespaces they are spread over, and FORMAT is json (default) or yaml,
-as kubectl prints them. Prints CPU seconds and peak memory.
+as kubectl prints them. Prints CPU seconds and peak memory. A second input has manifests of a tenth as many teams,
+each with a ServicePool, a LoadBalancerPool and a LoadBalancer Service.
 """
 
 import json
@@ -64,6 +65,29 @@ def application(number: int) -> Iterator[dict[str, Any]]:
     }
 
 
+def team(number: int) -> Iterator[dict[str, Any]]:
+    """The manifests of one team."""
+    name = f"team-{number}"
+    own = {"apiVersion": "service-control-plane.io/v1alpha1", "metadata": {"name": name}}
+    selector = {"namespaceSelector": {"matchLabels": {"team": name}}}
+    subnet = f"{number >> 4}.{(number & 15) << 4}/28"
+    yield {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {"team": name}}}
+    yield {**own, "kind": "ServicePool", "spec": {**selector, "addresses": [f"10.97.{subnet}"]}}
+    yield {**own, "kind": "LoadBalancerPool", "spec": {**selector, "addresses": [f"172.16.{subnet}"]}}
+    spec = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "ports": [{"port": 80}]}
+    yield {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web", "namespace": name}, "spec": spec}
+
+
+def measure_pools(teams: int) -> None:
+    with tempfile.NamedTemporaryFile("w") as manifests:
+        manifests.writelines(json.dumps(item) + "\n" for number in range(teams) for item in team(number))
+        manifests.flush()
+        check, peak, report = measure(["check", "-A", "-f", manifests.name])
+    if report["services"] != teams:
+        sys.exit(f"unexpected result: {report['services']} Services of {teams} teams")
+    print(f"{teams} pools of each kind: check {check:.2f} s, {peak:.0f} MiB")
+
+
 def measure(arguments: list[str]) -> tuple[float, float, Any]:
     """CPU seconds, peak MiB and the output of a command."""
     with tempfile.TemporaryFile() as output:
@@ -87,6 +111,7 @@ def main() -> None:
         if (report["services"], problems) != (services, services // 100):
             sys.exit(f"unexpected result: {problems} problems in {report['services']} Services")
         print(f"{services} Services: explain {explain:.2f} s, check {check:.2f} s ({check / explain:.2f}x), {peak:.0f} MiB")
+        measure_pools(services // 10)
 
 
 if __name__ == "__main__":

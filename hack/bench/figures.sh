@@ -1,0 +1,56 @@
+#!/usr/bin/env bash
+# Measures every figure of docs/performance.md, each next to its peer, and prints Markdown tables. Run it as root on an idle machine.
+#
+# Usage: hack/bench/figures.sh [GROUP...]    (default: all)
+#
+#   controllers    cost, backlog and change of leader, next to kube-controller-manager
+#   faults         the fault matrix, next to kube-controller-manager
+#   proxy          5,000 Services, next to kube-proxy
+#   load-balancer  failover, next to keepalived
+#   packet-loss    false moves under broadcast loss, next to keepalived
+#   health         health checks, which have no peer
+#   check          how `check` scales, which has no peer
+#
+#   SCM_BINARY      the binary to measure (default: a new release build)
+#   BENCH_EXAMPLES  a directory with the bench_* examples (default: a new debug build, because they only drive the load)
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+groups=(controllers faults proxy load-balancer packet-loss health check)
+(($#)) || set -- "${groups[@]}"
+for group; do
+    if [[ " ${groups[*]} " != *" $group "* ]]; then
+        echo "error: unknown group '$group'; expected one of: ${groups[*]}" >&2
+        exit 2
+    fi
+done
+
+exports=$(hack/install-tools.sh kubernetes network keepalived)
+eval "$exports"
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+if [[ -z ${SCM_BINARY:-} ]]; then
+    cargo build --release --locked --quiet -p service-controller-manager
+    SCM_BINARY=$target/release/service-controller-manager
+fi
+if [[ -z ${BENCH_EXAMPLES:-} ]]; then
+    cargo build --workspace --examples --locked --quiet
+    BENCH_EXAMPLES=$target/debug/examples
+fi
+export SCM_BINARY BENCH_EXAMPLES
+
+"$SCM_BINARY" --version
+for group; do
+    printf '\n## %s\n\n' "$group"
+    case $group in
+    controllers) hack/bench/controllers.sh ;;
+    faults) hack/bench/faults.sh ;;
+    proxy) SERVICES=5000 ENDPOINTS=4 PROXIES="upstream kube-proxy shared ipvs-random ipvs-sh" hack/bench/proxy.sh ;;
+    load-balancer)
+        hack/bench/failover.py
+        hack/bench/failover.py --impaired
+        ;;
+    packet-loss) hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20 ;;
+    health) hack/bench/health.py "$SCM_BINARY" ;;
+    check) hack/bench/check.py 1000 10000 ;;
+    esac
+done
