@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use service_allocators::pools::{Chooser, Pools, Value};
-use service_allocators::{ClusterFamilies, Family, LiveLedger, PlanOptions, RangeState};
+use service_allocators::{ClusterFamilies, Family, LiveLedger, NodePortRange, PlanOptions, RangeState};
 use service_api::errors::aggregate;
 use service_api::service::{self, spec_of};
 
@@ -108,8 +108,37 @@ impl Admission {
         &mut self,
         snapshot: &Snapshot,
         key: &Key,
-        mut new: Service,
+        new: Service,
     ) -> Result<Service, Rejection> {
+        let (old, planned) = self.plan(snapshot, key, new)?;
+        hold(&mut self.live, old.as_ref(), &planned, self.now);
+        self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));
+        Ok(planned)
+    }
+
+    /// Why the Service would be rejected even if its node ports outside `range` were valid.
+    pub(crate) fn rejection_in_any_range(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &Key,
+        mut new: Service,
+        range: NodePortRange,
+    ) -> Option<Rejection> {
+        let spec = new.spec.get_or_insert_default();
+        let node_ports = spec.ports.iter_mut().flatten().map(|port| &mut port.node_port);
+        for node_port in node_ports.chain([&mut spec.health_check_node_port]) {
+            node_port.take_if(|number| u16::try_from(*number).is_ok_and(|port| !range.contains(port)));
+        }
+        self.plan(snapshot, key, new).err()
+    }
+
+    /// Returns the stored Service, if there is one, and the Service that would replace it. Nothing is allocated yet.
+    fn plan(
+        &mut self,
+        snapshot: &Snapshot,
+        key: &Key,
+        mut new: Service,
+    ) -> Result<(Option<Service>, Service), Rejection> {
         let mut old =
             snapshot.services.get(key).filter(|_| !snapshot.related.rejected.contains(key)).cloned();
         let uid = old.as_ref().and_then(|old| old.metadata.uid.clone());
@@ -142,10 +171,8 @@ impl Admission {
         if !errors.is_empty() {
             return Err(rejected(aggregate(&errors), &planned));
         }
-        hold(&mut self.live, old.as_ref(), &planned, self.now);
-        self.holders.extend(claims::values(&planned).into_iter().map(|value| (value, key.clone())));
         planned.metadata.uid = uid;
-        Ok(planned)
+        Ok((old, planned))
     }
 
     /// An unknown cluster is assumed to have the families and addresses that the Service asks for.

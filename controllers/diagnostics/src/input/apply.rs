@@ -11,9 +11,9 @@ use service_allocators::{NodePortRange, pools};
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
 use super::workload::{MAX_PODS, Workload, node, place};
 use crate::cache::{Pod, label};
+use crate::explain::absence::{Absent, weigh};
 use crate::explain::code::Code;
 use crate::explain::related::{Key, ObjectId, selects};
-use crate::explain::report::Severity;
 use crate::explain::{Kind, Snapshot, claims};
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
 use crate::text::{Labels, Text};
@@ -150,7 +150,6 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
     }
     let mut admission = Admission::new(snapshot, services.iter().map(|(_, service)| service), now);
     let range = assumed_range(snapshot);
-    let outside = services.iter().filter(|(_, manifest)| is_outside(range, manifest)).count();
     for (key, mut manifest) in services {
         let id = ObjectId::service(&key);
         manifest.metadata.name = Some(key.1.clone());
@@ -169,7 +168,13 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
                 service
             }
             Err(mut rejected) => {
-                let is_guess = is_outside(range, &manifest);
+                let mut is_guess = false;
+                if let Some(range) = range.filter(|range| is_outside(*range, &manifest)) {
+                    match admission.rejection_in_any_range(snapshot, &key, manifest.clone(), range) {
+                        Some(certain) => rejected = certain,
+                        None => is_guess = true,
+                    }
+                }
                 if is_guess {
                     rejected.why += " (assumed; set --service-node-port-range if the cluster differs)";
                 }
@@ -177,9 +182,8 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
                     .notes
                     .push(format!("Service {}/{} would be rejected: {}", key.0, key.1, rejected.why));
                 let mut finding = rejected.explain(rejection("Service", &rejected.why));
-                // One such port is a common mistake. Several suggest that the cluster has another range.
-                if is_guess && outside > 1 {
-                    finding.severity = finding.severity.max(Severity::Warning);
+                if is_guess {
+                    finding = weigh(snapshot, &id, Absent::PortRange, finding);
                 }
                 snapshot.related.report(id, finding);
                 if before.is_some() {
@@ -209,10 +213,10 @@ fn assumed_range(snapshot: &Snapshot) -> Option<NodePortRange> {
 }
 
 /// Whether a Service asks for a node port outside a range.
-fn is_outside(range: Option<NodePortRange>, manifest: &Service) -> bool {
-    claims::values(manifest).into_iter().any(
-        |value| matches!((value, range), (pools::Value::Port(port), Some(range)) if !range.contains(port)),
-    )
+fn is_outside(range: NodePortRange, manifest: &Service) -> bool {
+    claims::values(manifest)
+        .into_iter()
+        .any(|value| matches!(value, pools::Value::Port(port) if !range.contains(port)))
 }
 
 /// Why the API server would reject a workload's selector.

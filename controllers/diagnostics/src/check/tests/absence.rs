@@ -14,7 +14,7 @@ fn extra(spec: &str) -> String {
 /// The first finding if the input is all there is, if it installs a chart, and if a path was not read.
 #[rstest]
 #[case(extra("selector: {app: grafana},"), ["Problem NoPods", "Note NoPods", "Note NoPods"])]
-#[case(extra(""), ["Problem NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
+#[case(extra(""), ["Warning NoEndpoints", "Note NoEndpoints", "Note NoEndpoints"])]
 #[case(
     [SERVICE, DEPLOYMENT].join("\n").replace("web", "idle").replace("replicas: 2", "replicas: 0"),
     ["Warning NoPods", "Note NoPods", "Note NoPods"]
@@ -95,16 +95,16 @@ fn a_service_of_another_tool_is_not_read() {
     assert!(error.to_string().contains("no apiVersion"), "{error}");
 }
 
-#[test]
-fn several_node_ports_outside_the_default_range_suggest_another_range() {
-    let service = |name: &str, port: u16| {
-        SERVICE
-            .replace("name: web", name)
-            .replace("80}]", &format!("80, nodePort: {port}}}], type: NodePort"))
-    };
-    let one = [&service("name: web", 8080), DEPLOYMENT].join("\n");
-    assert_first(&one, "", "Problem Rejected: assumed");
-    assert_first(&[one, service("name: zoo", 8081)].join("\n"), "", "Warning Rejected: assumed");
+#[rstest]
+#[case("{port: 80, nodePort: 443}", "Warning Rejected: assumed")]
+#[case("{port: 80, nodePort: 70000}", "Problem Rejected: 70000")]
+#[case("{port: 80, nodePort: 443}, {port: 81, nodePort: 444}", "Problem Rejected: spec.ports[0].name")]
+fn files_do_not_show_the_node_port_range_but_that_hides_no_other_mistake(
+    #[case] ports: &str,
+    #[case] expected: &str,
+) {
+    let service = SERVICE.replace("[{port: 80}]", &format!("[{ports}], type: NodePort"));
+    assert_first(&[&service, DEPLOYMENT].join("\n"), "", expected);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn a_guessed_node_port_range_is_not_stated_as_fact() {
     assert_first(
         &cluster("", &[]),
         &other_service("type: NodePort, ports: [{port: 80, nodePort: 81}]"),
-        "Problem Rejected: assumed",
+        "Warning Rejected: assumed",
     );
 }
 

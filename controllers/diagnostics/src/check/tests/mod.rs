@@ -146,7 +146,7 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
 #[case("apps/v1, kind: Deployment", "argoproj.io/v1alpha1, kind: Rollout", "")]
 #[case("matchLabels: {app: web", "matchLabels: {app: x", "Problem Rejected: does not match")]
 #[case("80}]}}\n", "80, nodePort: 30080}], type: NodePort}}\n", "")]
-#[case("80}]}}\n", "80, nodePort: 8080}], type: NodePort}}\n", "Problem Rejected: 30000-32767")]
+#[case("80}]}}\n", "80, nodePort: 8080}], type: NodePort}}\n", "Warning Rejected: 30000-32767")]
 #[case("80}]}}\n", "80}, {port: 81}], clusterIP: None}}\n", "Problem Rejected: name: Required")]
 #[case("80}]}}\n", "81, targetPort: 80}], clusterIP: None}}\n", "Note HeadlessPortMapping")]
 #[case("80}]}}\n", "80}], clusterIP: 172.20.0.10}}\n", "")]

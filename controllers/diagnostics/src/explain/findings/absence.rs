@@ -13,7 +13,7 @@ use crate::explain::snapshot::Snapshot;
 
 /// What a finding did not find.
 #[derive(Clone, Copy)]
-pub(super) enum Absent<'a> {
+pub(crate) enum Absent<'a> {
     /// Pods with these labels, in the subject's namespace.
     Pods { labels: &'a [(&'a str, &'a str)], workload: Fit },
     /// An autoscaler for a workload manifest that has no replicas.
@@ -26,6 +26,8 @@ pub(super) enum Absent<'a> {
     PolicyRule,
     /// A load balancer pool or an advertisement.
     Pool,
+    /// A node port range that has a port outside the assumed one.
+    PortRange,
 }
 
 impl Absent<'_> {
@@ -37,13 +39,24 @@ impl Absent<'_> {
             Self::Service { .. } => "the Service",
             Self::PolicyRule => "a policy that allows it",
             Self::Pool => "other pools and advertisements",
+            Self::PortRange => "a wider node port range",
+        }
+    }
+
+    /// Whether it is often set up from elsewhere, which leaves no trace in the files.
+    fn is_often_separate(self) -> bool {
+        match self {
+            Self::Service { .. } | Self::PolicyRule | Self::Pool | Self::PortRange => true,
+            // Unless the Service looks meant for a workload, it lacks a selector so that a script can supply its endpoints.
+            Self::Endpoints { workload } => workload < Fit::Likely,
+            Self::Pods { .. } | Self::Autoscaler => false,
         }
     }
 }
 
 /// How well the best workload in the input fits a Service that has no backends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fit {
+pub(crate) enum Fit {
     /// No workload could be meant.
     None,
     /// One could be meant.
@@ -55,7 +68,7 @@ pub(super) enum Fit {
 }
 
 /// Gives a finding about `subject` the severity that the input supports.
-pub(super) fn weigh(
+pub(crate) fn weigh(
     snapshot: &Snapshot,
     subject: &ObjectId,
     absent: Absent<'_>,
@@ -67,9 +80,7 @@ pub(super) fn weigh(
         let note = Finding { severity: Severity::Note, message, ..finding };
         return if matches!(absent, Absent::Pods { .. }) { note.with_fix(Fix::CheckOnCluster) } else { note };
     }
-    // Unlike a Service's backends, these are often installed from elsewhere, which leaves no trace in the files.
-    let is_often_separate = matches!(absent, Absent::Service { .. } | Absent::PolicyRule | Absent::Pool);
-    if is_often_separate && !evidence.is_complete() {
+    if absent.is_often_separate() && !evidence.is_complete() {
         return Finding { severity: finding.severity.max(Severity::Warning), ..finding };
     }
     finding
@@ -87,7 +98,8 @@ impl Evidence<'_> {
         if let Some(policy) = self.other_policy() {
             return Some(format!("other kinds of policy, such as {policy}, may allow it"));
         }
-        if self.is_complete() && !self.is_manifest() {
+        // The range is a flag of the API server, which no chart, operator or unread file sets.
+        if matches!(self.absent, Absent::PortRange) || (self.is_complete() && !self.is_manifest()) {
             return None;
         }
         let fit = self.fit();
@@ -123,7 +135,9 @@ impl Evidence<'_> {
             // A few exported pods among manifests are not a dump of the manifests' namespaces.
             Absent::Pods { .. } => snapshot.knows(Kind::Pod) && (snapshot.of_server || !self.is_manifest()),
             Absent::Endpoints { .. } | Absent::Autoscaler => snapshot.of_server || !self.is_manifest(),
-            Absent::Service { .. } | Absent::PolicyRule | Absent::Pool => snapshot.of_server,
+            Absent::Service { .. } | Absent::PolicyRule | Absent::Pool | Absent::PortRange => {
+                snapshot.of_server
+            }
         }
     }
 
@@ -171,7 +185,7 @@ impl Evidence<'_> {
             Absent::Pods { labels, .. } => operators.of_pods(self.namespace(), labels),
             Absent::Endpoints { .. } => operators.of_service(self.namespace(), &self.subject.key.1),
             Absent::Service { namespace, name, .. } => operators.of_service(namespace, name),
-            Absent::Autoscaler | Absent::PolicyRule | Absent::Pool => None,
+            Absent::Autoscaler | Absent::PolicyRule | Absent::Pool | Absent::PortRange => None,
         }
     }
 

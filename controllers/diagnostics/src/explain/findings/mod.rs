@@ -3,7 +3,7 @@
 //! Each child module is a group of rules over one [`Case`]. A rule looks only at its Service and at the indexes in
 //! [`Lookup`], so checking every Service takes linear time.
 
-mod absence;
+pub(crate) mod absence;
 mod access;
 mod advice;
 mod affected;
