@@ -1,6 +1,6 @@
 //! When the process is asked to end.
 
-use std::io;
+use std::{fs, io};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -25,4 +25,30 @@ pub fn on_signal() -> io::Result<CancellationToken> {
         std::process::exit(130);
     });
     Ok(token)
+}
+
+/// Like [`on_signal`], and also cancelled when the terminal is closed, for a command that has something to clean up.
+///
+/// A closing terminal may send SIGHUP twice, so it never ends the process at once.
+pub(crate) fn on_signal_or_hangup() -> io::Result<CancellationToken> {
+    let token = on_signal()?;
+    if is_ended_by_hangup() {
+        let (mut hangup, cancelled) = (signal(SignalKind::hangup())?, token.clone());
+        tokio::spawn(async move {
+            hangup.recv().await;
+            tracing::info!(signal = "SIGHUP", "stopping");
+            cancelled.cancel();
+        });
+    }
+    Ok(token)
+}
+
+/// Whether SIGHUP is known not to be ignored. A handler would undo `nohup`, and only Linux can be asked without unsafe code.
+fn is_ended_by_hangup() -> bool {
+    const HANGUP_BIT: u128 = 1;
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    ignored
+        .and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & HANGUP_BIT == 0)
 }

@@ -62,7 +62,7 @@ pub(super) async fn run(
 ) -> Result<(), CommandError> {
     let token = args.settings()?.token;
     controllers::warn_of_others(&args.controllers.selection);
-    let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
+    let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let place = KubeconfigPlace::choose(&args)?;
     let simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let bound = server::build(config(&args, token, place.file.clone())).await?;

@@ -1,4 +1,4 @@
-//! No command overwrites a file that it did not write.
+//! No command overwrites a file that it did not write, and the lab leaves none behind.
 
 use std::{
     fs,
@@ -99,4 +99,33 @@ async fn generated_files_replace_only_their_earlier_versions() {
     for (words, file) in [("man", "service-controller-manager-lab.1"), (proxy, "proxy.yaml")] {
         assert_kept(dir.path(), words, file, "mode: nftables # mine\n", "did not write it").await;
     }
+}
+
+/// Starts a lab through `env` with the given option for SIGHUP, and sends it that signal.
+#[cfg(target_os = "linux")]
+async fn hung_up(option: &str) -> service_tests::launch::Server {
+    use service_tests::{case::ServerOptions, launch::Launcher};
+
+    let lab =
+        format!("env {option}=HUP {BINARY} lab --secure-port={{port}} --token={{token}} --controllers=none");
+    let unused = ServerOptions { service_cidrs: Vec::new(), node_port_range: String::new() };
+    let server = Launcher::Shell(lab).start(&unused, &[]).await.unwrap();
+    server.process.signal("HUP").await.unwrap();
+    server
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn closing_the_terminal_stops_the_lab_cleanly_unless_it_runs_under_nohup() {
+    let lab = hung_up("--default-signal").await;
+    let (status, output) = lab.process.ended().await.unwrap();
+    assert!(status.success(), "{status}: {output}");
+    let left: Vec<_> =
+        fs::read_dir(lab.dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    assert_eq!(left, ["server.log"]);
+
+    let lab = hung_up("--ignore-signal").await;
+    lab.process.signal("INT").await.unwrap();
+    let (_, output) = lab.process.ended().await.unwrap();
+    assert!(output.contains("SIGINT") && !output.contains("SIGHUP"), "{output}");
 }
