@@ -9,6 +9,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kube::Client;
 use service_client::error::with_causes;
+use service_client::status::request_error_of;
 use service_controllers_runtime::readiness::Pending;
 use service_tls::reload;
 use tokio::sync::watch;
@@ -17,17 +18,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::tls::{self, Certificate, REPLACED_AFTER, TlsError};
 
-/// How often files and bundles are looked at.
-const LOOK: Duration = Duration::from_mins(1);
+/// How often the bundles are checked, in addition to their watch.
+const CHECK: Duration = Duration::from_mins(1);
 /// The least time between two writes of the bundle.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long API servers get to load a new bundle.
 const PROPAGATION: Duration = Duration::from_millis(500);
-/// How soon what failed is tried again.
-const AGAIN: Duration = Duration::from_secs(5);
+/// The pause before a failed request is retried.
+const RETRY: Duration = Duration::from_secs(5);
 
-/// What follows from a certificate that the API server does not take.
-const UNHEARD: &str = "the API server cannot call the webhook";
+/// The consequence of a certificate that the API server rejects.
+const CONSEQUENCE: &str = "the API server cannot call the webhook";
 
 /// The certificate cannot be loaded or generated.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +40,7 @@ pub enum WebhookCertificateError {
         flag: &'static str,
         /// The file.
         file: PathBuf,
-        /// Why not.
+        /// The error of the read.
         source: std::io::Error,
     },
     /// The certificate or key is invalid.
@@ -72,7 +73,7 @@ pub enum Source {
 #[derive(Debug)]
 pub struct Keeper {
     source: Source,
-    shown: watch::Sender<Arc<Certificate>>,
+    serving: watch::Sender<Arc<Certificate>>,
 }
 
 impl Source {
@@ -101,14 +102,14 @@ impl Keeper {
     pub fn start(source: Source) -> Result<Self, WebhookCertificateError> {
         let first = Arc::new(source.make()?);
         if let Some(fault) = &first.fault {
-            tracing::warn!("{fault}: {UNHEARD}");
+            tracing::warn!("{fault}: {CONSEQUENCE}");
         }
-        Ok(Self { source, shown: watch::Sender::new(first) })
+        Ok(Self { source, serving: watch::Sender::new(first) })
     }
 
     /// Subscribes to the serving certificate.
     pub fn current(&self) -> watch::Receiver<Arc<Certificate>> {
-        self.shown.subscribe()
+        self.serving.subscribe()
     }
 
     /// Runs until `shutdown`, and drops `trusted` once the API server has the CA.
@@ -128,16 +129,16 @@ impl Keeper {
         }
     }
 
-    /// A certificate that can not be read leaves the one before in use.
+    /// Reloads the files. While they cannot be read, the previous certificate stays in use.
     async fn follow_files(&self) {
         reload::every(reload::FILE_PERIOD, || {
             self.source.make().map(|new| {
-                if new.fault != self.shown.borrow().fault
+                if new.fault != self.serving.borrow().fault
                     && let Some(fault) = &new.fault
                 {
-                    tracing::warn!("{fault}: {UNHEARD}");
+                    tracing::warn!("{fault}: {CONSEQUENCE}");
                 }
-                self.shown.send_replace(Arc::new(new));
+                self.serving.send_replace(Arc::new(new));
             })
         })
         .await;
@@ -147,7 +148,7 @@ impl Keeper {
         let mut trusted = Some(trusted);
         let mut next: Option<Arc<Certificate>> = None;
         let mut made = Instant::now();
-        let mut told = false;
+        let mut has_warned = false;
         loop {
             if next.is_none() && made.elapsed() >= REPLACED_AFTER {
                 match self.source.make() {
@@ -157,40 +158,40 @@ impl Keeper {
                     }
                 }
             }
-            let certificate = next.clone().unwrap_or_else(|| Arc::clone(&self.shown.borrow()));
+            let certificate = next.clone().unwrap_or_else(|| Arc::clone(&self.serving.borrow()));
             let authority = certificate.authority.clone().unwrap_or_default();
             let wait = match tls::publish(client, configuration, &authority).await {
                 Ok(0) => {
                     drop(trusted.take());
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut has_warned, true) {
                         tracing::warn!(
                             name = configuration,
                             "webhook configuration not found; pools are not enforced until it is created"
                         );
                     }
-                    AGAIN
+                    RETRY
                 }
                 Ok(_) => {
-                    told = false;
+                    has_warned = false;
                     if trusted.is_some() || next.is_some() {
                         sleep(PROPAGATION).await;
                     }
                     drop(trusted.take());
                     if let Some(new) = next.take() {
-                        self.shown.send_replace(new);
+                        self.serving.send_replace(new);
                         made = Instant::now();
                         tracing::info!("rotated the webhook certificate");
                     }
-                    LOOK
+                    CHECK
                 }
                 // Another replica wrote first.
                 Err(kube::Error::Api(status)) if status.code == 409 => Duration::ZERO,
                 Err(error) => {
-                    if !std::mem::replace(&mut told, true) {
-                        let error = with_causes(&error);
+                    if !std::mem::replace(&mut has_warned, true) {
+                        let error = with_causes(&request_error_of(&error));
                         tracing::warn!(error, "failed to update caBundle; retrying");
                     }
-                    sleep(AGAIN).await;
+                    sleep(RETRY).await;
                     Duration::ZERO
                 }
             };
@@ -217,7 +218,7 @@ mod tests {
 
     const NAME: &str = "service-control-plane";
 
-    /// An API server with one webhook configuration, which takes no writes while it is `deaf`.
+    /// An API server with one webhook configuration, which rejects writes while it is `deaf`.
     #[derive(Default)]
     struct Server {
         stored: Mutex<Value>,
@@ -254,16 +255,16 @@ mod tests {
                     let (parts, body) = request.into_parts();
                     let body = body.collect().await.unwrap().to_bytes();
                     let write = (parts.method == Method::PUT).then(|| serde_json::from_slice(&body).unwrap());
-                    let (code, said) = server.answer(write, parts.uri.path().contains("/mutating"));
+                    let (code, response) = server.answer(write, parts.uri.path().contains("/mutating"));
                     let answer =
-                        Response::builder().status(code).body(Body::from(said.to_string().into_bytes()));
+                        Response::builder().status(code).body(Body::from(response.to_string().into_bytes()));
                     Ok::<_, Infallible>(answer.unwrap())
                 }
             });
             Client::new(service, "default")
         }
 
-        /// How many authorities the webhook trusts.
+        /// How many CAs the bundle has.
         fn trusted(&self) -> usize {
             let bundle = self.stored.lock()["webhooks"][0]["clientConfig"]["caBundle"].clone();
             let bundle: k8s_openapi::ByteString = serde_json::from_value(bundle).unwrap_or_default();
@@ -272,31 +273,30 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_certificate_of_our_own_is_made_anew_twice_a_day_and_shown_when_the_api_server_knows_its_authority()
-     {
+    async fn a_generated_certificate_is_rotated_twice_a_day_and_served_once_its_ca_is_published() {
         let (server, readiness) = (Server::new(), Readiness::default());
         let source = Source::Own { names: vec!["localhost".into()], configuration: NAME.into() };
         let first = Arc::new(source.make().unwrap());
-        let keeper = Keeper { source, shown: watch::Sender::new(Arc::clone(&first)) };
-        let mut shown = keeper.current();
+        let keeper = Keeper { source, serving: watch::Sender::new(Arc::clone(&first)) };
+        let mut serving = keeper.current();
         let (trusted, shutdown) = (readiness.wait_for("webhook"), CancellationToken::new());
         let work = tokio::spawn(keeper.keep(server.client(), trusted, shutdown.clone()));
-        sleep(LOOK).await;
+        sleep(CHECK).await;
         assert!(readiness.pending().is_empty() && server.trusted() == 1);
-        sleep(REPLACED_AFTER.saturating_sub(3 * LOOK)).await;
-        assert!(!shown.has_changed().unwrap() && server.trusted() == 1, "it is not old yet");
+        sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
+        assert!(!serving.has_changed().unwrap() && server.trusted() == 1, "it is not old yet");
         server.deaf.store(true, Ordering::Relaxed);
-        sleep(10 * LOOK).await;
-        assert!(!shown.has_changed().unwrap(), "nobody would take the new one yet");
+        sleep(10 * CHECK).await;
+        assert!(!serving.has_changed().unwrap(), "the API server would reject the new one");
         server.deaf.store(false, Ordering::Relaxed);
-        sleep(LOOK).await;
+        sleep(CHECK).await;
         assert_eq!(server.trusted(), 2, "both are known while the new one comes into use");
-        let second = Arc::clone(&shown.borrow_and_update());
+        let second = Arc::clone(&serving.borrow_and_update());
         assert_ne!(second.authority, first.authority);
-        sleep(REPLACED_AFTER.saturating_sub(3 * LOOK)).await;
-        assert!(!shown.has_changed().unwrap(), "its time begins when it is shown");
-        sleep(5 * LOOK).await;
-        assert!(shown.has_changed().unwrap() && server.trusted() == 3);
+        sleep(REPLACED_AFTER.saturating_sub(3 * CHECK)).await;
+        assert!(!serving.has_changed().unwrap(), "its time begins when it is served");
+        sleep(5 * CHECK).await;
+        assert!(serving.has_changed().unwrap() && server.trusted() == 3);
         shutdown.cancel();
         work.await.unwrap();
     }
