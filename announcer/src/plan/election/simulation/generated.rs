@@ -18,7 +18,7 @@ const BOUND: Millis = 15_000;
 const FAULTS: usize = 8;
 
 fn seeds() -> Range<u64> {
-    let text = std::env::var("ELECTION_SEEDS").unwrap_or_else(|_| "100".to_owned());
+    let text = std::env::var("ELECTION_SEEDS").unwrap_or_else(|_| "200".to_owned());
     let (first, end) = text.split_once("..").unwrap_or(("0", &text));
     first.parse().unwrap()..end.parse().unwrap()
 }
