@@ -146,8 +146,10 @@ impl Converter {
             Ok(None) => (without_indentation(text.bytes), None),
             Err((above, problem)) => {
                 let has = |word: &str| memchr::memmem::find(&text.bytes, word.as_bytes()).is_some();
+                // These are ordinary words too, which the comments of a tsconfig.json have.
+                let has_key = |key: &str| has(&format!("{key}:")) || has(&format!("\"{key}\""));
                 let resembles_object =
-                    has("apiVersion") || (has("metadata") && (has("kind") || has("namespace")));
+                    has("apiVersion") || (has_key("metadata") && (has_key("kind") || has_key("namespace")));
                 let (above, problem) = with_comment(&text.bytes, above, problem);
                 return entries.push(Entry::Damaged { line: line + above, problem, resembles_object });
             }

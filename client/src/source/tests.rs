@@ -199,11 +199,12 @@ fn a_bundle_reads_the_same_as_a_directory_and_as_an_archive() {
         ("errors.json", "[\"forbidden\"]"),
         ("shop/pods.json", "$J"),
         ("shop/web-1/logs.txt", "$J"),
+        ("tsconfig.json", "{\n/* This kind of metadata is optional. */\n\"strict\": true}"),
         ("values.yaml", "kind: Deployment\n"),
         ("version.json", "{\"major\": \"1\"}"),
     ];
     let directory = directory(&files);
-    let expected = "Pod/a@1 skipped 2 unrelated files, 4 non-Kubernetes documents";
+    let expected = "Pod/a@1 skipped 2 unrelated files, 5 non-Kubernetes documents";
     assert_eq!(outcome(|sink| read(&[directory.path().to_owned()], sink)), expected);
     assert_eq!(of_bytes(archive(&files)), expected);
     let packed = gzip(&archive(&files));
