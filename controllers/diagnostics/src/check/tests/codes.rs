@@ -128,7 +128,7 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Problem NoClusterIP", cluster("", &["clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], => "]))]
 #[case("Note PortsCrossed", manifests("", &["port: 80 => port: 443, targetPort: 80"]))]
 #[case("Warning BackendProtocolMismatch", routed(&["port: 80 => port: 80, targetPort: 443", "rules => ingressClassName: nginx, rules"]))]
-#[case("Warning ExternalNameIsIP", routed(&[ALIAS]))]
+#[case("Note ExternalNameIsIP", routed(&[ALIAS]))]
 #[case("Note ExternalName", manifests("", &[ALIAS]))]
 #[case("Note ExternalNamePortMapping", manifests("", &[ALIAS, "port: 80 => port: 80, targetPort: 81"]))]
 #[case("Warning EndpointIsClusterIP", without_selector(&ENDPOINTS.replace("192.0.2.1", "10.96.0.9")))]

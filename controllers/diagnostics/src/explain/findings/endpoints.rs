@@ -26,7 +26,12 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             );
             // Some Ingress controllers read the field themselves.
             let is_routed = case.lookup.references.contains_key(case.key);
-            found.push(Code::ExternalNameIsIP.problem_if(!is_routed, message));
+            found.push(if is_routed {
+                Code::ExternalNameIsIP
+                    .note(format!("{message} Its route works only if the controller reads the field itself."))
+            } else {
+                Code::ExternalNameIsIP.problem(message)
+            });
         }
         alias(case, name, found);
         found.push(
