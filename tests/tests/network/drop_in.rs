@@ -246,7 +246,7 @@ async fn an_announced_address_refuses_unused_ports() {
 async fn health_follows_the_node_and_taken_ports_are_retried() {
     let node = Node::start().await;
     let taken = ["127.0.0.1:10249", "0.0.0.0:30078"].map(|address| TcpListener::bind(address).unwrap());
-    let ours = node.ours("--sync-period=1h").await;
+    let mut ours = node.ours("--sync-period=1h").await;
     for (suffix, status) in [("", "503"), ("-", "200")] {
         node.lab.ok(&format!("taint node n1 ToBeDeletedByClusterAutoscaler:NoSchedule{suffix}")).await;
         until_status("127.0.0.1:10256/healthz", status).await;
@@ -275,7 +275,21 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
     };
     assert!(time("last") >= time("last_queued"));
 
-    std::fs::write(&*node.configuration.borrow(), "mode: nftables").unwrap();
+    // The proxy exits only for an edit with which it can start again.
+    let file = node.configuration.borrow().clone();
+    let original = std::fs::read_to_string(&file).unwrap();
+    for (edited, cause) in [
+        (format!("{original}iptables: {{minSyncPeriod: 30}}"), "for iptables.minSyncPeriod"),
+        (original.replace("N1", "absent"), "was not found; check --hostname-override"),
+    ] {
+        std::fs::write(&file, edited).unwrap();
+        until_logged(&mut ours, cause).await;
+    }
+    node.lab
+        .ok(r#"patch endpointslice web -p {"endpoints":[{"addresses":["10.244.1.2"],"nodeName":"n1"}]}"#)
+        .await;
+    until_status("192.0.2.1:30078", "200").await;
+    std::fs::write(&file, format!("{original}mode: nftables")).unwrap();
     let (status, output) = ours.ended().await.unwrap();
     assert!(status.code() == Some(1) && output.contains("has changed"), "{output}");
 }

@@ -9,7 +9,7 @@ mod tests;
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use prometheus_client::{
@@ -42,6 +42,8 @@ use resolve::{Action, Resolved, resolve};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CONFIG_POLL: Duration = Duration::from_secs(2);
+/// How soon an edit that failed its check is tried again. The cause may pass, as when the API server is unreachable.
+const CONFIG_RETRY: Duration = Duration::from_mins(1);
 /// The size limit of a ConfigMap.
 const CONFIG_LIMIT: u64 = 1 << 20;
 
@@ -113,7 +115,7 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
     match &resolved.action {
         Action::Run => tokio::select! {
             result = Box::pin(serve(resolved)) => result?,
-            file = edited(args.config.as_deref(), &text) => return Err(ProxyError::ConfigChanged(file).into()),
+            file = usable_edit(&args, flags, &text) => return Err(ProxyError::ConfigChanged(file).into()),
         },
         Action::DryRun => print(&dry_run(&args, resolved).await?)?,
         Action::Version => print(&format!("service-controller-manager {VERSION}\n"))?,
@@ -172,15 +174,45 @@ fn read_config(file: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Completes when the file's content differs. Polling also sees a ConfigMap volume swap its symbolic link.
-async fn edited(file: Option<&Path>, text: &str) -> PathBuf {
-    let Some(file) = file.filter(|file| file.is_file()) else { return std::future::pending().await };
+/// Completes when the file has changed and the proxy would work after a restart. An edited ConfigMap reaches all nodes at once,
+/// so exiting for a mistake would freeze the rules of the whole cluster.
+///
+/// Polling also sees a ConfigMap volume swap its symbolic link.
+async fn usable_edit(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> PathBuf {
+    let Some(file) = args.config.as_deref().filter(|file| file.is_file()) else {
+        return std::future::pending().await;
+    };
+    let mut rejected: Option<(String, Instant)> = None;
     loop {
         tokio::time::sleep(CONFIG_POLL).await;
-        if read_config(file).is_ok_and(|current| current != text) {
-            return file.to_owned();
+        let Ok(edited) = read_config(file) else { continue };
+        let was_just_rejected =
+            rejected.as_ref().is_some_and(|(text, time)| *text == edited && time.elapsed() < CONFIG_RETRY);
+        if edited == in_use || was_just_rejected {
+            continue;
+        }
+        match Box::pin(check_restart(args, flags)).await {
+            Ok(checked) if read_config(file).is_ok_and(|current| current == checked) => {
+                return file.to_owned();
+            }
+            // The file was edited again during the check.
+            Ok(_) => {}
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "keeping the previous configuration: the edited file fails the preflight check; correct the cause before the proxy restarts"
+                );
+                rejected = Some((edited, Instant::now()));
+            }
         }
     }
+}
+
+/// Runs the preflight with the configuration file as it is now, and returns the text that passed.
+async fn check_restart(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<String, CommandError> {
+    let (resolved, text) = load(args, flags)?;
+    preflight(resolved).await?;
+    Ok(text)
 }
 
 /// Fails if the back end is unusable, before the API server is contacted.
