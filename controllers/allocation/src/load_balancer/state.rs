@@ -110,15 +110,16 @@ impl State {
         let is_served = |service: &Service| is_served(service, class.as_deref());
         let remembered = self.caches.ownership.remove(name);
         if let Some((new, manager)) = new.as_ref().filter(|(new, _)| is_served(new)) {
+            let now = Timestamp::now().as_second();
             let ownership = match old.filter(|old| old.metadata.uid == new.metadata.uid).zip(remembered) {
                 Some((old, mut ownership)) => {
-                    ownership.observe(old, new, manager.as_deref(), Timestamp::now().as_second());
+                    ownership.observe(old, new, manager.as_deref(), now);
                     ownership
                 }
                 None => Ownership::of(new),
             };
-            for address in ownership.addresses.iter().filter(|_| ownership.should_replace(new)) {
-                self.caches.allocator.avoid(*address, Timestamp::now().as_second() + AVOID);
+            for address in ownership.addresses.iter().filter(|_| ownership.should_replace(new, now)) {
+                self.caches.allocator.avoid(*address, now + AVOID);
             }
             self.caches.ownership.insert(name.clone(), ownership);
         }

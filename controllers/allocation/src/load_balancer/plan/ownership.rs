@@ -15,6 +15,9 @@ const OVERWRITES: u32 = 3;
 const TRUCE: Seconds = 60;
 /// How often a Service gets other addresses because of a conflict. With proxy ARP, every address seems to have one.
 const REPLACEMENTS: u32 = 5;
+/// For how long a chosen address can be replaced. Later it may be in DNS, or work without the announcers, as with BGP.
+const TRIAL: Seconds = 300;
+const ADDRESS_CONFLICT: &str = "AddressConflict";
 
 /// What is remembered of a Service beyond its stored state.
 #[derive(Debug, Clone, Default)]
@@ -25,8 +28,8 @@ pub(crate) struct Ownership {
     /// version of the Service settles it.
     pub(crate) pending: Option<Vec<IpAddr>>,
     pub(crate) rival: Option<Rival>,
-    /// Whether this process chose all of the addresses, and no announcer has held one. No client can depend on them yet.
-    is_untried: bool,
+    /// Until when no client depends on the addresses. Set only if this process chose all of them, and none may have worked.
+    untried_until: Option<Seconds>,
     replacements: u32,
 }
 
@@ -67,14 +70,14 @@ impl Ownership {
         let lost_condition = has_condition(old) && !has_condition(new);
         // A DNS controller may add an entry that has only a host name.
         let ips = |service| ingress(service).iter().filter(|entry| entry.ip.is_some());
-        let is_announced =
-            condition(new, ANNOUNCED_CONDITION).is_some_and(|announced| announced.status == "True");
         if let Some(stored) =
             self.pending.take().filter(|pending| *pending == virtual_addresses(new) && !lost_condition)
         {
             if stored != self.addresses {
-                self.replacements += u32::from(self.is_untried);
-                self.is_untried |= self.addresses.is_empty() && stored != virtual_addresses(old);
+                self.replacements += u32::from(self.untried_until.is_some());
+                if self.addresses.is_empty() && stored != virtual_addresses(old) {
+                    self.untried_until = Some(now + TRIAL);
+                }
             }
             self.addresses = stored;
         } else if lost_condition || (ips(old).ne(ips(new)) && !self.addresses.is_empty()) {
@@ -82,14 +85,16 @@ impl Ownership {
             let overwrites = earlier.map_or(0, |rival| rival.overwrites).saturating_add(1);
             self.rival = Some(Rival { manager: manager.map(str::to_owned), overwrites, last: now });
         }
-        self.is_untried &= !is_announced;
+        if may_be_announced(new) {
+            self.untried_until = None;
+        }
     }
 
     /// Whether another host answers for an address that the Service can still exchange without harm.
-    pub(crate) fn should_replace(&self, service: &Service) -> bool {
+    pub(crate) fn should_replace(&self, service: &Service, now: Seconds) -> bool {
         let has_conflict =
-            condition(service, ANNOUNCED_CONDITION).is_some_and(|own| own.reason == "AddressConflict");
-        has_conflict && self.is_untried && self.replacements < REPLACEMENTS
+            condition(service, ANNOUNCED_CONDITION).is_some_and(|own| own.reason == ADDRESS_CONFLICT);
+        has_conflict && self.untried_until.is_some_and(|end| now < end) && self.replacements < REPLACEMENTS
     }
 
     /// Records the planned addresses. Returns whether they are new.
@@ -114,6 +119,14 @@ impl Ownership {
     }
 }
 
+/// Whether an announcer may hold an address of the Service. With two addresses, a fault of either makes the condition false.
+fn may_be_announced(service: &Service) -> bool {
+    condition(service, ANNOUNCED_CONDITION).is_some_and(|announced| {
+        announced.status == "True"
+            || (virtual_addresses(service).len() > 1 && announced.reason != ADDRESS_CONFLICT)
+    })
+}
+
 /// The field manager, other than `own`, that wrote the Service's load balancer status.
 pub(crate) fn other_manager(service: &Service, own: &str) -> Option<String> {
     let entries = service.metadata.managed_fields.iter().flatten();
@@ -124,4 +137,56 @@ pub(crate) fn other_manager(service: &Service, own: &str) -> Option<String> {
             .is_some_and(|fields| fields.0["f:status"]["f:loadBalancer"].get("f:ingress").is_some())
     });
     writers.filter_map(|entry| entry.manager.clone()).find(|manager| manager != own)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const SINGLE_STACK: &[&str] = &["192.0.2.1"];
+    const DUAL_STACK: &[&str] = &["192.0.2.1", "2001:db8::1"];
+
+    /// A Service with these addresses, and a false condition from the announcers if there is a reason.
+    fn service(addresses: &[&str], reason: Option<&str>) -> Service {
+        let entries: Vec<_> = addresses.iter().map(|address| json!({"ip": address})).collect();
+        let announced = reason.map(|reason| {
+            json!([{"type": ANNOUNCED_CONDITION, "status": "False", "reason": reason, "message": "",
+                "lastTransitionTime": "2026-01-01T00:00:00Z"}])
+        });
+        let status = json!({"loadBalancer": {"ingress": entries}, "conditions": announced});
+        serde_json::from_value(json!({"spec": {"type": "LoadBalancer"}, "status": status})).unwrap()
+    }
+
+    /// Assigns the addresses at time 0, when the announcers also report these reasons. Returns whether they are replaced at `now`.
+    fn is_replaced(addresses: &[&str], reasons: &[&str], now: Seconds) -> bool {
+        let mut ownership = Ownership::default();
+        let mut current = service(addresses, None);
+        ownership.claim(virtual_addresses(&current), true);
+        ownership.observe(&service(&[], None), &current, None, 0);
+        for reason in reasons {
+            let next = service(addresses, Some(reason));
+            ownership.observe(&current, &next, None, 0);
+            current = next;
+        }
+        ownership.should_replace(&current, now)
+    }
+
+    #[test]
+    fn a_false_condition_does_not_prove_that_both_addresses_are_unused() {
+        assert!(is_replaced(DUAL_STACK, &["AddressConflict"], 10));
+        for reason in ["NoLocalEndpoint", "NoInterface"] {
+            assert!(is_replaced(SINGLE_STACK, &[reason, "AddressConflict"], 10), "{reason}");
+            assert!(!is_replaced(DUAL_STACK, &[reason, "AddressConflict"], 10), "{reason}");
+        }
+    }
+
+    #[test]
+    fn an_address_that_was_chosen_long_ago_is_not_replaced() {
+        for addresses in [SINGLE_STACK, DUAL_STACK] {
+            assert!(is_replaced(addresses, &["AddressConflict"], 299));
+            assert!(!is_replaced(addresses, &["AddressConflict"], 300));
+        }
+    }
 }

@@ -86,7 +86,7 @@ pub(crate) fn decide(
     let current = ownership.pending.as_ref().unwrap_or(remembered);
     let is_shared = stored.iter().any(|address| all.holders(*address).nth(1).is_some());
     let is_usable = |address: &IpAddr| !stored.contains(address) && !all.is_avoided(*address, second);
-    let replacement = (ownership.should_replace(service) && *current == stored && !is_shared)
+    let replacement = (ownership.should_replace(service, second) && *current == stored && !is_shared)
         .then(fresh)
         .filter(|other| other.addresses.len() >= stored.len() && other.addresses.iter().all(is_usable));
     let assignment = replacement.unwrap_or_else(|| all.plan(service, current, namespace, second));
@@ -112,7 +112,7 @@ pub(crate) fn decide(
         let status = &mut decision.patch.get_or_insert_default()["status"];
         status["loadBalancer"] = json!({"ingress": entries});
         // A conflict that the announcers reported must not be taken for one of the new addresses.
-        if ownership.should_replace(service)
+        if ownership.should_replace(service, second)
             && let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut)
         {
             conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);
