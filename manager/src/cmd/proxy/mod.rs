@@ -199,7 +199,7 @@ async fn usable_edit(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> Pat
             Ok(_) => {}
             Err(error) => {
                 tracing::warn!(
-                    %error,
+                    error = error.to_string(),
                     "keeping the previous configuration: the edited file fails the preflight check; correct the cause before the proxy restarts"
                 );
                 rejected = Some((edited, Instant::now()));
