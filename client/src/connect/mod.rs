@@ -6,6 +6,7 @@ mod connection;
 mod error;
 mod kubeconfig;
 mod proxy;
+mod superseded;
 mod token_file;
 mod transport;
 

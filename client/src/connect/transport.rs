@@ -28,11 +28,12 @@ use kube::{
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tokio::{
-    sync::Semaphore,
+    sync::{Semaphore, watch},
     time::{Instant, timeout},
 };
 use tower::{BoxError, Service, ServiceBuilder, service_fn, util::BoxService};
 
+use super::superseded::end_when_silent;
 use crate::{error::with_causes, protobuf::ContentType};
 
 /// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next one.
@@ -75,7 +76,12 @@ pub(super) fn build(config: &Config) -> Result<Transport, kube::Error> {
         }
     };
     let state = Mutex::new(State { pool: new_pool(), generation: 0, warned: None });
-    let connections = Arc::new(Connections { new_pool, state, streams: Semaphore::new(MULTIPLEXED_WRITES) });
+    let connections = Arc::new(Connections {
+        new_pool,
+        state,
+        streams: Semaphore::new(MULTIPLEXED_WRITES),
+        working: watch::Sender::new(0),
+    });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(auth)
@@ -169,6 +175,8 @@ struct Connections {
     new_pool: NewPool,
     state: Mutex<State>,
     streams: Semaphore,
+    /// The newest generation that has had a successful response.
+    working: watch::Sender<u64>,
 }
 
 struct State {
@@ -187,6 +195,8 @@ impl Connections {
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
         let stream = is_protobuf.then(|| self.streams.try_acquire().ok()).flatten();
         let multiplexed = stream.is_some() || request.method() == Method::GET;
+        let is_watch =
+            request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
         let (response, generation) = {
             let state = self.state.lock();
             ((state.pool)(request, multiplexed), state.generation)
@@ -198,15 +208,20 @@ impl Connections {
         waiting.since = None;
         drop((waiting, stream));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
-        Ok(response.map(|body| -> Box<DynBody> {
-            Box::new(body.map_err(move |error| {
+        if response.status().is_success() && *self.working.borrow() < generation {
+            self.working.send_modify(|newest| *newest = generation.max(*newest));
+        }
+        let working = self.working.subscribe();
+        Ok(response.map(|body| {
+            let body: Box<DynBody> = Box::new(body.map_err(move |error| {
                 self.lost(generation, &error);
                 BoxError::from(error)
-            }))
+            }));
+            if is_watch { end_when_silent(body, generation, working) } else { body }
         }))
     }
 
-    /// Requests in flight keep their connections.
+    /// Requests in flight keep their connections, and so do watches for as long as they deliver events.
     fn replace_pool(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::Client;
+use service_client::bounded::bounded_by;
 use service_client::error::with_causes;
 use service_client::status::request_error_of;
 use service_controllers_runtime::readiness::Pending;
@@ -26,6 +27,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const PROPAGATION: Duration = Duration::from_millis(500);
 /// The pause before a failed request is retried.
 const RETRY: Duration = Duration::from_secs(5);
+/// The limit for each request, so that one to an API server that hangs is soon repeated on a new connection.
+const REQUEST: Duration = Duration::from_secs(10);
 
 /// The consequence of a certificate that the API server rejects.
 const CONSEQUENCE: &str = "the API server cannot call the webhook";
@@ -145,6 +148,7 @@ impl Keeper {
     }
 
     async fn rotate(&self, client: &Client, configuration: &str, trusted: Pending) {
+        let bounded = bounded_by(client, REQUEST);
         let mut trusted = Some(trusted);
         let mut next: Option<Arc<Certificate>> = None;
         let mut made = Instant::now();
@@ -160,7 +164,7 @@ impl Keeper {
             }
             let certificate = next.clone().unwrap_or_else(|| Arc::clone(&self.serving.borrow()));
             let authority = certificate.authority.clone().unwrap_or_default();
-            let wait = match tls::publish(client, configuration, &authority).await {
+            let wait = match tls::publish(&bounded, configuration, &authority).await {
                 Ok(0) => {
                     drop(trusted.take());
                     if !std::mem::replace(&mut has_warned, true) {

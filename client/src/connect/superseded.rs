@@ -1,0 +1,64 @@
+//! Ends silent watches on the connections of a pool that has been replaced.
+//!
+//! An API server that has lost etcd still answers pings, and its watches look like those of a quiet cluster. Once other requests
+//! go to another server, nothing would reveal the fault: a leader would renew its Lease there and publish nothing.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use http_body_util::{BodyExt as _, StreamBody};
+use kube::client::DynBody;
+use tokio::sync::watch;
+
+/// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
+const SILENCE: Duration = Duration::from_secs(10);
+
+/// Wraps the body of a watch that was opened on pool `generation`. `working` is the newest pool that has had a successful response.
+pub(super) fn end_when_silent(
+    body: Box<DynBody>,
+    generation: u64,
+    working: watch::Receiver<u64>,
+) -> Box<DynBody> {
+    let frames = futures::stream::unfold((body, working), move |(mut body, mut working)| async move {
+        let frame = tokio::select! {
+            biased;
+            frame = body.frame() => frame?,
+            () = superseded_for_a_while(generation, &mut working) => return None,
+        };
+        Some((frame, (body, working)))
+    });
+    Box::new(StreamBody::new(frames.fuse().boxed()))
+}
+
+async fn superseded_for_a_while(generation: u64, working: &mut watch::Receiver<u64>) {
+    if working.wait_for(|newest| *newest > generation).await.is_err() {
+        // The transport is gone, so no other pool will follow.
+        std::future::pending::<()>().await;
+    }
+    tokio::time::sleep(SILENCE).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use http_body::Frame;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_ends_only_if_a_newer_pool_works_and_it_delivers_nothing() {
+        let (events, frames) = futures::channel::mpsc::unbounded();
+        let working = watch::Sender::new(1);
+        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, working.subscribe());
+        assert!(timeout(10 * SILENCE, body.frame()).await.is_err(), "the cluster may be quiet");
+
+        working.send_replace(2);
+        for _ in 0..4 {
+            assert!(timeout(SILENCE / 2, body.frame()).await.is_err());
+            events.unbounded_send(Ok(Frame::data(Bytes::from("event")))).unwrap();
+            assert!(body.frame().await.is_some_and(|frame| frame.is_ok()));
+        }
+        assert!(timeout(2 * SILENCE, body.frame()).await.unwrap().is_none());
+    }
+}
