@@ -8,6 +8,8 @@ use crate::plan::timers::{Millis, Timers};
 #[derive(Debug, Default)]
 struct Link {
     last_heard: Option<Millis>,
+    /// When another node or the gateway was last heard. Other frames may come from a guest on this node's own bridge.
+    last_witnessed: Option<Millis>,
     /// When the link was opened, a frame arrived, or this process resumed after a stall.
     quiet_since: Millis,
     is_silent: bool,
@@ -41,7 +43,13 @@ impl Links {
         }
     }
 
+    /// Records that the last frame came from another node or from the gateway.
+    pub(super) fn hear_witness(&mut self, id: LinkId) {
+        self.0.entry(id).and_modify(|link| link.last_witnessed = link.last_heard);
+    }
+
     pub(super) fn hear_gateway(&mut self, id: LinkId) {
+        self.hear_witness(id);
         self.0.entry(id).and_modify(|link| link.has_gateway_answered = true);
     }
 
@@ -83,6 +91,11 @@ impl Links {
     /// Whether another host has been heard on one of these links since a time.
     pub(super) fn is_heard_since(&self, ids: &[LinkId], time: Millis) -> bool {
         self.of(ids).any(|link| link.last_heard >= Some(time))
+    }
+
+    /// Whether another node or the gateway has been heard on one of these links since a time.
+    pub(super) fn is_witnessed_since(&self, ids: &[LinkId], time: Millis) -> bool {
+        self.of(ids).any(|link| link.last_witnessed >= Some(time))
     }
 
     pub(super) fn receives(&self, ids: &[LinkId]) -> bool {

@@ -252,6 +252,9 @@ impl Election {
         if heartbeat.sender == self.own || !self.is_node(heartbeat.sender.node) {
             return;
         }
+        if heartbeat.sender.node != self.own.node {
+            self.links.hear_witness(link);
+        }
         if heartbeat.wants_reply {
             self.send_list_soon();
         }

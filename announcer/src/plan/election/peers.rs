@@ -15,13 +15,21 @@ const MAX_PAGES: u16 = 2000;
 /// How long a node must answer probes without a heartbeat before its heartbeats count as blocked.
 const BLOCKED_AFTER: Millis = 5000;
 
+/// The heartbeats of a peer on one link.
+#[derive(Debug)]
+struct Presence {
+    /// Since when they have arrived without interruption.
+    since: Millis,
+    /// When the last one expires.
+    expiry: Millis,
+}
+
 #[derive(Debug)]
 struct Peer {
     stage: Stage,
     health: Option<Health>,
     since: Millis,
-    /// When its last heartbeat on each link expires.
-    links: BTreeMap<LinkId, Millis>,
+    links: BTreeMap<LinkId, Presence>,
     has_yielded: bool,
     /// The generation of its last heartbeat, and the pages of that generation that have arrived.
     generation: u32,
@@ -45,6 +53,11 @@ pub(super) struct PeerClaim {
 }
 
 impl PeerClaim {
+    /// Whether the peer receives frames and means to keep the address.
+    pub(super) fn seems_to_serve(self) -> bool {
+        self.intent != Intent::Release && self.rank.is_none_or(|rank| rank.receives)
+    }
+
     pub(super) fn is_less_attached_than(self, attachment: Attachment) -> bool {
         self.rank.is_some_and(|rank| rank.attachment < attachment)
     }
@@ -89,7 +102,8 @@ impl Peers {
             claims: BTreeMap::new(),
             is_current: false,
         });
-        let is_new_link = peer.links.insert(link, now + lifetime).is_none();
+        let since = peer.links.get(&link).map_or(now, |known| known.since);
+        let is_new_link = peer.links.insert(link, Presence { since, expiry: now + lifetime }).is_none();
         let mut news = News {
             is_change: is_new_link || peer.stage != stage,
             has_yielded: has_yielded && !peer.has_yielded,
@@ -152,7 +166,7 @@ impl Peers {
         let has_expired = self.next_expiry().is_some_and(|expiry| expiry <= now);
         if has_expired {
             self.alive.retain(|_, peer| {
-                peer.links.retain(|_, expiry| *expiry > now);
+                peer.links.retain(|_, presence| presence.expiry > now);
                 !peer.links.is_empty()
             });
         }
@@ -160,13 +174,13 @@ impl Peers {
     }
 
     pub(super) fn next_expiry(&self) -> Option<Millis> {
-        self.alive.values().flat_map(|peer| peer.links.values().copied()).min()
+        self.alive.values().flat_map(|peer| peer.links.values()).map(|presence| presence.expiry).min()
     }
 
     /// Keeps every peer alive until `time` at least.
     pub(super) fn extend_to(&mut self, time: Millis) {
-        for expiry in self.alive.values_mut().flat_map(|peer| peer.links.values_mut()) {
-            *expiry = time.max(*expiry);
+        for presence in self.alive.values_mut().flat_map(|peer| peer.links.values_mut()) {
+            presence.expiry = time.max(presence.expiry);
         }
     }
 
@@ -213,5 +227,12 @@ impl Peers {
     /// Since when another node than `own` has been heard without interruption.
     pub(super) fn connected_since(&self, own: NodeId) -> Option<Millis> {
         self.alive.iter().filter(|(process, _)| process.node != own).map(|(_, peer)| peer.since).min()
+    }
+
+    /// Like [`Self::connected_since`], but only heartbeats on these links count.
+    pub(super) fn connected_on_since(&self, own: NodeId, links: &[LinkId]) -> Option<Millis> {
+        let others = self.alive.iter().filter(|(process, _)| process.node != own);
+        let presences = others.flat_map(|(_, peer)| links.iter().filter_map(|link| peer.links.get(link)));
+        presences.map(|presence| presence.since).min()
     }
 }

@@ -222,16 +222,19 @@ impl Address {
         if sent < probes.count || !round.is_due(next) {
             return Phase::Probing { sent, next };
         }
-        let is_witnessed = round.links.is_heard_since(&self.setup.links, competing_since);
+        let has_received = round.links.is_heard_since(&self.setup.links, competing_since);
         let is_held_elsewhere = elsewhere.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
-        if (is_held_elsewhere && !is_witnessed) || (self.blocked_by.is_some() && !rank.receives) {
+        if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives) {
             // The address is in use, so the silence may only mean that this node is cut off.
             round.next = round.now;
             return Phase::Waiting { since: round.now + PROBE_AGAIN };
         }
         self.rival =
             self.rival.filter(|rival| rival.heard >= competing_since && self.is_established(round.now));
-        let term = if is_witnessed || holder.is_some() { self.next_term(holder) } else { 0 };
+        // A node that may be cut off serves with the lowest term, so that its return displaces no holder.
+        let is_witnessed = round.links.is_witnessed_since(&self.setup.links, competing_since);
+        let is_holder_unfit = elsewhere.is_some_and(|claim| !is_held_elsewhere || !claim.seems_to_serve());
+        let term = if is_witnessed || is_holder_unfit { self.next_term(holder) } else { 0 };
         self.take(term, rank, round)
     }
 

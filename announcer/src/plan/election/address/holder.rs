@@ -44,8 +44,14 @@ impl Address {
             return None;
         }
         // A second holder would have been heard by now. Peers from before an isolation take a while to expire.
-        let connected_since =
-            round.connected_since.map(|since| since.max(hold.taken + round.timers.silence()));
+        // A peer on another link is no evidence that this node is connected, unless it is a holder that has failed.
+        let has_other_failed = hold.rank.receives && claims.iter().any(|claim| !claim.seems_to_serve());
+        let connected_since = if has_other_failed {
+            round.connected_since
+        } else {
+            round.peers.connected_on_since(round.own.node, &self.setup.links)
+        };
+        let connected_since = connected_since.map(|since| since.max(hold.taken + round.timers.silence()));
         if hold.term == 0 && connected_since.is_some_and(|since| round.is_due(since + round.timers.vacancy()))
         {
             hold.term = self.next_term(None);

@@ -88,6 +88,28 @@ fn a_failed_holder_is_replaced_in_time_and_its_return_moves_nothing() {
 }
 
 #[test]
+fn a_bridge_that_loses_its_uplink_takes_no_address_with_it_when_it_returns() {
+    let cases = [(2, false, false), (3, false, false), (3, true, false), (2, true, true), (3, false, true)];
+    for (nodes, has_side_link, was_holder) in cases {
+        let (mut world, first) = with_holder(nodes);
+        world.edit_nodes(|node| node.has_side_link = has_side_link);
+        world.settle();
+        let isolated = if was_holder { first } else { (first + 1) % nodes };
+        world.edit_node(isolated, |node| node.lacks_uplink = true);
+        if was_holder {
+            world.run(1000);
+        }
+        let holder = world.cache[&first_address()];
+        assert_ne!(holder, isolated);
+        let keeps_it = |world: &World| assert!(world.holders(first_address()).contains(&holder));
+        world.run_checking(2 * SETTLE, keeps_it);
+        world.edit_node(isolated, |node| node.lacks_uplink = false);
+        world.run_checking(SETTLE, keeps_it);
+        assert!(world.is_consistent());
+    }
+}
+
+#[test]
 fn blocked_heartbeats_light_loss_and_a_stall_of_all_nodes_move_nothing() {
     for seed in 0..12 {
         let mut world = World::settled(seed, 2 + seed % 3, 4);

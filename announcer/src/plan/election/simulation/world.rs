@@ -64,6 +64,8 @@ pub(super) struct Node {
     pub(super) is_mute: bool,
     /// It is on the other side of a partition from the clients and the gateway.
     pub(super) is_cut: bool,
+    /// Its bridge on the first link has lost its uplink. It keeps its carrier, and a guest on it keeps sending.
+    pub(super) lacks_uplink: bool,
     /// It neither sends nor reads ranks, like release 0.2.
     pub(super) is_unranked: bool,
     pub(super) cannot_forward: bool,
@@ -309,8 +311,9 @@ impl World {
         let is_blocked = sender.is_mute || (self.blocks_heartbeats && matches!(frame, Frame::Heartbeat(_)));
         for (id, process) in self.processes.iter_mut().filter(|(id, _)| **id != from.0) {
             let node = &self.nodes[&process.node];
-            let is_reached =
-                (link == LAN || node.has_side_link) && sender.is_cut == node.is_cut && !node.is_deaf;
+            let is_on_link =
+                if link == LAN { !sender.lacks_uplink && !node.lacks_uplink } else { node.has_side_link };
+            let is_reached = is_on_link && sender.is_cut == node.is_cut && !node.is_deaf;
             let arrives =
                 process.node == from.1 || (is_reached && !is_blocked && !self.random.random_bool(loss));
             if arrives && addressed.is_none_or(|addressed| addressed.contains(id)) {
@@ -331,6 +334,9 @@ impl World {
         let number = process.node;
         let node = self.nodes[&number].clone();
         let election = &mut process.election;
+        if node.lacks_uplink {
+            election.hear_link(LAN, now);
+        }
         let mut questions = Vec::new();
         for (link, from, frame) in std::mem::take(&mut process.inbox) {
             if from != Some(number) {
@@ -363,7 +369,7 @@ impl World {
         }
         process.standings.extend(output.standings);
         process.blocked_peers = output.membership.map_or(process.blocked_peers, |now| now.blocked_peers);
-        let reaches_hosts = !node.is_cut && !node.is_mute;
+        let reaches_hosts = !node.is_cut && !node.is_mute && !node.lacks_uplink;
         let gets_replies = reaches_hosts && !node.is_deaf;
         let mut replies = Vec::new();
         if output.gateway_probes.contains(&LAN) && self.has_gateway && gets_replies {
@@ -466,7 +472,7 @@ impl World {
 
     pub(super) fn is_connected(&self, node: u64) -> bool {
         let node = &self.nodes[&node];
-        !node.is_cut && !node.is_deaf && !node.is_mute
+        !node.is_cut && !node.is_deaf && !node.is_mute && !node.lacks_uplink
     }
 
     /// Whether an address has one holder, to which the clients send its traffic.
