@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures every figure of docs/performance.md, each next to its peer, and prints Markdown tables. Run it as root on an idle machine.
+# Measures the main figures of docs/performance.md, each next to its peer, and prints Markdown tables. Run it as root on an idle machine.
 #
 # Usage: hack/bench/figures.sh [GROUP...]    (default: all)
 #
@@ -44,7 +44,12 @@ for group; do
     case $group in
     controllers) hack/bench/controllers.sh ;;
     faults) hack/bench/faults.sh ;;
-    proxy) SERVICES=5000 ENDPOINTS=4 PROXIES="upstream kube-proxy shared ipvs-random ipvs-sh" hack/bench/proxy.sh ;;
+    proxy)
+        printf 'Four endpoints a Service:\n\n'
+        SERVICES=5000 ENDPOINTS=4 PROXIES="upstream kube-proxy shared ipvs-random ipvs-sh" hack/bench/proxy.sh
+        printf '\nTen endpoints a Service:\n\n'
+        SERVICES=5000 ENDPOINTS=10 PROXIES="upstream shared" hack/bench/proxy.sh
+        ;;
     load-balancer)
         hack/bench/failover.py
         hack/bench/failover.py --impaired
