@@ -315,6 +315,8 @@ impl Election {
             self.changed();
         }
         if self.links.update(self.timers, now) {
+            // While a link was silent, its clients may have learned another holder. If that one remains, it is heard first.
+            self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
             self.changed();
         }
         if self.holds_any() {

@@ -65,7 +65,9 @@ impl Address {
                 let since =
                     outranked.filter(|(before, _)| *before == holder).map_or(round.now, |(_, since)| since);
                 self.outranks = Some((holder, since));
-                if round.is_due(since + delay) {
+                // A stale cache may lack the best candidates, so nodes with a fresh one go first.
+                let handicap = if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy() };
+                if round.is_due(since + delay + handicap) {
                     self.replace(address, rank, claim, round)
                 } else {
                     self.stand_by()

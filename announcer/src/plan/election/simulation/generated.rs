@@ -158,6 +158,18 @@ fn run(seed: u64) -> Result<(), String> {
 }
 
 #[test]
+fn a_stale_node_does_not_beat_a_fresh_one_to_a_failed_holder() {
+    run(2598).unwrap();
+    run(3644).unwrap();
+}
+
+#[test]
+fn a_lone_holder_announces_when_it_receives_again() {
+    run(2600).unwrap();
+    run(3830).unwrap();
+}
+
+#[test]
 fn clients_are_served_whenever_a_node_could_serve_them() {
     let failures: Vec<_> = seeds().filter_map(|seed| run(seed).err()).collect();
     assert!(
