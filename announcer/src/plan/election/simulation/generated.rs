@@ -1,6 +1,9 @@
 //! Random topologies and faults. If any node could serve an address, its clients must be served within a bound.
 //!
 //! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays one.
+//!
+//! Of the first 10,000 seeds, 2100, 2526, 6190, 6400 and 7392 fail. In each, the holder hears nothing on a link without a gateway, so it
+//! does not repeat its announcements. A real client would ask for the address, but the simulated ones never do.
 
 use std::net::IpAddr;
 use std::ops::Range;
