@@ -1,4 +1,4 @@
-//! Ends silent watches on the connections of a pool that has been replaced.
+//! Ends silent watches on the connections of a pool that was replaced because a request hung.
 //!
 //! An API server that has lost etcd still answers pings, and its watches look like those of a quiet cluster. Once other requests
 //! go to another server, nothing would reveal the fault: a leader would renew its Lease there and publish nothing.
@@ -13,25 +13,25 @@ use tokio::sync::watch;
 /// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Wraps the body of a watch that was opened on pool `generation`. `working` is the newest pool that has had a successful response.
+/// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the oldest pool whose watches may stay silent.
 pub(super) fn end_when_silent(
     body: Box<DynBody>,
     generation: u64,
-    working: watch::Receiver<u64>,
+    trusted: watch::Receiver<u64>,
 ) -> Box<DynBody> {
-    let frames = futures::stream::unfold((body, working), move |(mut body, mut working)| async move {
+    let frames = futures::stream::unfold((body, trusted), move |(mut body, mut trusted)| async move {
         let frame = tokio::select! {
             biased;
             frame = body.frame() => frame?,
-            () = superseded_for_a_while(generation, &mut working) => return None,
+            () = superseded_for_a_while(generation, &mut trusted) => return None,
         };
-        Some((frame, (body, working)))
+        Some((frame, (body, trusted)))
     });
     Box::new(StreamBody::new(frames.fuse().boxed()))
 }
 
-async fn superseded_for_a_while(generation: u64, working: &mut watch::Receiver<u64>) {
-    if working.wait_for(|newest| *newest > generation).await.is_err() {
+async fn superseded_for_a_while(generation: u64, trusted: &mut watch::Receiver<u64>) {
+    if trusted.wait_for(|oldest| *oldest > generation).await.is_err() {
         // The transport is gone, so no other pool will follow.
         std::future::pending::<()>().await;
     }
@@ -49,11 +49,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_watch_ends_only_if_a_newer_pool_works_and_it_delivers_nothing() {
         let (events, frames) = futures::channel::mpsc::unbounded();
-        let working = watch::Sender::new(1);
-        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, working.subscribe());
+        let trusted = watch::Sender::new(1);
+        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted.subscribe());
         assert!(timeout(10 * SILENCE, body.frame()).await.is_err(), "the cluster may be quiet");
 
-        working.send_replace(2);
+        trusted.send_replace(2);
         for _ in 0..4 {
             assert!(timeout(SILENCE / 2, body.frame()).await.is_err());
             events.unbounded_send(Ok(Frame::data(Bytes::from("event")))).unwrap();

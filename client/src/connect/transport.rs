@@ -75,12 +75,12 @@ pub(super) fn build(config: &Config) -> Result<Transport, kube::Error> {
             return Err(kube::Error::ProxyProtocolUnsupported { proxy_url: Box::new(url.clone()) });
         }
     };
-    let state = Mutex::new(State { pool: new_pool(), generation: 0, warned: None });
+    let state = Mutex::new(State { pool: new_pool(), generation: 0, first_trusted: 0, warned: None });
     let connections = Arc::new(Connections {
         new_pool,
         state,
         streams: Semaphore::new(MULTIPLEXED_WRITES),
-        working: watch::Sender::new(0),
+        trusted: watch::Sender::new(0),
     });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
@@ -175,14 +175,16 @@ struct Connections {
     new_pool: NewPool,
     state: Mutex<State>,
     streams: Semaphore,
-    /// The newest generation that has had a successful response.
-    working: watch::Sender<u64>,
+    /// The value of [`State::first_trusted`] when a pool that new last had a successful response.
+    trusted: watch::Sender<u64>,
 }
 
 struct State {
     pool: Pool,
     /// Counts replacements, so that many failures of one pool replace it once.
     generation: u64,
+    /// The generation after the last one on which a request hung. Older pools may lead to a server that has lost etcd.
+    first_trusted: u64,
     warned: Option<Instant>,
 }
 
@@ -197,9 +199,9 @@ impl Connections {
         let multiplexed = stream.is_some() || request.method() == Method::GET;
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
-        let (response, generation) = {
+        let (response, generation, first_trusted) = {
             let state = self.state.lock();
-            ((state.pool)(request, multiplexed), state.generation)
+            ((state.pool)(request, multiplexed), state.generation, state.first_trusted)
         };
         let mut waiting = Waiting { connections: &self, generation, since: Some(Instant::now()) };
         let Ok(response) = timeout(HEADERS, response).await else {
@@ -208,26 +210,33 @@ impl Connections {
         waiting.since = None;
         drop((waiting, stream));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
-        if response.status().is_success() && *self.working.borrow() < generation {
-            self.working.send_modify(|newest| *newest = generation.max(*newest));
+        if response.status().is_success() && *self.trusted.borrow() < first_trusted {
+            self.trusted.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
         }
-        let working = self.working.subscribe();
+        let trusted = self.trusted.subscribe();
         Ok(response.map(|body| {
             let body: Box<DynBody> = Box::new(body.map_err(move |error| {
                 self.lost(generation, &error);
                 BoxError::from(error)
             }));
-            if is_watch { end_when_silent(body, generation, working) } else { body }
+            if is_watch { end_when_silent(body, generation, trusted) } else { body }
         }))
     }
 
-    /// Requests in flight keep their connections, and so do watches for as long as they deliver events.
+    /// Requests in flight keep their connections.
     fn replace_pool(&self, generation: u64) {
         let mut state = self.state.lock();
         if state.generation == generation {
             state.generation += 1;
             state.pool = (self.new_pool)();
         }
+    }
+
+    /// Replaces a pool on which a request hung. Its watches end if they are silent while a newer pool works.
+    fn distrust_pool(&self, generation: u64) {
+        self.replace_pool(generation);
+        let mut state = self.state.lock();
+        state.first_trusted = state.first_trusted.max(generation + 1);
     }
 
     fn lost(&self, generation: u64, error: &hyper::Error) {
@@ -250,7 +259,7 @@ struct Waiting<'a> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         if self.since.is_some_and(|since| since.elapsed() >= SUSPECT) {
-            self.connections.replace_pool(self.generation);
+            self.connections.distrust_pool(self.generation);
         }
     }
 }
