@@ -16,7 +16,7 @@ pub(crate) use self::conditions::SlicePatch;
 use self::conditions::Wanted;
 use self::coverage::{Check, Coverage};
 pub(crate) use self::warnings::{Kind, Notice, Reference, resolved};
-use crate::addresses::{Addresses, Refusal};
+use crate::addresses::Addresses;
 use crate::annotation::HealthCheck;
 use crate::health::{Failure, Health};
 use crate::slice::Slice;
@@ -87,10 +87,6 @@ fn wanted(coverage: &Coverage<'_>, address: IpAddr, overall: Overall) -> Wanted 
         (Check::Running(check), Some(health)) => (check, health),
         // A typing error must not send traffic to endpoints that are known to be dead.
         (Check::Invalid(_), _) => return Wanted::Unchanged,
-        // Nor must another tenant, who can give a Service any external IP.
-        (Check::Running(_), None) if coverage.refused.get(&address) == Some(&Refusal::Internal) => {
-            return Wanted::Unchanged;
-        }
         _ => return Wanted::Original,
     };
     match overall {

@@ -1,10 +1,8 @@
 //! Plans for a Service whose slices are stored in memory, and whose probe results the tests choose.
 
-use k8s_openapi::api::core::v1::Service;
 use rstest::rstest;
 use serde_json::{Value, json};
 use service_client::keys;
-use service_client::watch::stream::WatchEvent;
 
 use super::*;
 use crate::annotation::{HEALTH_CHECK, ORIGINAL_CONDITIONS};
@@ -14,8 +12,6 @@ struct Cluster {
     /// The first has the health check, and the endpoints 192.0.2.1 and 192.0.2.2.
     slices: Vec<Value>,
     allowed: &'static str,
-    /// The external IPs of another Service.
-    external_ips: Vec<&'static str>,
     load_of_others: usize,
     last: Plan,
 }
@@ -25,13 +21,8 @@ impl Cluster {
         let mut slice = slice("db");
         slice["metadata"]["annotations"] =
             json!({HEALTH_CHECK: format!("{{tcpSocket: {{port: 1}}, {settings}}}")});
-        let mut cluster = Self {
-            slices: vec![slice],
-            allowed: "192.0.2.0/24",
-            external_ips: Vec::new(),
-            load_of_others: 0,
-            last: Plan::default(),
-        };
+        let mut cluster =
+            Self { slices: vec![slice], allowed: "192.0.2.0/24", load_of_others: 0, last: Plan::default() };
         cluster.settle();
         cluster
     }
@@ -45,13 +36,10 @@ impl Cluster {
                 .iter()
                 .map(|slice| Slice::new(serde_json::from_value(slice.clone()).unwrap(), &allowed))
                 .collect();
-            let other = json!({"metadata": {"name": "other"}, "spec": {"externalIPs": self.external_ips}});
-            let mut addresses = Addresses::new(allowed);
-            addresses.apply::<Service>(WatchEvent::Seen(serde_json::from_value(other).unwrap()));
             self.last = plan(&Input {
                 slices: cached.iter().collect(),
                 annotated_service: None,
-                addresses: &addresses,
+                addresses: &Addresses::new(allowed),
                 health: self.last.probes.iter().map(|(key, probe)| (key.clone(), probe.health)).collect(),
                 load_of_others: self.load_of_others,
             });
@@ -202,16 +190,6 @@ fn an_endpoint_that_its_author_disabled_is_not_restored_to_ready() {
     cluster.annotate(&Value::Null);
     cluster.settle();
     assert_eq!(cluster.readiness(), "++-");
-}
-
-#[test]
-fn a_service_that_claims_a_dead_address_does_not_make_it_ready() {
-    let mut cluster = Cluster::new("failureThreshold: 1");
-    cluster.probe("+-");
-    cluster.external_ips = vec!["192.0.2.2"];
-    cluster.settle();
-    assert_eq!(cluster.readiness(), "+-");
-    assert_eq!(cluster.reasons(), ["HealthCheckAddressNotAllowed"]);
 }
 
 #[test]
