@@ -35,6 +35,8 @@ async fn what_cools_down_is_kept_over_a_restart() {
         "nodePorts": [{"firstPort": 30050, "lastPort": 30059}]});
     let (code, answer) = lab.client.call("POST", POOLS, &pool("gold", &spec)).await.unwrap();
     assert_eq!(code, 201, "{answer}");
+    // Watches of different kinds have no common order, so the controller must know the pool before a value is released.
+    until(&lab, &format!("{POOLS}/gold"), |pool| pool["status"]["conditions"].is_array()).await;
     let asks =
         json!({"type": "NodePort", "clusterIP": "10.96.0.130", "ports": [{"port": 80, "nodePort": 30055}]});
     assert_eq!(lab.create("web", &asks).await.unwrap().0, 201);
