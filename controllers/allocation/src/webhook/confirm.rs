@@ -25,8 +25,15 @@ const CONCURRENT_READS: usize = 8;
 pub(super) struct Confirmer {
     client: Client,
     ledger: Ledger,
-    /// When the last confirmation of each pool began. Concurrent requests share one.
-    confirmed: Mutex<HashMap<String, Instant>>,
+    /// The last confirmation of each pool. Concurrent requests share one.
+    confirmed: Mutex<HashMap<String, Confirmation>>,
+}
+
+#[derive(Clone, Copy)]
+struct Confirmation {
+    begun: Instant,
+    /// Whether every holder was read.
+    is_complete: bool,
 }
 
 impl Confirmer {
@@ -34,19 +41,29 @@ impl Confirmer {
         Self { client, ledger, confirmed: Mutex::default() }
     }
 
-    /// Removes from the cache what these pools released before `since`. Where a read fails, the cache has to do.
-    pub(super) async fn confirm(&self, pools: &[String], since: Instant) {
+    /// Removes from the cache what these pools released before `since`. Returns whether every holder could be read.
+    pub(super) async fn confirm(&self, pools: &[String], since: Instant) -> bool {
         let mut confirmed = self.confirmed.lock().await;
+        let mut is_complete = true;
         for pool in pools {
-            if confirmed.get(pool).is_none_or(|at| *at <= since) {
-                let begun = Instant::now();
-                let services = stream::iter(self.services_in(pool));
-                services.for_each_concurrent(CONCURRENT_READS, |key| self.read_service(key)).await;
-                let addresses = stream::iter(self.unbound_addresses_in(pool));
-                addresses.for_each_concurrent(CONCURRENT_READS, |name| self.read_address(name)).await;
-                confirmed.insert(pool.clone(), begun);
-            }
+            let confirmation = match confirmed.get(pool) {
+                Some(recent) if recent.begun > since => *recent,
+                _ => self.read_holders(pool).await,
+            };
+            confirmed.insert(pool.clone(), confirmation);
+            is_complete &= confirmation.is_complete;
         }
+        is_complete
+    }
+
+    async fn read_holders(&self, pool: &str) -> Confirmation {
+        let begun = Instant::now();
+        let reads = stream::iter(self.services_in(pool)).map(|key| self.read_service(key));
+        let services: Vec<bool> = reads.buffer_unordered(CONCURRENT_READS).collect().await;
+        let reads = stream::iter(self.unbound_addresses_in(pool)).map(|name| self.read_address(name));
+        let addresses: Vec<bool> = reads.buffer_unordered(CONCURRENT_READS).collect().await;
+        let is_complete = |results: &[bool]| results.len() < MAX_READS && !results.contains(&false);
+        Confirmation { begun, is_complete: is_complete(&services) && is_complete(&addresses) }
     }
 
     fn services_in(&self, pool: &str) -> Vec<ServiceKey> {
@@ -65,22 +82,27 @@ impl Confirmer {
         })
     }
 
-    async fn read_service(&self, key: ServiceKey) {
+    /// Returns whether the read succeeded.
+    async fn read_service(&self, key: ServiceKey) -> bool {
         let mark = self.ledger.with(|known| known.mark_of_service(&key));
         let services = Api::<Stored<Service>>::namespaced(self.client.clone(), key.namespace());
-        let Ok(found) = services.get_opt(key.name()).await else { return };
+        let Ok(found) = services.get_opt(key.name()).await else { return false };
         let now = Timestamp::now().as_second();
         self.ledger.with(|known| match found {
             Some(Stored(service)) => known.answer_service(&service, now),
             None => known.service_not_found(&key, &mark, now),
         });
+        true
     }
 
-    async fn read_address(&self, name: String) {
+    /// Returns whether the read succeeded.
+    async fn read_address(&self, name: String) -> bool {
         let mark = self.ledger.with(|known| known.mark_of_entry(EntryKind::Address, &name));
-        if let Ok(None) = Api::<Stored<IPAddress>>::all(self.client.clone()).get_opt(&name).await {
+        let found = Api::<Stored<IPAddress>>::all(self.client.clone()).get_opt(&name).await;
+        if let Ok(None) = found {
             let now = Timestamp::now().as_second();
             self.ledger.with(|known| known.entry_not_found(EntryKind::Address, &name, &mark, now));
         }
+        found.is_ok()
     }
 }

@@ -21,6 +21,9 @@ use super::{Request, Stage, Webhook};
 use crate::ledger::LONGEST_REQUEST;
 use crate::objects::Stored;
 
+/// The kinds whose objects forbid values.
+const KINDS_WITH_RULES: [&str; 2] = ["nodeportranges", "servicepools"];
+
 /// Why a review gets no response. The API server then applies the `failurePolicy`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -100,11 +103,13 @@ impl Replica {
         Ok(())
     }
 
-    fn stale_kind(&self) -> Option<&'static str> {
-        self.webhook.ledger.with(|known| known.stale_kind())
+    /// A stale kind that could make this rejection wrong. Those without rules matter only to a full pool that was not confirmed.
+    fn stale_kind_behind(&self, rejection: &Decision) -> Option<&'static str> {
+        let matters = |kind: &&str| rejection.is_unconfirmed || KINDS_WITH_RULES.contains(kind);
+        self.webhook.ledger.with(|known| known.stale_kinds().find(matters))
     }
 
-    /// A stale cache still chooses values, but rejects nothing: the pool may be gone, or have free values again.
+    /// A stale cache still chooses values, but is no reason to reject: the pool may be gone, or have free values again.
     async fn decide_unless_stale(
         &self,
         stage: Stage,
@@ -112,18 +117,21 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
         let mut decision = self.decide(stage, change, deadline).await?;
-        let Some(kind) = self.stale_kind() else { return Ok(decision) };
         if !decision.rejects() {
-            if !decision.claim.is_empty() {
+            let stale = self.webhook.ledger.with(|known| known.stale_kinds().next());
+            if let Some(kind) = stale.filter(|_| !decision.claim.is_empty()) {
                 decision.warnings.push(format!(
                     "the webhook's cache of {kind} is stale, so it may have chosen a value that is in use; its log names the cause"
                 ));
             }
             return Ok(decision);
         }
+        if self.stale_kind_behind(&decision).is_none() {
+            return Ok(decision);
+        }
         // After a restart of the API server, the watches resume within a moment.
         let patience = call_deadline(deadline);
-        while let Some(kind) = self.stale_kind() {
+        while let Some(kind) = self.stale_kind_behind(&decision) {
             if timeout_at(patience, sleep(RETRY)).await.is_err() {
                 let error = ReviewError::Stale(kind);
                 tracing::warn!(namespace = change.key.namespace(), service = change.key.name(), "{error}");
@@ -153,12 +161,12 @@ impl Replica {
         let mut job = Job::new(stage, Arc::clone(change), deadline);
         let mut decision = self.submit(job.clone()).await?;
         if !decision.exhausted.is_empty() {
-            // After a timeout, the cache has to do.
-            let _ =
-                timeout_at(call_deadline(deadline), self.confirmer.confirm(&decision.exhausted, job.arrived))
-                    .await;
+            let confirmation = self.confirmer.confirm(&decision.exhausted, job.arrived);
+            let is_confirmed = timeout_at(call_deadline(deadline), confirmation).await == Ok(true);
+            // Without a confirmation, the cache has to do.
             job.confirmed = true;
             decision = self.submit(job).await?;
+            decision.is_unconfirmed = !is_confirmed;
         }
         if creates
             && (decision.rejects() || stage == Stage::Validate)

@@ -51,9 +51,9 @@ impl Known {
         }
     }
 
-    /// A kind whose watch is failing, if there is one.
-    pub(crate) fn stale_kind(&self) -> Option<&'static str> {
-        self.kinds.stale.first().copied()
+    /// The kinds whose watches are failing.
+    pub(crate) fn stale_kinds(&self) -> impl Iterator<Item = &'static str> {
+        self.kinds.stale.iter().copied()
     }
 
     /// Whether the server serves a kind. That is assumed until a list shows otherwise.

@@ -160,6 +160,7 @@ impl Input<'_> {
             claim,
             doubt: shortage.map(doubt_about).or(is_withheld.then_some(Doubt::Cache)),
             exhausted: exhausted_pools(shortage),
+            is_unconfirmed: false,
             reasons: chosen.into_iter().map(|value| self.reason_for(value, choice.membership)).collect(),
         }
     }

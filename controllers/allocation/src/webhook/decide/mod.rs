@@ -50,6 +50,8 @@ pub(super) struct Decision {
     pub(super) doubt: Option<Doubt>,
     /// The pools that had no free value, according to the cache.
     pub(super) exhausted: Vec<String>,
+    /// Whether a pool was exhausted and the API server could not confirm that.
+    pub(super) is_unconfirmed: bool,
     pub(super) reasons: Vec<Reason>,
 }
 
