@@ -1,7 +1,7 @@
 //! Compares the cached inputs of a reconcile with consistent lists, while `takeover.rs` distrusts their caches.
 //!
-//! Inputs that differ postpone the write until the watch catches up. Inputs that cannot be read do not hold up a change of pods
-//! that is newer than the stored objects, and hold up other changes only for a while.
+//! Inputs that differ postpone the write until the watch catches up or the kind is relisted. Inputs that cannot be read do not
+//! hold up a change of pods that is newer than the stored objects, and hold up other changes only for a while.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,6 +88,7 @@ impl Context {
             self.takeover.mark(kind, key, false);
             if matches!(result, Ok(Ok(false))) {
                 attempt.metrics().watches().lagged(kind, attempt.retries() >= RETRIES_BEFORE_WARNING);
+                self.takeover.differed(kind);
                 return Err(Error::Postponed);
             }
             self.takeover.was_unreadable(kind, began);

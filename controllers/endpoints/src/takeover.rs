@@ -54,6 +54,8 @@ struct Behind {
     cost: usize,
     /// When the first of the current series of failed confirmations began, and when the last one ended.
     unreadable: Option<(Instant, Instant)>,
+    /// The watch's resource version when a list last differed from the cache, and when that first happened at this version.
+    differs: Option<(Option<u64>, Instant)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,6 +89,7 @@ impl Progress {
                 keys: HashMap::default(),
                 cost: 0,
                 unreadable: self.behind.get(&watch.kind()).and_then(|before| before.unreadable),
+                differs: None,
             };
             self.behind.insert(watch.kind(), behind);
         }
@@ -185,6 +188,22 @@ impl Takeover {
         for kind in [kind, ObjectKind::Nodes] {
             self.with(kind, |behind| *behind.target.get_or_insert(version));
         }
+    }
+
+    /// A consistent list differed from the cache. If the watch stays silent all the same, the kind is relisted: its API server
+    /// may be stuck, or a restore may have reused the resource versions of the missing changes.
+    pub(crate) fn differed(&self, kind: ObjectKind) {
+        self.with(kind, |behind| {
+            let version = behind.watch.resource_version();
+            match behind.differs {
+                Some((at, since)) if at == version && since.elapsed() < PATIENCE => {}
+                Some((at, _)) if at == version => {
+                    behind.differs = None;
+                    behind.watch.relist();
+                }
+                _ => behind.differs = Some((version, Instant::now())),
+            }
+        });
     }
 
     /// A confirmation that began at `began` failed.

@@ -403,6 +403,11 @@ impl Watch {
         self.guard.is_steady()
     }
 
+    /// Replaces the cache with a list, because the open watch has missed a change.
+    pub fn relist(&self) {
+        self.guard.relist();
+    }
+
     /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, which differs from none.
     #[must_use]
     pub fn has_objects(&self) -> bool {

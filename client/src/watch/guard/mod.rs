@@ -119,6 +119,12 @@ impl Guard {
         self.leave_watch(Phase::Idle);
     }
 
+    /// Closes the open watch because it has missed a change, and causes a list.
+    pub fn relist(&self) {
+        let why = "the watch has not delivered a change that a list shows".to_owned();
+        self.leave_watch(Phase::Invalid(WatchError::Expired(why)));
+    }
+
     fn leave_watch(&self, next: Phase) {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Watching { .. }) {

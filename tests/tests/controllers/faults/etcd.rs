@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use http::Request;
@@ -21,7 +20,6 @@ use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
 
 use super::{BINARY, Namespace, follow_both, server, until_both_ready};
 
@@ -191,15 +189,13 @@ async fn a_lagging_server_does_not_mislead_a_leader(#[case] warm: bool) {
         command.arg("--secure-port=0");
         (Process::start(command, &dir.path().join("log")).unwrap(), dir)
     };
-    // The lag lasts until the successor has written, or has clearly chosen to wait.
-    let has_written = || both.iter().all(|events| !events.objects("marker").is_empty());
-    let _ =
-        timeout(Duration::from_secs(15), eventually("a write", async || has_written().then_some(()))).await;
-    sleep(Duration::from_secs(1)).await;
+    // A consistent list bypasses the server's cache, so the successor need not wait for the end of the lag.
+    until_both_ready(&both, "marker", &[NEW]).await;
     assert!(caches_old().await, "the server does not lag");
     hold.send_replace(false);
+    namespace.add_service("later", "web").await;
+    until_both_ready(&both, "later", &[NEW]).await;
 
-    until_both_ready(&both, "marker", &[NEW]).await;
     for (events, before) in both.iter().zip(before) {
         let states = [events.replay("web").0.split_off(before), events.replay("marker").0].concat();
         assert!(states.iter().all(|ready| ready.iter().eq([NEW])), "{states:?}\n{}", successor.output());
