@@ -92,8 +92,9 @@ impl EndpointControllers {
         let metrics = runtime.metrics().watches().clone();
         let kind = K::KIND;
         let watch = runtime.watch(kind);
-        // Pods are listed last, so that they are at least as recent as the slices that were planned from them.
-        let after = if kind == Pods { self.watches_of(&[Slices, Endpoints]) } else { Vec::new() };
+        // Pods are listed last, so that they are at least as recent as the slices that were planned from them, and so
+        // that those of deleted Nodes are not published before the Nodes are known.
+        let after = if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
         context.takeover.add_watch(watch.clone());
         let mut has_listed = false;
         let mut awaits_page = false;
