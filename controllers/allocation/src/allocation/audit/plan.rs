@@ -11,7 +11,7 @@ use service_api::crds::nodeport::port_of;
 use smallvec::SmallVec;
 
 use crate::allocation::draft::Draft;
-use crate::ledger::{Entry, EntryKind, Known};
+use crate::ledger::{Entry, EntryKind, Facts, Known};
 use crate::report::words::few;
 
 /// How long an entry that an API server created may exist without its Service. Upstream allows the same.
@@ -89,6 +89,9 @@ pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Sec
             continue;
         }
         let has = facts.is_some_and(|facts| facts.addresses().contains(&address));
+        if !has && is_about_to_be_assigned(facts, entry) {
+            continue;
+        }
         let age = now - entry.created;
         if !has && entry.managed && age < LEAK_GRACE {
             verdict.later = Some(verdict.later.unwrap_or(LEAK_GRACE).min(LEAK_GRACE - age).max(1));
@@ -115,6 +118,12 @@ pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Sec
     }
     guard(known, key, protect, &mut verdict);
     verdict
+}
+
+/// Whether the allocation controller created the entry for a Service that still waits for its values. However old it is, that
+/// controller may be assigning it just now.
+fn is_about_to_be_assigned(facts: Option<&Facts>, entry: &Entry) -> bool {
+    facts.is_some_and(|facts| facts.lacking().is_some() && entry.parent_uid.as_ref() == Some(&facts.uid))
 }
 
 /// Whether a Service has exactly the addresses of its entries, and all of them are in a range. That holds for nearly every
@@ -239,17 +248,13 @@ pub(crate) fn node_ports(known: &Known, key: &ServiceKey) -> Verdict {
             }
         }
     }
-    // What is made for a Service before it gets its values is not unused.
-    let is_next = |entry: &Entry| {
-        facts.is_some_and(|facts| facts.lacking().is_some() && entry.parent_uid.as_ref() == Some(&facts.uid))
-    };
     let unused = known.entries_of(key).filter(|entry| {
         entry.kind == EntryKind::Port
             && entry.managed
             && entry.version > 0
             && !entry.going
             && !wanted.contains_key(&*entry.name)
-            && !is_next(entry)
+            && !is_about_to_be_assigned(facts, entry)
     });
     verdict.frees = unused.cloned().collect();
     verdict

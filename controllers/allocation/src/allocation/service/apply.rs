@@ -24,6 +24,22 @@ pub(super) struct Apply<'a> {
 impl Apply<'_> {
     /// Returns false if the ledger was outdated. It has been corrected, and the Service needs a new plan.
     pub(super) async fn decision(self, decision: &Decision) -> Answer<bool> {
+        let assigned = self.assign(decision).await;
+        if assigned == Ok(false) {
+            return assigned;
+        }
+        // Other Services may be waiting for the values of a deleted predecessor, so those are released even after a failure.
+        let current = decision.basis.as_ref().map(|(_, uid)| uid);
+        for entry in &decision.frees {
+            if assigned.is_ok() || entry.parent_uid.as_ref() != current {
+                self.release(entry, current).await?;
+            }
+        }
+        assigned
+    }
+
+    /// Gives the Service its values. Returns false if the ledger was outdated.
+    async fn assign(self, decision: &Decision) -> Answer<bool> {
         // The entries are independent of each other.
         for created in join_all(decision.creates.iter().map(|draft| self.create(draft))).await {
             if !created? {
@@ -48,9 +64,6 @@ impl Apply<'_> {
                 }
                 Err(error) => return Err(error),
             }
-        }
-        for entry in &decision.frees {
-            self.release(entry, decision.basis.as_ref().map(|(_, uid)| uid)).await?;
         }
         Ok(true)
     }

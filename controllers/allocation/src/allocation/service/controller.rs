@@ -21,6 +21,8 @@ use crate::ledger::Ledger;
 const ROUNDS: usize = 16;
 /// A Service that cannot get its values is retried after this time, or sooner if a value is released.
 const RETRY: Duration = Duration::from_secs(10);
+/// A claim changes its entry, and that event would repeat a failed reconcile immediately, with another claim.
+const PAUSE_AFTER_CLAIM: Duration = Duration::from_secs(1);
 
 pub(crate) struct AllocationController {
     pub(crate) server: Server,
@@ -49,7 +51,12 @@ impl Reconciler for AllocationController {
         for _ in 0..ROUNDS {
             let decision = self.plan(&service);
             attempt.decided(|| decision.words());
-            if decision.is_idle() || apply.decision(&decision).await? {
+            let pause_after_claim = |_: &_| {
+                if !decision.claims.is_empty() {
+                    attempt.hold_back(PAUSE_AFTER_CLAIM);
+                }
+            };
+            if decision.is_idle() || apply.decision(&decision).await.inspect_err(pause_after_claim)? {
                 return Ok(self.report(attempt, service, decision.problems.iter()));
             }
         }
