@@ -6,6 +6,9 @@ use http::request::Parts;
 use http::{Method, Response};
 use serde_json::{Value, json};
 
+/// The page size with which the endpoint controllers confirm their inputs. No watcher uses it.
+const CONFIRMATION_PAGE: &str = "500";
+
 /// A request, by the parts that faults depend on.
 pub(super) struct Call {
     pub(super) parts: Parts,
@@ -53,10 +56,11 @@ impl Call {
         self.parameter("watch") == Some("true")
     }
 
-    /// Whether it fills a cache, unlike a list of one object or a selection without pages.
+    /// Whether it fills a cache, unlike a list of one object, a selection without pages or a confirmation of all objects.
     pub(super) fn is_list(&self) -> bool {
         let selects = self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_some();
-        let is_lookup = self.parameter("limit").map_or(selects, |limit| limit == "1");
+        let is_lookup =
+            self.parameter("limit").map_or(selects, |limit| ["1", CONFIRMATION_PAGE].contains(&limit));
         let lists =
             if self.is_watch() { self.parameter("sendInitialEvents") == Some("true") } else { !is_lookup };
         lists && !self.writes() && self.key.is_none()

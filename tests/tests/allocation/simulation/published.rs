@@ -24,6 +24,10 @@ type Addresses = BTreeMap<String, bool>;
 pub(super) struct Published {
     /// By address, every readiness that the pod has had, and `None` once it is deleted.
     pods: BTreeMap<String, Vec<Option<bool>>>,
+    /// By address, the Node of the pod.
+    nodes: BTreeMap<String, String>,
+    /// The addresses whose Node has been deleted. Their removal does not show that the controller has seen the pod's deletion.
+    orphans: BTreeSet<String>,
     /// By resource, Service and address, the earliest of those states that explains what has been published.
     reached: BTreeMap<(&'static str, String, String), usize>,
     /// The resources and Services for which each address of the anchor has been published.
@@ -202,6 +206,7 @@ impl Published {
         let key = |address: &String| (change.resource, service.to_owned(), address.clone());
         for address in old.keys().filter(|address| !new.contains_key(*address)) {
             if let Some(states) = self.pods.get(address).filter(|states| states.last() == Some(&None))
+                && !self.orphans.contains(address)
                 && published(objects, change.resource, service).iter().all(|(other, _)| other != address)
             {
                 self.reached.insert(key(address), states.len() - 1);
@@ -229,8 +234,13 @@ impl Invariants for Published {
         match change.resource {
             "pods" => {
                 for address in addresses_of(object) {
+                    self.nodes.insert(address.clone(), text(&object["spec"]["nodeName"]));
                     self.pods.entry(address).or_default().push(change.new.as_deref().map(is_ready));
                 }
+            }
+            "nodes" if change.new.is_none() => {
+                let on_node = self.nodes.iter().filter(|(_, node)| **node == change.key);
+                self.orphans.extend(on_node.map(|(address, _)| address.clone()));
             }
             "endpoints" | "endpointslices" if service_of(object) != SCRATCH => {
                 let service = service_of(object);

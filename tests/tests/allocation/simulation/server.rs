@@ -104,6 +104,8 @@ pub(super) struct State {
     pub(super) lags: BTreeMap<(&'static str, String), (u64, Instant)>,
     /// The revision of the last restore with a bump. As in etcd, watches from before it have expired.
     compacted: u64,
+    /// The revisions that restores without a bump have discarded, and that the server therefore uses twice.
+    reused: BTreeSet<u64>,
     /// Whether admission adds [`ADMITTED`] to new slices and Endpoints.
     pub(super) mutates: bool,
     /// Whether a policy forbids removing that annotation.
@@ -123,6 +125,8 @@ pub(crate) struct Connection {
     pub(crate) writes: Mutex<Vec<String>>,
     /// By resource. Cancelling a token closes the watch, and later ones get 410 until the process has relisted.
     pub(crate) watches: Mutex<BTreeMap<String, CancellationToken>>,
+    /// The resource and revision of each list since the last restore that no watch has continued yet.
+    lists: Mutex<Vec<(String, u64)>>,
     /// Cancelled when the process is killed. Nothing that it sends arrives after that.
     pub(crate) killed: CancellationToken,
     /// A write that the process cancelled while admission was still within kube-apiserver's time limit.
@@ -132,6 +136,13 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Whether a watch from this revision continues a list.
+    fn take_list(&self, resource: &str, revision: u64) -> bool {
+        let mut lists = self.lists.lock();
+        let position = lists.iter().position(|(listed, at)| listed == resource && *at == revision);
+        position.map(|position| lists.remove(position)).is_some()
+    }
+
     fn count_request(&self) {
         let mut recent = self.recent.lock();
         recent.push_back(Instant::now());
@@ -192,6 +203,7 @@ impl Server {
             lease_failures: 0,
             lags: BTreeMap::new(),
             compacted: 0,
+            reused: BTreeSet::new(),
             mutates: false,
             protects: false,
             fail_once: None,
@@ -234,6 +246,7 @@ impl Server {
             process,
             writes: Mutex::default(),
             watches: Mutex::default(),
+            lists: Mutex::default(),
             killed: CancellationToken::new(),
             abandoned: Mutex::default(),
             recent: Mutex::default(),
@@ -289,6 +302,8 @@ impl Server {
         let is_lost = call.writes() && self.0.lock().strikes(Window::Lost, &call);
         let router = self.0.lock().history.router.clone();
         if call.is_list() {
+            let revision = self.0.lock().history.revision();
+            connection.lists.lock().push((call.resource.clone(), revision));
             let mut open = connection.watches.lock();
             let token = open.entry(call.resource.clone()).or_default();
             if token.is_cancelled() {
@@ -380,6 +395,9 @@ impl State {
     pub(super) fn restore(&mut self, snapshot: u64, bump: bool, mut invariants: Box<dyn Invariants>) {
         let revision = if bump { self.history.revision() + 10 } else { snapshot };
         self.compacted = if bump { revision } else { 0 };
+        if !bump {
+            self.reused.extend(snapshot + 1..=self.history.revision());
+        }
         self.history = self.history.restored(snapshot, revision);
         self.objects = Objects::default();
         for change in &self.history.changes {
@@ -393,6 +411,7 @@ impl State {
         self.lags.clear();
         for connection in &self.connections {
             connection.watches.lock().values().for_each(CancellationToken::cancel);
+            connection.lists.lock().clear();
         }
     }
 
@@ -570,7 +589,10 @@ impl State {
                 connection.watches.lock().get(&call.resource).is_some_and(CancellationToken::is_cancelled);
             // A process may watch a resource twice, and one relist must not revive the other watch.
             let compacted = version.is_some_and(|version| (1..self.compacted).contains(&version));
-            if compacted || (expired && version <= Some(self.history.revision())) {
+            // No client can notice a restore once the server has reached its version again, so the server has to tell it.
+            let follows_list = version.is_some_and(|version| connection.take_list(&call.resource, version));
+            let is_ambiguous = !follows_list && version.is_some_and(|version| self.reused.contains(&version));
+            if compacted || ((expired || is_ambiguous) && version <= Some(self.history.revision())) {
                 let response = Response::new(expired_event().into());
                 return Some(Reply { outcome: "410".to_owned(), response: Some(response) });
             }
