@@ -79,7 +79,7 @@ impl Lookout {
         self.traces.iter().find(|(of, _)| *of == family).map(|(_, traces)| *traces).unwrap_or_default()
     }
 
-    /// Legacy iptables has no notifications, so the iptables back end lists it. Its syncs delete the canary.
+    /// Legacy iptables has no notifications, so the iptables back end lists it. Its second sync after the canary appeared deletes it.
     pub(super) fn look_at_legacy_iptables(&self) -> impl Future<Output = Option<Sign>> + use<> {
         let family =
             self.traces.first().map(|(family, _)| *family).filter(|_| self.backend == Backend::Iptables);

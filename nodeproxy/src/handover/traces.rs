@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Mode `iptables` creates this chain when it starts. We never do.
-pub(super) const CANARY: &str = "KUBE-PROXY-CANARY";
+pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 // From `linux/netlink.h` and `nf_tables.h`.
 const NLM_F_ACK: u16 = 4;
 const NFTA_CHAIN_HANDLE: u16 = 2;

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     conntrack::Front,
     endpoint::ServiceKey,
+    handover::CANARY,
     nft::run::RunError,
     switch::Switch,
     sync::{Known, Report},
@@ -35,6 +36,8 @@ struct Tables {
     unreadable: BTreeMap<&'static str, String>,
     /// UDP frontends in chains that this process did not write.
     found_fronts: BTreeSet<Front>,
+    /// Whether the last read found the canary of a starting kube-proxy.
+    has_seen_canary: bool,
 }
 
 impl Tables {
@@ -63,6 +66,7 @@ impl Tables {
                 }
             }
         }
+        self.spare_new_canary(&mut saved);
         let damaged = diff::recognize(&mut saved, &self.written);
         for chain in ["KUBE-SERVICES", "KUBE-NODEPORTS"] {
             let [found, written] = [&saved, &self.written].map(|rules| rules.get("nat")?.get(chain));
@@ -70,6 +74,16 @@ impl Tables {
             self.found_fronts.extend(rules.filter_map(|rule| udp_front(rule, self.family)));
         }
         (saved, damaged)
+    }
+
+    /// Hides a canary that has appeared since the last read, so that this sync does not delete it. With legacy iptables it is
+    /// the only sign of a returning kube-proxy, and it may have appeared after the hand-over last looked for it.
+    fn spare_new_canary(&mut self, saved: &mut Ruleset) {
+        let Some(nat) = saved.get_mut("nat") else { return };
+        let was_seen = std::mem::replace(&mut self.has_seen_canary, nat.contains_key(CANARY));
+        if !was_seen && !self.written.is_empty() {
+            nat.remove(CANARY);
+        }
     }
 
     /// Removes the jumps from the tables in which they may exist unseen.
@@ -108,6 +122,7 @@ impl IptablesSyncer {
                         written: Ruleset::new(),
                         unreadable: BTreeMap::new(),
                         found_fronts: BTreeSet::new(),
+                        has_seen_canary: false,
                     });
                 }
                 Err(error) => unusable.push((family, error)),
@@ -270,5 +285,21 @@ mod tests {
         let script =
             "*nat\n-A KUBE-SVC-A -m comment --comment \"shop/web:http -> 10.0.0.1:80\" -m recent\nCOMMIT\n";
         assert_eq!(culprit(script, error), found.then(|| ServiceKey::new("shop", "web")));
+    }
+
+    #[test]
+    fn a_new_canary_survives_one_sync() {
+        let mut tables = Tables {
+            family: Family::V4,
+            written: parse("*nat\n:KUBE-SERVICES - [0:0]\nCOMMIT\n"),
+            unreadable: BTreeMap::new(),
+            found_fronts: BTreeSet::new(),
+            has_seen_canary: false,
+        };
+        for is_deleted in [false, true] {
+            let mut saved = parse("*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-PROXY-CANARY - [0:0]\nCOMMIT\n");
+            tables.spare_new_canary(&mut saved);
+            assert_eq!(diff::script(&saved, &tables.written).contains(CANARY), is_deleted);
+        }
     }
 }
