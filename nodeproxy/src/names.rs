@@ -15,6 +15,8 @@ pub type Name = Arc<str>;
 
 /// The comment of the table, by which another proxy's table of this layout is known too.
 pub const TABLE_COMMENT: &str = "rules for kube-proxy";
+/// kube-proxy's mode `iptables` creates this chain when it starts. We never do.
+pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 /// The table, in the families `ip` and `ip6`.
 pub const TABLE: &str = "kube-proxy";
 /// Longest name after a prefix: 256 bytes of the kernel with room for the end and the longest prefix.

@@ -2,11 +2,12 @@
 
 use service_api::address::Family;
 
-use super::traces::{CANARY, Reader, Sign, Traces};
+use super::traces::{Reader, Sign, Traces};
 use crate::{
     config::Backend,
     iptables::{self, Tool},
     migrate,
+    names::CANARY,
     nft::{
         netlink::{Netlink, Notifications},
         run::Kernel as _,

@@ -21,7 +21,6 @@ use crate::{config::Backend, migrate, names};
 use lookout::Lookout;
 use search::KubeProxy;
 pub(crate) use search::{HEALTH_PORT, METRICS_PORT, Search};
-pub(crate) use traces::CANARY;
 use traces::Sign;
 
 /// The pause between two searches.

@@ -11,12 +11,10 @@ use service_api::address::Family;
 
 use crate::{
     config::Backend,
-    names::TABLE,
+    names::{CANARY, TABLE},
     nft::wire::{Kind, Socket, SocketError, family_number, generation_of, message, of_family},
 };
 
-/// Mode `iptables` creates this chain when it starts. We never do.
-pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
 // From `linux/netlink.h` and `nf_tables.h`.
 const NLM_F_ACK: u16 = 4;
 const NFTA_CHAIN_HANDLE: u16 = 2;

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     conntrack::Front,
     endpoint::ServiceKey,
-    handover::CANARY,
+    names::CANARY,
     nft::run::RunError,
     switch::Switch,
     sync::{Known, Report},
