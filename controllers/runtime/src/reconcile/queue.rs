@@ -8,6 +8,7 @@ use kube::core::{ObjectMeta, PartialObjectMeta};
 use kube::runtime::reflector::{self, ObjectRef, Store, store::Writer};
 use kube::runtime::watcher::Event;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::schedule::{Schedule, WorkItem};
@@ -22,6 +23,7 @@ pub(super) type StoredKey = PartialObjectMeta<Service>;
 pub struct WorkQueue {
     pub(crate) controller: ControllerId,
     state: Mutex<(Schedule, Option<Input>)>,
+    enqueued: Notify,
 }
 
 /// The input of a running `Controller`.
@@ -34,13 +36,26 @@ struct Input {
 impl WorkQueue {
     /// A queue that reconciles up to `concurrency` keys at a time, and in which changes of pods wait for `batch`.
     pub(crate) fn new(controller: ControllerId, concurrency: usize, batch: Duration) -> Self {
-        Self { controller, state: Mutex::new((Schedule::new(concurrency, batch), None)) }
+        let state = Mutex::new((Schedule::new(concurrency, batch), None));
+        Self { controller, state, enqueued: Notify::new() }
     }
 
     /// Requests a reconcile.
     pub fn enqueue(&self, item: WorkItem<impl Into<ObjectName>>) {
         if self.state.lock().1.is_some() {
             self.update(|schedule, now| schedule.enqueue(item, now));
+            self.enqueued.notify_waiters();
+        }
+    }
+
+    /// Waits until a key has had an event since its last reconcile began.
+    pub(super) async fn wait_for_event(&self, key: &ObjectName) {
+        loop {
+            let enqueued = self.enqueued.notified();
+            if self.state.lock().0.has_events(key) {
+                return;
+            }
+            enqueued.await;
         }
     }
 

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::attempt::Attempt;
 use super::queue::{StoredKey, WorkQueue, name_of};
-use super::schedule::{Turn, Waits, Work};
+use super::schedule::{Pause, Turn, Waits, Work};
 use crate::client::KubeApi;
 use crate::controller::{Key, ObjectName};
 use crate::report::events::{REPEAT_WARNINGS, Reporter};
@@ -176,8 +176,18 @@ impl<R: Reconciler<K>, K> Context<R, K> {
             }
         };
         metrics.reconcile_ended(controller, result, attempt.started().elapsed().as_secs_f64());
-        if result == SyncResult::Error && !pause.is_zero() {
-            self.stop.run_until_cancelled(tokio::time::sleep(pause)).await;
+        if result == SyncResult::Error {
+            self.stop.run_until_cancelled(self.pause(key, pause)).await;
+        }
+    }
+
+    async fn pause(&self, key: &ObjectName, pause: Pause) {
+        match pause {
+            Pause::None => {}
+            Pause::UntilEvent(longest) => {
+                let _ = tokio::time::timeout(longest, self.queue.wait_for_event(key)).await;
+            }
+            Pause::Fixed(time) => tokio::time::sleep(time).await,
         }
     }
 }

@@ -4,7 +4,8 @@
 //! limiter, not in a task, because kube's runner polls all of its tasks whenever one of them finishes.
 //!
 //! Two pauses bound the load on a failing server, whatever the number of keys. A key keeps its permit during a `Retry-After`, as
-//! client-go's workers sleep. Other retries have a few permits of their own, and keep them for a moment if they fail again.
+//! client-go's workers sleep. Other retries have a few permits of their own. If they fail again, they keep them for a moment,
+//! or until their key has a new event.
 
 use std::time::Duration;
 
@@ -148,8 +149,18 @@ pub(super) struct Work {
 pub(super) struct Waits {
     /// The time until the retry.
     pub(super) backoff: Duration,
-    /// How long the key keeps its permit.
-    pub(super) pause: Duration,
+    pub(super) pause: Pause,
+}
+
+/// How long a key keeps its permit after a failed reconcile.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum Pause {
+    #[default]
+    None,
+    /// For this time, or until the key has an event.
+    UntilEvent(Duration),
+    /// For this time, because the API server asked for it.
+    Fixed(Duration),
 }
 
 impl Schedule {
@@ -190,6 +201,11 @@ impl Schedule {
             }
             _ => {}
         }
+    }
+
+    /// Whether a key has had an event since its last reconcile began.
+    pub(super) fn has_events(&self, key: &ObjectName) -> bool {
+        self.entries.get(key).is_some_and(|entry| entry.events.is_some())
     }
 
     /// When a key is due: for its events or for its retry, whichever is sooner.
@@ -280,9 +296,9 @@ impl Schedule {
             matches!(error, Some(RequestError::Unreachable(_) | RequestError::Rejected { code: 401, .. }));
         entry.trigger.again(work.trigger);
         let pause = match entry.lane {
-            _ if has_retry_after => backoff,
-            Lane::Retries if entry.is_budgeted => RETRY_PAUSE,
-            Lane::Retries | Lane::Events => Duration::ZERO,
+            _ if has_retry_after => Pause::Fixed(backoff),
+            Lane::Retries if entry.is_budgeted => Pause::UntilEvent(RETRY_PAUSE),
+            Lane::Retries | Lane::Events => Pause::None,
         };
         Waits { backoff, pause }
     }

@@ -174,15 +174,22 @@ async fn failing_keys_share_a_budget_and_recover_at_full_speed(
     assert_eq!(running.script.log.lock().len() - failed, 300);
 }
 
+#[rstest::rstest]
+#[case::its_retry_waits_for_a_permit(false)]
+#[case::its_retry_has_just_failed(true)]
 #[tokio::test(start_paused = true)]
-async fn an_event_does_not_wait_behind_retries() {
+async fn an_event_does_not_wait_behind_retries(#[case] is_latest: bool) {
     let outage = Some(RequestError::Unknown(String::new())).into();
     let running = Running::start(8, Duration::ZERO, Script { outage, ..slow(1) }).await;
     (0..300).for_each(|number| running.enqueue(&number.to_string(), Urgency::Now));
     sleep(ms(1000)).await;
-    running.enqueue("299", Urgency::Out);
+    // Backoffs have jitter, so the log has to show which keys were retried.
+    let mut names: Vec<_> = (0..300).map(|number| number.to_string()).collect();
+    names.sort_by_cached_key(|name| running.position(name));
+    let name = &names[if is_latest { 299 } else { 0 }];
+    running.enqueue(name, Urgency::Out);
     sleep(ms(5)).await;
-    assert_eq!(running.times("299").last(), Some(&1000));
+    assert_eq!(running.times(name).last(), Some(&1000), "{name}");
 }
 
 #[rstest::rstest]
