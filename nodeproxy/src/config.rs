@@ -47,7 +47,7 @@ pub enum LocalTraffic {
 /// Which addresses of the node take node port traffic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NodePortAddresses {
-    /// The primary ones of the Node object.
+    /// The primary ones of the Node object. If it lists only one IP family, all addresses of the other family, as in kube-proxy.
     #[default]
     Primary,
     /// All of them but loopback.
@@ -116,7 +116,9 @@ impl NodeView {
     pub fn node_port_ips(&self, settings: &RuleSettings, family: Family) -> Option<Vec<IpAddr>> {
         match &settings.node_port_addresses {
             NodePortAddresses::All => None,
-            NodePortAddresses::Primary => Some(self.info.primary(family).into_iter().collect()),
+            // kube-proxy would open all addresses, also those of a Node that is still registering.
+            NodePortAddresses::Primary if self.info.addresses.is_empty() => Some(Vec::new()),
+            NodePortAddresses::Primary => self.info.primary(family).map(|ip| vec![ip]),
             NodePortAddresses::In(nets) => {
                 let of_family: Vec<_> = nets.iter().filter(|net| Family::of(net.addr()) == family).collect();
                 // As in kube-proxy, a family without a range is unrestricted.

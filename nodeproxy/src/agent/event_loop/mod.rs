@@ -218,14 +218,9 @@ impl Agent {
     fn take(&mut self, input: Input) {
         let touched = match input {
             Input::Service(seen) => {
-                let is_listed = watches::ends(&seen);
-                self.synced.services |= is_listed;
+                self.synced.services |= watches::ends(&seen);
                 let touched = self.cluster.on_service(self.options.admit(seen));
                 self.series.services.add(touched.services.len());
-                // Some problems depend on the Services, and must be logged before a takeover.
-                if is_listed && self.synced.node {
-                    self.reporter.node(&self.cluster, self.node_problem());
-                }
                 touched
             }
             Input::Slice(seen) => {

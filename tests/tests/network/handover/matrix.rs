@@ -78,13 +78,17 @@ fn list(items: impl IntoIterator<Item = Value>) -> String {
     json!({"apiVersion": "v1", "kind": "List", "items": items.into_iter().collect::<Vec<_>>()}).to_string()
 }
 
-fn objects(families: &[Family]) -> String {
+fn node_status(families: &[Family]) -> Value {
     let addresses: Vec<_> =
         families.iter().map(|family| json!({"type": "InternalIP", "address": family.node})).collect();
+    json!({"addresses": addresses})
+}
+
+fn objects(families: &[Family]) -> String {
     // A label that kube-proxy uses makes it sync a family without Services again.
     let labels = json!({"topology.kubernetes.io/zone": "z"});
     let mut items = vec![
-        json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}, "status": {"addresses": addresses}}),
+        json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": labels}, "status": node_status(families)}),
     ];
     for service in [STEADY, PLAIN, STICKY, LOCAL] {
         let ips: Vec<_> = families.iter().map(|family| format!("{}{service}", family.services)).collect();
@@ -183,6 +187,12 @@ impl Scene {
             until_logged(&mut new, SERVING).await;
         }
         new
+    }
+
+    async fn set_node_addresses(&self, families: &[Family]) {
+        let patch = json!({"status": node_status(families)}).to_string();
+        let command = "patch node n1 --subresource=status --type=merge --patch-file=/dev/stdin";
+        self.node.lab.ok_with(command, &patch).await;
     }
 
     /// Opens a connection to `STEADY` every 20 ms until the sender is dropped. The result is the number that failed.
@@ -299,4 +309,38 @@ fn every_hand_over_keeps_traffic_and_health_ports(#[case] families: &'static [Fa
             thread.spawn_scoped(scope, move || runtime().block_on(walk(families, overlap, index))).unwrap();
         }
     });
+}
+
+#[rstest]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_takeover_keeps_the_node_ports_of_a_family_that_the_node_does_not_list(
+    #[values(OURS[0], OURS[1])] ours: Proxy,
+) {
+    let scene = Scene::start(&FAMILIES).await;
+    sh("ip addr add 2001:db8::3/64 dev to-client nodad");
+    let secondary = address("2001:db8::3", 30_000 + PLAIN);
+    scene.set_node_addresses(&FAMILIES[..1]).await;
+    let upstream = Proxy::KubeProxy("nftables");
+    let process = scene.launch(upstream, "").await;
+    scene.check_traffic().await;
+    scene.reaches("client", secondary.clone(), "").await;
+
+    // kube-proxy serves no health check node port in that family, so the hand-over does not check it.
+    let _process = scene.hand_over(process, upstream, ours, false).await;
+    scene.check_traffic().await;
+    scene.check_health(200).await;
+    scene.reaches("client", secondary.clone(), "").await;
+
+    scene.set_node_addresses(&FAMILIES).await;
+    until("only the primary address serves node ports", || {
+        let target = secondary.clone();
+        inside("client", move || connect(&target)).join().unwrap().is_err()
+    })
+    .await;
+    scene.check_traffic().await;
+    scene.check_health(200).await;
+
+    scene.set_node_addresses(&FAMILIES[..1]).await;
+    scene.reaches("client", secondary, "").await;
 }
