@@ -199,6 +199,20 @@ async fn saved_rules_of_kube_proxy_close_no_health_port(#[values("", "--backend=
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
+async fn a_canary_without_kube_proxy_does_not_freeze_legacy_iptables() {
+    let node = Node::start().await;
+    node.use_iptables("legacy");
+    let mut ours = node.ours("--backend=iptables --sync-period=1s").await;
+    sh("iptables -t nat -N KUBE-PROXY-CANARY");
+    until_logged(&mut ours, "save its rules again").await;
+    until("the canary is deleted", || !sh("iptables-save -t nat").contains("KUBE-PROXY-CANARY")).await;
+    assert!(from_client(NODE_PORT).is_some());
+    node.lab.ok("delete service web").await;
+    until("the proxy applies changes", || from_client(NODE_PORT).is_none()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
 async fn an_unprivileged_process_does_not_keep_the_proxy_waiting() {
     let node = Node::start().await;
     let bind = || {
