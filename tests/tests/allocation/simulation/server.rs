@@ -394,7 +394,8 @@ impl State {
     /// revision continues above the discarded ones.
     pub(super) fn restore(&mut self, snapshot: u64, bump: bool, mut invariants: Box<dyn Invariants>) {
         let revision = if bump { self.history.revision() + 10 } else { snapshot };
-        self.compacted = if bump { revision } else { 0 };
+        // The snapshot keeps the compaction of an earlier restore.
+        self.compacted = if bump { revision } else { self.compacted.min(snapshot) };
         if !bump {
             self.reused.extend(snapshot + 1..=self.history.revision());
         }
