@@ -1,9 +1,6 @@
 //! Random topologies and faults. If any node could serve an address, its clients must be served within a bound.
 //!
 //! `ELECTION_SEEDS=10000` runs more seeds, and `ELECTION_SEEDS=7..8` replays one.
-//!
-//! Of the first 10,000 seeds, 2100, 2526, 6190, 6400 and 7392 fail. In each, the holder hears nothing on a link without a gateway, so it
-//! does not repeat its announcements. A real client would ask for the address, but the simulated ones never do.
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -38,6 +35,7 @@ const fn has_rivals(seed: u64) -> bool {
 
 fn topology(seed: u64) -> World {
     let mut world = World::new(seed, 2 + seed % 5, 0);
+    world.clients_ask = true;
     world.has_gateway = world.random.random_bool(0.8);
     for node in world.nodes.values_mut() {
         node.is_unranked = is_mixed(seed) && world.random.random();
@@ -153,7 +151,7 @@ fn run(seed: u64) -> Result<(), String> {
         let mute_before = mute_nodes(&world);
         history.push(inject(&mut world, seed));
         // A sole candidate cannot know that its announcements were dropped: it receives frames throughout, and nothing
-        // acknowledges them. Real clients also ask again when their entry fails, but here only an announcement repairs it.
+        // acknowledges them. Here only an announcement repairs the clients' entry.
         let can_send_again = mute_nodes(&world) < mute_before;
         world.run(if can_send_again { REFRESH + BOUND } else { BOUND });
     }

@@ -433,3 +433,19 @@ fn a_candidate_that_returns_is_not_said_to_lack_an_interface() {
     });
     assert!(world.is_consistent());
 }
+
+#[test]
+fn a_lone_holder_on_a_silent_link_announces_once_a_client_asks() {
+    let (mut world, holder) = with_holder(2);
+    world.has_gateway = false;
+    world.edit_node(1 - holder, |node| node.is_mute = true);
+    world.kill(holder);
+    world.run(SETTLE);
+    world.edit_node(1 - holder, |node| node.is_mute = false);
+    // Its announcements could take the traffic from a holder that it cannot hear.
+    world.run(2 * REFRESH);
+    assert_eq!(world.cache[&first_address()], holder);
+    world.clients_ask = true;
+    world.run(SETTLE);
+    assert!(world.is_consistent());
+}

@@ -24,6 +24,10 @@ pub(super) const SIDE: LinkId = 2;
 pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
 /// Long enough for every election, and for the announcements that follow it.
 pub(super) const SETTLE: Millis = 15_000;
+/// How long a Linux client keeps a neighbour entry that gets no answer: 30 s as reachable, 5 s of delay, and three probes.
+const ENTRY_LIFETIME: Millis = 38_000;
+/// The time between the broadcast requests of a client without an entry.
+const REQUEST_INTERVAL: Millis = 1000;
 
 /// An IPv4 address in the subnet of a link.
 pub(super) fn ipv4(link: LinkId, index: u32) -> IpAddr {
@@ -88,6 +92,8 @@ enum Frame {
     Signed(IpAddr, Holder),
     Rival(IpAddr, Mac),
     Gateway,
+    /// A client asks for an address.
+    Request,
 }
 
 pub(super) struct Process {
@@ -119,6 +125,11 @@ pub(super) struct World {
     pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
     pub(super) cache: BTreeMap<IpAddr, u64>,
+    /// Whether clients broadcast requests for an address once its entry has failed. They still ignore the replies.
+    pub(super) clients_ask: bool,
+    /// When the node in each entry of the cache last answered for the address.
+    confirmed: BTreeMap<IpAddr, Millis>,
+    next_requests: Millis,
     /// How often an entry of the cache has changed.
     pub(super) moves: usize,
     pub(super) notices: usize,
@@ -142,6 +153,9 @@ impl World {
             suppresses_arp: false,
             rival: RIVAL,
             cache: BTreeMap::new(),
+            clients_ask: false,
+            confirmed: BTreeMap::new(),
+            next_requests: 0,
             moves: 0,
             notices: 0,
         }
@@ -351,6 +365,7 @@ impl World {
                 }
                 Frame::Rival(address, mac) => election.hear_answer(link, address, mac, None, now),
                 Frame::Gateway => election.hear_gateway(link),
+                Frame::Request => {}
             }
         }
         let output = election.advance(now);
@@ -425,6 +440,25 @@ impl World {
         }
     }
 
+    /// Broadcasts the requests of the clients whose entry is missing or has failed.
+    fn send_requests(&mut self) {
+        for (address, service) in self.services.iter().filter(|(_, service)| !service.has_rival) {
+            if self.cache.get(address).is_some_and(|node| self.holders(*address).contains(node)) {
+                self.confirmed.insert(*address, self.now);
+            }
+            if self.confirmed.get(address).is_some_and(|at| self.now < at + ENTRY_LIFETIME) {
+                continue;
+            }
+            for process in self.processes.values_mut() {
+                let node = &self.nodes[&process.node];
+                let is_on_link = if service.link == LAN { !node.lacks_uplink } else { node.has_side_link };
+                if is_on_link && !node.is_cut && !node.is_deaf {
+                    process.inbox.push((service.link, None, Frame::Request));
+                }
+            }
+        }
+    }
+
     /// Runs for a time, and calls `check` whenever something has happened.
     pub(super) fn run_checking(&mut self, time: Millis, mut check: impl FnMut(&Self)) {
         let end = self.now + time;
@@ -440,6 +474,10 @@ impl World {
                 }
             }
             is_first = false;
+            if self.clients_ask && self.now >= self.next_requests {
+                self.next_requests = self.now + REQUEST_INTERVAL;
+                self.send_requests();
+            }
             check(self);
             self.now = self.processes.values().map(due).min().unwrap_or(end).clamp(self.now + 1, end);
         }
