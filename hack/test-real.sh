@@ -38,6 +38,20 @@ test_binaries() {
         sed -nE '/\/src\//d; s,.*/tests/([^/]+)(/main)?\.rs$,\1,p' | sort -u
 }
 
+# The tests of the controllers mostly wait, so binaries whose tests measure no time run beside them, at a lower priority.
+ignored_tests() {
+    local targets log beside
+    mapfile -t targets < <(test_binaries | sed -E '/^(cluster|controllers|commands|manifests|page)$/d; s/^/--test=/')
+    cargo_test --lib "${targets[@]}" -- --ignored
+    log=$(mktemp)
+    nice cargo test --workspace --locked --no-fail-fast --test={commands,manifests,page} -- --ignored >"$log" 2>&1 &
+    beside=$!
+    cargo_test --test=controllers -- --ignored
+    wait "$beside" || status=1
+    cat "$log"
+    rm "$log"
+}
+
 # The modules of a test binary that start whichever server the environment selects, as test filters.
 any_server_modules() {
     grep -rlE '(ApiServer|Beside)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
@@ -46,10 +60,7 @@ any_server_modules() {
 for stage; do
     SECONDS=0
     case $stage in
-    ignored)
-        mapfile -t targets < <(test_binaries | sed '/^cluster$/d; s/^/--test=/')
-        cargo_test --lib "${targets[@]}" -- --ignored
-        ;;
+    ignored) ignored_tests ;;
     any-server)
         for main in tests/tests/*/main.rs; do
             binary=$(basename "$(dirname "$main")")
