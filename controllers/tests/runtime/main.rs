@@ -7,6 +7,7 @@ mod compat;
 mod ending;
 mod follow;
 mod ledger_watches;
+mod list_order;
 mod metrics;
 mod ranges;
 mod readings;

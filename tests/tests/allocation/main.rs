@@ -5,6 +5,7 @@
 
 mod admission;
 mod audits;
+mod failed_writes;
 mod ledger_on_any_server;
 mod load_balancer;
 mod order_independence;

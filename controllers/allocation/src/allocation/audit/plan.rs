@@ -452,6 +452,20 @@ mod tests {
     }
 
     #[rstest]
+    #[case::for_this_service("uid-a", 0)]
+    #[case::for_a_deleted_service("uid-old", 1)]
+    fn an_old_address_stays_while_its_service_waits_for_it(#[case] parent_uid: &str, #[case] frees: usize) {
+        ledger().with(|known| {
+            service(known, "a", &json!({}), &json!({"type": "ClusterIP", "ports": [{"port": 80}]}));
+            address(known, "10.96.0.9", "a", true, 2 * LEAK_GRACE);
+            let mut entry = known.entry(EntryKind::Address, "10.96.0.9").unwrap().clone();
+            entry.parent_uid = Some(parent_uid.into());
+            known.set_entry(entry, NOW);
+            assert_eq!(addresses(known, &key("a"), false, NOW).frees.len(), frees);
+        });
+    }
+
+    #[rstest]
     #[case::gets_it(true, false, false, true, (1, 0))]
     #[case::has_it(true, true, false, true, (0, 0))]
     #[case::is_kept(true, true, true, true, (0, 0))]

@@ -1,0 +1,87 @@
+//! The allocation controller can write IPAddresses, but its patches of a Service fail.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use http::{Method, Request, Response, StatusCode};
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{DeleteParams, PostParams};
+use kube::client::Body;
+use kube::{Api, Client, ResourceExt as _};
+use serde_json::json;
+use service_lab_apiserver::server::Portless;
+use tokio::time::sleep;
+use tower::ServiceExt as _;
+
+use crate::stored::{Stored, settled};
+use crate::{client, lab, lead, service};
+
+/// Patches succeed after so many failures, because paused time would stand still in a loop without a pause.
+const MOST_FAILURES: usize = 200;
+
+/// A client whose patches of Services get a 500, and the number of those patches.
+fn failing_patches(lab: &Portless) -> (Client, Arc<AtomicUsize>) {
+    let patches = Arc::new(AtomicUsize::new(0));
+    let (router, counter) = (lab.trusting(), Arc::clone(&patches));
+    let server = tower::service_fn(move |request: Request<Body>| {
+        let is_patch = request.method() == Method::PATCH && request.uri().path().contains("/services/");
+        let fails = is_patch && counter.fetch_add(1, Ordering::Relaxed) < MOST_FAILURES;
+        let router = router.clone();
+        async move {
+            if fails {
+                let response = Response::builder().status(StatusCode::INTERNAL_SERVER_ERROR);
+                return Ok(response.body("the webhook failed".into()).unwrap());
+            }
+            router.oneshot(request).await
+        }
+    });
+    (Client::new(server, "default"), patches)
+}
+
+async fn create_web(services: &Api<Service>) {
+    services
+        .create(&PostParams::default(), &service("web", &json!({"ports": [{"port": 80}]})))
+        .await
+        .unwrap();
+}
+
+/// The UIDs of the IPAddresses that belong to a Service named `web`.
+fn addresses_of_web(stored: &Stored) -> Vec<String> {
+    let addresses = stored.addresses.iter().filter(|address| address.spec.parent_ref.name == "web");
+    addresses.map(|address| address.uid().unwrap()).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_a_claim_does_not_end_the_backoff() {
+    let lab = lab(&["10.96.0.0/28"], "30000-30009");
+    let (failing, patches) = failing_patches(&lab);
+    let leader = lead(failing);
+    create_web(&Api::default_namespaced(client(&lab))).await;
+
+    sleep(Duration::from_secs(20)).await;
+    let patches = patches.load(Ordering::Relaxed);
+    assert!((2..=25).contains(&patches), "expected about one retry a second, but got {patches}");
+    leader.abort();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_address_of_a_deleted_service_is_released_while_its_successor_fails() {
+    let lab = lab(&["10.96.0.0/28"], "30000-30009");
+    let services: Api<Service> = Api::default_namespaced(client(&lab));
+    let leader = lead(client(&lab));
+    create_web(&services).await;
+    let old = addresses_of_web(&settled(&client(&lab)).await);
+    leader.abort();
+    services.delete("web", &DeleteParams::default()).await.unwrap();
+    create_web(&services).await;
+    assert_eq!(addresses_of_web(&Stored::read(&client(&lab)).await), old);
+
+    let (failing, patches) = failing_patches(&lab);
+    let leader = lead(failing);
+    sleep(Duration::from_secs(5)).await;
+    let left = addresses_of_web(&Stored::read(&client(&lab)).await);
+    assert!((1..MOST_FAILURES).contains(&patches.load(Ordering::Relaxed)));
+    assert!(!left.contains(&old[0]), "{left:?}");
+    leader.abort();
+}
