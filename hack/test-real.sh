@@ -38,18 +38,25 @@ test_binaries() {
         sed -nE '/\/src\//d; s,.*/tests/([^/]+)(/main)?\.rs$,\1,p' | sort -u
 }
 
-# The tests of the controllers mostly wait, so binaries whose tests measure no time run beside them, at a lower priority.
-ignored_tests() {
-    local targets log beside
-    mapfile -t targets < <(test_binaries | sed -E '/^(cluster|controllers|commands|manifests|page)$/d; s/^/--test=/')
-    cargo_test --lib "${targets[@]}" -- --ignored
+# side_by_side BINARY COMMAND...: runs the ignored tests of BINARY and COMMAND at the same time, and prints their output in turn.
+side_by_side() {
+    local log beside
     log=$(mktemp)
-    nice cargo test --workspace --locked --no-fail-fast --test={commands,manifests,page} -- --ignored >"$log" 2>&1 &
+    "${@:2}" >"$log" 2>&1 &
     beside=$!
-    cargo_test --test=controllers -- --ignored
+    cargo_test --test="$1" -- --ignored
     wait "$beside" || status=1
     cat "$log"
     rm "$log"
+}
+
+# Binaries that would leave a core idle run in pairs. Those that measure gaps in traffic run alone.
+ignored_tests() {
+    local targets run=(cargo test --workspace --locked --no-fail-fast)
+    mapfile -t targets < <(test_binaries | sed -E '/^(cluster|allocation|lab|controllers|commands|manifests|page)$/d; s/^/--test=/')
+    cargo_test --lib "${targets[@]}" -- --ignored
+    side_by_side allocation "${run[@]}" --test=lab -- --ignored
+    side_by_side controllers nice "${run[@]}" --test={commands,manifests,page} -- --ignored
 }
 
 # The modules of a test binary that start whichever server the environment selects, as test filters.
