@@ -13,6 +13,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
 SLICES, ENDPOINTS, IDLE_SECONDS, TRIALS = 500, 10, 30, 6
@@ -48,6 +49,12 @@ def versions() -> str:
     return output("kubectl", "get", "endpointslices,events", "-o", "jsonpath={..resourceVersion}")
 
 
+def await_readiness(watch: Iterable[str], is_ready: bool) -> None:
+    """Skips writes that leave the readiness as it is. An unset condition means ready."""
+    if not any((line != "false\n") == is_ready for line in watch):
+        sys.exit("error: the watch of the slice ended")
+
+
 def measure_removal(verdict: str) -> float:
     """The longest time from the death of an endpoint until the watch shows it as not ready."""
     command = ["kubectl", "get", "endpointslice", "db", "--watch-only", "-o", r'jsonpath={.endpoints[0].conditions.ready}{"\n"}']
@@ -58,10 +65,10 @@ def measure_removal(verdict: str) -> float:
             time.sleep(1 + random.random())
             output("nft", f"add rule ip bench input ip daddr 10.201.0.1 tcp dport 8080 {verdict}")
             died = time.monotonic()
-            assert watch.stdout.readline() == "false\n"
+            await_readiness(watch.stdout, is_ready=False)
             times.append(time.monotonic() - died)
             output("nft", "flush chain ip bench input")
-            assert watch.stdout.readline() == "true\n"
+            await_readiness(watch.stdout, is_ready=True)
         watch.terminate()
     return max(times)
 

@@ -25,6 +25,8 @@ const OTHERS: Crowd = Crowd { name: "others", services: 1, pods: 1000, namespace
 const NAMESPACE: &str = "crowd-0";
 const ELECTION: &str = "--leader-elect-resource-namespace=default --leader-elect-resource-name=takeover";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/takeover";
+/// The default of `--leader-elect-retry-period` in both programs.
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_mins(5);
 
 struct Takeover<'a> {
@@ -106,6 +108,8 @@ impl<'a> Takeover<'a> {
         let standby = spawn_with(command, ELECTION, dirs[1].path())?;
         // Our standby fills its caches meanwhile. Upstream's starts only when it leads.
         sleep(3 * QUIET).await;
+        // Otherwise the signal would always fall on the same moment between two polls of the standby.
+        sleep(RETRY_PERIOD.mul_f64(rand::random())).await;
 
         let first_holder = self.holder().await?;
         let signalled = Instant::now();
