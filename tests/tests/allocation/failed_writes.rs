@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response};
 use k8s_openapi::api::core::v1::Service;
 use kube::api::{DeleteParams, PostParams};
 use kube::client::Body;
 use kube::{Api, Client, ResourceExt as _};
+use rstest::rstest;
 use serde_json::json;
 use service_lab_apiserver::server::Portless;
 use tokio::time::sleep;
@@ -20,8 +21,8 @@ use crate::{client, lab, lead, service};
 /// Patches succeed after so many failures, because paused time would stand still in a loop without a pause.
 const MOST_FAILURES: usize = 200;
 
-/// A client whose patches of Services get a 500, and the number of those patches.
-fn failing_patches(lab: &Portless) -> (Client, Arc<AtomicUsize>) {
+/// A client whose patches of Services fail with this status code, and the number of those patches.
+fn failing_patches(lab: &Portless, code: u16) -> (Client, Arc<AtomicUsize>) {
     let patches = Arc::new(AtomicUsize::new(0));
     let (router, counter) = (lab.trusting(), Arc::clone(&patches));
     let server = tower::service_fn(move |request: Request<Body>| {
@@ -30,8 +31,9 @@ fn failing_patches(lab: &Portless) -> (Client, Arc<AtomicUsize>) {
         let router = router.clone();
         async move {
             if fails {
-                let response = Response::builder().status(StatusCode::INTERNAL_SERVER_ERROR);
-                return Ok(response.body("the webhook failed".into()).unwrap());
+                let status =
+                    json!({"kind": "Status", "status": "Failure", "code": code, "message": "denied"});
+                return Ok(Response::builder().status(code).body(status.to_string().into()).unwrap());
             }
             router.oneshot(request).await
         }
@@ -52,10 +54,14 @@ fn addresses_of_web(stored: &Stored) -> Vec<String> {
     addresses.map(|address| address.uid().unwrap()).collect()
 }
 
+#[rstest]
+#[case::server_error(500)]
+#[case::admission_policy(422)]
+#[case::restored_server(409)]
 #[tokio::test(start_paused = true)]
-async fn the_event_of_a_claim_does_not_end_the_backoff() {
+async fn the_event_of_a_claim_does_not_end_the_backoff(#[case] code: u16) {
     let lab = lab(&["10.96.0.0/28"], "30000-30009");
-    let (failing, patches) = failing_patches(&lab);
+    let (failing, patches) = failing_patches(&lab, code);
     let leader = lead(failing);
     create_web(&Api::default_namespaced(client(&lab))).await;
 
@@ -77,7 +83,7 @@ async fn the_address_of_a_deleted_service_is_released_while_its_successor_fails(
     create_web(&services).await;
     assert_eq!(addresses_of_web(&Stored::read(&client(&lab)).await), old);
 
-    let (failing, patches) = failing_patches(&lab);
+    let (failing, patches) = failing_patches(&lab, 500);
     let leader = lead(failing);
     sleep(Duration::from_secs(5)).await;
     let left = addresses_of_web(&Stored::read(&client(&lab)).await);

@@ -236,7 +236,8 @@ impl Batcher {
         self.ledger.with(|known| {
             let claims = self.claims.lock();
             let pools = known.pool_state();
-            let overdue = claims.overdue(&known.releases, claim.at);
+            // With an earlier time, this could find an overdue value that the next attempt does not avoid, and so never end.
+            let overdue = claims.overdue(&known.releases, Timestamp::now().as_millisecond());
             newly_chosen(change, &claim.values).any(|value| {
                 if pools.reserved_for(value) == Some(key) || pools.last_owner(value) == Some(key) {
                     let is_second = claims.count(value, key, &known.releases, claim.at) > 1;

@@ -127,7 +127,7 @@ impl Claims {
         self.others.retain(|claim| claim.age(now).is_some());
     }
 
-    /// The values of expired claims whose requests may still be in flight.
+    /// The values of expired claims whose requests may still be in flight. `now` must be the current time.
     pub(super) fn overdue(&self, releases: &Releases, now: Millis) -> Vec<Value> {
         // The end of a claim that is older than the last list may have been missed.
         let watched = releases.listed.map_or(Duration::MAX, |at| at.elapsed());

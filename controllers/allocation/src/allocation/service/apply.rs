@@ -55,12 +55,16 @@ impl Apply<'_> {
             match self.server.patch(self.attempt, self.key, basis, patch).await {
                 Ok(service) => _ = self.ledger.with(|known| known.answer_service(&service, now())),
                 Err(
-                    RequestError::Conflict(_)
+                    error @ (RequestError::Conflict(_)
                     | RequestError::NotFound(_)
-                    | RequestError::Rejected { code: 422, .. },
+                    | RequestError::Rejected { code: 422, .. }),
                 ) => {
                     self.server.refresh_service(self.ledger, self.key).await?;
-                    return Ok(false);
+                    // A new plan for the same version would fail in the same way: admission rejects the patch, or the
+                    // server was restored to a version older than the cache.
+                    let (version, uid) = basis;
+                    let cached = self.ledger.with(|known| known.mark_of_service(self.key));
+                    return if cached == Some((uid.clone(), *version)) { Err(error) } else { Ok(false) };
                 }
                 Err(error) => return Err(error),
             }
