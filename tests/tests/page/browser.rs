@@ -189,9 +189,10 @@ async fn who_has_no_session_is_asked_for_a_token() {
     viewer.browser.press(&keys).await.unwrap();
     viewer.until("document.querySelector('#state').textContent === 'live'").await;
     viewer.until_text("h1", "default/web%2").await;
-    // The refusals before are in the browser's log, and are meant.
-    viewer.browser.complaints().await.unwrap();
-    viewer.end().await;
+    // The server rejects the requests before the sign-in, and the invalid name. That response may arrive at any time.
+    let is_invalid_name =
+        |complaint: &str| complaint.contains("/web%252 ") && complaint.contains("status of 400");
+    viewer.end_despite(|complaint| complaint.contains("status of 401") || is_invalid_name(complaint)).await;
 }
 
 #[rstest::rstest]

@@ -67,9 +67,10 @@ impl Viewer {
         self.browser.run(&format!("location.hash = {}", Value::from(hash))).await.unwrap();
     }
 
-    /// Waits until a JavaScript expression is true.
+    /// Waits until a JavaScript expression is true. It may refer to elements that do not exist yet.
     pub(crate) async fn until(&self, script: &str) -> Value {
-        match self.browser.until(&format!("return {script}")).await {
+        let absent = "if (error instanceof TypeError) return false; throw error";
+        match self.browser.until(&format!("try {{ return {script} }} catch (error) {{ {absent} }}")).await {
             Ok(value) => value,
             Err(error) => panic!("{error}\n{}", self.value("document.body.innerText").await),
         }
@@ -110,7 +111,13 @@ impl Viewer {
 
     /// Checks that the browser logged no errors, and stops everything.
     pub(crate) async fn end(self) {
-        let complaints = self.browser.complaints().await.unwrap();
+        self.end_despite(|_| false).await;
+    }
+
+    /// Like [`end`](Self::end), for a test that causes errors on purpose.
+    pub(crate) async fn end_despite(self, is_expected: impl Fn(&str) -> bool) {
+        let mut complaints = self.browser.complaints().await.unwrap();
+        complaints.retain(|complaint| !is_expected(complaint));
         assert!(complaints.is_empty(), "{complaints:#?}");
         self.browser.end().await.unwrap();
         if let Some(run) = self.run {
