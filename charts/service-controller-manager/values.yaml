@@ -11,6 +11,9 @@
 #   topologySpreadConstraints        replaces the default
 #   securePort                       the port of the probes and metrics, 10257 by default
 #   hostNetwork                      needs a securePort that is free on the nodes
+#
+# The proxy, the load balancer and the health checks are off unless you set their `enabled` to true. That key has no default, so that
+# the chart can reject an upgrade that omits it while the cluster depends on the component.
 
 image:
   repository: service-controller-manager
@@ -59,7 +62,7 @@ webhook:
 
 # Replaces kube-proxy. On a node where kube-proxy runs, it waits until kube-proxy stops.
 proxy:
-  enabled: false
+  # enabled: false
   # A ConfigMap in kubeadm's format, with config.conf and kubeconfig.conf. The values below override its settings.
   #   auto   kube-system/kube-proxy if the cluster has it, unless the proxy is already installed without it
   #   NAME   this ConfigMap of the chart's namespace; for `helm template` and Argo CD, which cannot read the cluster
@@ -86,7 +89,7 @@ proxy:
 
 # Assigns and announces the addresses of LoadBalancer Services. load-balancer-only.yaml installs it without the other components.
 loadBalancer:
-  enabled: false
+  # enabled: false
   # Serve only Services with this spec.loadBalancerClass. By default, only Services without a class are served.
   class: ""
   # The namespace of MetalLB's IPAddressPools and L2Advertisements; "" ignores them.
@@ -108,7 +111,7 @@ loadBalancer:
 
 # Probes the endpoints of hand-written EndpointSlices that opt in; see docs/health-checks.md.
 endpointHealth:
-  enabled: false
+  # enabled: false
   # The only addresses that may be probed, such as [192.0.2.0/24]. While this is empty, none is.
   cidrs: []
   replicas: 2

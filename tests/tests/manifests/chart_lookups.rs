@@ -59,6 +59,49 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     server.stop().await.unwrap();
 }
 
+/// Helm forgets the earlier values as soon as an upgrade sets any.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
+async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
+    const USE: &str = r#"
+    kubectl create service loadbalancer web --tcp=80
+    kubectl patch service web --subresource=status -p '{"status": {"conditions": [{"type": "service-control-plane.io/AddressAssigned",
+        "status": "True", "reason": "Assigned", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}'
+    printf '%s\n' 'apiVersion: discovery.k8s.io/v1' 'kind: EndpointSlice' 'addressType: IPv4' \
+        'metadata: {name: db, annotations: {service-control-plane.io/health-check: "tcpSocket: {port: 80}"}}' | kubectl create -f -"#;
+    const START_KUBE_PROXY: &str = r#"
+    kubectl -n kube-system get daemonset service-node-proxy -o json | sed s/service-node-proxy/kube-proxy/g | kubectl create -f -
+    kubectl -n kube-system patch daemonset kube-proxy --subresource=status -p '{"status": {"desiredNumberScheduled": 1}}'"#;
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell::new(&server);
+    let upgrade = |values: &str| {
+        format!(
+            "helm upgrade --install test $CHART --skip-crds --no-hooks --namespace kube-system \
+             --set proxy.initSysctls=false,proxy.apiServer.host=api{values}"
+        )
+    };
+    let dry_run = |values: &str| format!("{} --dry-run=server", upgrade(values));
+    let [proxy, load_balancer, health] =
+        [",proxy.enabled=true", ",loadBalancer.enabled=true", ",endpointHealth.enabled=true"];
+    shell.run(&upgrade(&[proxy, load_balancer, health].concat())).unwrap();
+    shell.prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
+
+    shell.run(USE).unwrap();
+    shell.fails(&upgrade(&[load_balancer, health].concat()), "set proxy.enabled=false");
+    shell.fails(&upgrade(&[proxy, health].concat()), "set loadBalancer.enabled=false");
+    shell.fails(&upgrade(&[proxy, load_balancer].concat()), "set endpointHealth.enabled=false");
+    shell.prints(&dry_run(" --reuse-values"), &["service-node-proxy", "service-announcer"], &[]);
+    shell.prints(
+        &dry_run(",proxy.enabled=false,loadBalancer.enabled=false,endpointHealth.enabled=false"),
+        &[],
+        &["kind: DaemonSet"],
+    );
+
+    shell.run(START_KUBE_PROXY).unwrap();
+    shell.prints(&dry_run(&[load_balancer, health].concat()), &["service-announcer"], &["--rule-layout"]);
+    server.stop().await.unwrap();
+}
+
 /// Argo CD applies the output of `helm template`, and the hook's objects before any others.
 #[tokio::test]
 #[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
