@@ -105,6 +105,21 @@ fn the_conditions_of_a_stored_service_are_the_evidence(#[case] expected: &str, #
     assert_first(&objects, "", expected);
 }
 
+#[rstest]
+#[case::current("about Announced", "Warning AddressNotAnnounced: may get no answer: about Announced")]
+#[case::ended("about an earlier fault", "Note WarningEvent: about an earlier fault")]
+fn the_warning_of_an_announcer_counts_while_the_condition_repeats_it(
+    #[case] message: &str,
+    #[case] expected: &str,
+) {
+    let event = format!(
+        "{{apiVersion: v1, kind: Event, type: Warning, reason: AnnouncerDegraded, message: {message}, \
+         involvedObject: {{kind: Service, namespace: default, name: web}}}}"
+    );
+    let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), event].join("\n");
+    assert_first(&objects, "", expected);
+}
+
 #[test]
 fn changes_are_planned_around_the_addresses_in_use() {
     let cluster = cluster("192.0.2.11", &[ASSIGNED, "Announced True Announced"]);

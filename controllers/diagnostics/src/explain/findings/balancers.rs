@@ -173,7 +173,7 @@ impl<'a> Balancers<'a> {
         let (is_planned, has_bgp) = (self.planned.contains_key(key), self.snapshot.related.pools.has_bgp);
         if let Some(stored) = condition(service, ANNOUNCED_CONDITION).filter(|_| !is_planned) {
             if stored.status == "True" {
-                return self.without_announcers(&subject);
+                return self.without_announcers(&subject).or_else(|| self.degraded(key, &stored.message));
             }
             let is_fine = has_bgp && stored.reason == "NoAdvertisement";
             let excluded = self.excluded_nodes().filter(|_| !stored.message.contains(EXCLUDED));
@@ -213,6 +213,17 @@ impl<'a> Balancers<'a> {
             Code::AddressNotAnnounced.warning(format!(
                 "The condition Announced is true, but the cluster has no pod with the label {ANNOUNCER_LABEL}. Unless an \
                  announcer runs in another way, the condition is stale and no node announces {subject}."
+            ))
+        })
+    }
+
+    /// An announcer that may be unable to serve its address leaves the condition true, and repeats the condition's message in a
+    /// warning Event. The message changes when the fault ends, so an Event with the same message is still current.
+    fn degraded(&self, key: &Key, message: &str) -> Option<Finding> {
+        let event = self.snapshot.warnings.get(&ObjectId::service(key))?;
+        (event.message == message).then(|| {
+            Code::AddressNotAnnounced.warning(format!(
+                "The condition Announced is true, but clients may get no answer: {message}."
             ))
         })
     }
