@@ -133,6 +133,32 @@ async fn prefill(cluster: &Cluster, count: usize) {
     .await;
 }
 
+/// Waits until the webhook has seen the addresses that were allocated without it, because nothing else keeps it from choosing them.
+/// A watch is ordered, so it has seen them all once it has seen a later Service fill a pool of one address.
+async fn await_bypassed_addresses(cluster: &Cluster) {
+    const ADDRESS: &str = "10.96.0.3";
+    let client = &cluster.server.client;
+    let labels = json!({"sentinel": ""});
+    let spec = json!({"addresses": [format!("{ADDRESS}/32")], "serviceSelector": {"matchLabels": labels}, "priority": 99, "fallback": "Forbidden"});
+    let pool = define(client, "ServicePool", "sentinel", spec).await;
+    let mut probe = service("probe", &json!({"ports": [{"port": 80}]}));
+    probe["metadata"]["labels"] = labels;
+    let dry_run = format!("{}?dryRun=All", services("default"));
+    let await_answer = async |text: &str| {
+        eventually(text, async || {
+            let (_, answer) = client.call("POST", &dry_run, &probe).await.unwrap();
+            answer.to_string().contains(text).then_some(())
+        })
+        .await;
+    };
+
+    cluster.create("bypass", "sentinel", &json!({"clusterIP": ADDRESS})).await;
+    await_answer("1 used").await;
+    cluster.delete("bypass", "sentinel").await;
+    await_answer(&format!("\"{ADDRESS}\"")).await;
+    remove(client, &pool).await;
+}
+
 /// Also the latency benchmark: `SCM_TEST_SAMPLES` sets its length, and `SCM_TEST_PREFILL` the number of allocated addresses.
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
@@ -149,8 +175,7 @@ async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
             let mut times: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
             for _ in 0..scale("SCM_TEST_SAMPLES", 1) {
                 times[0].extend(timed(&cluster, "bypass", clients, count).await);
-                // Values that bypass the webhook are not claimed, so its cache has to see them first.
-                tokio::time::sleep(Duration::from_millis(200)).await;
+                await_bypassed_addresses(&cluster).await;
                 times[1].extend(timed(&cluster, namespace, clients, count).await);
             }
             let [without, with] = times.map(|mut times| {
