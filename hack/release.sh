@@ -29,7 +29,7 @@ ln -s "$program" "$tree/bin/kubectl_complete-svcplane"
 "$binary" completion zsh >"$tree/share/zsh/site-functions/_$program"
 "$binary" completion fish >"$tree/share/fish/vendor_completions.d/$program.fish"
 "$binary" man --dir "$tree/share/man/man1" >/dev/null
-cp -RL "$root"/{manifests,charts,docs,README.md,CHANGELOG.md,LICENSE} "$tree"
+cp -RL "$root"/{manifests,charts,docs,README.md,CHANGELOG.md,CONTRIBUTING.md,SECURITY.md,LICENSE} "$tree"
 if [ -n "${SCM_IMAGE:-}" ]; then
     find "$tree"/{manifests,charts} \( -name kustomization.yaml -o -name values.yaml \) -type f \
         -exec sed -i.original -E "s#^( *(newName|repository): )$program\$#\\1$SCM_IMAGE#" {} +
