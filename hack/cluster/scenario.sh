@@ -52,10 +52,13 @@ traffic_flows() { [[ $(kubectl logs traffic --tail=1) == ok* ]]; }
 start_traffic() { kubectl apply -f hack/cluster/traffic.yaml >/dev/null; retry traffic_flows; }
 web_is_settled() { [ "$(kubectl get pods -l app=web -o name | wc -l)" = 3 ]; }
 
-# stop_traffic NAME: saves the client's log and prints "FAILED of TOTAL".
+# count_failures NAME: prints "FAILED of TOTAL" for a client's saved log.
+count_failures() { awk '$2 == "failed" { failed++ } END { print failed + 0, "of", NR }' "$results/$1-traffic.log"; }
+
+# stop_traffic NAME: saves the client's log and counts its failures.
 stop_traffic() {
     retry web_is_settled
     kubectl logs traffic --timestamps >"$results/$1-traffic.log"
     kubectl delete pod traffic >/dev/null
-    awk '$2 == "failed" { failed++ } END { print failed + 0, "of", NR }' "$results/$1-traffic.log"
+    count_failures "$1"
 }

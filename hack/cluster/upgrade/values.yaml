@@ -1,0 +1,15 @@
+# Enables every component of the chart on the test cluster.
+proxy:
+  enabled: true
+  apiServer: {host: 198.51.100.11}
+  clusterCIDRs: [10.244.0.0/16]
+loadBalancer:
+  enabled: true
+  announcer:
+    extraArgs: [--ignore-exclude-lb]
+endpointHealth:
+  enabled: true
+  cidrs: [198.51.100.100/30]
+webhook: {strict: true}
+shadow: {enabled: true}
+monitoring: {enabled: true}
