@@ -17,8 +17,12 @@ This rejects such an upgrade if the cluster depends on the component. An explici
 {{- $message := "This upgrade would remove %s. Pass --reset-then-reuse-values or your file of values to keep it, or set %s.enabled=false to remove it." -}}
 
 {{- if include "scm.isOmitted" (dict "root" . "key" "proxy" "account" "service-node-proxy") -}}
-  {{- if not (lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" | dig "status" "desiredNumberScheduled" 0) -}}
-    {{- fail (printf $message "the node proxy, although kube-proxy is not running" "proxy") -}}
+  {{- $ours := lookup "apps/v1" "DaemonSet" (include "scm.namespace" .) "service-node-proxy" -}}
+  {{- $nodes := dig "status" "desiredNumberScheduled" 0 $ours | max 1 -}}
+  {{- $kubeProxies := lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" | dig "status" "numberReady" 0 | int -}}
+  {{- /* kube-proxy's pod is Ready even if it cannot sync, but ours stays Ready until it has handed its node back. */ -}}
+  {{- if or (dig "status" "numberReady" 0 $ours) (lt $kubeProxies $nodes) -}}
+    {{- fail (printf $message "the node proxy, although kube-proxy has not taken over every node" "proxy") -}}
   {{- end -}}
 {{- end -}}
 

@@ -69,9 +69,8 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
         "status": "True", "reason": "Assigned", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}}'
     printf '%s\n' 'apiVersion: discovery.k8s.io/v1' 'kind: EndpointSlice' 'addressType: IPv4' \
         'metadata: {name: db, annotations: {service-control-plane.io/health-check: "tcpSocket: {port: 80}"}}' | kubectl create -f -"#;
-    const START_KUBE_PROXY: &str = r#"
-    kubectl -n kube-system get daemonset service-node-proxy -o json | sed s/service-node-proxy/kube-proxy/g | kubectl create -f -
-    kubectl -n kube-system patch daemonset kube-proxy --subresource=status -p '{"status": {"desiredNumberScheduled": 1}}'"#;
+    const CREATE_KUBE_PROXY: &str = "kubectl -n kube-system get daemonset service-node-proxy -o json |
+        sed s/service-node-proxy/kube-proxy/g | kubectl create -f -";
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
     let upgrade = |values: &str| {
@@ -97,7 +96,20 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
         &["kind: DaemonSet"],
     );
 
-    shell.run(START_KUBE_PROXY).unwrap();
+    shell.run(CREATE_KUBE_PROXY).unwrap();
+    let set_ready_pods = |ours: u8, upstream: u8| {
+        for (name, ready) in [("service-node-proxy", ours), ("kube-proxy", upstream)] {
+            let patch = serde_json::json!({"status": {"desiredNumberScheduled": 2, "numberReady": ready}});
+            let command = format!("kubectl -n kube-system patch ds/{name} --subresource=status -p '{patch}'");
+            shell.run(&command).unwrap();
+        }
+    };
+    // kube-proxy cannot start, runs on one node, runs but cannot sync, or is missing where our proxy is restarting.
+    for (ours, upstream) in [(2, 0), (1, 1), (2, 2), (0, 1)] {
+        set_ready_pods(ours, upstream);
+        shell.fails(&dry_run(&[load_balancer, health].concat()), "set proxy.enabled=false");
+    }
+    set_ready_pods(0, 2);
     shell.prints(&dry_run(&[load_balancer, health].concat()), &["service-announcer"], &["--rule-layout"]);
     server.stop().await.unwrap();
 }
