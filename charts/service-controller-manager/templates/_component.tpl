@@ -25,6 +25,7 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
     {{- range (first $.spec.template.spec.containers).ports }}{{ $ports = append $ports (dict "port" .containerPort "protocol" "TCP") }}{{ end -}}
     {{- $_ = set (first .spec.ingress) "ports" $ports -}}
   {{- end -}}
+  {{- if eq .kind "DaemonSet" }}{{ include "scm.checkNodeSelector" . }}{{ end -}}
   {{- with $.edit }}{{ include . $ }}{{ end -}}
   {{- /* A budget for a single replica would block every drain. */ -}}
   {{- if or (ne .kind "PodDisruptionBudget") (gt (int $.spec.replicas) 1) }}{{ include "scm.print" $ }}{{ end -}}
@@ -84,6 +85,27 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- $level := lookup "v1" "Namespace" "" $namespace | dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "privileged" -}}
 {{- if and (ne $level "privileged") (ne $namespace "kube-system") -}}
   {{- fail (printf "the namespace %s enforces the Pod Security level %s, which rejects %s; run: kubectl label --overwrite namespace %s pod-security.kubernetes.io/enforce=privileged" $namespace $level .object.metadata.name $namespace) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Fails if a new nodeSelector would remove all pods of a working DaemonSet, which Helm would report as a success. Takes the DaemonSet. */}}
+{{- define "scm.checkNodeSelector" -}}
+{{- $selector := .spec.template.spec.nodeSelector -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" .metadata.namespace .metadata.name -}}
+{{- $isChanged := dig "spec" "template" "spec" "nodeSelector" dict $installed | deepEqual $selector | not -}}
+{{- if and $isChanged (dig "status" "numberReady" 0 $installed) -}}
+  {{- $matches := false -}}
+  {{- range (lookup "v1" "Node" "" "").items -}}
+    {{- $labels := .metadata.labels | default dict -}}
+    {{- $hasAll := true -}}
+    {{- range $key, $value := $selector -}}
+      {{- if not (and (hasKey $labels $key) (deepEqual (get $labels $key) $value)) }}{{ $hasAll = false }}{{ end -}}
+    {{- end -}}
+    {{- $matches = or $matches $hasAll -}}
+  {{- end -}}
+  {{- if not $matches -}}
+    {{- fail (printf "no Node matches the nodeSelector %s, so this upgrade would stop every pod of %s. Correct the selector or label the nodes. To stop the pods on purpose, delete that DaemonSet first." (toJson $selector) .metadata.name) -}}
+  {{- end -}}
 {{- end -}}
 {{- end -}}
 

@@ -103,28 +103,16 @@ the first installation, so they bring their own account and ConfigMap.
 {{- $job := dict "apiVersion" "batch/v1" "kind" "Job" "metadata" (dict "name" (print $name "-image-and-flags") "namespace" $namespace) -}}
 {{- $_ = set $job "spec" (dict "backoffLimit" 0 "activeDeadlineSeconds" 600 "ttlSecondsAfterFinished" 600 "template" (dict "spec" $spec)) -}}
 
-{{- $events := include "scm.proxy.isUnchanged" . | empty | ternary "pre-upgrade,pre-rollback" "pre-rollback" -}}
+{{- /* An upgrade that leaves the pod as it is needs no check. The installed pod has the API server's defaults, so checksums are compared. */ -}}
+{{- $annotation := "service-control-plane.io/pod-checksum" -}}
+{{- $checksum := list .spec.template.spec .source.copy | toJson | sha256sum -}}
+{{- $_ = set .object.metadata "annotations" (dict $annotation $checksum) -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" $namespace .object.metadata.name | dig "metadata" "annotations" $annotation "" -}}
+{{- $events := eq $installed $checksum | ternary "pre-rollback" "pre-upgrade,pre-rollback" -}}
 {{- range append $objects $job -}}
   {{- $hook := dict "helm.sh/hook" $events "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
   {{- if eq .kind "Job" }}{{ $_ = set (set $hook "helm.sh/hook-weight" "0") "helm.sh/hook-output-log-policy" "hook-failed" }}{{ end -}}
   {{- $_ = set .metadata "annotations" $hook -}}
   {{- include "scm.print" (dict "root" $.root "component" "proxy-check" "object" .) -}}
 {{- end -}}
-{{- end -}}
-
-{{/* Not empty if the installed proxy is known to have this image and these settings. `helm template` never knows that. */}}
-{{- define "scm.proxy.isUnchanged" -}}
-{{- $namespace := .object.metadata.namespace -}}
-{{- $installed := lookup "apps/v1" "DaemonSet" $namespace "service-node-proxy" | dig "spec" "template" "spec" dict -}}
-{{- $settings := list -}}
-{{- range list $installed .spec.template.spec -}}
-  {{- $container := .containers | default list | first | default dict -}}
-  {{- $values := pick $container "image" "args" -}}
-  {{- /* The API server adds defaults to the other fields. */ -}}
-  {{- range $container.env }}{{ $_ := set $values (print "env/" .name) (.value | default "") }}{{ end -}}
-  {{- range .volumes }}{{ $_ := set $values (print "volume/" .name) (dig "configMap" "name" "" .) }}{{ end -}}
-  {{- $settings = append $settings $values -}}
-{{- end -}}
-{{- $isCopyCurrent := or (not .source.copy) (deepEqual .source.copy (lookup "v1" "ConfigMap" $namespace .source.configMap).data) -}}
-{{- if and $isCopyCurrent (deepEqual (first $settings) (last $settings)) }}true{{ end -}}
 {{- end -}}

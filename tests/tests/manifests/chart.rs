@@ -17,7 +17,7 @@ pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
 }
 
-/// Indexes objects by kind and name, without the standard labels and the defaults that the chart spells out.
+/// Indexes objects by kind and name, without the standard labels, the checksum and the defaults that the chart spells out.
 fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
     let normalize = |mut object: Value| {
         for metadata in ["/metadata", "/spec/template/metadata"] {
@@ -26,6 +26,12 @@ fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
                 labels.as_object_mut().unwrap().retain(|key, _| !key.contains('/'));
             }
         }
+        let annotations = object["metadata"].as_object_mut().unwrap().entry("annotations");
+        annotations
+            .or_insert(json!({}))
+            .as_object_mut()
+            .unwrap()
+            .remove("service-control-plane.io/pod-checksum");
         if let Some(container) = object.pointer_mut("/spec/template/spec/containers/0") {
             container.as_object_mut().unwrap().entry("imagePullPolicy").or_insert(json!("IfNotPresent"));
             let args = container["args"].as_array_mut().unwrap();

@@ -114,6 +114,29 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     server.stop().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
+async fn a_node_selector_that_would_stop_every_working_pod_is_rejected() {
+    const UPGRADE: &str = "upgrade kube-system --set proxy.apiServer.host=api,loadBalancer.enabled=true";
+    const CREATE_NODE: &str = "printf '%s\\n' 'apiVersion: v1' 'kind: Node' \
+        'metadata: {name: one, labels: {kubernetes.io/os: linux, role: worker}}' | kubectl create -f -";
+    const READY: &str = r#"--subresource=status -p '{"status": {"numberReady": 1}}'"#;
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell::new(&server);
+    shell.run(CREATE_NODE).unwrap();
+    shell.run(UPGRADE).unwrap();
+    for (key, name) in [("proxy", "service-node-proxy"), ("loadBalancer.announcer", "service-announcer")] {
+        let select = |label: &str| format!("{UPGRADE},{key}.nodeSelector.{label} --dry-run=server");
+        shell.prints(&select("role=wroker"), &["role: wroker"], &[]);
+
+        shell.run(&format!("kubectl -n kube-system patch daemonset {name} {READY}")).unwrap();
+        shell.fails(&select("role=wroker"), &format!("would stop every pod of {name}"));
+        shell.fails(&select("absent="), &format!("would stop every pod of {name}"));
+        shell.prints(&select("role=worker"), &["role: worker"], &[]);
+    }
+    server.stop().await.unwrap();
+}
+
 /// Argo CD applies the output of `helm template`, and the hook's objects before any others.
 #[tokio::test]
 #[ignore = "needs root, helm, kubectl and KUBEBUILDER_ASSETS"]
@@ -220,8 +243,14 @@ fn uses_a_copy_in_another_namespace(shell: &Shell) {
         &["helm.sh/hook: pre-rollback", "kind: ConfigMap", "mode: nftables", "--preflight"],
         &["pre-upgrade"],
     );
-    let changed = format!(
-        "upgrade netplane {values},proxy.extraEnv[0].name=A,proxy.extraEnv[0].value=b --dry-run=server"
-    );
-    shell.prints(&changed, &["helm.sh/hook: pre-upgrade,pre-rollback"], &[]);
+    for change in [
+        "proxy.extraEnv[0].name=A,proxy.extraEnv[0].value=b",
+        "proxy.resources.limits.memory=128m",
+        "proxy.nodeSelector.role=worker",
+        "proxy.priorityClassName=absent",
+        "image.pullPolicy=Always",
+    ] {
+        let upgrade = format!("upgrade netplane {values},{change} --dry-run=server");
+        shell.prints(&upgrade, &["helm.sh/hook: pre-upgrade,pre-rollback"], &[]);
+    }
 }
