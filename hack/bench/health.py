@@ -46,7 +46,7 @@ def cpu_seconds(pid: int) -> float:
 
 
 def versions() -> str:
-    return output("kubectl", "get", "endpointslices,events", "-o", "jsonpath={..resourceVersion}")
+    return output("kubectl", "get", "endpointslices,events", "-o", "jsonpath={.items[*].metadata.resourceVersion}")
 
 
 def await_readiness(watch: Iterable[str], is_ready: bool) -> None:
