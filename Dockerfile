@@ -1,4 +1,4 @@
-# docker build -t service-controller-manager:0.3.0 .
+# docker build -t service-controller-manager:0.4.0 .
 # hack/image/build.sh builds the same image without a container engine.
 
 ARG BUILD_IMAGE=rust:1.95-bookworm

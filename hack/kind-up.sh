@@ -18,7 +18,7 @@ case $mode in
 esac
 cd "$(dirname "$0")/.."
 name=service-controllers
-image=service-controller-manager:0.3.0
+image=service-controller-manager:0.4.0
 node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 
 kube() { kubectl --context "kind-$name" "$@"; }

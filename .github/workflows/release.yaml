@@ -1,4 +1,4 @@
-# A tag such as v0.3.0 publishes the image and the chart to this repository's packages, and drafts a release with the
+# A tag such as v0.4.0 publishes the image and the chart to this repository's packages, and drafts a release with the
 # archives. Checked with actionlint, but never run on GitHub.
 name: Release
 
