@@ -28,7 +28,7 @@ use std::{
 
 use clap::FromArgMatches as _;
 #[cfg(target_os = "linux")]
-use service_lab_network::{agnhost, nslookup, wget};
+use service_lab_network::{agnhost, init, nslookup, wget};
 
 use plugin::CalledAs;
 use service_controllers::shadow;
@@ -61,6 +61,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     #[cfg(target_os = "linux")]
     match arguments.first().and_then(|program| std::path::Path::new(program).file_name()?.to_str()) {
         Some(agnhost::NAME) => return in_a_pod(agnhost::run, &arguments[1..]),
+        Some(init::NAME) => return in_a_pod(init::run, &arguments[1..]),
         Some(nslookup::NAME) => return in_a_pod(nslookup::run, &arguments[1..]),
         Some(wget::NAME) => return in_a_pod(wget::run, &arguments[1..]),
         _ => {}

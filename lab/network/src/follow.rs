@@ -7,6 +7,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use parking_lot::RwLock;
@@ -22,10 +23,12 @@ use service_lab_store::EventType;
 use tokio::{
     sync::{Mutex, mpsc, watch},
     task::JoinSet,
+    time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    container::Container,
     dns,
     fabric::{Fabric, PodLink},
     log::Log,
@@ -37,6 +40,9 @@ use crate::{
     serving,
     upload::Uploads,
 };
+
+/// How long a request waits for the network of a running pod, which may have failed to start.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Namespace and name of a pod.
 type Key = (String, String);
@@ -57,10 +63,17 @@ struct Joined {
     ending: Arc<AtomicBool>,
     /// The containers that run, by their names.
     running: HashMap<String, Running>,
-    /// The image of each container.
-    images: Vec<(String, String)>,
+    /// All containers, the main ones first.
+    containers: Vec<Container>,
     /// The files that were sent to it.
     uploads: Uploads,
+}
+
+impl Joined {
+    /// The container with this name, or the first one if the name is empty.
+    fn container(&self, name: &str) -> Option<&Container> {
+        self.containers.iter().find(|container| name.is_empty() || container.name == name)
+    }
 }
 
 /// A container that runs: its servers and its command, until this is dropped.
@@ -117,15 +130,33 @@ impl Pods {
     pub(crate) fn place(&self, namespace: &str, name: &str, container: &str) -> Option<Place> {
         let resolver = self.resolver().map(|ip| dns::resolver_file(ip, namespace));
         self.of(namespace, name, |pod| {
-            let image = pod.images.iter().find(|(of, _)| container.is_empty() || of == container);
-            Place {
+            let container = pod.container(container)?;
+            Some(Place {
                 namespace: pod.namespace.clone(),
                 host: pod.host.clone(),
                 resolver,
-                image: image.map(|(_, image)| image.clone()).unwrap_or_default(),
+                image: container.image.clone(),
+                environment: container.environment.clone(),
+                sandbox: Arc::clone(&container.sandbox),
                 uploads: pod.uploads.clone(),
-            }
-        })
+            })
+        })?
+    }
+
+    /// Calls `read` with a pod's container, or with its first one if the name is empty.
+    pub(crate) fn with_container<T>(
+        &self,
+        (namespace, name): (&str, &str),
+        container: &str,
+        read: impl FnOnce(&Container) -> T,
+    ) -> Option<T> {
+        self.of(namespace, name, |pod| pod.container(container).map(read))?
+    }
+
+    /// Reports that a container has terminated because its command could not be started.
+    pub(crate) fn report_not_started(&self, (namespace, name): (&str, &str), container: &str) {
+        let ended = Ended::Container { name: container.to_owned(), code: process::NOT_STARTED };
+        let _ = self.0.exits.send((namespace.to_owned(), name.to_owned(), ended));
     }
 
     /// The namespace of a pod's node, and the pod's address, once the container runs.
@@ -144,6 +175,17 @@ impl Pods {
                 return Some(place);
             }
             begun.changed().await.ok()?;
+        }
+    }
+
+    /// Waits for the network of a running pod. A client that watches the pod can see its status before the network is set up.
+    pub(crate) async fn catch_up(&self, namespace: &str, name: &str) {
+        let pod = self.local().get(PODS, namespace, name).unwrap_or_default();
+        if text(&pod, "/status/phase") == "Running" {
+            let mut begun = self.0.begun.subscribe();
+            let joined =
+                async { while self.log(namespace, name).is_none() && begun.changed().await.is_ok() {} };
+            let _ = timeout(SETUP_TIMEOUT, joined).await;
         }
     }
 
@@ -259,14 +301,14 @@ impl Follower<'_> {
         if !ended && self.pods.0.joined.read().get(&key).is_some_and(same) {
             return self.run(&key, pod);
         }
-        let log = self.leave(&key).await;
         if ended {
-            if let Some(log) = log {
-                self.pods.0.ended.write().insert(key, log);
+            // The log must stay readable while the pod's network is removed.
+            if let Some(log) = self.pods.log(&key.0, &key.1) {
+                self.pods.0.ended.write().insert(key.clone(), log);
             }
-            return;
+            return self.leave(&key).await;
         }
-        self.pods.0.ended.write().remove(&key);
+        self.forget(&key).await;
         if addresses.is_empty() {
             return;
         }
@@ -303,7 +345,6 @@ impl Follower<'_> {
         // One on its node's network has its node's name.
         let own = Some(text(pod, "/spec/hostname")).filter(|own| !own.is_empty()).unwrap_or(&key.1);
         let host = if on_node { text(pod, "/spec/nodeName") } else { own }.to_owned();
-        let image = |of: &Value| (text(of, "/name").to_owned(), text(of, "/image").to_owned());
         Ok(Some(Joined {
             uid: meta(pod, "uid").to_owned(),
             host,
@@ -314,7 +355,7 @@ impl Follower<'_> {
             log: Arc::default(),
             ending: Arc::default(),
             running: HashMap::new(),
-            images: containers(pod).map(image).collect(),
+            containers: containers(pod).map(|spec| Container::new(pod, spec)).collect(),
             uploads: Uploads::default(),
         }))
     }
@@ -327,7 +368,13 @@ impl Follower<'_> {
         joined.ending.store(!meta(pod, "deletionTimestamp").is_empty(), Ordering::Relaxed);
         let (ending, addresses) = (Arc::clone(&joined.ending), joined.addresses.clone());
         let uploads = joined.uploads.clone();
-        joined.running.retain(|name, running| runs.get(name) == Some(&running.restarts));
+        for container in &mut joined.containers {
+            let run = joined.running.get(&container.name);
+            if run.is_some_and(|run| runs.get(&container.name) != Some(&run.restarts)) {
+                joined.running.remove(&container.name);
+                container.reset();
+            }
+        }
         let new: Vec<(String, u64)> =
             runs.into_iter().filter(|(name, _)| !joined.running.contains_key(name)).collect();
         if new.is_empty() {
@@ -356,15 +403,14 @@ impl Follower<'_> {
         self.pods.0.begun.send_replace(());
     }
 
-    /// Takes a pod out; what it has written.
-    async fn leave(&self, key: &Key) -> Option<Arc<Log>> {
-        let gone = self.pods.0.joined.write().remove(key)?;
+    /// Stops a pod's containers and removes its network.
+    async fn leave(&self, key: &Key) {
+        let Some(gone) = self.pods.0.joined.write().remove(key) else { return };
         gone.log.close();
         drop(gone.running);
         if let Some(link) = gone.link {
             self.fabric.remove_pod(&link).await;
         }
-        Some(gone.log)
     }
 }
 

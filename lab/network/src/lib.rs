@@ -14,6 +14,7 @@
 #![cfg(target_os = "linux")]
 
 pub mod agnhost;
+mod container;
 mod dns;
 mod error;
 mod exec;
@@ -34,10 +35,10 @@ mod process;
 mod program;
 mod proxy;
 mod requests;
+mod sandbox;
 mod sctp;
 mod server;
 mod serving;
-mod sight;
 mod spdy;
 #[cfg(test)]
 mod testing;
@@ -49,6 +50,7 @@ pub use fabric::{Fabric, Settings};
 pub use follow::{Pods, follow};
 pub use layout::NodePlace;
 pub use namespace::Namespace;
+pub use sandbox::init;
 pub use server::Ended;
 
 use service_tls::unverified as tls;

@@ -29,7 +29,7 @@ impl Parameters {
     }
 
     pub(crate) fn flag(&self, name: &str) -> bool {
-        self.all(name).last().is_some_and(|value| matches!(value, "true" | "1"))
+        self.all(name).last().is_some_and(|value| matches!(value, "true" | "True" | "1"))
     }
 
     pub(crate) fn number(&self, name: &str) -> Result<Option<u64>, String> {

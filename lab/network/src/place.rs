@@ -1,6 +1,8 @@
 //! Where in the lab's network a container's programs run. Owns no program, and starts none.
 
-use crate::{namespace::Namespace, upload::Uploads};
+use std::sync::Arc;
+
+use crate::{namespace::Namespace, sandbox::Sandbox, upload::Uploads};
 
 /// Where a command runs.
 #[derive(Debug, Clone)]
@@ -13,6 +15,10 @@ pub(crate) struct Place {
     pub resolver: Option<String>,
     /// The image of the container.
     pub image: String,
+    /// The container's environment variables.
+    pub environment: Vec<(String, String)>,
+    /// The container's files and processes.
+    pub sandbox: Arc<Sandbox>,
     /// The files that were sent to the pod.
     pub uploads: Uploads,
 }

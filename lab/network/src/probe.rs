@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
-use crate::{exec, follow::Pods, namespace::Namespace, place::Place, serving::container_port, tls};
+use crate::{follow::Pods, namespace::Namespace, place::Place, sandbox, serving::container_port, tls};
 
 /// How much of what a command prints, or a server answers, is read.
 const OUTPUT: usize = 10 * 1024;
@@ -203,7 +203,8 @@ async fn execute(place: Place, command: &[&str], patience: Duration) -> Result<(
     let mut start = Command::new(program);
     start.args(arguments).kill_on_drop(true).stdin(std::process::Stdio::null());
     start.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
-    let child = exec::spawn(place, start).await.map_err(|error| format!("command not started: {error}"))?;
+    let child =
+        sandbox::spawn(place, start).await.map_err(|error| format!("command not started: {error}"))?;
     match timeout(patience, child.wait_with_output()).await {
         Err(_) => {
             Err(format!("command timed out: {:?} timed out after {}s", command.join(" "), patience.as_secs()))

@@ -1,9 +1,7 @@
-//! A container's own command: runs apart from the machine's files in the pod's network, what it prints is the pod's log, and the container
-//! ends as it does.
+//! Runs a container's own command. Its output is the pod's log, and the container terminates when it exits.
 
-use std::{path::PathBuf, process::Stdio, time::Duration};
+use std::{process::Stdio, time::Duration};
 
-use nix::sys::statvfs::statvfs;
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     process::{Child, Command},
@@ -14,26 +12,26 @@ use crate::{
     exec,
     log::Log,
     program::{Limit, Program},
+    sandbox::{self, Sandbox},
     server::{Ended, Served},
 };
 
 const CHUNK: usize = 16 * 1024;
 /// What a kubelet has for a command that cannot be started.
-const NOT_STARTED: i64 = 128;
+pub(crate) const NOT_STARTED: i64 = 128;
 /// How often it is looked how much has been written.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Runs the command to its end, and tells of that. Dropped before, it kills what the command has started.
+/// Runs the command and reports how it terminated.
 pub(crate) async fn run(of: Served, program: Program) {
     let mut command = Command::new(&program.command);
-    command.args(&program.arguments).envs(program.environment).kill_on_drop(true);
+    command.args(&program.arguments).kill_on_drop(true);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ended = match exec::spawn_apart(of.place.clone(), command).await {
+    let ended = match sandbox::spawn(of.place.clone(), command).await {
         Ok(child) => {
-            let root = child.id().map(|id| PathBuf::from(format!("/proc/{id}/root")));
             tokio::select! {
-                code = attend(child, &of.log) => of.ended(code),
-                message = outgrown(root, program.limit) => Ended::Evicted(message),
+                code = attend(child, &of.place.sandbox, &of.log) => of.ended(code),
+                message = outgrown(&of.place.sandbox, program.limit) => Ended::Evicted(message),
             }
         }
         Err(error) => {
@@ -41,14 +39,21 @@ pub(crate) async fn run(of: Served, program: Program) {
             of.ended(NOT_STARTED)
         }
     };
+    of.place.sandbox.stop();
     of.tell(ended);
 }
 
 /// Writes what it prints to the log until it has ended; its exit code.
-async fn attend(mut child: Child, log: &Log) -> i64 {
+async fn attend(mut child: Child, sandbox: &Sandbox, log: &Log) -> i64 {
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-    tokio::join!(note(stdout, log), note(stderr, log));
-    child.wait().await.map_or(NOT_STARTED, |status| exec::code(status).into())
+    let exited = async {
+        let status = child.wait().await;
+        // Background processes would keep the pipes open.
+        sandbox.stop();
+        status
+    };
+    let (status, (), ()) = tokio::join!(exited, note(stdout, log), note(stderr, log));
+    status.map_or(NOT_STARTED, |status| exec::code(status).into())
 }
 
 async fn note(from: Option<impl AsyncRead + Unpin>, log: &Log) {
@@ -84,15 +89,13 @@ impl Lines {
 }
 
 /// Waits until more was written than may be; what a kubelet says then.
-async fn outgrown(root: Option<PathBuf>, limit: Option<Limit>) -> String {
-    let (Some(root), Some(limit)) = (root, limit) else { return std::future::pending().await };
+async fn outgrown(sandbox: &Sandbox, limit: Option<Limit>) -> String {
+    let Some(limit) = limit else { return std::future::pending().await };
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let Ok(used) = statvfs(&root) else { continue };
-        let blocks = used.blocks().saturating_sub(used.blocks_free());
-        if u128::from(blocks) * u128::from(used.fragment_size()) > u128::from(limit.bytes) {
+        if sandbox.used_bytes().is_some_and(|used| used > u128::from(limit.bytes)) {
             return limit.exceeded();
         }
     }

@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::{agnhost, sight::name_of_image};
+use crate::agnhost;
 
 /// The annotation by which a pod has its commands run, whatever its images are called.
 const RUN: &str = "/metadata/annotations/lab.service-controller-manager.io~1run-commands";
@@ -17,8 +17,6 @@ pub(crate) struct Program {
     pub command: String,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// What the container says of its environment.
-    pub environment: Vec<(String, String)>,
     /// How much it may write.
     pub limit: Option<Limit>,
 }
@@ -70,15 +68,17 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
         }
     }
     let mut words = words.into_iter();
-    Some(Program {
-        command: words.next()?,
-        arguments: words.collect(),
-        environment: environment(container),
-        limit: limit(container),
-    })
+    Some(Program { command: words.next()?, arguments: words.collect(), limit: limit(container) })
 }
 
-fn environment(container: &Value) -> Vec<(String, String)> {
+/// The name of an image, without its registry, path, tag and digest.
+pub(crate) fn name_of_image(image: &str) -> &str {
+    let name = image.rsplit('/').next().unwrap_or_default();
+    name.split([':', '@']).next().unwrap_or_default()
+}
+
+/// The variables of a container that have literal values.
+pub(crate) fn environment(container: &Value) -> Vec<(String, String)> {
     let all = container.get("env").and_then(Value::as_array).into_iter().flatten();
     all.filter_map(|one| Some((one["name"].as_str()?.to_owned(), one["value"].as_str()?.to_owned())))
         .collect()
@@ -128,6 +128,16 @@ mod tests {
         assert_eq!(program(&json!({}), &container).map(line).as_deref(), expected);
     }
 
+    #[rstest]
+    #[case("busybox", "busybox")]
+    #[case("busybox:1.37", "busybox")]
+    #[case("r.example:5000/e2e/agnhost:2.53", "agnhost")]
+    #[case("agnhost@sha256:00", "agnhost")]
+    #[case("", "")]
+    fn images(#[case] image: &str, #[case] name: &str) {
+        assert_eq!(name_of_image(image), name);
+    }
+
     #[test]
     fn a_pod_may_have_all_its_commands_run() {
         let pod =
@@ -136,7 +146,7 @@ mod tests {
             "resources": {"limits": {"ephemeral-storage": "5Mi"}}});
         let found = program(&pod, &container).unwrap();
         assert_eq!((found.command.as_str(), found.arguments.len()), ("nc", 2));
-        assert_eq!(found.environment, [("A".to_owned(), "1".to_owned())]);
+        assert_eq!(environment(&container), [("A".to_owned(), "1".to_owned())]);
         let limit = found.limit.unwrap();
         assert_eq!(limit.bytes, 5 << 20);
         assert!(limit.exceeded().contains("limit of containers 5Mi."));

@@ -14,6 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use service_lab_apiserver::http::pods::{Answering, PodRequest, PodServer, PodVerb};
 
 use crate::{
+    container::Workload,
     exec::{self, Job, Wanted},
     follow::Pods,
     forward,
@@ -21,6 +22,30 @@ use crate::{
     parameters::{Parameters, refuse},
     proxy,
 };
+
+const NO_TERMINAL: &str = "the lab has no terminals; omit -t and run one command at a time: \
+    kubectl exec POD -- curl -s http://SERVICE/";
+const NOTHING_RUNS: &str = "the lab does not run this image, so there is nothing to attach to; create a pod with \
+    \"kubectl run POD --image=busybox\", then use: kubectl exec POD -- curl -s http://SERVICE/";
+
+impl Pods {
+    /// Rejects an attach request that would leave the client waiting forever, and returns the reason.
+    fn reject_attach(&self, pod: (&str, &str), container: &str, tty: bool) -> Option<&'static str> {
+        let log = self.log(pod.0, pod.1)?;
+        self.with_container(pod, container, |container| {
+            let reason = match container.workload {
+                Workload::Nothing => NOTHING_RUNS,
+                Workload::Command | Workload::Servers => tty.then_some(NO_TERMINAL)?,
+            };
+            // After a failed attach, `kubectl run -i` prints the log and waits for the container to terminate.
+            if container.stdin_once && container.workload != Workload::Command {
+                log.write(reason.to_owned());
+                self.report_not_started(pod, &container.name);
+            }
+            Some(reason)
+        })?
+    }
+}
 
 impl PodServer for Pods {
     fn answer(&self, asked: PodRequest<'_>, request: Request) -> Answering {
@@ -31,10 +56,21 @@ impl PodServer for Pods {
         }
         let query = Parameters::of(request.uri().query().unwrap_or_default());
         let (verb, name) = (asked.verb, asked.name.to_owned());
-        let container = query.all("container").last().unwrap_or_default();
-        let place = self.place(asked.namespace, asked.name, container);
-        let log = self.log(asked.namespace, asked.name);
+        let (pods, namespace) = (self.clone(), asked.namespace.to_owned());
         Box::pin(async move {
+            pods.catch_up(&namespace, &name).await;
+            let container = query.all("container").last().unwrap_or_default();
+            let place = pods.place(&namespace, &name, container);
+            let log = pods.log(&namespace, &name);
+            let tty = query.flag("tty");
+            let rejection = match verb {
+                PodVerb::Exec => tty.then_some(NO_TERMINAL),
+                PodVerb::Attach => pods.reject_attach((&namespace, &name), container, tty),
+                PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => None,
+            };
+            if let Some(reason) = rejection {
+                return refuse(StatusCode::BAD_REQUEST, reason);
+            }
             if let (PodVerb::Log, Some(log)) = (verb, &log) {
                 return match Choice::of(&query, Timestamp::now()) {
                     Ok(choice) => lines(log, choice),

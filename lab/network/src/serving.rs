@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::sight::name_of_image;
+use crate::program::name_of_image;
 
 /// What a port answers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,6 @@
 //! `lab --network` and `proxy` with real packets, and faults on the way to the API server.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod announce;
@@ -11,4 +12,5 @@ mod networked;
 mod node;
 mod node_proxy;
 mod proxy_faults;
+mod sandbox;
 mod traffic;

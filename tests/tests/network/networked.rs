@@ -91,7 +91,7 @@ async fn made(id: u32) -> Vec<String> {
 }
 
 /// Isolates the test from the host and returns kubectl.
-async fn prepare() -> std::path::PathBuf {
+pub(crate) async fn prepare() -> std::path::PathBuf {
     service_tests::require::private_namespaces();
     service_tests::require::programs(&["curl", "setpriv"]);
     programs().await.remove(0)
@@ -225,7 +225,7 @@ spec:
 "#;
 
 /// Asks kubectl until it prints this.
-async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
+pub(crate) async fn until_prints(lab: &Lab, line: &str, wanted: &str) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let said = lab.ok(line).await;

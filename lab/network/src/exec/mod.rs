@@ -1,13 +1,11 @@
-//! Commands of the machine inside a pod's namespace, as `kubectl exec` and `kubectl attach` ask for them.
+//! The sessions of `kubectl exec` and `kubectl attach`: their input, output and exit status.
 //!
-//! Owns what runs and how it ended; how a client is spoken with is [`websocket`]'s and [`spdy`]'s. There is no terminal: a command that is
-//! asked for with one has pipes too.
+//! [`websocket`] and [`spdy`] implement the wire protocols.
 
 mod spdy;
 mod websocket;
 
 use std::{
-    io,
     os::unix::process::ExitStatusExt as _,
     process::{ExitStatus, Stdio},
     sync::Arc,
@@ -21,7 +19,7 @@ use tokio::{
     sync::mpsc,
 };
 
-use crate::{log::Log, parameters::Parameters, place::Place, sight};
+use crate::{log::Log, parameters::Parameters, place::Place, sandbox};
 
 const CHUNK: usize = 16 * 1024;
 /// Pieces of input or output that wait for who reads them.
@@ -85,7 +83,7 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
 async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
     match job {
         Job::Follow(log) => tell(&log, &outputs).await,
-        Job::Command(place, wanted) => match spawn(place, command(&wanted)).await {
+        Job::Command(place, wanted) => match sandbox::spawn(place, command(&wanted)).await {
             Ok(child) => attend(child, input, outputs).await,
             Err(error) => failure(&format!("command not started: {error}"), None),
         },
@@ -108,29 +106,6 @@ async fn tell(log: &Log, outputs: &Outputs) -> Value {
             return succeeded();
         }
     }
-}
-
-/// Starts a program in a pod.
-pub(crate) async fn spawn(place: Place, command: Command) -> io::Result<Child> {
-    start(place, command, false).await
-}
-
-/// Starts a program in a pod that does not see what runs on the machine, does not change the machine's files, and takes all that it has started
-/// with it when it ends.
-pub(crate) async fn spawn_apart(place: Place, command: Command) -> io::Result<Child> {
-    start(place, command, true).await
-}
-
-async fn start(place: Place, mut command: Command, apart: bool) -> io::Result<Child> {
-    let runtime = tokio::runtime::Handle::current();
-    let started = tokio::task::spawn_blocking(move || {
-        place.namespace.within(|| {
-            let _runtime = runtime.enter();
-            let path = sight::take(&place, apart)?;
-            command.env("PATH", path).current_dir("/").spawn()
-        })
-    });
-    started.await.map_err(io::Error::other)?
 }
 
 fn command(wanted: &Wanted) -> Command {

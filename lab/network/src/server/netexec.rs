@@ -15,7 +15,7 @@ use tokio::{process::Command, time::sleep};
 use super::{ContainerServer, OUTPUT, dial, when};
 use service_api::duration;
 
-use crate::{exec, upload};
+use crate::{exec, sandbox, upload};
 
 /// Answers a request.
 pub(super) async fn answer(server: &ContainerServer, peer: SocketAddr, request: Request) -> Response {
@@ -148,7 +148,7 @@ async fn shell(server: &ContainerServer, command: &str) -> (StatusCode, Value) {
     let mut start = Command::new("/bin/sh");
     start.args(["-c", command]).kill_on_drop(true).stdin(Stdio::null());
     start.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let ran = match exec::spawn(server.place.clone(), start).await {
+    let ran = match sandbox::spawn(server.place.clone(), start).await {
         Ok(child) => child.wait_with_output().await,
         Err(error) => Err(error),
     };

@@ -1,0 +1,65 @@
+//! PID 1 of a sandbox: this program under another name. When it exits, the kernel kills the sandbox's other processes.
+
+use std::{
+    io::{self, BufRead as _, BufReader, Write as _},
+    path::Path,
+    process::Stdio,
+    thread,
+    time::Duration,
+};
+
+use nix::{
+    mount::{MsFlags, mount},
+    sys::wait::wait,
+};
+use tokio::process::{Child, Command};
+
+/// The program name that selects [`run`].
+pub const NAME: &str = "lab-container-init";
+/// How often a process without children checks whether it has adopted one.
+const REAP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the process and waits until it has mounted `proc`. Dropping the result kills it.
+pub(super) fn start(proc: &Path) -> io::Result<Child> {
+    let (reader, writer) = io::pipe()?;
+    let child = Command::new("/proc/self/exe")
+        .arg0(NAME)
+        .arg(proc)
+        .env_clear()
+        .current_dir("/")
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut line = String::new();
+    BufReader::new(reader).read_line(&mut line)?;
+    if line == "\n" { Ok(child) } else { Err(io::Error::other(format!("{NAME} exited: {}", line.trim()))) }
+}
+
+/// Mounts the PID namespace's `/proc`, which only a member can do, and prints an empty line. Then reaps orphans until standard input
+/// closes, which also happens if the lab is killed.
+///
+/// # Errors
+/// If the lab did not start this process, or the mount fails.
+pub fn run(arguments: &[String]) -> Result<String, String> {
+    let ([proc], 1) = (arguments, std::process::id()) else {
+        return Err(format!("{NAME} is internal to lab --network\n"));
+    };
+    // Most of /proc/sys is shared with the host.
+    let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    mount(Some("proc"), proc.as_str(), Some("proc"), flags, None::<&str>)
+        .map_err(|error| format!("failed to mount /proc: {error}\n"))?;
+    thread::spawn(|| {
+        loop {
+            if wait().is_err() {
+                thread::sleep(REAP_INTERVAL);
+            }
+        }
+    });
+    writeln!(io::stdout())
+        .and_then(|()| io::copy(&mut io::stdin(), &mut io::sink()))
+        .map_err(|error| format!("lost the connection to the lab: {error}\n"))?;
+    Ok(String::new())
+}

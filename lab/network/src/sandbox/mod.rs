@@ -1,0 +1,145 @@
+//! The sandbox of a container, which is the only way to start a process in a pod.
+//!
+//! A container's command, its probes and `kubectl exec` share one root directory ([`root`]) and one set of mount, PID, IPC and UTS
+//! namespaces. The first command creates them. They protect the host from accidents, but are not a security boundary.
+
+pub mod init;
+mod mounts;
+mod root;
+
+use std::{fs::File, io, sync::Arc};
+
+use nix::{
+    sched::{CloneFlags, setns, unshare},
+    sys::statvfs::fstatvfs,
+    unistd::sethostname,
+};
+use rustix::{
+    io::Errno,
+    thread::{CapabilitySet, capabilities, remove_capability_from_bounding_set, set_capabilities},
+};
+use tokio::{
+    process::{Child, Command},
+    sync::OnceCell,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::place::Place;
+
+const LONGEST_HOST_NAME: usize = 63;
+/// The entries of `/proc/thread-self/ns` that a command joins, in addition to its pod's network.
+const NAMESPACES: [&str; 4] = ["mnt", "pid_for_children", "ipc", "uts"];
+/// These affect only the sandbox and the pod's network. Tools such as `conntrack` need `NET_ADMIN`.
+const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
+    .union(CapabilitySet::DAC_OVERRIDE)
+    .union(CapabilitySet::FOWNER)
+    .union(CapabilitySet::FSETID)
+    .union(CapabilitySet::KILL)
+    .union(CapabilitySet::SETGID)
+    .union(CapabilitySet::SETUID)
+    .union(CapabilitySet::NET_ADMIN)
+    .union(CapabilitySet::NET_BIND_SERVICE)
+    .union(CapabilitySet::NET_RAW);
+
+/// The files and processes of one run of a container.
+#[derive(Debug, Default)]
+pub(crate) struct Sandbox {
+    created: OnceCell<Arc<Created>>,
+    stopped: CancellationToken,
+}
+
+#[derive(Debug)]
+struct Created {
+    namespaces: Vec<File>,
+    root: File,
+}
+
+impl Sandbox {
+    /// Kills all processes in the sandbox, and rejects new ones.
+    pub(crate) fn stop(&self) {
+        self.stopped.cancel();
+    }
+
+    /// The size of the files that the container has written.
+    pub(crate) fn used_bytes(&self) -> Option<u128> {
+        let usage = fstatvfs(&self.created.get()?.root).ok()?;
+        let blocks = usage.blocks().saturating_sub(usage.blocks_free());
+        Some(u128::from(blocks) * u128::from(usage.fragment_size()))
+    }
+}
+
+/// Starts a command in a container's sandbox, with the container's environment.
+pub(crate) async fn spawn(place: Place, mut command: Command) -> io::Result<Child> {
+    if place.sandbox.stopped.is_cancelled() {
+        return Err(io::Error::other("the container has terminated"));
+    }
+    let created = place.sandbox.created.get_or_try_init(|| on_own_thread(place.clone(), create)).await;
+    let created = created.map(Arc::clone).map_err(|error| {
+        io::Error::new(error.kind(), format!("failed to isolate the container from the host: {error}"))
+    })?;
+    command.env_clear().env("HOME", "/").env("HOSTNAME", &place.host);
+    command.envs(place.environment.clone()).env("PATH", root::search_path(&place.image)?);
+    // A process group spans PID namespaces, so `kill 0` would otherwise reach the lab.
+    command.current_dir("/").process_group(0);
+    on_own_thread(place, move |place| {
+        // A thread cannot change its mount namespace while it shares its root directory with other threads.
+        unshare(CloneFlags::CLONE_FS)?;
+        for namespace in &created.namespaces {
+            setns(namespace, CloneFlags::empty())?;
+        }
+        root::add_uploads(&place.uploads)?;
+        limit_capabilities()?;
+        command.spawn()
+    })
+    .await
+}
+
+/// Runs `work` in the pod's network, on a thread that exits afterwards and may therefore change its namespaces.
+async fn on_own_thread<T: Send + 'static>(
+    place: Place,
+    work: impl FnOnce(&Place) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let runtime = tokio::runtime::Handle::current();
+    let task = tokio::task::spawn_blocking(move || {
+        place.namespace.within(|| {
+            let _runtime = runtime.enter();
+            work(&place)
+        })
+    });
+    task.await.map_err(io::Error::other)?
+}
+
+/// Creates the namespaces and the root directory, and leaves the calling thread in them.
+fn create(place: &Place) -> io::Result<Arc<Created>> {
+    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWUTS)?;
+    sethostname(&place.host[..place.host.len().min(LONGEST_HOST_NAME)])?;
+    let directory = root::assemble(&place.image)?;
+    // The next child becomes PID 1, and assembling may have run busybox.
+    unshare(CloneFlags::CLONE_NEWPID)?;
+    let init = init::start(&directory.join("proc"))?;
+    let namespaces = NAMESPACES.iter().map(|name| File::open(format!("/proc/thread-self/ns/{name}")));
+    let namespaces = namespaces.collect::<io::Result<_>>()?;
+    root::enter(&directory, place.resolver.clone())?;
+    let root = File::open("/")?;
+    let stopped = place.sandbox.stopped.clone();
+    tokio::spawn(async move {
+        stopped.cancelled().await;
+        drop(init);
+    });
+    Ok(Arc::new(Created { namespaces, root }))
+}
+
+/// Limits the programs that the calling thread starts to [`CAPABILITIES`].
+fn limit_capabilities() -> io::Result<()> {
+    let all = (0..u64::BITS).map(|bit| CapabilitySet::from_bits_retain(1 << bit));
+    for capability in all.filter(|capability| !CAPABILITIES.contains(*capability)) {
+        match remove_capability_from_bounding_set(capability) {
+            // The kernel rejects the numbers that it has not assigned.
+            Ok(()) | Err(Errno::INVAL) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let mut sets = capabilities(None)?;
+    sets.inheritable = CapabilitySet::empty();
+    Ok(set_capabilities(None, sets)?)
+}

@@ -1,0 +1,62 @@
+//! Bind mounts, and making a tree of them read-only.
+
+use std::{
+    ffi::OsString,
+    fs, io,
+    os::unix::ffi::OsStringExt as _,
+    path::{Path, PathBuf},
+};
+
+use nix::{
+    errno::Errno,
+    mount::{MsFlags, mount},
+};
+
+/// Mounts `source` and all mounts below it at `target`.
+pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
+    mount(Some(source), target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REC, None::<&str>)
+        .map_err(|error| io::Error::other(format!("failed to mount {}: {error}", source.display())))
+}
+
+/// Makes every mount below `root` read-only. A remount is not recursive, so each one needs its own.
+pub(super) fn protect_below(root: &Path) -> io::Result<()> {
+    let table = fs::read("/proc/thread-self/mountinfo")?;
+    let mounts = table.split(|byte| *byte == b'\n').filter_map(parse);
+    for (path, restrictions) in mounts.filter(|(path, _)| path.starts_with(root) && path != root) {
+        let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | restrictions;
+        match mount(None::<&str>, &path, None::<&str>, flags, None::<&str>) {
+            // Another mount hides this one, or it is in a user's FUSE mount. The container cannot reach it either.
+            Ok(()) | Err(Errno::ENOENT | Errno::ENOTDIR | Errno::EINVAL | Errno::EACCES) => {}
+            Err(error) => {
+                let path = path.strip_prefix(root).unwrap_or(&path).display();
+                return Err(io::Error::other(format!("failed to make /{path} read-only: {error}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The mount point in a line of `mountinfo`, and the restrictions that a remount must repeat.
+fn parse(line: &[u8]) -> Option<(PathBuf, MsFlags)> {
+    let mut fields = line.split(|byte| *byte == b' ').skip(4);
+    let path = unescape(fields.next()?);
+    let restrictions = fields.next()?.split(|byte| *byte == b',').map(|option| match option {
+        b"nosuid" => MsFlags::MS_NOSUID,
+        b"nodev" => MsFlags::MS_NODEV,
+        b"noexec" => MsFlags::MS_NOEXEC,
+        _ => MsFlags::empty(),
+    });
+    Some((path, restrictions.collect()))
+}
+
+/// The kernel writes white space and backslashes as a backslash and three octal digits.
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut parts = field.split(|byte| *byte == b'\\');
+    let mut path = parts.next().unwrap_or_default().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at(part.len().min(3));
+        path.extend(u8::from_str_radix(&String::from_utf8_lossy(digits), 8));
+        path.extend_from_slice(rest);
+    }
+    OsString::from_vec(path).into()
+}

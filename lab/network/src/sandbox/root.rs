@@ -1,0 +1,172 @@
+//! A container's root directory: a tmpfs that holds the host's directories read-only.
+//!
+//! Images are not unpacked. Every container has this program as `/agnhost`, the applets of the host's busybox, and an `nslookup`. An image
+//! named `busybox` also has our `wget`, and prefers these programs to the host's.
+
+use std::{
+    ffi::OsString,
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{PermissionsExt as _, symlink},
+    path::{Path, PathBuf},
+    sync::OnceLock,
+};
+
+use nix::{
+    mount::{MntFlags, MsFlags, mount, umount2},
+    unistd::pivot_root,
+};
+
+use super::mounts::{bind, protect_below};
+use crate::{agnhost, leftovers::MARKS, nslookup, program::name_of_image, upload::Uploads, wget};
+
+const RESOLVER: &str = "/etc/resolv.conf";
+const BUSYBOX: &str = "busybox";
+const PROGRAMS: &str = "lab-programs";
+const UPLOADS: &str = "uploads";
+/// Directories that do not come from the host. A read-only mount would not protect its disks in `/dev`, or its daemons' sockets in `/run`.
+const PRIVATE: [&str; 7] = ["dev", "dev/shm", "proc", "run", "tmp", PROGRAMS, UPLOADS];
+const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
+const TMPFS_OPTIONS: &str = "size=256m,mode=755";
+/// The kernel's limit for a chain of symbolic links.
+const MOST_LINKS: usize = 40;
+
+/// Builds a root directory and returns its path. The calling thread must have its own mount namespace.
+pub(super) fn assemble(image: &str) -> io::Result<PathBuf> {
+    // With propagation, a file system that the host mounts later would appear here, and be writable.
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+    let root = fs::canonicalize(MARKS)?;
+    mount(Some("tmpfs"), &root, Some("tmpfs"), MsFlags::empty(), Some(TMPFS_OPTIONS))?;
+    for name in PRIVATE {
+        fs::create_dir(root.join(name))?;
+    }
+    fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777))?;
+    add_devices(&root.join("dev"))?;
+    add_programs(&root, image)?;
+    add_host_directories(&root)?;
+    protect_below(&root)?;
+    Ok(root)
+}
+
+/// Makes `root` the root of the mount namespace, and detaches the host's. Without a `resolver`, the container gets a copy of the host's.
+pub(super) fn enter(root: &Path, resolver: Option<String>) -> io::Result<()> {
+    let resolver = resolver.or_else(|| fs::read_to_string(RESOLVER).ok());
+    std::env::set_current_dir(root)?;
+    pivot_root(".", ".")?;
+    umount2(".", MntFlags::MNT_DETACH)?;
+    std::env::set_current_dir("/")?;
+    resolver.map_or(Ok(()), |text| set_resolver(&text))
+}
+
+/// The `PATH` of a container.
+pub(super) fn search_path(image: &str) -> io::Result<OsString> {
+    let mut directories = host_path();
+    let position = if name_of_image(image) == BUSYBOX { 0 } else { directories.len() };
+    directories.insert(position, Path::new("/").join(PROGRAMS));
+    std::env::join_paths(directories).map_err(io::Error::other)
+}
+
+/// Writes the pod's new uploads. The calling thread must be in the sandbox.
+pub(super) fn add_uploads(uploads: &Uploads) -> io::Result<()> {
+    let directory = Path::new("/").join(UPLOADS);
+    for (name, content) in uploads.all() {
+        let path = directory.join(name);
+        if !is_taken(&path) {
+            fs::create_dir_all(&directory)?;
+            fs::write(path, content)?;
+        }
+    }
+    Ok(())
+}
+
+/// Links are resolved, because they may lead through a private directory, as on NixOS.
+fn host_path() -> Vec<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).filter_map(|directory| directory.canonicalize().ok()).collect()
+}
+
+/// Whether the name exists, even as a dangling link.
+fn is_taken(path: &Path) -> bool {
+    path.symlink_metadata().is_ok()
+}
+
+fn add_host_directories(root: &Path) -> io::Result<()> {
+    for entry in fs::read_dir("/")? {
+        let entry = entry?;
+        let (kind, target) = (entry.file_type()?, root.join(entry.file_name()));
+        if is_taken(&target) {
+            continue;
+        }
+        if kind.is_symlink() {
+            symlink(fs::read_link(entry.path())?, target)?;
+        } else if kind.is_dir() {
+            fs::create_dir(&target)?;
+            bind(&entry.path(), &target)?;
+        }
+    }
+    Ok(())
+}
+
+fn add_file(source: &Path, target: &Path) -> io::Result<()> {
+    fs::write(target, "")?;
+    bind(source, target)
+}
+
+fn add_devices(directory: &Path) -> io::Result<()> {
+    for name in DEVICES {
+        add_file(&Path::new("/dev").join(name), &directory.join(name))?;
+    }
+    for (number, name) in ["stdin", "stdout", "stderr"].into_iter().enumerate() {
+        symlink(format!("/proc/self/fd/{number}"), directory.join(name))?;
+    }
+    symlink("/proc/self/fd", directory.join("fd"))
+}
+
+fn add_programs(root: &Path, image: &str) -> io::Result<()> {
+    static APPLETS: OnceLock<Option<(PathBuf, Vec<String>)>> = OnceLock::new();
+    let executable = std::env::current_exe()?;
+    // A rebuild deletes the file of a running lab. The host's programs should still work then.
+    if executable.exists() {
+        add_file(&executable, &root.join(agnhost::NAME))?;
+    }
+    let ours = Path::new("/").join(agnhost::NAME);
+    let link = |program: &Path, name: &str| {
+        let path = root.join(PROGRAMS).join(name);
+        if is_taken(&path) { Ok(()) } else { symlink(program, path) }
+    };
+    if name_of_image(image) == BUSYBOX {
+        link(&ours, wget::NAME)?;
+    }
+    if let Some((busybox, names)) = APPLETS.get_or_init(find_busybox) {
+        names.iter().try_for_each(|name| link(busybox, name))?;
+    }
+    link(&ours, nslookup::NAME)
+}
+
+/// The host's busybox and the names of its applets.
+fn find_busybox() -> Option<(PathBuf, Vec<String>)> {
+    let program = host_path().iter().map(|directory| directory.join(BUSYBOX)).find(|path| path.is_file())?;
+    let listed = std::process::Command::new(&program).arg("--list").output().ok()?;
+    let names = String::from_utf8_lossy(&listed.stdout).lines().map(str::to_owned).collect();
+    Some((program, names))
+}
+
+/// Replaces `/etc/resolv.conf`. On many hosts it is a link into `/run`, which is empty here.
+fn set_resolver(text: &str) -> io::Result<()> {
+    let mut path = PathBuf::from(RESOLVER);
+    for _ in 0..MOST_LINKS {
+        let Ok(target) = fs::read_link(&path) else { break };
+        path.pop();
+        path.push(target);
+    }
+    if path.exists() {
+        let file = Path::new("/run/resolv.conf");
+        fs::write(file, text)?;
+        return bind(file, &path);
+    }
+    match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text)) {
+        // The host has no such file, so there is nothing to mount over. Commands still work with addresses.
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
+        written => written,
+    }
+}
