@@ -3,5 +3,5 @@
 # hack/crash-loop.sh [ROUNDS (200)] [SEED]
 set -euo pipefail
 cd "$(dirname "$0")/.."
-cargo build --quiet -p service-controller-manager -p service-tests --bins --examples
-exec target/debug/examples/crash_loop target/debug/service-controller-manager "$@"
+cargo build --quiet --workspace --features service-tests/tools --bin service-controller-manager --example tools
+exec target/debug/examples/tools crash_loop target/debug/service-controller-manager "$@"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks that need no build: rustfmt, unused dependencies, deny.toml, actionlint, shellcheck, ruff, mypy, Biome and tsc.
+# The checks that need no build: rustfmt, unused dependencies, shared features, deny.toml, actionlint, shellcheck, ruff, mypy, Biome and tsc.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -22,6 +22,7 @@ mapfile -t javascript < <(git ls-files '*.js' | grep -vE "$unchecked")
 status=0
 cargo fmt --all --check || status=1
 cargo-machete || status=1
+hack/check-shared-build.sh || status=1
 cargo-deny --locked --log-level error check licenses bans sources || status=1
 actionlint .github/workflows/*.yaml || status=1
 shellcheck --external-sources --source-path=SCRIPTDIR "${shell[@]}" || status=1

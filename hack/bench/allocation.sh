@@ -3,6 +3,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cargo build --release --quiet -p service-controller-manager --bin service-controller-manager
-cargo build --release --quiet -p service-tests --example bench_allocation
+cargo build --release --quiet -p service-tests --features tools --example tools
 target=${CARGO_TARGET_DIR:-target}
-exec "$target/release/examples/bench_allocation" "$target/release/service-controller-manager"
+exec "$target/release/examples/tools" bench_allocation "$target/release/service-controller-manager"

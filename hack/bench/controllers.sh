@@ -8,7 +8,7 @@
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)
 #   SCM_BINARY      the binary to measure (default: a new dist build)
-#   BENCH_EXAMPLES  a directory with the bench_* examples (default: a new release build)
+#   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new release build)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -18,10 +18,10 @@ if [[ -z ${SCM_BINARY:-} ]]; then
     SCM_BINARY=$target/dist/service-controller-manager
 fi
 if [[ -z ${BENCH_EXAMPLES:-} ]]; then
-    cargo build --release --quiet -p service-tests --example bench_controllers --example bench_upstream --example bench_wire
+    cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ $1 != backlog && $1 != takeover ]]; then exec "$BENCH_EXAMPLES/bench_controllers" "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ $1 != backlog && $1 != takeover ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -32,10 +32,10 @@ turns() {
         printf 'ours: %q run\n' "$SCM_BINARY"
         (($#)) || continue
         printf 'JSON: %q run --kube-api-content-type=application/json\n' "$SCM_BINARY"
-        printf 'floor: %q\n' "$BENCH_EXAMPLES/bench_wire"
+        printf 'floor: %q %q\n' "$BENCH_EXAMPLES/tools" bench_wire
     done
 }
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
-(($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream"
-[[ ${1:-} == takeover ]] || turns | "$BENCH_EXAMPLES/bench_upstream" backlog
-[[ ${1:-} == backlog ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/bench_upstream" takeover
+(($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
+[[ ${1:-} == takeover ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
+[[ ${1:-} == backlog ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover

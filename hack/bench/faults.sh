@@ -8,7 +8,7 @@
 # cells run. The logs of each cell's processes and requests are kept in target/fault-matrix.
 #
 #   SCM_BINARY      the binary to measure (default: a new dist build)
-#   BENCH_EXAMPLES  a directory with the bench_* examples (default: a new release build)
+#   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new release build)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -18,10 +18,10 @@ if [[ -z ${SCM_BINARY:-} ]]; then
     SCM_BINARY=$target/dist/service-controller-manager
 fi
 if [[ -z ${BENCH_EXAMPLES:-} ]]; then
-    cargo build --release --quiet -p service-tests --example bench_faults
+    cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
-exec "$BENCH_EXAMPLES/bench_faults" --binary "$SCM_BINARY" --assets "$KUBE_BIN" --logs "$target/fault-matrix" "$@"
+exec "$BENCH_EXAMPLES/tools" bench_faults --binary "$SCM_BINARY" --assets "$KUBE_BIN" --logs "$target/fault-matrix" "$@"

@@ -12,7 +12,7 @@
 #   check          how `check` scales, which has no peer
 #
 #   SCM_BINARY      the binary to measure (default: a new release build)
-#   BENCH_EXAMPLES  a directory with the bench_* examples (default: a new debug build, because they only drive the load)
+#   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new debug build, because it only drives the load)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -33,7 +33,7 @@ if [[ -z ${SCM_BINARY:-} ]]; then
     SCM_BINARY=$target/release/service-controller-manager
 fi
 if [[ -z ${BENCH_EXAMPLES:-} ]]; then
-    cargo build --workspace --examples --locked --quiet
+    cargo build --workspace --features service-tests/tools --example tools --locked --quiet
     BENCH_EXAMPLES=$target/debug/examples
 fi
 export SCM_BINARY BENCH_EXAMPLES

@@ -3,5 +3,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cargo build --profile dist --quiet -p service-controller-manager --bin service-controller-manager
-cargo build --profile dist --quiet -p service-tests --example bench_lab
-exec target/dist/examples/bench_lab target/dist/service-controller-manager "$@"
+cargo build --profile dist --quiet -p service-tests --features tools --example tools
+exec target/dist/examples/tools bench_lab target/dist/service-controller-manager "$@"

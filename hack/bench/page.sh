@@ -5,5 +5,5 @@ cd "$(dirname "$0")/../.."
 profile="${PROFILE:-dist}"
 directory="$([[ $profile == dev ]] && echo debug || echo "$profile")"
 cargo build --profile "$profile" --quiet -p service-controller-manager --bin service-controller-manager
-cargo build --profile "$profile" --quiet -p service-tests --example bench_page
-exec "target/$directory/examples/bench_page" "target/$directory/service-controller-manager" "$@"
+cargo build --profile "$profile" --quiet -p service-tests --features tools --example tools
+exec "target/$directory/examples/tools" bench_page "target/$directory/service-controller-manager" "$@"

@@ -159,8 +159,6 @@ impl Write for Lines {
 
 /// Takes down what is logged from here on.
 fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
-    // While only one subscriber exists, a thread without one can disable a call site for every thread.
-    let _ = tracing::subscriber::set_global_default(tracing::subscriber::NoSubscriber::new());
     let lines = Lines::default();
     let written = lines.clone();
     let log = tracing_subscriber::fmt()
@@ -168,7 +166,7 @@ fn logged() -> (Lines, tracing::subscriber::DefaultGuard) {
         .with_ansi(false)
         .with_writer(move || written.clone())
         .finish();
-    (lines, tracing::subscriber::set_default(log))
+    (lines, crate::capture_log(log))
 }
 
 /// Another leader may put the finalizer on first: the server refuses ours, and that is nothing to warn of.

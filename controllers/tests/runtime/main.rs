@@ -1,4 +1,4 @@
-//! Watches, start-up, shutdown and metrics against scripted API servers.
+//! Watches, start-up, shutdown, logs, metrics and shadow mode against scripted API servers.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -8,10 +8,21 @@ mod ending;
 mod follow;
 mod ledger_watches;
 mod list_order;
+mod logs;
 mod metrics;
 mod ranges;
 mod readings;
+mod recorded;
 mod renewal;
 mod shadow_cidrs;
 mod standby;
 mod undecodable;
+
+use tracing::subscriber::{DefaultGuard, NoSubscriber, Subscriber};
+
+/// Sends this thread's log to `subscriber` until the guard is dropped.
+fn capture_log(subscriber: impl Subscriber + Send + Sync) -> DefaultGuard {
+    // While only one subscriber exists, a thread without one can disable a call site for every thread.
+    let _ = tracing::subscriber::set_global_default(NoSubscriber::new());
+    tracing::subscriber::set_default(subscriber)
+}

@@ -1,9 +1,11 @@
 //! The rules in a real kernel, in network namespaces that the tests create, with the `nft` tool as an independent reader.
 //!
-//! All tests are ignored by default. They need root, `ip`, `nft` and `iptables`, and some need `KUBE_PROXY_BINARY`.
+//! Most tests are ignored by default. They need root, `ip`, `nft` and `iptables`, and some need `KUBE_PROXY_BINARY`.
 
+#![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod dry_run;
 mod hand_back;
 mod iptables;
 mod kube_proxy;

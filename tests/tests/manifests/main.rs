@@ -12,6 +12,7 @@ mod image;
 mod kind;
 mod ledger;
 mod load_balancer;
+#[cfg(feature = "promql")]
 mod monitoring;
 mod overlays;
 mod pods;

@@ -1,5 +1,4 @@
 //! What the controllers of addresses and node ports cost as whole processes: `hack/bench/allocation.sh`. Prints tables; asserts nothing.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
     collections::HashMap,
@@ -197,9 +196,9 @@ async fn measure(binary: &str) -> Outcome<()> {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    let Some(binary) = std::env::args().nth(1) else {
-        eprintln!("usage: bench_allocation BINARY");
+pub(crate) async fn main() -> ExitCode {
+    let Some(binary) = crate::command_line().nth(1) else {
+        eprintln!("usage: tools bench_allocation BINARY");
         return ExitCode::FAILURE;
     };
     match measure(&binary).await {

@@ -18,8 +18,8 @@ use service_tests::{
 };
 use tokio::time::sleep;
 
-use crate::scenario::{CONNECTIONS, QUIET, revision, spawn};
-use crate::{Outcome, parse, print_medians};
+use super::scenario::{CONNECTIONS, QUIET, revision, spawn};
+use super::{Outcome, parse, print_medians};
 
 const QUEUED: usize = 600;
 /// The Service whose first pod becomes unready.

@@ -21,7 +21,7 @@ use service_tests::{
 use tempfile::TempDir;
 use tokio::{process::Command, time::sleep};
 
-use crate::{Outcome, relay::Relay};
+use super::{Outcome, relay::Relay};
 
 pub(crate) const CROWD: Crowd = CROWDS[0];
 pub(crate) const CONNECTIONS: usize = 8;

@@ -1,5 +1,4 @@
 //! Runs the fault matrix and prints a Markdown table: `hack/bench/faults.sh`.
-#![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use std::error::Error;
 use std::num::NonZeroUsize;
@@ -83,8 +82,8 @@ fn print_summary(outcomes: Vec<Outcome>) {
 }
 
 #[tokio::main(worker_threads = 1)]
-async fn main() -> ExitCode {
-    match run(Arguments::parse()).await {
+pub(crate) async fn main() -> ExitCode {
+    match run(Arguments::parse_from(crate::command_line())).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");

@@ -1,5 +1,4 @@
 //! What the embedded API server costs as a whole process: `hack/bench/lab.sh`. Prints tables; asserts nothing.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
     error::Error,
@@ -22,7 +21,7 @@ const CONNECTIONS: usize = 8;
 /// Usable addresses of a /16.
 const ADDRESSES: usize = 65_534;
 
-const HELP: &str = "usage: bench_lab BINARY [fill] [rate] [start] [watch]   (default: all)";
+const HELP: &str = "usage: tools bench_lab BINARY [fill] [rate] [start] [watch]   (default: all)";
 
 struct Bench {
     launcher: Launcher,
@@ -187,8 +186,8 @@ async fn benches(binary: PathBuf, chosen: &[String]) -> Outcome<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1);
+pub(crate) async fn main() -> ExitCode {
+    let mut arguments = crate::command_line().skip(1);
     let Some(binary) = arguments.next().filter(|argument| !argument.starts_with('-')) else {
         eprintln!("{HELP}");
         return ExitCode::from(2);

@@ -4,7 +4,6 @@
 //! name, and their ratios to those of the first name. Filling the server takes minutes, so keep the input open while tuning.
 //! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services, and with `takeover`,
 //! what a change of leader costs.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 mod backlog;
 mod relay;
@@ -49,7 +48,7 @@ fn print_medians(title: &str, measure: &str, turns: &[(String, Duration)]) {
 async fn run() -> Outcome<()> {
     let assets = std::env::var_os(ASSETS)
         .ok_or(format!("set {ASSETS} to a directory with etcd and kube-apiserver"))?;
-    match std::env::args().nth(1).as_deref() {
+    match crate::command_line().nth(1).as_deref() {
         Some("backlog") => return backlog::compare(assets.as_ref()).await,
         Some("takeover") => return takeover::compare(assets.as_ref()).await,
         _ => {}
@@ -101,7 +100,7 @@ fn print_table(results: &[(String, Turns)]) {
 }
 
 #[tokio::main(worker_threads = 1)]
-async fn main() -> ExitCode {
+pub(crate) async fn main() -> ExitCode {
     run().await.map_or_else(
         |error| {
             eprintln!("error: {error}");

@@ -1,5 +1,4 @@
 //! What the page costs as part of `run`: `hack/bench/page.sh`. Prints a table; asserts nothing.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
     error::Error,
@@ -185,13 +184,13 @@ async fn bench(binary: &Path, count: usize) -> Outcome<()> {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    let mut arguments = std::env::args_os().skip(1);
+pub(crate) async fn main() -> ExitCode {
+    let mut arguments = crate::command_line().skip(1);
     let Some(binary) = arguments.next() else {
-        eprintln!("usage: bench_page BINARY [SERVICES]");
+        eprintln!("usage: tools bench_page BINARY [SERVICES]");
         return ExitCode::FAILURE;
     };
-    let count = arguments.next().and_then(|text| text.to_str()?.parse().ok()).unwrap_or(SERVICES);
+    let count = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(SERVICES);
     match Box::pin(bench(Path::new(&binary), count)).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -1,8 +1,6 @@
 //! The rules of a node as text, against committed files: what differs is seen in review.
 //!
-//! `UPDATE_DOCS=1` writes the files anew.
-
-#![allow(clippy::unwrap_used, clippy::panic)]
+//! `UPDATE_DOCS=1` regenerates the files.
 
 use std::{
     path::{Path, PathBuf},
@@ -19,7 +17,7 @@ use service_nodeproxy::{
 };
 
 fn file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/dry_run").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kernel/dry_run").join(name)
 }
 
 fn rules(format: OutputFormat, node: &str) -> Result<String, dump::DumpError> {

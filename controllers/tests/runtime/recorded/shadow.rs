@@ -7,8 +7,8 @@ use service_controllers::controller::Controller;
 use service_controllers::differences::{Around, Difference, Named, name};
 use service_controllers::shadow::Withheld;
 
-use crate::replay::{Bindings, Replay, fill_text};
-use crate::store::{Store, split};
+use super::replay::{Bindings, Replay, fill_text};
+use super::store::{Store, split};
 
 /// A write that shadow mode reports.
 #[derive(Debug)]

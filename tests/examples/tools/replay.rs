@@ -1,5 +1,4 @@
 //! Replays recorded cases against any API server and prints pass or fail for each: `hack/replay --help`.
-#![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +45,7 @@ struct Arguments {
 
 fn arguments() -> Result<Arguments, String> {
     let mut found = Arguments { values: BTreeMap::new(), switches: BTreeSet::new(), cases: Vec::new() };
-    let mut given = std::env::args().skip(1);
+    let mut given = crate::command_line().skip(1);
     while let Some(argument) = given.next() {
         match argument.as_str() {
             "--keep-going" | "--list" | "--help" => {
@@ -155,7 +154,7 @@ async fn replay(arguments: &Arguments) -> Result<bool, String> {
 }
 
 #[tokio::main]
-async fn main() -> ExitCode {
+pub(crate) async fn main() -> ExitCode {
     let arguments = match arguments() {
         Ok(arguments) if arguments.switches.contains("--help") => {
             print!("{HELP}");

@@ -1,15 +1,14 @@
 //! Kills the embedded API server with SIGKILL under write load, again and again: `hack/crash-loop.sh [ROUNDS] [SEED]`.
-#![allow(clippy::print_stdout, clippy::print_stderr)]
 
 use std::{path::PathBuf, process::ExitCode, time::Instant};
 
 use service_tests::{crash, launch::Launcher};
 
 #[tokio::main]
-async fn main() -> ExitCode {
-    let mut arguments = std::env::args().skip(1);
+pub(crate) async fn main() -> ExitCode {
+    let mut arguments = crate::command_line().skip(1);
     let (Some(binary), rounds, seed) = (arguments.next(), arguments.next(), arguments.next()) else {
-        eprintln!("usage: crash_loop BINARY [ROUNDS] [SEED]");
+        eprintln!("usage: tools crash_loop BINARY [ROUNDS] [SEED]");
         return ExitCode::from(2);
     };
     let number = |text: Option<String>, default: u64| text.map_or(Ok(default), |text| text.parse());

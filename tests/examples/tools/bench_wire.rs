@@ -2,7 +2,6 @@
 //!
 //! It reads the same lists and watches on blocking sockets and decodes nothing. For each of the first `UPDATES` pod events,
 //! it rewrites one slice and one Endpoints object.
-#![allow(clippy::print_stderr)]
 
 use std::{
     error::Error,
@@ -105,9 +104,9 @@ fn updates(kind: ObjectKind, mut object: serde_json::Value) -> [String; 2] {
 }
 
 async fn run() -> Outcome<()> {
-    let file = std::env::args().find_map(|flag| flag.strip_prefix("--kubeconfig=").map(str::to_owned));
+    let file = crate::command_line().find_map(|flag| flag.strip_prefix("--kubeconfig=").map(str::to_owned));
     let (file, count) =
-        file.zip(std::env::args().nth(1)).ok_or("usage: bench_wire UPDATES --kubeconfig=FILE")?;
+        file.zip(crate::command_line().nth(1)).ok_or("usage: tools bench_wire UPDATES --kubeconfig=FILE")?;
     let config =
         Config::from_custom_kubeconfig(Kubeconfig::read_from(file)?, &KubeConfigOptions::default()).await?;
     let address = config.cluster_url.authority().ok_or("the server's URL has no host")?.to_string();
@@ -135,7 +134,7 @@ async fn run() -> Outcome<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
+pub(crate) async fn main() -> ExitCode {
     if let Err(error) = run().await {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;

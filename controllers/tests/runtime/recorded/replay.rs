@@ -15,7 +15,7 @@ use service_controllers::shadow::{Differences, Withheld};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::store::{Store, split};
+use super::store::{Store, split};
 
 pub(crate) type Bindings = BTreeMap<String, Value>;
 

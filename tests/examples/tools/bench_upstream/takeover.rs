@@ -16,8 +16,8 @@ use service_tests::real_server::RealServer;
 use service_tests::usage;
 use tokio::time::{sleep, timeout};
 
-use crate::scenario::{CONNECTIONS, QUIET, spawn_with};
-use crate::{Outcome, parse, print_medians};
+use super::scenario::{CONNECTIONS, QUIET, spawn_with};
+use super::{Outcome, parse, print_medians};
 
 const CHANGED: usize = 200;
 /// The other pods of the namespace, which a list of the changed pod has to pass.

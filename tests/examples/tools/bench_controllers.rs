@@ -1,5 +1,4 @@
 //! What the controllers cost as a process of their own: `hack/bench/controllers.sh`. Prints tables; asserts nothing.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::cast_precision_loss)]
 
 use std::{
     error::Error,
@@ -31,7 +30,7 @@ const STEP: usize = 25;
 /// Without CPU use for so long, the controllers have nothing left to do.
 const QUIET: Duration = Duration::from_millis(1500);
 
-const HELP: &str = "usage: bench_controllers BINARY [--controllers=NAMES] [medium] [medium1ns] [large] [huge] [limit]   (default: all)
+const HELP: &str = "usage: tools bench_controllers BINARY [--controllers=NAMES] [medium] [medium1ns] [large] [huge] [limit]   (default: all)
 FLIP_SECONDS=60, FLIPS_A_SECOND=50 and IDLE_SECONDS=30 of the environment can be set; SERVER_BINARY is what serves, if not
 BINARY: two heads of the controllers are compared beside the same server.";
 
@@ -362,9 +361,9 @@ async fn one(binary: &Path, controllers: &str, crowd: Crowd) -> Outcome<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
+pub(crate) async fn main() -> ExitCode {
     let (flags, mut names): (Vec<String>, Vec<String>) =
-        std::env::args().skip(1).partition(|argument| argument.starts_with('-'));
+        crate::command_line().skip(1).partition(|argument| argument.starts_with('-'));
     let controllers = flags.iter().find_map(|flag| flag.strip_prefix("--controllers="));
     let controllers = controllers.unwrap_or("endpointslice-controller,endpoints-controller");
     if names.is_empty() || flags.iter().any(|flag| !flag.starts_with("--controllers=")) {

@@ -1,5 +1,4 @@
 //! What an operator reads: one line for each event, however often something is tried.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -167,7 +166,7 @@ impl Running {
             .with_writer(move || written.clone())
             .with_env_filter("info,kube_runtime=warn")
             .finish();
-        let log = tracing::subscriber::set_default(log);
+        let log = crate::capture_log(log);
         let asked = Arc::clone(&server);
         let service = service_fn(move |request: Request<Body>| {
             let server = Arc::clone(&asked);

@@ -1,5 +1,4 @@
 //! Shadow mode on every state that upstream's controllers left in the recorded cases. A store in memory is the API server.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod replay;
 mod shadow;
