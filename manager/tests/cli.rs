@@ -11,6 +11,7 @@ use std::{
 };
 
 use rstest::rstest;
+use rustix::process::{Pid, Signal, kill_process};
 use service_controller_manager::args::reference;
 
 fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -104,7 +105,7 @@ fn a_process_whose_command_for_credentials_hangs_ends_when_told_to() {
         .spawn()
         .unwrap();
     let begun = soon(|| go.exists().then_some(()));
-    Command::new("kill").arg(run.id().to_string()).status().unwrap();
+    kill_process(Pid::from_child(&run), Signal::TERM).unwrap();
     let ended: Option<ExitStatus> = soon(|| run.try_wait().unwrap());
     if ended.is_none() {
         run.kill().unwrap();

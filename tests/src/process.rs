@@ -13,10 +13,10 @@ use tokio::{
     time::timeout,
 };
 
-/// How long a process may take to end after SIGTERM.
+/// How long a process may take to exit after SIGTERM.
 const GRACE: Duration = Duration::from_secs(20);
 
-/// A process that does not do what it should.
+/// A failure of a child process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
     /// It cannot be started or waited for.
@@ -24,15 +24,15 @@ pub enum ProcessError {
     Io {
         /// What was run.
         program: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// It ended before it was ready.
+    /// It exited before it was ready.
     #[error("{program} ended with {status}:\n{output}")]
     Ended {
         /// What was run.
         program: String,
-        /// How it ended.
+        /// Its exit status.
         status: ExitStatus,
         /// What it wrote.
         output: String,
@@ -47,7 +47,7 @@ pub enum ProcessError {
         /// What it wrote.
         output: String,
     },
-    /// It goes on although it was asked to end, or should end by itself.
+    /// It keeps running although it should have exited.
     #[error("{program} did not end within {} s:\n{output}", GRACE.as_secs())]
     Stuck {
         /// What was run.
@@ -98,7 +98,7 @@ impl Process {
         std::fs::read_to_string(&self.log).unwrap_or_else(|error| format!("(no output: {error})"))
     }
 
-    /// Fails if it has ended.
+    /// Fails if it has exited.
     pub fn check_running(&mut self) -> Result<(), ProcessError> {
         match self.child.try_wait() {
             Ok(None) => Ok(()),
@@ -114,21 +114,17 @@ impl Process {
         ProcessError::NotReady { program: self.program.clone(), reason: reason.into(), output: self.output() }
     }
 
-    /// Sends it a signal by its name (`STOP`, `CONT`): the standard library sends none, and unsafe code is forbidden.
+    /// Sends it a signal by its name (`STOP`, `CONT`). The shell has `kill` built in, so this needs no procps.
     pub async fn signal(&self, name: &str) -> Result<(), ProcessError> {
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };
         if let Some(id) = self.child.id() {
-            Command::new("kill")
-                .arg(format!("-{name}"))
-                .arg(id.to_string())
-                .status()
-                .await
-                .map_err(failed)?;
+            let script = format!("kill -s {name} {id}");
+            Command::new("sh").args(["-c", &script]).status().await.map_err(failed)?;
         }
         Ok(())
     }
 
-    /// Waits for the end that it comes to by itself; gives how it ended, and what it wrote.
+    /// Waits for it to exit, and returns its status and output.
     pub async fn ended(mut self) -> Result<(ExitStatus, String), ProcessError> {
         match timeout(GRACE, self.child.wait()).await {
             Ok(Ok(status)) => Ok((status, self.output())),
@@ -137,12 +133,12 @@ impl Process {
         }
     }
 
-    /// Kills it with SIGKILL and waits for its end.
+    /// Kills it with SIGKILL and waits for it to exit.
     pub async fn kill(mut self) -> Result<(), ProcessError> {
         self.child.kill().await.map_err(|source| ProcessError::Io { program: self.program.clone(), source })
     }
 
-    /// Ends it with SIGTERM and waits for its end.
+    /// Sends it SIGTERM and waits for it to exit.
     pub async fn terminate(mut self) -> Result<ExitStatus, ProcessError> {
         self.signal("TERM").await?;
         let failed = |source| ProcessError::Io { program: self.program.clone(), source };

@@ -78,6 +78,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs Git"]
     fn only_a_checkout_of_this_project_has_a_commit_and_its_files_follow_it() {
         let dir = env::temp_dir().join(format!("service-commit-{}", std::process::id()));
         let (root, linked) = (dir.join("project"), dir.join("linked"));

@@ -5,6 +5,7 @@ use std::{path::Path, process::Stdio};
 use serde_json::{Value, json};
 use service_tests::{
     cluster::{Lab, SERVICES, service},
+    eventually::eventually,
     http::{Client, request},
     launch::{TOKEN, kubeconfig_text, start_controllers},
     ledger,
@@ -79,7 +80,7 @@ async fn a_data_directory_that_is_in_use() {
 #[tokio::test]
 async fn a_data_directory_that_cannot_be_one() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    for path in [file.path().to_str().unwrap(), "/proc/self/nothing"] {
+    for path in [file.path().to_str().unwrap(), "/dev/null/nothing"] {
         let said = fails(&["lab", "--secure-port", "0", "--controllers", "none", "--data-dir", path]).await;
         assert!(said.contains(path), "{said}");
     }
@@ -102,7 +103,7 @@ fn content(dir: &Path) -> Vec<(String, Vec<u8>)> {
 
 #[tokio::test]
 async fn a_data_directory_that_was_damaged() {
-    let lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
+    let mut lab = Lab::start_on_disk(BINARY, &CIDRS, PORTS).await.unwrap_or_else(|error| panic!("{error}"));
     for number in 0..50 {
         assert_eq!(
             lab.create(&format!("s{number}"), &json!({"ports": [{"port": 80}]})).await.unwrap().0,
@@ -111,13 +112,9 @@ async fn a_data_directory_that_was_damaged() {
     }
     let copy = tempfile::tempdir().unwrap();
     let dir = lab.data_dir().unwrap().to_owned();
-    // Ended in order, so that all of it is on disk.
-    let Lab { server, .. } = &lab;
-    let id = server.process.id().unwrap().to_string();
-    Command::new("kill").arg("-TERM").arg(&id).status().await.unwrap();
-    while Path::new(&format!("/proc/{id}/exe")).read_link().is_ok() {
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
+    // After a graceful exit, all data is on disk.
+    lab.server.process.signal("TERM").await.unwrap();
+    eventually("the lab exits", async || lab.server.process.check_running().err()).await;
     let status = Command::new("cp").arg("-r").arg(&dir).arg(copy.path().join("data")).status().await.unwrap();
     assert!(status.success());
     let damaged = copy.path().join("data");
