@@ -8,7 +8,6 @@ use std::{
         unix::net::{SocketAddr, UnixListener},
     },
     thread,
-    time::Duration,
 };
 
 use rstest::rstest;
@@ -106,6 +105,21 @@ async fn a_kube_proxy_that_cannot_sync_does_not_get_the_node(#[case] mode: &str,
     ours.check_running().unwrap();
 }
 
+/// Waits until our proxy has completed this many more searches for kube-proxy, and has acted on them.
+///
+/// Each search connects to the metrics port once, and begins only after the decision on the previous one.
+async fn until_searched(searches: u64) {
+    sh("nft 'add table ip test; add counter ip test searches
+        add chain ip test output { type filter hook output priority 0; }
+        add rule ip test output ip daddr 127.0.0.1 tcp dport 10249 tcp flags == syn counter name searches'");
+    until("the proxy keeps searching for kube-proxy", || {
+        let counter = sh("nft list counter ip test searches");
+        let begun = counter.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap();
+        begun.parse::<u64>().unwrap() > searches
+    })
+    .await;
+}
+
 /// Starts an API server that denies everything but its version, and returns the path of a kubeconfig for it.
 fn denying_server(node: &Node) -> String {
     const VERSION: &str = r#"{"major":"1","minor":"34","gitVersion":"v1.34.0"}"#;
@@ -149,8 +163,8 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
         node.spawn(BINARY, &flags)
     };
     until_logged(&mut ours, "code 403").await;
-    // A takeover would follow two searches, which are half a second apart.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    // A takeover would follow two searches.
+    until_searched(2).await;
     let upstream = node.kube_proxy().await;
     assert!(!upstream.output().contains("address already in use"), "{}", ours.output());
     until_logged(&mut ours, WAITING).await;
