@@ -1,14 +1,16 @@
 #!/usr/bin/env python3
-"""Lists the public Rust items of the releases that the working tree has lost or changed.
+"""Lists the public Rust items of the last release that the working tree has lost or changed.
 
-Usage: hack/check-public-api.py [REVISION...]    (default: 8bd1481 and bf3bfb2)
+Usage: hack/check-public-api.py [REVISION...]    (default: 4416cb0)
 
 Compares rustdoc's JSON for each tree: paths, signatures, trait implementations, and the members
 of structs and enums that callers can construct or match. cargo-semver-checks does not follow
 re-exports between crates, on which the service-controllers facade relies.
+The items of a revision are cached in ~/.cache/service-controller-manager/public-api.
 Exits with status 1 if anything differs.
 """
 
+import hashlib
 import json
 import os
 import shutil
@@ -22,7 +24,9 @@ from typing import Any
 Json = dict[str, Any]
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-RELEASES = ["8bd1481", "bf3bfb2"]
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache", "service-controller-manager", "public-api")
+# Each release was compared with the one before it, so the last one is enough.
+RELEASE = "4416cb0"
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
 # Types that are re-exported under their released names, which signatures no longer use.
@@ -137,11 +141,18 @@ def report(revision: str, old: dict[str, Any], new: dict[str, Any]) -> int:
     return int(bool(broken) or not old)
 
 
+def use_current_profiles(manifest: Path) -> None:
+    """Replaces the profiles, which end a manifest, so that cargo reuses the dependencies that it has already checked."""
+    _, start, profiles = (ROOT / "Cargo.toml").read_text().partition("\n[profile.")
+    manifest.write_text(manifest.read_text().partition(start)[0] + start + profiles)
+
+
 def released_items(revision: str) -> dict[str, Any]:
     with tempfile.TemporaryDirectory() as tree:
         archive = subprocess.check_output(["git", "archive", revision], cwd=ROOT)
         # All trees share the target directory, where cargo compares modification times, so the files get the current time.
         subprocess.run(["tar", "-xm", "-C", tree], input=archive, check=True)
+        use_current_profiles(Path(tree, "Cargo.toml"))
         return Api(document(Path(tree))).items()
 
 
@@ -157,9 +168,23 @@ def current_items() -> dict[str, Any]:
         return Api(document(Path(tree))).items()
 
 
+def cached_items(revision: str) -> dict[str, Any]:
+    """The items of a revision depend only on its files, on rustdoc and on this script."""
+    key = hashlib.sha256(Path(__file__).read_bytes())
+    for command in (["git", "rev-parse", f"{revision}^{{tree}}"], ["rustdoc", "--version"]):
+        key.update(subprocess.check_output(command, cwd=ROOT))
+    file = CACHE / f"{key.hexdigest()}.json"
+    if not file.exists():
+        CACHE.mkdir(parents=True, exist_ok=True)
+        partial = file.with_suffix(f".{os.getpid()}")
+        partial.write_text(json.dumps(released_items(revision)))
+        partial.replace(file)
+    return dict(json.loads(file.read_text()))
+
+
 def main() -> int:
     current = current_items()
-    return max(report(revision, released_items(revision), current) for revision in sys.argv[1:] or RELEASES)
+    return max(report(revision, cached_items(revision), current) for revision in sys.argv[1:] or [RELEASE])
 
 
 if __name__ == "__main__":

@@ -1,17 +1,39 @@
 #!/usr/bin/env bash
-# Runs the tests that need more than Rust, reusing the build of `cargo test --workspace`. Needs root on Linux.
+# Runs the tests that need more than Rust, and prints the time of each. Needs root on Linux.
 #
-# Usage: hack/test-real.sh [STAGE...]     (default: all three)
+# Usage: hack/test-real.sh [STAGE...]     (default: the first three, as in CI)
 #   ignored      the #[ignore] tests, except those of the cluster
 #   any-server   the tests that use the lab by default, on kube-apiserver instead
 #   cluster      the tests on a cluster with real kubelets
+#   extended     the slow variants that those stages omit, and more seeds
+# shellcheck disable=SC2317 # `step` calls the functions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+# shellcheck source=steps.sh
+source hack/steps.sh
+
+# Slow tests that mostly repeat others, as filters. Only the stage "extended" runs them.
+extended=(
+    # These also run with protobuf, the default.
+    controllers_on_kube_apiserver::case_2_json
+    tcp_keepalive_detects_dropped_packets::case_1_json
+    pings_detect_a_dead_server_behind_a_load_balancer::case_1_json
+    a_power_cut_shows_as_staleness_until_the_server_returns::case_1_json
+    # This also runs with two IP families.
+    every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
+    # This tests our expectations, not our proxy.
+    the_same_session_on_kube_proxy
+    # Two other tests install the same components on a cluster, with Helm.
+    installs_carries_traffic_survives_power_cuts_and_uninstalls
+)
+skip_extended=("${extended[@]/#/--skip=}")
+# The network tests that measure gaps in traffic, or that race a heartbeat or a grace period. No other binary runs alongside them.
+gaps=(announce:: handover:: migration_loses_no_connection)
 
 (($#)) || set -- ignored any-server cluster
 for stage; do
-    if [[ ! $stage =~ ^(ignored|any-server|cluster)$ ]]; then
-        echo "error: unknown stage '$stage'; expected ignored, any-server or cluster" >&2
+    if [[ ! $stage =~ ^(ignored|any-server|cluster|extended)$ ]]; then
+        echo "error: unknown stage '$stage'; expected ignored, any-server, cluster or extended" >&2
         exit 2
     fi
 done
@@ -26,10 +48,9 @@ eval "$exports"
 CLIENTS_DIR=$(hack/install-clients.sh)
 export CLIENTS_DIR
 
-status=0
-# Always --workspace: selecting a package would change the dependencies' features and rebuild them.
-cargo_test() {
-    cargo test --workspace --locked --no-fail-fast "$@" || status=1
+# run TARGET... -- ARGUMENT...: only the test binaries get RUSTC_BOOTSTRAP, which --report-time needs, so nothing is rebuilt.
+run() {
+    cargo_test --config "target.'cfg(unix)'.runner = 'env RUSTC_BOOTSTRAP=1 nice -n ${niceness:-0}'" "$@" -Zunstable-options --report-time
 }
 
 # The name of every integration test binary.
@@ -38,25 +59,33 @@ test_binaries() {
         sed -nE '/\/src\//d; s,.*/tests/([^/]+)(/main)?\.rs$,\1,p' | sort -u
 }
 
-# side_by_side BINARY COMMAND...: runs the ignored tests of BINARY and COMMAND at the same time, and prints their output in turn.
-side_by_side() {
-    local log beside
-    log=$(mktemp)
-    "${@:2}" >"$log" 2>&1 &
-    beside=$!
-    cargo_test --test="$1" -- --ignored
-    wait "$beside" || status=1
-    cat "$log"
-    rm "$log"
+# Runs the ignored tests of one group.
+ignored() {
+    local targets arguments=(--ignored "${skip_extended[@]}")
+    case $1 in
+    gaps) run --test=network -- "${arguments[@]}" "${gaps[@]}" ;;
+    network) run --test=network -- "${arguments[@]}" "${gaps[@]/#/--skip=}" ;;
+    allocation) ORDER_SEEDS=${ORDER_SEEDS:-60} run --test=allocation -- "${arguments[@]}" ;;
+    lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
+    interfaces) niceness=10 run --test={commands,manifests,page} -- "${arguments[@]}" ;;
+    remaining)
+        mapfile -t targets < <(test_binaries | grep -vxE 'cluster|network|allocation|lab|controllers|commands|manifests|page')
+        run --lib "${targets[@]/#/--test=}" -- "${arguments[@]}"
+        ;;
+    esac
 }
 
-# Binaries that would leave a core idle run in pairs. Those that measure gaps in traffic run alone.
-ignored_tests() {
-    local targets run=(cargo test --workspace --locked --no-fail-fast)
-    mapfile -t targets < <(test_binaries | sed -E '/^(cluster|allocation|lab|controllers|commands|manifests|page)$/d; s/^/--test=/')
-    cargo_test --lib "${targets[@]}" -- --ignored
-    side_by_side allocation "${run[@]}" --test=lab -- --ignored
-    side_by_side controllers nice "${run[@]}" --test={commands,manifests,page} -- --ignored
+# Runs two groups that would each leave a core idle, and prints their output in turn.
+side_by_side() {
+    local log second status=0
+    log=$(mktemp)
+    ignored "$2" >"$log" 2>&1 &
+    second=$!
+    ignored "$1" || status=1
+    wait "$second" || status=1
+    cat "$log"
+    rm "$log"
+    return "$status"
 }
 
 # The modules of a test binary that start whichever server the environment selects, as test filters.
@@ -64,19 +93,31 @@ any_server_modules() {
     grep -rlE '(ApiServer|Beside)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
 }
 
+cluster() {
+    run --test=cluster -- --ignored --test-threads=1 "${skip_extended[@]}"
+}
+
 for stage; do
-    SECONDS=0
     case $stage in
-    ignored) ignored_tests ;;
+    ignored)
+        step side_by_side allocation lab
+        step side_by_side controllers interfaces
+        step side_by_side network remaining
+        step ignored gaps
+        ;;
     any-server)
         for main in tests/tests/*/main.rs; do
             binary=$(basename "$(dirname "$main")")
             mapfile -t modules < <(any_server_modules "$binary")
-            if ((${#modules[@]})); then cargo_test --test "$binary" -- "${modules[@]}"; fi
+            if ((${#modules[@]})); then step run --test="$binary" -- "${modules[@]}"; fi
         done
         ;;
-    cluster) cargo_test --test cluster -- --ignored --test-threads 1 ;;
+    cluster) step cluster ;;
+    extended)
+        step run --tests -- --ignored "${extended[@]}"
+        step run --test=allocation -- --ignored simulation::
+        CONTROL_SEEDS=100 step run --test=allocation -- --ignored control::
+        ;;
     esac
-    echo "==> $stage took $SECONDS s"
 done
-exit "$status"
+finish

@@ -1,7 +1,6 @@
 //! Every recorded case passes. A step that differs on purpose must match the response in `differing-steps.yaml` instead.
 //!
-//! `CASES=a,b` runs the cases whose name has one of these parts. An empty `CASES` runs all of them, also those that are otherwise not
-//! repeated with JSON. `KEEP_GOING=1` continues after a failed step on kube-apiserver too, and
+//! `CASES=a,b` runs the cases whose name has one of these parts. `KEEP_GOING=1` continues after a failed step on kube-apiserver too, and
 //! `CONTROL_PLANE_BINARY=FILE` runs another binary than the one cargo built.
 
 use std::{
@@ -49,10 +48,10 @@ fn cases(folder: &str) -> Vec<Case> {
     cases
 }
 
-/// The cases that `CASES` selects, or without it every `step`th one.
-fn selected(folder: &str, step: usize) -> Vec<Case> {
+/// The cases that `CASES` selects, or without it all of them.
+fn selected(folder: &str) -> Vec<Case> {
     let mut cases = cases(folder);
-    let Ok(parts) = std::env::var("CASES") else { return cases.into_iter().step_by(step).collect() };
+    let Ok(parts) = std::env::var("CASES") else { return cases };
     cases.retain(|case| parts.split(',').any(|part| case.name.contains(part)));
     assert!(!cases.is_empty(), "CASES matches no case in conformance/{folder}");
     cases
@@ -106,22 +105,21 @@ fn only_a_real_change_to_an_expectation_is_accepted(#[case] yaml: &str, #[case] 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn api() {
-    assert_pass(selected("api", 1), 4, None, ContentType::default()).await;
+    assert_pass(selected("api"), 4, None, ContentType::default()).await;
 }
 
 /// Most of the time of these cases is waiting for quiet, so many run at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn controllers() {
-    assert_pass(selected("controllers", 1), 24, None, ContentType::default()).await;
+    assert_pass(selected("controllers"), 24, None, ContentType::default()).await;
 }
 
+#[rstest]
+#[case::protobuf(ContentType::Protobuf)]
+#[case::json(ContentType::Json)]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn controllers_on_kube_apiserver() {
+async fn controllers_on_kube_apiserver(#[case] encoding: ContentType) {
     let assets = service_tests::require::variable(ASSETS);
-    // JSON is not the default, and the tests in `controllers/encodings` compare the two directly.
-    for (encoding, step) in [(ContentType::Protobuf, 1), (ContentType::Json, 5)] {
-        println!("with {}", encoding.as_str());
-        assert_pass(selected("controllers", step), 10, Some(Path::new(&assets)), encoding).await;
-    }
+    assert_pass(selected("controllers"), 10, Some(Path::new(&assets)), encoding).await;
 }

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Runs every check that .ci/run omits, and lists the results. Needs root, cgroup v1 and a clean checkout.
+#
+# Usage: hack/release-checks.sh [CHECK...]     (default: all)
+#   advisories         no dependency has a known vulnerability; downloads the RustSec database
+#   minimum-rust       the oldest supported Rust, which rustup must have, type-checks everything
+#   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
+#   package            the crates can be packaged
+#   tests              the slow variants of CI's tests, all seeds of the simulation, and 100 of the control experiment
+#   kustomize-upgrade  an upgrade from the last release, and its rollback, lose no request or object
+#   helm-upgrade       the same with the chart and all of its components
+#
+# SCM_OLD_BINARY and SCM_BINARY name prebuilt binaries for the upgrades.
+# shellcheck disable=SC2317 # `step` calls the function.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+# shellcheck source=steps.sh
+source hack/steps.sh
+
+release=4416cb0
+minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+checks=(advisories minimum-rust macos package tests kustomize-upgrade helm-upgrade)
+
+(($#)) || set -- "${checks[@]}"
+for name; do
+    if [[ " ${checks[*]} " != *" $name "* ]]; then
+        echo "error: unknown check '$name'; expected one of: ${checks[*]}" >&2
+        exit 2
+    fi
+done
+
+# As in .ci/run, whose build the tests reuse.
+export CARGO_INCREMENTAL=0
+exports=$(hack/install-tools.sh linters)
+eval "$exports"
+
+check() {
+    case $1 in
+    advisories) cargo-deny --locked check advisories ;;
+    minimum-rust) cargo "+$minimum_rust.0" check --workspace --all-targets --locked ;;
+    macos) hack/check-macos.sh ;;
+    package) cargo package --workspace --exclude service-tests --locked ;;
+    tests) env -u SCM_BINARY hack/test-real.sh extended ;;
+    kustomize-upgrade) hack/test-upgrade.sh "$release" ;;
+    helm-upgrade) hack/test-upgrade.sh --helm "$release" ;;
+    esac
+}
+
+for name; do
+    step check "$name"
+done
+finish
