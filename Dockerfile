@@ -1,7 +1,8 @@
 # docker build -t service-controller-manager:0.4.0 .
-# hack/image/build.sh builds the same image without a container engine.
+# Needs BuildKit or Podman. hack/image/build.sh builds the same image without a container engine.
 
-ARG BUILD_IMAGE=rust:1.95-bookworm
+# Podman does not assume a registry for a short name.
+ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
 ARG FINAL_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
@@ -22,9 +23,16 @@ COPY tests tests
 COPY tls tls
 # The commit that --version names: --build-arg SCM_COMMIT=$(git rev-parse --short=12 HEAD)
 ARG SCM_COMMIT
-RUN cargo build --profile dist --locked -p service-controller-manager --bin service-controller-manager
+# The Cargo profile: dist, release, or quick, which is unoptimised and builds fastest.
+ARG PROFILE=dist
+# The caches keep the dependencies. Cargo compares modification times, so without `touch` it could reuse another checkout's code.
+RUN --mount=type=cache,id=service-controller-manager-registry,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=service-controller-manager-target,target=/target,sharing=locked \
+    find . -type f -exec touch {} + && \
+    cargo build --profile "$PROFILE" --locked --target-dir /target -p service-controller-manager --bin service-controller-manager && \
+    cp "/target/$PROFILE/service-controller-manager" /
 COPY hack/image image
-RUN image/rootfs.sh /rootfs target/dist/service-controller-manager /service-controller-manager
+RUN image/rootfs.sh /rootfs /service-controller-manager /service-controller-manager
 
 FROM ${FINAL_IMAGE}
 COPY --from=build /rootfs /

@@ -39,7 +39,7 @@ fn the_build_context_holds_the_whole_workspace() {
 fn the_dockerfile_uses_the_workspaces_toolchain() {
     assert_eq!(
         instructions("ARG BUILD_IMAGE="),
-        [format!("rust:{}-bookworm", env!("CARGO_PKG_RUST_VERSION"))]
+        [format!("docker.io/library/rust:{}-bookworm", env!("CARGO_PKG_RUST_VERSION"))]
     );
 }
 
