@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
+use rand::seq::IteratorRandom as _;
 use service_api::service::{ports, protocol, spec_of};
 
 use super::cooling::Usage;
@@ -41,14 +42,33 @@ pub struct Hints {
     pub preferred: Vec<Value>,
     /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
     pub avoided: Vec<Value>,
+    /// Values that look free but that the API server has probably leaked. They are chosen only instead of rejecting the Service.
+    pub leaked: Vec<Value>,
     /// Allocated values whose Service is not stored. They are freed if its request fails.
     pub unconfirmed: Vec<Value>,
     /// The Service will not be stored, and the API server may leak its values. They come from outside all pools if possible.
     pub disposable: bool,
 }
 
-static NO_HINTS: Hints =
-    Hints { preferred: Vec::new(), avoided: Vec::new(), unconfirmed: Vec::new(), disposable: false };
+impl Hints {
+    /// Explains to the user why the API server may reject `value`, if it is one of the leaked values.
+    pub fn leak_notice(&self, value: Value) -> Option<String> {
+        self.leaked.contains(&value).then(|| {
+            format!(
+                "{value} may still be allocated to an update that conflicted with another write; \
+                 kube-apiserver frees it within ten minutes, so retry later if this request fails"
+            )
+        })
+    }
+}
+
+static NO_HINTS: Hints = Hints {
+    preferred: Vec::new(),
+    avoided: Vec::new(),
+    leaked: Vec::new(),
+    unconfirmed: Vec::new(),
+    disposable: false,
+};
 
 /// A [`Source`] that applies ServicePools.
 #[derive(Debug)]
@@ -214,7 +234,8 @@ impl<'a, R: Rng> Chooser<'a, R> {
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
         let (pools, pool) = (self.pools, self.membership.pool(wanted.kind()));
         // The values to skip: first with the avoided ones, then without.
-        let skipped = [skipped(wanted, &self.hints.avoided), skipped(wanted, &[])];
+        let Hints { avoided, leaked, .. } = self.hints;
+        let skipped = [skipped(wanted, avoided.iter().chain(leaked)), skipped(wanted, leaked.iter())];
         if self.hints.disposable {
             let mut attempts = [false, true].into_iter();
             return Ok(attempts.find_map(|in_pools| self.shared(wanted, &skipped[0], |_| in_pools)));
@@ -238,6 +259,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
             }
             let shortage = self.exhausted(wanted, id);
             if !pools.allows_fallback(id) && !is_system_service(&self.service) {
+                if let Some(value) = self.leaked(wanted, |of| of == Some(id)) {
+                    self.note(shortage);
+                    return Ok(Some(value));
+                }
                 self.fail(Shortage {
                     message: format!("{}; the pool forbids fallback", shortage.message),
                     ..shortage
@@ -254,6 +279,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                     .or_else(|| open.find_map(|id| self.expired(wanted, id, skip)))
             })
         });
+        let chosen = chosen.or_else(|| self.leaked(wanted, |of| of == pool || of.is_none_or(is_open)));
         if chosen.is_none() {
             self.ranges_exhausted(wanted);
         }
@@ -305,9 +331,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
                     pool: pools.all[id.0].name.clone(),
                 };
                 let resource = if wanted.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
-                let message = format!(
-                    "{refusal}, but is still allocated; release it (see `kubectl get {resource} {value}`) or remove the reservation"
-                );
+                let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
+                    format!("release it (see `kubectl get {resource} {value}`) or remove the reservation")
+                });
+                let message = format!("{refusal}, but is still allocated; {advice}");
                 self.fail(Shortage { message, pending: false, pools: vec![refusal.pool().to_owned()] });
                 Err(refusal)
             }
@@ -339,7 +366,10 @@ impl<'a, R: Rng> Chooser<'a, R> {
             // During the cool-down, a hold can only be this Service's own.
             let over = freed.at.saturating_add(self.pools.all[id.0].cool_down) <= self.now;
             let held = over && self.pools.held.contains_key(&(kind, key));
-            let usable = !held && wanted.is_available(value, &self.service)? && self.permits(value);
+            let usable = !held
+                && !self.hints.leaked.contains(&value)
+                && wanted.is_available(value, &self.service)?
+                && self.permits(value);
             usable.then(|| (self.fit(wanted, &freed.usage), Reverse(freed.at), freed.position, value))
         });
         candidates.min().filter(|(fit, ..)| *fit <= worst).map(|(.., value)| value)
@@ -347,13 +377,24 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// A preferred value that the Service may still have, if its pool is `in_scope`.
     fn preferred(&self, wanted: Wanted<'_>, in_scope: impl Fn(Option<PoolId>) -> bool) -> Option<Value> {
-        self.hints.preferred.iter().copied().find(|value| {
-            let (kind, key) = value.locate();
-            kind == wanted.kind()
-                && in_scope(self.pools.part_of(kind, key))
-                && wanted.is_free(*value)
-                && self.permits(*value)
-        })
+        self.hints.preferred.iter().copied().find(|value| self.suits(wanted, *value, &in_scope))
+    }
+
+    /// The last resort: a value that the API server may have freed by now, or may not have leaked after all.
+    fn leaked(&mut self, wanted: Wanted<'_>, in_scope: impl Fn(Option<PoolId>) -> bool) -> Option<Value> {
+        let mut candidates = self.hints.leaked.clone();
+        candidates.retain(|value| {
+            self.suits(wanted, *value, &in_scope) && !self.pools.held.contains_key(&value.locate())
+        });
+        candidates.into_iter().choose(self.rng)
+    }
+
+    fn suits(&self, wanted: Wanted<'_>, value: Value, in_scope: impl Fn(Option<PoolId>) -> bool) -> bool {
+        let (kind, key) = value.locate();
+        kind == wanted.kind()
+            && in_scope(self.pools.part_of(kind, key))
+            && wanted.is_free(value)
+            && self.permits(value)
     }
 
     fn unused(&mut self, wanted: Wanted<'_>, id: PoolId, skip: &[Key]) -> Option<Value> {
@@ -427,10 +468,16 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 .map(|(_, key, _)| key),
         );
         let pending = count(&mut keys(&pools.held, kind));
+        let leaked = self.hints.leaked.iter().filter(|value| value.kind() == kind);
+        let leaked = count(&mut leaked.map(|value| value.locate().1));
         let mut counts = vec![format!("{used} used, {reserved} reserved, {cooling} cooling down")];
         for (count, what) in [
             (pending, "held for other requests"),
-            (free.saturating_sub(reserved + cooling + pending), "needed by other ports of this Service"),
+            (leaked, "probably leaked by the API server"),
+            (
+                free.saturating_sub(reserved + cooling + pending + leaked),
+                "needed by other ports of this Service",
+            ),
         ] {
             counts.extend((count > 0).then(|| format!("{count} {what}")));
         }
@@ -465,16 +512,21 @@ impl<'a, R: Rng> Chooser<'a, R> {
     }
 
     fn is_unrestricted(&self) -> bool {
-        let Hints { preferred, avoided, .. } = self.hints;
-        self.pools.is_empty() && self.pools.held.is_empty() && preferred.is_empty() && avoided.is_empty()
+        let Hints { preferred, avoided, leaked, .. } = self.hints;
+        self.pools.is_empty()
+            && self.pools.held.is_empty()
+            && preferred.is_empty()
+            && avoided.is_empty()
+            && leaked.is_empty()
     }
 }
 
 /// The ports that the plan has already, and those of `avoided` that are of the wanted kind, in ascending order.
-fn skipped(wanted: Wanted<'_>, avoided: &[Value]) -> Vec<Key> {
-    let avoided = avoided.iter().filter(|value| value.kind() == wanted.kind()).map(|value| value.locate().1);
+fn skipped<'a>(wanted: Wanted<'_>, avoided: impl Iterator<Item = &'a Value>) -> Vec<Key> {
+    let avoided = avoided.filter(|value| value.kind() == wanted.kind()).map(|value| value.locate().1);
     let mut keys: Vec<Key> = wanted.except().iter().map(|port| Key::from(*port)).chain(avoided).collect();
     keys.sort_unstable();
+    keys.dedup();
     keys
 }
 

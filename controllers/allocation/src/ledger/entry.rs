@@ -142,7 +142,7 @@ impl Entry {
 }
 
 /// The resource version of an object. One that is not a number counts as the largest, so that it never seems stale.
-pub(super) fn version_of(meta: &ObjectMeta) -> u64 {
+pub(crate) fn version_of(meta: &ObjectMeta) -> u64 {
     version_in(meta.resource_version.as_deref().unwrap_or_default())
 }
 

@@ -24,10 +24,11 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use service_allocators::{NodePortRange, PortSharing};
 
+pub(crate) use entry::version_of;
 pub use entry::{Entry, EntryKind, IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, SERVICE_UID};
 pub use feed::{Fed, Wanted, feed};
 pub use known::{Changes, Happened, Known, Mark};
-pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, Releases};
+pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, UNSETTLED};
 pub use lean::Lean;
 pub use services::Facts;
 

@@ -10,8 +10,8 @@ use service_allocators::port::Protocols;
 use service_allocators::{Claim, ServiceKey};
 use service_api::crds::nodeport::{self, NodePortSpec};
 use service_api::service::{
-    cluster_ips, families, is_headless, needs_cluster_ip, needs_health_check, needs_node_port, ports,
-    spec_of, type_of,
+    CLUSTER_IP_NONE, families, needs_cluster_ip, needs_health_check, needs_node_port, ports, spec_of,
+    stored_cluster_ips, type_of,
 };
 use smallvec::SmallVec;
 
@@ -118,8 +118,8 @@ impl Facts {
 
 /// Whether a Service still needs a cluster IP, a node port or a health check node port.
 fn lacks(spec: &ServiceSpec) -> bool {
-    let addresses = needs_cluster_ip(spec) && !is_headless(spec) && {
-        let ips = cluster_ips(spec);
+    let ips = stored_cluster_ips(spec);
+    let addresses = needs_cluster_ip(spec) && ips != [CLUSTER_IP_NONE] && {
         let wants = families(spec).len().max(1);
         // A second IP family may be available.
         let prefers = spec.ip_family_policy.as_deref().is_some_and(|policy| policy != "SingleStack");

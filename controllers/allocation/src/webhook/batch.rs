@@ -12,141 +12,35 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use parking_lot::Mutex;
 use serde_json::json;
-use service_allocators::pools::{Hints, Seconds, Share, Value, values_of};
+use service_allocators::pools::Share;
 use service_client::error::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::claims::{Claim, Claims};
-use super::decide::{Decision, Doubt, Input};
+use super::attempt::{API_WAIT, Attempt, Job, Labels, attempt};
+use super::claims::Claims;
+use super::decide::Decision;
 use super::metrics::WebhookMetrics;
-use super::review::{Change, Stage};
+use super::review::Change;
 use crate::client::request_error_of;
-use crate::ledger::{Known, LONGEST_REQUEST, Ledger};
+use crate::ledger::Ledger;
 use crate::objects::Stored;
 
 /// The most new requests in a batch.
 pub(super) const BATCH: usize = 64;
-/// How long watches get to deliver a change that has already happened.
-pub(super) const WATCH_LAG: Duration = Duration::from_millis(250);
 /// How often a waiting request is decided again.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
-/// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
-const API_WAIT: Duration = Duration::from_secs(3);
 /// The time that the API server gets even when a request has reached its deadline.
 const LAST_CALL: Duration = Duration::from_millis(500);
 const MANAGER: &str = "service-webhook";
 
-type Labels = BTreeMap<String, String>;
-
-/// A request that awaits its decision.
-#[derive(Debug, Clone)]
-pub(super) struct Job {
-    stage: Stage,
-    change: Arc<Change>,
-    pub(super) arrived: Instant,
-    deadline: Instant,
-    /// The labels of the namespace, once they have been read from the API server.
-    namespace: Option<Labels>,
-    /// Whether a pool that is full in the cache counts as full. Otherwise such a decision is provisional and claims nothing.
-    pub(super) confirmed: bool,
-    /// Whether it creates a Service that exists.
-    pub(super) duplicate: bool,
-}
-
-/// A job and where its decision goes.
-pub(super) type Queued = (Job, oneshot::Sender<Decision>);
-
-impl Job {
-    pub(super) fn new(stage: Stage, change: Arc<Change>, deadline: Instant) -> Self {
-        let arrived = Instant::now();
-        Self { stage, change, arrived, deadline, namespace: None, confirmed: false, duplicate: false }
-    }
-
-    fn waits_for(&self, doubt: Doubt) -> bool {
-        let until = match doubt {
-            Doubt::Cache => self.arrived + WATCH_LAG,
-            Doubt::Leftover => self.arrived + API_WAIT,
-            Doubt::Claims => self.deadline,
-        };
-        Instant::now() < until.min(self.deadline)
-    }
-}
+/// A job and where its decision goes. There is none if another write may have superseded the request.
+pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
 
 /// The deadline for a call to the API server on behalf of a request with this deadline.
 pub(super) fn call_deadline(request: Instant) -> Instant {
     let now = Instant::now();
     request.clamp(now + LAST_CALL, now + API_WAIT)
-}
-
-/// A decision that holds if the labels were current and no other replica was first.
-pub(super) struct Attempt {
-    namespace: Labels,
-    pub(super) decision: Decision,
-    claim: Option<Claim>,
-    /// The overdue values that were known at the time.
-    overdue: Vec<Value>,
-    waits: bool,
-}
-
-/// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
-pub(super) fn attempt<'a>(
-    known: &mut Known,
-    claims: &mut Claims,
-    share: Share,
-    jobs: impl IntoIterator<Item = &'a Job>,
-) -> Vec<Attempt> {
-    let time = Timestamp::now();
-    let now = time.as_second();
-    let at = time.as_millisecond();
-    known.live.pools.advance(now, &known.live.ledger);
-    known.releases.mark_used(claims.values());
-    claims.expire(&known.releases, at, |value| known.allocations().contains(*value));
-    known.live.pools.set_pending(claims.pending(&known.releases, at), &known.live.ledger);
-    let mut hints = Hints::default();
-    hints.avoided = claims.overdue(&known.releases, at);
-    let unconfirmed = known.unbound_addresses().filter(|(_, since)| since.elapsed() < LONGEST_REQUEST);
-    hints.unconfirmed = unconfirmed.map(|(address, _)| Value::Address(address)).collect();
-
-    let attempt = |job: &Job| {
-        let change = &*job.change;
-        hints.preferred.clone_from(&change.withdrawn.values);
-        hints.disposable = job.duplicate;
-        let namespace =
-            job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
-        let input = Input { known, change, namespace: &namespace, hints: &hints, now };
-        let mut decision = input.decide(job.stage, share, &mut rand::rng());
-        // Two creates of one Service are entitled to the same reserved or previous values. The second waits for the first.
-        let is_claimed = |value| claims.count(value, &change.key, &known.releases, at) > 0;
-        if change.old.is_none() && newly_chosen(change, &decision.claim).any(is_claimed) {
-            decision.doubt = Some(Doubt::Claims);
-        }
-        let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
-        let is_final = !waits && (job.confirmed || decision.exhausted.is_empty());
-        let claim = (is_final && !decision.claim.is_empty()).then(|| Claim {
-            at,
-            cursor: known.releases.cursor,
-            service: change.key.clone(),
-            values: decision.claim.clone(),
-        });
-        if let Some(claim) = &claim {
-            for value in &claim.values {
-                known.live.pools.hold(*value, Seconds::MAX);
-            }
-            claims.add(claim.clone());
-        }
-        Attempt { namespace, decision, claim, overdue: hints.avoided.clone(), waits }
-    };
-    jobs.into_iter().map(attempt).collect()
-}
-
-/// The values that neither the user nor an earlier invocation chose.
-fn newly_chosen(change: &Change, values: &[Value]) -> impl Iterator<Item = Value> {
-    let requested = values_of(&change.new);
-    values
-        .iter()
-        .copied()
-        .filter(move |value| !requested.contains(value) && !change.withdrawn.values.contains(value))
 }
 
 pub(super) struct Batcher {
@@ -191,9 +85,7 @@ impl Batcher {
         });
         let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
-        let exchanges = attempts
-            .iter()
-            .any(|attempt| attempt.claim.is_some() || attempt.decision.doubt == Some(Doubt::Claims));
+        let exchanges = attempts.iter().any(Attempt::needs_exchange);
         let namespaces = self.namespaces.clone();
         let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
             if exchanges {
@@ -208,10 +100,22 @@ impl Batcher {
             let current = job
                 .namespace
                 .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
-            if *current != attempt.namespace || self.is_contested(&job, &attempt) {
-                if let Some(claim) = &attempt.claim {
-                    self.claims.lock().withdraw(claim);
-                }
+            let is_relabelled = *current != attempt.namespace;
+            let (may_be_superseded, is_contested) = self.ledger.with(|known| {
+                (
+                    job.unchecked_version(known).is_some(),
+                    attempt.is_contested(&job, known, &self.claims.lock()),
+                )
+            });
+            if let Some(claim) =
+                attempt.claim.as_ref().filter(|_| may_be_superseded || is_relabelled || is_contested)
+            {
+                self.claims.lock().withdraw(claim);
+            }
+            // A reply fails if the API server has given up.
+            if may_be_superseded {
+                let _ = reply.send(None);
+            } else if is_relabelled || is_contested {
                 pause = Duration::ZERO;
                 again.push((job, reply));
             } else if attempt.waits {
@@ -221,32 +125,10 @@ impl Batcher {
                 self.claims
                     .lock()
                     .release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));
-                // The API server may have given up.
-                let _ = reply.send(attempt.decision);
+                let _ = reply.send(Some(attempt.decision));
             }
         }
         (again, pause)
-    }
-
-    /// Whether another replica was first to claim a value for which there may be an alternative.
-    fn is_contested(&self, job: &Job, attempt: &Attempt) -> bool {
-        let Some(claim) = &attempt.claim else { return false };
-        let change = &*job.change;
-        let key = &change.key;
-        self.ledger.with(|known| {
-            let claims = self.claims.lock();
-            let pools = known.pool_state();
-            // With an earlier time, this could find an overdue value that the next attempt does not avoid, and so never end.
-            let overdue = claims.overdue(&known.releases, Timestamp::now().as_millisecond());
-            newly_chosen(change, &claim.values).any(|value| {
-                if pools.reserved_for(value) == Some(key) || pools.last_owner(value) == Some(key) {
-                    let is_second = claims.count(value, key, &known.releases, claim.at) > 1;
-                    return is_second && change.old.is_none() && job.waits_for(Doubt::Claims);
-                }
-                claims.is_contested(value, key, &known.releases, claim.at)
-                    || (overdue.contains(&value) && !attempt.overdue.contains(&value))
-            })
-        })
     }
 
     /// Publishes this replica's claims and reads the others'.

@@ -3,94 +3,25 @@
 //! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas'
 //! claims as of that write, so of two replicas that claim one value, the second finds out before it responds.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use crate::ledger::{Cursor, LONGEST_REQUEST, Releases};
+use super::claim::{Claim, Millis};
+use crate::ledger::Known;
 
-/// Milliseconds since 1970.
-pub(super) type Millis = i64;
-
-/// How long a claim keeps its values from other requests if nothing is seen of its own. After that it is overdue.
-const LIFETIME: Millis = 5000;
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
-/// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
-const RELEASE_DELAY: Duration = Duration::from_secs(1);
 /// The size at which an annotation omits older claims. All annotations of an object are limited to 256 KiB.
 const MAX_BYTES: usize = 16 * 1024;
 const PREFIX: &str = "claims.service-control-plane.io/";
-
-/// The values of one request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Claim {
-    pub(super) at: Millis,
-    /// What the replica had seen. A newer object with one of the values is the outcome of this request.
-    pub(super) cursor: Cursor,
-    pub(super) service: ServiceKey,
-    pub(super) values: Vec<Value>,
-}
-
-impl fmt::Display for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The API server has not validated the name yet.
-        let name: String =
-            self.service.to_string().chars().filter(char::is_ascii_graphic).take(127).collect();
-        write!(f, "{} {} {} {name}", self.at, self.cursor.services, self.cursor.addresses)?;
-        self.values.iter().try_for_each(|value| write!(f, " {value}"))
-    }
-}
-
-impl Claim {
-    fn parse(line: &str) -> Option<Self> {
-        let mut fields = line.split(' ');
-        let at = fields.next()?.parse().ok()?;
-        let cursor =
-            Cursor { services: fields.next()?.parse().ok()?, addresses: fields.next()?.parse().ok()? };
-        let (namespace, name) = fields.next()?.split_once('/')?;
-        Some(Self {
-            at,
-            cursor,
-            service: ServiceKey::new(namespace, name),
-            values: fields.filter_map(Value::parse).collect(),
-        })
-    }
-
-    fn is_current(&self, now: Millis) -> bool {
-        (now - LIFETIME..now + EPOCH).contains(&self.at)
-    }
-
-    /// `None` if its request must have ended.
-    fn age(&self, now: Millis) -> Option<Duration> {
-        let age = Duration::from_millis(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0));
-        (age < LONGEST_REQUEST && self.at < now + EPOCH).then_some(age)
-    }
-
-    /// How long ago the request was rolled back or its Service deleted, if that has been seen.
-    fn ended(&self, releases: &Releases) -> Option<Duration> {
-        let mut released = self.values.iter().filter_map(|value| releases.recent.get(value));
-        released
-            .find(|(by, _)| by.services > self.cursor.services || by.addresses > self.cursor.addresses)
-            .map(|(_, at)| at.elapsed())
-    }
-
-    /// The values that the claim still keeps from other requests.
-    fn held(&self, releases: &Releases) -> impl Iterator<Item = Value> {
-        let over = self.ended(releases).is_some_and(|ago| ago >= RELEASE_DELAY);
-        self.values.iter().copied().filter(move |value| {
-            !over && releases.recent.get(value).is_none_or(|(by, _)| by.addresses <= self.cursor.addresses)
-        })
-    }
-}
 
 /// The claims of all replicas, as one replica knows them.
 #[derive(Debug)]
 pub(super) struct Claims {
     replica: String,
+    /// Those that this replica publishes, oldest first.
     own: Vec<Claim>,
     others: Vec<Claim>,
     obsolete: Vec<String>,
@@ -116,69 +47,60 @@ impl Claims {
         }
     }
 
-    /// Forgets this replica's expired claims, except those of requests that may still be in flight.
-    pub(super) fn expire(&mut self, releases: &Releases, now: Millis, is_stored: impl Fn(&Value) -> bool) {
-        self.own.retain(|claim| {
-            claim.is_current(now)
-                || (claim.age(now).is_some()
-                    && claim.ended(releases).is_none()
-                    && !claim.values.iter().all(&is_stored))
+    /// Forgets the claims that no longer matter. A retry is kept for as long as another replica publishes the claim that it
+    /// replaces, because that one would otherwise look like a leak.
+    pub(super) fn expire(&mut self, known: &Known, now: Millis) {
+        let mut own = self.own.clone();
+        own.retain(|claim| {
+            let is_needed = || claim.matters(known, now) || self.overrides_another(claim, known, now);
+            claim.is_current(now) || (is_needed() && !self.is_replaced(claim))
         });
-        self.others.retain(|claim| claim.age(now).is_some());
+        self.own = own;
     }
 
-    /// The values of expired claims whose requests may still be in flight. `now` must be the current time.
-    pub(super) fn overdue(&self, releases: &Releases, now: Millis) -> Vec<Value> {
-        // The end of a claim that is older than the last list may have been missed.
-        let watched = releases.listed.map_or(Duration::MAX, |at| at.elapsed());
-        let expired = self.own.iter().chain(&self.others).filter(|claim| !claim.is_current(now));
-        expired
-            .filter(|claim| {
-                claim.age(now).is_some_and(|age| age < watched) && claim.ended(releases).is_none()
-            })
-            .flat_map(|claim| claim.values.iter().copied())
-            .collect()
+    fn overrides_another(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
+        self.others.iter().any(|other| claim.replaces(other) && other.matters(known, now))
     }
 
-    /// The values of all known claims, including those that have ended.
-    pub(super) fn values(&self) -> impl Iterator<Item = Value> {
-        self.own.iter().chain(&self.others).flat_map(|claim| claim.values.iter().copied())
+    fn is_replaced(&self, claim: &Claim) -> bool {
+        self.all().any(|later| later.replaces(claim))
     }
 
-    /// The values that automatic choice has to avoid.
-    pub(super) fn pending(&self, releases: &Releases, now: Millis) -> Vec<Value> {
-        let releasing = releases
-            .recent
-            .iter()
-            .filter(|(value, (_, at))| matches!(value, Value::Port(_)) && at.elapsed() < RELEASE_DELAY);
-        self.own
-            .iter()
-            .chain(&self.others)
-            .filter(|claim| claim.is_current(now))
-            .flat_map(|claim| claim.held(releases))
-            .chain(releasing.map(|(value, _)| *value))
-            .collect()
+    /// All known claims, including those that have ended.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Claim> {
+        self.own.iter().chain(&self.others)
     }
 
-    /// Whether a request for this Service was admitted lately, and has not been seen to end.
-    pub(super) fn names(&self, service: &ServiceKey, releases: &Releases, now: Millis) -> bool {
-        self.open(service, releases, now).next().is_some()
+    /// The claims that matter and have not been replaced.
+    fn effective(&self, known: &Known, now: Millis) -> impl Iterator<Item = &Claim> {
+        self.all().filter(move |claim| {
+            claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim))
+        })
     }
 
-    fn open(&self, service: &ServiceKey, releases: &Releases, now: Millis) -> impl Iterator<Item = &Claim> {
-        let named = self.own.iter().chain(&self.others).filter(move |claim| claim.service == *service);
-        named.filter(move |claim| claim.is_current(now) && claim.ended(releases).is_none())
+    /// The values that automatic choice must not use.
+    pub(super) fn pending(&self, known: &Known, now: Millis) -> Vec<Value> {
+        let held = self.effective(known, now).flat_map(|claim| claim.held(known, now));
+        held.chain(known.releases.ports_being_freed()).collect()
     }
 
-    /// How many requests for this Service hold the value and have not been seen to end.
-    pub(super) fn count(
-        &self,
-        value: Value,
-        service: &ServiceKey,
-        releases: &Releases,
-        now: Millis,
-    ) -> usize {
-        self.open(service, releases, now).filter(|claim| claim.values.contains(&value)).count()
+    /// The values of expired claims whose requests may still be in flight.
+    pub(super) fn overdue(&self, known: &Known, now: Millis) -> Vec<Value> {
+        let overdue = self.effective(known, now).filter(|claim| claim.is_overdue(known, now));
+        overdue.flat_map(|claim| claim.values.iter().copied()).collect()
+    }
+
+    /// The values that the API server may have leaked, in ascending order.
+    pub(super) fn leaked(&self, known: &Known, now: Millis) -> Vec<Value> {
+        let leaked: BTreeSet<Value> =
+            self.effective(known, now).flat_map(|claim| claim.leaked(known, now)).collect();
+        leaked.into_iter().collect()
+    }
+
+    /// The claims of the requests for this Service that may still be stored.
+    pub(super) fn open(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Claim> {
+        let own = self.effective(known, now).filter(|claim| claim.is_for(service));
+        own.filter(|claim| claim.is_open(known)).cloned().collect()
     }
 
     /// Whether another replica holds the value for another Service.
@@ -186,15 +108,12 @@ impl Claims {
         &self,
         value: Value,
         service: &ServiceKey,
-        releases: &Releases,
+        known: &Known,
         now: Millis,
     ) -> bool {
         let mut rivals =
-            self.others.iter().filter(|claim| claim.is_current(now) && claim.values.contains(&value));
-        rivals.any(|claim| {
-            (claim.service != *service || service.name().is_empty())
-                && claim.held(releases).any(|held| held == value)
-        })
+            self.others.iter().filter(|claim| claim.values.contains(&value) && !claim.is_for(service));
+        rivals.any(|claim| claim.held(known, now).any(|held| held == value) && !self.is_replaced(claim))
     }
 
     /// The annotations to merge into the Lease; `None` removes one.
@@ -210,7 +129,8 @@ impl Claims {
         self.obsolete.iter().map(|key| (key.clone(), None)).chain([own]).collect()
     }
 
-    /// Reads the annotations of the Lease.
+    /// Reads the annotations of the Lease. The next patch removes those of idle or dead replicas, so this replica adopts their
+    /// claims. That way the knowledge of a leak outlives the replica that admitted the update.
     pub(super) fn decode(&mut self, annotations: &BTreeMap<String, String>, now: Millis) {
         self.others.clear();
         self.obsolete.clear();
@@ -220,11 +140,18 @@ impl Claims {
                 continue;
             };
             let oldest = if replica == self.replica { now / EPOCH } else { now / EPOCH - 1 };
-            if epoch.parse().unwrap_or(0) < oldest {
+            let is_obsolete = epoch.parse().unwrap_or(0) < oldest;
+            if is_obsolete {
                 self.obsolete.push(key.clone());
-            } else if replica != self.replica {
-                self.others
-                    .extend(text.lines().filter_map(Claim::parse).filter(|claim| claim.age(now).is_some()));
+            }
+            if replica == self.replica {
+                continue;
+            }
+            for claim in text.lines().filter_map(Claim::parse) {
+                if is_obsolete && !self.own.contains(&claim) {
+                    self.own.insert(0, claim.clone());
+                }
+                self.others.push(claim);
             }
         }
     }
@@ -232,48 +159,141 @@ impl Claims {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use serde_json::json;
+    use service_allocators::{NodePortRange, PortSharing};
+
     use super::*;
+    use crate::ledger::{Changes, Cursor, Ledger, Mode, RELEASE_DELAY};
 
     const NOW: Millis = 1_000_000;
+    const EXPIRED: Millis = NOW + 5001;
+    const PORT: Value = Value::Port(30001);
 
-    fn published(values: &[Value]) -> BTreeMap<String, String> {
-        let mut first = Claims::new(1);
-        let (cursor, service) = (Cursor { services: 7, addresses: 9 }, ServiceKey::new("shop", "web\n1 1"));
-        first.add(Claim { at: NOW, cursor, service, values: values.to_vec() });
-        first.encode(NOW).into_iter().map(|(key, text)| (key, text.unwrap())).collect()
+    fn ledger() -> Ledger {
+        let ledger = Ledger::new(NodePortRange::default(), PortSharing::WithinService, |_: Changes| {});
+        ledger.with(|known| known.set_mode(Mode::Admit));
+        ledger
+    }
+
+    fn create(values: &[Value]) -> Claim {
+        let (cursor, service) = (Cursor { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
+        Claim { at: NOW, cursor, service, values: values.to_vec(), base: None, is_failing: false }
+    }
+
+    fn update(values: &[Value]) -> Claim {
+        Claim { base: Some(7), ..create(values) }
+    }
+
+    fn store(known: &mut Known, version: u64, node_port: u16) {
+        let metadata = json!({"namespace": "shop", "name": "web", "resourceVersion": version.to_string()});
+        let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": node_port}]});
+        known.set_service(&serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap(), 0);
+    }
+
+    fn lease(claims: &Claims, now: Millis) -> BTreeMap<String, String> {
+        claims.encode(now).into_iter().filter_map(|(key, text)| Some((key, text?))).collect()
+    }
+
+    /// A second replica that reads the first one's claim from the Lease at `now`.
+    fn reading(claim: Claim, now: Millis) -> Claims {
+        let (mut first, mut second) = (Claims::new(1), Claims::new(2));
+        first.add(claim);
+        second.decode(&lease(&first, NOW), now);
+        second
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_claim_binds_other_replicas_until_its_own_request_is_rolled_back() {
-        let (address, port) = (Value::parse("fd00::5").unwrap(), Value::Port(30001));
-        let (mut second, mut releases) = (Claims::new(2), Releases::default());
-        second.decode(&published(&[address, port]), NOW);
-        assert!(second.is_contested(port, &ServiceKey::new("shop", "api"), &releases, NOW));
-        releases.record(address).addresses = 9;
-        assert_eq!(second.pending(&releases, NOW), [address, port], "a late event about the previous holder");
-        releases.record(address).addresses = 10;
-        assert_eq!(second.pending(&releases, NOW), [port]);
+        let (address, ledger) = (Value::parse("fd00::5").unwrap(), ledger());
+        let service = ServiceKey::new("shop", "web\n1 1");
+        let second = reading(Claim { service, ..create(&[address, PORT]) }, NOW);
+        ledger.with(|known| {
+            assert!(second.is_contested(PORT, &ServiceKey::new("shop", "api"), known, NOW));
+            known.releases.record(address).addresses = 9;
+            assert_eq!(second.pending(known, NOW), [address, PORT], "a late event about the previous holder");
+            known.releases.record(address).addresses = 10;
+            assert_eq!(second.pending(known, NOW), [PORT]);
+        });
         tokio::time::advance(RELEASE_DELAY).await;
-        assert_eq!(second.pending(&releases, NOW), []);
+        assert_eq!(ledger.with(|known| second.pending(known, NOW)), []);
     }
 
     #[test]
     fn another_replica_avoids_an_expired_claim_until_its_request_must_have_ended() {
-        let (port, mut releases, late) = (Value::Port(30001), Releases::default(), NOW + LIFETIME + 1);
-        let mut second = Claims::new(2);
-        second.decode(&published(&[port]), late);
-        assert_eq!((second.pending(&releases, late), second.overdue(&releases, late)), (vec![], vec![port]));
-        assert_eq!(second.overdue(&releases, NOW + 60_000), []);
-        releases.record(port).services = 8;
-        assert_eq!(second.overdue(&releases, late), [], "its Service was stored and deleted");
+        let second = reading(create(&[PORT]), EXPIRED);
+        ledger().with(|known| {
+            assert_eq!(
+                (second.pending(known, EXPIRED), second.overdue(known, EXPIRED)),
+                (vec![], vec![PORT])
+            );
+            assert_eq!(second.overdue(known, NOW + 60_000), []);
+            known.releases.record(PORT).services = 8;
+            assert_eq!(second.overdue(known, EXPIRED), [], "its Service was stored and deleted");
+        });
     }
 
     #[test]
-    fn the_claims_of_a_dead_replica_expire_and_are_removed() {
-        let (mut second, lease) = (Claims::new(2), published(&[Value::Port(30001)]));
-        second.decode(&lease, NOW);
-        assert_eq!(second.pending(&Releases::default(), NOW + LIFETIME + 1), []);
-        second.decode(&lease, NOW + 2 * EPOCH);
-        assert_eq!(second.encode(NOW + 2 * EPOCH)[lease.keys().next().unwrap()], None);
+    fn an_update_holds_its_address_for_as_long_as_it_can_be_stored() {
+        let address = Value::parse("10.96.0.5").unwrap();
+        let second = reading(update(&[address, PORT]), NOW);
+        ledger().with(|known| {
+            store(known, 7, 30000);
+            known.releases.record(address).addresses = 10;
+            assert_eq!(second.pending(known, NOW), [address, PORT]);
+            assert_eq!(second.pending(known, NOW + 34_000), [address]);
+            assert_eq!(second.pending(known, NOW + 35_000), []);
+        });
+    }
+
+    #[test]
+    fn only_a_valid_update_that_another_write_overtook_leaks() {
+        let valid = reading(update(&[PORT]), NOW);
+        let invalid = reading(Claim { is_failing: true, ..update(&[PORT]) }, NOW);
+        ledger().with(|known| {
+            store(known, 7, 30000);
+            assert_eq!(valid.leaked(known, NOW), [], "it may still be stored");
+            store(known, 8, 30000);
+            assert_eq!((valid.leaked(known, NOW), invalid.leaked(known, NOW)), (vec![PORT], vec![]));
+            assert_eq!(valid.leaked(known, NOW + 20_000), [], "the other write came long after it");
+            for (version, port) in [(9, 30001), (10, 30000)] {
+                store(known, version, port);
+                assert_eq!(valid.leaked(known, NOW), [], "the port has been allocated since");
+            }
+        });
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_retry_on_another_replica_replaces_the_rejected_update() {
+        let (mut second, ledger) = (reading(update(&[PORT]), NOW), ledger());
+        second.add(Claim { at: EXPIRED, ..update(&[Value::Port(30002)]) });
+        ledger.with(|known| [(7, 30000), (8, 30002)].map(|(version, port)| store(known, version, port)));
+        tokio::time::advance(Duration::from_secs(10)).await;
+        let now = EXPIRED + 10_000;
+        ledger.with(|known| {
+            second.expire(known, now);
+            assert_eq!((second.leaked(known, now), second.overdue(known, now)), (vec![], vec![]));
+        });
+    }
+
+    #[test]
+    fn a_leak_outlives_the_annotation_of_a_dead_replica() {
+        let now = NOW + 5 * EPOCH;
+        let (mut second, mut third) = (reading(update(&[PORT]), now), Claims::new(3));
+        ledger().with(|known| {
+            store(known, 8, 30000);
+            second.expire(known, now);
+            assert_eq!(second.encode(now)[&format!("{PREFIX}{:016x}-{}", 1, NOW / EPOCH)], None);
+            third.decode(&lease(&second, now), now);
+            assert_eq!((third.pending(known, now), third.leaked(known, now)), (vec![], vec![PORT]));
+            second.expire(known, NOW + 600_000);
+            assert_eq!(second.own, []);
+        });
+    }
+
+    #[test]
+    fn the_claims_of_release_0_3_are_read_as_creates() {
+        assert_eq!(Claim::parse("1000000 7 9 shop/web 30001"), Some(create(&[PORT])));
     }
 }

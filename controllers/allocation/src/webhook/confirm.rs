@@ -1,4 +1,4 @@
-//! Confirms with the API server that a pool is full, before a Service is rejected or gets an immutable address outside it.
+//! Confirms with the API server that a pool is full, before a Service is rejected.
 //!
 //! It reads the holders one by one. That costs as much as the pool, not the cluster, and such reads go to etcd even when the
 //! API server's own cache lags.

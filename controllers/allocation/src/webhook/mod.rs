@@ -5,14 +5,16 @@
 //!                        v
 //!   review --> batch --> decide (pure) --> claim in the Lease --> response
 //!                  ^      |
-//!                  +- confirm, if a pool seems full
+//!                  +- confirm, before a full pool rejects
 //! ```
 //!
 //! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids.
-//! The API server still records every allocation, so no failure here can allocate a value twice.
+//! The API server still makes every allocation. The module `claim` describes where its records cannot be relied on.
 
 mod answers;
+mod attempt;
 mod batch;
+mod claim;
 mod claims;
 mod confirm;
 mod decide;
@@ -36,7 +38,7 @@ use service_api::names::dns_label;
 use tokio::time::Instant;
 
 use answers::Answers;
-use batch::Job;
+use attempt::Job;
 use claims::Claims;
 use decide::{Decision, Input};
 use review::{Change, Subject, Verdict};
@@ -101,11 +103,10 @@ impl Webhook {
             (Some(decision), _) => decision,
             (None, _) if !self.ledger.with(|known| known.is_complete()) => Decision::default(),
             (None, Subject::Change(change)) if !self.is_trivial(stage, change) => {
-                let mut job = Job::new(stage, Arc::clone(change), request.arrived);
-                job.confirmed = true;
+                let job = Job::new(stage, Arc::clone(change), request.arrived);
                 let mut attempts = self
                     .ledger
-                    .with(|known| batch::attempt(known, &mut self.claims.lock(), self.share, [&job]));
+                    .with(|known| attempt::attempt(known, &mut self.claims.lock(), self.share, [&job]));
                 attempts.pop().map(|attempt| attempt.decision).unwrap_or_default()
             }
             (None, Subject::Undecodable { key, error }) => self.decide_undecodable(key, error),

@@ -13,12 +13,13 @@ use service_api::names::dns_label;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::batch::{BATCH, Batcher, Job, Queued, RETRY, WATCH_LAG, call_deadline};
+use super::attempt::Job;
+use super::batch::{BATCH, Batcher, Queued, RETRY, call_deadline};
 use super::confirm::Confirmer;
 use super::decide::{Decision, Reason};
 use super::review::{Change, Malformed, Subject, Verdict};
 use super::{Request, Stage, Webhook};
-use crate::ledger::LONGEST_REQUEST;
+use crate::ledger::{LONGEST_REQUEST, version_of};
 use crate::objects::Stored;
 
 /// The kinds whose objects forbid values.
@@ -151,91 +152,92 @@ impl Replica {
         if self.webhook.is_trivial(stage, change) {
             return Ok(Decision::default());
         }
-        let creates = change.old.is_none() && dns_label(change.key.name()).is_empty();
-        if creates
-            && stage == Stage::Mutate
-            && let Some(existing) = self.find_existing(change, deadline).await
-        {
-            return self.decide_duplicate(stage, change, &existing, deadline).await;
-        }
         let mut job = Job::new(stage, Arc::clone(change), deadline);
-        let mut decision = self.submit(job.clone()).await?;
-        if !decision.exhausted.is_empty() {
+        let mut decision = self.decide_job(&mut job).await?;
+        if decision.rejects() && !decision.exhausted.is_empty() {
             let confirmation = self.confirmer.confirm(&decision.exhausted, job.arrived);
             let is_confirmed = timeout_at(call_deadline(deadline), confirmation).await == Ok(true);
             // Without a confirmation, the cache has to do.
-            job.confirmed = true;
-            decision = self.submit(job).await?;
+            decision = self.decide_job(&mut job).await?;
             decision.is_unconfirmed = !is_confirmed;
         }
-        if creates
-            && (decision.rejects() || stage == Stage::Validate)
-            && let Some(Some(existing)) = self.read(&change.key, deadline).await
+        if decision.rejects()
+            && let Some(superseded) = self.decide_if_superseded(&job).await?
         {
-            return self.decide_duplicate(stage, change, &existing, deadline).await;
+            return Ok(superseded);
         }
         Ok(decision)
     }
 
-    async fn submit(&self, job: Job) -> Result<Decision, ReviewError> {
+    /// Decides from the cache, but reads the Service whenever the cache has a newer one than the request.
+    async fn decide_job(&self, job: &mut Job) -> Result<Decision, ReviewError> {
+        loop {
+            if let Some(version) = self.webhook.ledger.with(|known| job.unchecked_version(known)) {
+                if let Some(decision) = self.decide_if_superseded(job).await? {
+                    return Ok(decision);
+                }
+                job.checked_version = version;
+            }
+            if let Some(decision) = self.submit(job.clone()).await? {
+                return Ok(decision);
+            }
+        }
+    }
+
+    async fn submit(&self, job: Job) -> Result<Option<Decision>, ReviewError> {
         let (reply, decided) = oneshot::channel();
         self.queue.send((job, reply)).await.map_err(|_| ReviewError::NotReady)?;
         decided.await.map_err(|_| ReviewError::NotReady)
     }
 
+    /// Reads the Service, and decides the request if another write has superseded it.
+    ///
+    /// The API server allocates for such a request, fails to store it, and repeats it on the new Service. A rejection would
+    /// prevent that. So the request gets values that the pools will not miss when they leak.
+    async fn decide_if_superseded(&self, job: &Job) -> Result<Option<Decision>, ReviewError> {
+        let (key, ledger) = (&job.change.key, &self.webhook.ledger);
+        if !dns_label(key.name()).is_empty() {
+            return Ok(None);
+        }
+        let mark = ledger.with(|known| known.mark_of_service(key));
+        let Some(stored) = self.read(key, job.deadline).await else { return Ok(None) };
+        match (job.change.base(), stored) {
+            (None, None) => {
+                // The values of a deleted Service are released for its successor.
+                ledger.with(|known| known.service_not_found(key, &mark, Timestamp::now().as_second()));
+                Ok(None)
+            }
+            (None, Some(existing)) => self.decide_duplicate(job, &existing).await.map(Some),
+            (Some(base), Some(stored)) if version_of(&stored.metadata) <= base => Ok(None),
+            (Some(_), _) => self.decide_superseded(job).await.map(Some),
+        }
+    }
+
+    async fn decide_superseded(&self, job: &Job) -> Result<Decision, ReviewError> {
+        if job.stage == Stage::Validate {
+            return Ok(Decision::default());
+        }
+        Ok(self.submit(Job { is_superseded: true, ..job.clone() }).await?.unwrap_or_default())
+    }
+
     /// Decides the create of a Service that exists.
     ///
-    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot tell those from a POST. Such
-    /// a request gets values that the pools will not miss, and the API server finds the conflict. Any other gets its 409 here:
-    /// the API server would first allocate values of its own choice, which the webhook may have given to another request.
-    async fn decide_duplicate(
-        &self,
-        stage: Stage,
-        change: &Arc<Change>,
-        existing: &Service,
-        deadline: Instant,
-    ) -> Result<Decision, ReviewError> {
-        if is_system_service(&change.key) {
+    /// The API server repeats an apply or a PUT that lost a race as an update, and admission cannot distinguish those from a POST.
+    /// Any other request gets its 409 here: the API server would first allocate values of its own choice, which the webhook may
+    /// have given to another request.
+    async fn decide_duplicate(&self, job: &Job, existing: &Service) -> Result<Decision, ReviewError> {
+        let key = &job.change.key;
+        if is_system_service(key) {
             return Ok(Decision::default());
         }
         if may_have_won_a_race(existing, Timestamp::now()) {
-            let mut job = Job::new(stage, Arc::clone(change), deadline);
-            job.duplicate = true;
-            let decision = if stage == Stage::Mutate { self.submit(job).await? } else { Decision::default() };
+            let decision = self.decide_superseded(job).await?;
             if !decision.rejects() {
                 return Ok(decision);
             }
         }
         let reasons = vec![Reason { value: None, pool: None, rule: "AlreadyExists" }];
-        Ok(Decision {
-            verdict: Verdict::Exists(change.key.name().to_owned()),
-            reasons,
-            ..Decision::default()
-        })
-    }
-
-    /// Reads a Service that the cache or a claim names. If it is gone, its values are released for its successor.
-    async fn find_existing(&self, change: &Change, deadline: Instant) -> Option<Service> {
-        let Webhook { ledger, claims, .. } = &self.webhook;
-        let key = &change.key;
-        let now = Timestamp::now();
-        let (mark, claimed) = ledger.with(|known| {
-            (known.mark_of_service(key), claims.lock().names(key, &known.releases, now.as_millisecond()))
-        });
-        // A reinvocation finds its own claim.
-        if mark.is_none() && (!claimed || !change.withdrawn.values.is_empty()) {
-            return None;
-        }
-        if let Some(existing) = self.read(key, deadline).await? {
-            return Some(existing);
-        }
-        if mark.is_some() {
-            ledger.with(|known| known.service_not_found(key, &mark, now.as_second()));
-            return None;
-        }
-        // It is about to be stored, or was created and deleted before the watch showed either.
-        sleep(WATCH_LAG).await;
-        self.read(key, deadline).await?
+        Ok(Decision { verdict: Verdict::Exists(key.name().to_owned()), reasons, ..Decision::default() })
     }
 
     /// `None` if the API server does not respond.

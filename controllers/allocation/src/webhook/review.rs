@@ -14,6 +14,7 @@ use service_allocators::ServiceKey;
 use service_allocators::pools::{self, values_of};
 
 use super::patch::{self, Operation, Withdrawn};
+use crate::ledger::version_of;
 use crate::objects::stored;
 
 /// Why a request body gets no response.
@@ -52,6 +53,17 @@ pub(super) struct Change {
 }
 
 impl Change {
+    /// For an update, the resource version of the Service that it changes.
+    pub(super) fn base(&self) -> Option<u64> {
+        self.old.as_ref().map(|old| version_of(&old.metadata))
+    }
+
+    /// Whether an update requires another resource version than the Service has. The API server rejects it before it allocates.
+    pub(super) fn has_failed_precondition(&self) -> bool {
+        let required = version_of(&self.new.metadata);
+        !matches!(required, 0 | u64::MAX) && self.base().is_some_and(|base| base != required)
+    }
+
     /// The values of `service` that the Service did not have before the change.
     pub(super) fn added(&self, service: &Service) -> Vec<pools::Value> {
         let held = self.old.as_ref().map(values_of).unwrap_or_default();

@@ -1,17 +1,12 @@
 //! Someone else's admission webhooks: a mutating one on each side of ours, and a validating one.
 //!
 //! Each does what the Service's annotation of its name says: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`.
+//! `hold` applies to creates, and `holdUpdate` to the first attempt of one update.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
-use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
@@ -22,44 +17,24 @@ pub(super) const VALIDATING: &str = "check-policy";
 
 #[derive(Clone, Default)]
 pub(super) struct OtherWebhooks {
-    /// The names of the Services whose creates are being held.
+    /// The names of the Services whose requests are being held.
     held: Arc<Mutex<BTreeSet<String>>>,
+    /// Those that have had an update held.
+    updated: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl OtherWebhooks {
     pub(super) async fn install(cluster: &Cluster) -> Self {
-        let (webhooks, authority) = (Self::default(), service_tls::Authority::generate().unwrap());
-        let mut tls = Arc::unwrap_or_clone(authority.server_config(&[[127, 0, 0, 1].into()]).unwrap());
-        tls.alpn_protocols.clear();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(webhooks.clone().serve(listener, Arc::new(tls).into()));
+        let webhooks = Self::default();
         for (kind, name) in [("Mutating", EARLIER), ("Mutating", LATER), ("Validating", VALIDATING)] {
-            let configuration = json!({
-                "apiVersion": "admissionregistration.k8s.io/v1", "kind": format!("{kind}WebhookConfiguration"),
-                "metadata": {"name": name},
-                "webhooks": [{
-                    "name": format!("{name}.example.com"), "admissionReviewVersions": ["v1"], "sideEffects": "None",
-                    "timeoutSeconds": 30,
-                    "clientConfig": {"url": format!("https://{address}/{name}"), "caBundle": STANDARD.encode(authority.pem())},
-                    "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE", "UPDATE"], "resources": ["services"]}],
-                }],
-            });
-            cluster.server.apply(&configuration).await.unwrap();
-            let probe = instructing(service("probe", &node_port(0)), name, &json!({"deny": true}));
-            let dry_run = format!("{}?dryRun=All", services("default"));
-            eventually(name, async || {
-                send(&cluster.server.client, "POST", &dry_run, &probe).await.json()["message"]
-                    .as_str()
-                    .is_some_and(|message| message.contains("denied the request"))
-                    .then_some(())
-            })
-            .await;
+            let reviewer = webhooks.clone();
+            let review = move |request| reviewer.clone().review(name, request);
+            test_webhook::install(&cluster.server.client, kind, name, review).await;
         }
         webhooks
     }
 
-    /// Runs `meanwhile` while a webhook holds `request`, which creates the Service `name`.
+    /// Runs `meanwhile` while a webhook holds `request`, which writes the Service `name`.
     pub(super) fn holding<T>(
         &self,
         name: &str,
@@ -87,44 +62,25 @@ impl OtherWebhooks {
         self.held.lock().remove(name);
     }
 
-    async fn serve(self, listener: TcpListener, tls: TlsAcceptor) {
-        loop {
-            let (stream, _) = listener.accept().await.unwrap();
-            let (webhooks, handshake) = (self.clone(), tls.accept(stream));
-            tokio::spawn(async move {
-                let stream = TokioIo::new(handshake.await.ok()?);
-                let service = service_fn(move |request| webhooks.clone().review(request));
-                http1::Builder::new().serve_connection(stream, service).await.ok()
-            });
-        }
-    }
-
-    async fn review(
-        self,
-        request: http::Request<Incoming>,
-    ) -> Result<http::Response<Full<Bytes>>, Infallible> {
-        let webhook = request.uri().path().trim_start_matches('/').to_owned();
-        let review: Value = serde_json::from_slice(&request.collect().await.unwrap().to_bytes()).unwrap();
-        let (request, metadata) = (&review["request"], &review["request"]["object"]["metadata"]);
+    async fn review(self, webhook: &'static str, request: Value) -> Value {
+        let metadata = &request["object"]["metadata"];
         let orders: Value =
             serde_json::from_str(metadata["annotations"][webhook].as_str().unwrap_or("{}")).unwrap();
-        if orders["hold"] == true && request["operation"] == "CREATE" {
-            let name = metadata["name"].as_str().unwrap();
+        let name = metadata["name"].as_str().unwrap_or_default();
+        let holds_update = orders["holdUpdate"] == true && self.updated.lock().insert(name.to_owned());
+        if holds_update || (orders["hold"] == true && request["operation"] == "CREATE") {
             self.held.lock().insert(name.to_owned());
             while self.held.lock().contains(name) {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         }
-        let mut response = json!({"uid": request["uid"], "allowed": orders["deny"] != true});
+        let mut response = json!({"allowed": orders["deny"] != true});
         if orders["patch"].is_array() {
             let patch =
                 json!({"patchType": "JSONPatch", "patch": STANDARD.encode(orders["patch"].to_string())});
             response = with(response, &patch);
         }
-        let review =
-            json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response});
-        let builder = http::Response::builder().header("content-type", "application/json");
-        Ok(builder.body(review.to_string().into()).unwrap())
+        response
     }
 }
 

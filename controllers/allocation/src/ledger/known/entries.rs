@@ -39,7 +39,7 @@ impl Entries {
         !self.stale.is_empty() && self.stale.remove(&(kind, name.into()))
     }
 
-    /// An entry is no longer missed once its Service is deleted.
+    /// An entry is no longer missed once its Service has released the value.
     pub(super) fn forget_loss(&mut self, value: Value) {
         match value {
             Value::Address(address) => {
@@ -213,7 +213,7 @@ impl Known {
             return self.live.remove_port(&entry.name, now);
         }
         self.live.remove_address(&entry.name, || None, now);
-        if let Some(address) = entry.address() {
+        if let Some(address) = entry.address().filter(|_| self.mode == Mode::Admit) {
             self.releases.record(Value::Address(address)).addresses = entry.version;
         }
     }

@@ -1,5 +1,7 @@
 //! Recently released values. From them the webhook learns that a claim is over, and which values to avoid.
 
+use std::collections::VecDeque;
+use std::hash::Hash;
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -11,7 +13,9 @@ use tokio::time::Instant;
 pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
 /// How long kube-apiserver may hold a value with no sign in any watch. It frees a leaked node port on the third run of a repair
 /// loop that runs every three minutes.
-const UNSETTLED: Duration = Duration::from_mins(10);
+pub(crate) const UNSETTLED: Duration = Duration::from_mins(10);
+/// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
+pub(crate) const RELEASE_DELAY: Duration = Duration::from_secs(1);
 
 /// A resource version of a Service and one of an IPAddress. Only versions of the same kind are compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,6 +45,18 @@ pub(crate) struct Releases {
     pub(crate) listed: Option<Instant>,
     /// When each value was last claimed or released.
     last_used: HashMap<Value, Instant>,
+    /// When each resource version of a Service was replaced or deleted.
+    superseded: HashMap<u64, Instant>,
+    /// The node ports that were released last, oldest first.
+    ports: VecDeque<(Value, Instant)>,
+}
+
+/// Before a map grows, removes the entries that are older than [`UNSETTLED`].
+fn make_room<K: Eq + Hash, V>(map: &mut HashMap<K, V>, time: impl Fn(&V) -> Instant) {
+    if map.len() == map.capacity() {
+        map.retain(|_, entry| time(entry).elapsed() < UNSETTLED);
+        map.reserve(map.len());
+    }
 }
 
 impl Releases {
@@ -54,6 +70,7 @@ impl Releases {
         *cursor = if is_restored { version } else { version.max(*cursor) };
         if is_restored {
             self.recent.clear();
+            self.superseded.clear();
         }
     }
 
@@ -66,25 +83,37 @@ impl Releases {
     pub(crate) fn mark_used(&mut self, values: impl IntoIterator<Item = Value>) {
         let now = Instant::now();
         for value in values {
-            if self.last_used.len() == self.last_used.capacity() {
-                self.last_used.retain(|_, at| now - *at < UNSETTLED);
-                self.last_used.reserve(self.last_used.len());
-            }
+            make_room(&mut self.last_used, |at| *at);
             self.last_used.insert(value, now);
         }
     }
 
+    /// Records that a Service no longer has this resource version.
+    pub(super) fn supersede(&mut self, version: u64) {
+        make_room(&mut self.superseded, |at| *at);
+        self.superseded.insert(version, Instant::now());
+    }
+
+    /// How long ago a Service ceased to have this resource version, if that was seen.
+    pub(crate) fn superseded_ago(&self, version: u64) -> Option<Duration> {
+        self.superseded.get(&version).map(Instant::elapsed)
+    }
+
+    /// The released node ports that the API server may not have freed yet.
+    pub(crate) fn ports_being_freed(&self) -> impl Iterator<Item = Value> {
+        self.ports.iter().filter(|(_, at)| at.elapsed() < RELEASE_DELAY).map(|(port, _)| *port)
+    }
+
     /// Records a release; the caller fills in the version of the object.
     pub(crate) fn record(&mut self, value: Value) -> &mut Cursor {
+        let now = Instant::now();
         // The release of an address is the deletion of its IPAddress. That of a port shows nowhere.
         if matches!(value, Value::Port(_)) {
             self.mark_used([value]);
+            while self.ports.pop_front_if(|(_, at)| now - *at >= RELEASE_DELAY).is_some() {}
+            self.ports.push_back((value, now));
         }
-        if self.recent.len() == self.recent.capacity() {
-            self.recent.retain(|_, (_, at)| at.elapsed() < LONGEST_REQUEST);
-            self.recent.reserve(self.recent.len());
-        }
-        let now = Instant::now();
+        make_room(&mut self.recent, |(_, at)| *at);
         let (versions, at) = self.recent.entry(value).or_insert((Cursor::default(), now));
         *at = now;
         versions

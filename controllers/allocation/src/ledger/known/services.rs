@@ -7,9 +7,9 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashSet};
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
-use service_allocators::pools::Seconds;
+use service_allocators::pools::{Seconds, Value};
 
-use super::Known;
+use super::{Known, Mode};
 use crate::ledger::entry::version_of;
 use crate::ledger::services::Facts;
 use crate::report::trigger::Event;
@@ -45,6 +45,14 @@ impl Known {
     /// All Services.
     pub fn services(&self) -> impl Iterator<Item = (&ServiceKey, &Facts)> {
         self.services.by_key.iter().map(|(key, facts)| (key, &**facts))
+    }
+
+    /// Whether a cached Service has the value. An IPAddress alone may belong to a request that is never stored.
+    pub(crate) fn is_stored(&self, value: Value) -> bool {
+        match value {
+            Value::Address(address) => !self.live.services_with(address).is_empty(),
+            Value::Port(port) => !self.allocations().ports.holders(port).is_empty(),
+        }
     }
 
     /// The Services that lack a value.
@@ -109,16 +117,17 @@ impl Known {
         for (port, _) in old.ports() {
             self.notify_port_holders(*port, &(Event::CameFree, None));
         }
-        for value in old.values() {
-            self.entries.forget_loss(value);
-        }
         self.wake_waiting();
     }
 
     /// Updates every index of values for a Service that changes from `old` to `new`.
     fn move_values(&mut self, key: &ServiceKey, old: Option<&Facts>, new: Option<&Facts>, now: Seconds) {
-        if let Some(old) = old {
-            let is_kept = |value| new.is_some_and(|new| new.values().any(|kept| kept == value));
+        let is_kept = |value| new.is_some_and(|new| new.values().any(|kept| kept == value));
+        for value in old.into_iter().flat_map(Facts::values).filter(|value| !is_kept(*value)) {
+            self.entries.forget_loss(value);
+        }
+        if let Some(old) = old.filter(|_| self.mode == Mode::Admit) {
+            self.releases.supersede(old.version);
             for value in old.values().filter(|value| !is_kept(*value)) {
                 self.releases.record(value).services = old.version;
             }

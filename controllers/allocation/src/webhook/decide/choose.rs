@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
+use service_allocators::bands::port_band;
 use service_allocators::plan::Source;
 use service_allocators::pools::{
     Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
 };
+use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
@@ -44,11 +46,8 @@ impl Input<'_> {
     /// A slow request outlives its claim, and no watch shows when a node port is freed. So a recently used value may still be
     /// taken, and the best of several draws is used.
     pub(super) fn choose_least_recently_used(&self, share: Share, rng: &mut impl Rng) -> Decision {
-        let requested = self.requested();
         let risk = |decision: &Decision| -> Duration {
-            let is_drawn =
-                |value: &&Value| !requested.contains(value) && !self.hints.preferred.contains(value);
-            let drawn = decision.claim.iter().filter(is_drawn);
+            let drawn = decision.chosen.iter().filter(|value| !self.hints.preferred.contains(value));
             drawn.map(|value| self.known.releases.unsettled_for(*value)).max().unwrap_or_default()
         };
         let mut best = self.choose(share, rng);
@@ -80,7 +79,7 @@ impl Input<'_> {
     }
 
     /// The Service after the steps that the API server takes before it allocates.
-    fn prepared(&self) -> Service {
+    pub(super) fn prepared(&self) -> Service {
         let mut prepared = self.change.new.clone();
         match &self.change.old {
             Some(old) => service::prepare_update(&mut prepared, old),
@@ -99,7 +98,7 @@ impl Input<'_> {
         let spec = service.spec.get_or_insert_default();
         let mut plan = Plan::empty(self.change.key.clone());
         let addresses = if self.restricts(membership, Kind::V4) || self.restricts(membership, Kind::V6) {
-            self.fill_in_addresses(&mut plan, spec, source)?
+            self.fill_in_addresses(&mut plan, spec, membership, source)?
         } else {
             Addresses::Untouched
         };
@@ -120,6 +119,7 @@ impl Input<'_> {
         &self,
         plan: &mut Plan,
         spec: &mut ServiceSpec,
+        membership: Membership,
         source: &mut impl Source,
     ) -> Result<Addresses, PlanError> {
         let requested = cluster_ips(spec).to_vec();
@@ -134,6 +134,13 @@ impl Input<'_> {
             Err(PlanError::Invalid(_)) if !requested.is_empty() => {}
             result => result?,
         }
+        // The API server knows best whether it still has a second family. A first address cannot be left open before a second.
+        let addresses = spec.cluster_ips.get_or_insert_default();
+        let is_unrestricted = |text: &mut String| {
+            !requested.contains(text)
+                && Value::parse(text).is_some_and(|value| !self.restricts(membership, value.kind()))
+        };
+        while addresses.pop_if(is_unrestricted).is_some() {}
         let has_chosen = !plan.take_addresses.is_empty() && requested != cluster_ips(spec);
         Ok(if has_chosen && self.requests_unavailable_address() {
             Addresses::Withheld
@@ -151,13 +158,17 @@ impl Input<'_> {
     fn admit(&self, choice: &Choice, shortage: Option<&Shortage>) -> Decision {
         let chosen = self.chosen_values(choice);
         let patch = self.patch_for(choice, &chosen);
-        let mut claim = self.change.added(&choice.service);
-        claim.retain(|value| !self.change.dry_run && self.restricts(choice.membership, value.kind()));
+        let added = self.change.added(&choice.service);
+        let is_claimed = |value: &Value| {
+            !self.change.dry_run
+                && (chosen.contains(value) || self.restricts(choice.membership, value.kind()))
+        };
         let is_withheld = choice.addresses == Addresses::Withheld;
         Decision {
             verdict: if patch.is_empty() { Verdict::LeaveAlone } else { Verdict::Set(patch) },
             warnings: self.warnings_for(choice, shortage),
-            claim,
+            chosen: added.iter().copied().filter(|value| chosen.contains(value)).collect(),
+            claim: added.iter().copied().filter(is_claimed).collect(),
             doubt: shortage.map(doubt_about).or(is_withheld.then_some(Doubt::Cache)),
             exhausted: exhausted_pools(shortage),
             is_unconfirmed: false,
@@ -196,7 +207,9 @@ impl Input<'_> {
 
     fn warnings_for(&self, choice: &Choice, shortage: Option<&Shortage>) -> Vec<String> {
         let mut warnings = Vec::from_iter(shortage.map(|shortage| shortage.message.clone()));
-        warnings.extend(self.check(&self.change.added(&choice.service)).warnings);
+        let added = self.change.added(&choice.service);
+        warnings.extend(self.check(&added).warnings);
+        warnings.extend(added.iter().filter_map(|value| self.hints.leak_notice(*value)));
         warnings.extend(
             self.known.pool_state().unusable_reservations(&self.change.key, self.known.allocations()),
         );
@@ -232,9 +245,22 @@ impl Input<'_> {
     fn restricts(&self, membership: Membership, kind: Kind) -> bool {
         let by_pools = self.known.pool_state().steers(membership.pool(kind), &self.change.key, kind);
         match kind {
-            Kind::Port => by_pools || !self.known.port_ranges().is_empty() || self.known.has_manual_ports(),
+            Kind::Port => by_pools || self.known.has_manual_ports() || self.ranges_restrict_ports(),
             Kind::V4 | Kind::V6 => by_pools && self.known.knows_addresses(),
         }
+    }
+
+    /// Whether the API server might choose a port of a NodePortRange. It does not enter its lower band while the upper one has room.
+    /// Leaving the choice to it then means that a wrong `--service-node-port-range` harms no Service.
+    fn ranges_restrict_ports(&self) -> bool {
+        let server = self.known.flag_ports();
+        let upper_band = u64::from(server.first()) + port_band(server.size());
+        let is_crowded = self.known.allocations().ports.allocated() >= u64::from(server.size() / 2);
+        self.known.port_ranges().iter().any(|(name, range)| {
+            is_crowded
+                || name == DEFAULT_RANGE
+                || u64::try_from(range.spec.last_port).is_ok_and(|last| last >= upper_band)
+        })
     }
 
     fn requests_unavailable_address(&self) -> bool {

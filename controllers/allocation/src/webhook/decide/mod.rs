@@ -5,6 +5,7 @@
 //! | Check the values that the Service requests against the rules | `check` | Both |
 //! | Choose the values that it leaves open, avoiding recently used ones | `choose` | Mutating |
 //! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
+//! | Predict whether the API server will reject the request | `outcome` | Mutating |
 //!
 //! Only kinds of value that a pool or range restricts are chosen here. Whether a requested value is free, and every other
 //! error in a Service, is left to the API server.
@@ -12,6 +13,7 @@
 mod check;
 mod choose;
 mod doubt;
+mod outcome;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +24,10 @@ use service_allocators::{Family, RangeUsage};
 pub(super) use self::doubt::Doubt;
 use super::review::{Change, Stage, Verdict};
 use crate::ledger::Known;
+
+/// The validating stage cannot distinguish a requested value from one that the API server chose.
+const RETRY_ADVICE: &str =
+    "; if the Service does not request this value, the API server chose it, and you can retry";
 
 /// Why a value was chosen, or a request rejected or warned.
 #[derive(Debug, Clone)]
@@ -45,6 +51,8 @@ impl From<&Violation> for Reason {
 pub(super) struct Decision {
     pub(super) verdict: Verdict,
     pub(super) warnings: Vec<String>,
+    /// The values that the response adds to the Service.
+    pub(super) chosen: Vec<Value>,
     /// The values to keep from other requests until the API server has stored the Service.
     pub(super) claim: Vec<Value>,
     pub(super) doubt: Option<Doubt>,
@@ -84,11 +92,12 @@ impl Input<'_> {
                 let Change { new, old, .. } = self.change;
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
+                    || self.change.has_failed_precondition()
                     || (!self.known.has_rules() && !self.has_leftover() && self.out_of_range().is_none())
             }
+            // The mutating stage has already warned of a fallback.
             Stage::Validate => {
-                let decision = self.check(&self.requested());
-                !decision.rejects() && decision.warnings.is_empty() && self.violations_by_labels().is_empty()
+                !self.check(&self.requested()).rejects() && self.violations_by_labels().is_empty()
             }
         }
     }
@@ -112,7 +121,7 @@ impl Input<'_> {
             decision = self.choose(Share::WHOLE, rng);
         }
         if self.hints.disposable {
-            // The Service already exists, so the API server will discard these values.
+            // The API server will not store these values.
             return Decision { doubt: None, warnings: Vec::new(), ..decision };
         }
         decision.doubt = decision.doubt.max(self.doubt_about_request());
@@ -127,7 +136,9 @@ impl Input<'_> {
             requested.retain(|value| value.kind() == Kind::Port);
         }
         let mut decision = self.check(&requested);
-        if !decision.rejects() {
+        if let Verdict::Refuse(message) = &mut decision.verdict {
+            message.push_str(RETRY_ADVICE);
+        } else {
             for violation in &self.violations_by_labels() {
                 decision.warnings.push(format!("{violation}; {}", violation.remedy()));
                 decision.reasons.push(violation.into());

@@ -1,0 +1,226 @@
+//! One attempt to decide a request from the cache and the known claims, and the check that it still holds afterwards.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, values_of};
+use tokio::time::Instant;
+
+use super::claim::{Claim, LONGEST_WRITE, Millis};
+use super::claims::Claims;
+use super::decide::{Decision, Doubt, Input};
+use super::review::{Change, Stage};
+use crate::ledger::{Known, LONGEST_REQUEST};
+
+/// How long watches get to deliver a change that has already happened.
+const WATCH_LAG: Duration = Duration::from_millis(250);
+/// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
+pub(super) const API_WAIT: Duration = Duration::from_secs(3);
+/// When a claim expires, the requests of other Services get this long to take its values before a retry claims them again.
+const HEAD_START: Duration = Duration::from_millis(200);
+
+pub(super) type Labels = BTreeMap<String, String>;
+
+/// A request that awaits its decision.
+#[derive(Debug, Clone)]
+pub(super) struct Job {
+    pub(super) stage: Stage,
+    pub(super) change: Arc<Change>,
+    pub(super) arrived: Instant,
+    pub(super) deadline: Instant,
+    /// The labels of the namespace, once they have been read from the API server.
+    pub(super) namespace: Option<Labels>,
+    /// The newest version of the Service that is known not to have superseded the request.
+    pub(super) checked_version: u64,
+    /// Whether the Service was written after the request read it. The API server will allocate for it, but cannot store it.
+    pub(super) is_superseded: bool,
+}
+
+impl Job {
+    pub(super) fn new(stage: Stage, change: Arc<Change>, deadline: Instant) -> Self {
+        let (arrived, checked_version) = (Instant::now(), change.base().unwrap_or(0));
+        Self { stage, change, arrived, deadline, namespace: None, checked_version, is_superseded: false }
+    }
+
+    /// The cached version of the Service, if that suggests that another write has superseded the request.
+    pub(super) fn unchecked_version(&self, known: &Known) -> Option<u64> {
+        let version = known.service(&self.change.key)?.version;
+        (self.stage == Stage::Mutate && !self.is_superseded && version > self.checked_version)
+            .then_some(version)
+    }
+
+    fn waits_for(&self, doubt: Doubt) -> bool {
+        let until = match doubt {
+            Doubt::Cache => self.arrived + WATCH_LAG,
+            Doubt::Leftover => self.arrived + API_WAIT,
+            Doubt::Claims => self.deadline,
+        };
+        Instant::now() < until.min(self.deadline)
+    }
+
+    /// The claims of other requests for the same Service that may still be stored.
+    fn earlier_claims(&self, claims: &Claims, known: &Known, now: Millis) -> Vec<Claim> {
+        let Change { key, new, withdrawn, .. } = &*self.change;
+        if self.is_superseded || !withdrawn.values.is_empty() {
+            return Vec::new();
+        }
+        // A claim of requested values alone may be this request's own, from before a reinvocation.
+        let requested = values_of(new);
+        let mut earlier = claims.open(key, known, now);
+        earlier.retain(|claim| !claim.values.iter().all(|value| requested.contains(value)));
+        earlier
+    }
+
+    /// The values of earlier claims that the request may use although they are held.
+    fn inherited(&self, earlier: &[Claim], now: Millis) -> Vec<Value> {
+        let (current, expired): (Vec<_>, Vec<_>) = earlier.iter().partition(|claim| claim.is_current(now));
+        // Retries that arrive faster than they get their turns share values, so that they cannot fill a pool.
+        if current.len() > 1 && self.deadline > self.arrived {
+            return current[0].values.clone();
+        }
+        // Ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
+        let held = expired.into_iter().filter(|claim| claim.base.is_some() && !claim.is_failing);
+        let held = held.filter(|claim| claim.age(now) < LONGEST_WRITE);
+        held.flat_map(|claim| claim.values.iter().copied())
+            .filter(|value| value.kind() != Kind::Port)
+            .collect()
+    }
+}
+
+/// A decision that holds if the labels were current and no other replica was first.
+pub(super) struct Attempt {
+    pub(super) namespace: Labels,
+    pub(super) decision: Decision,
+    pub(super) claim: Option<Claim>,
+    pub(super) waits: bool,
+    at: Millis,
+    hints: Hints,
+    earlier: Vec<Claim>,
+}
+
+/// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
+pub(super) fn attempt<'a>(
+    known: &mut Known,
+    claims: &mut Claims,
+    share: Share,
+    jobs: impl IntoIterator<Item = &'a Job>,
+) -> Vec<Attempt> {
+    let time = Timestamp::now();
+    let at = time.as_millisecond();
+    known.live.pools.advance(time.as_second(), &known.live.ledger);
+    known.releases.mark_used(claims.all().flat_map(|claim| claim.values.iter().copied()));
+    claims.expire(known, at);
+    let pending = claims.pending(known, at);
+    known.live.pools.set_pending(pending, &known.live.ledger);
+
+    let mut hints = Hints::default();
+    hints.avoided = claims.overdue(known, at);
+    hints.leaked = claims.leaked(known, at);
+    hints.unconfirmed = known
+        .unbound_addresses()
+        .filter(|(_, since)| since.elapsed() < LONGEST_REQUEST)
+        .map(|(address, _)| Value::Address(address))
+        .filter(|address| !hints.leaked.contains(address))
+        .collect();
+
+    let decide_and_claim = |job| {
+        let attempt = Attempt::new(job, known, claims, hints.clone(), share, time);
+        if let Some(claim) = &attempt.claim {
+            for value in &claim.values {
+                known.live.pools.hold(*value, Seconds::MAX);
+            }
+            claims.add(claim.clone());
+        }
+        attempt
+    };
+    jobs.into_iter().map(decide_and_claim).collect()
+}
+
+impl Attempt {
+    fn new(
+        job: &Job,
+        known: &Known,
+        claims: &Claims,
+        mut hints: Hints,
+        share: Share,
+        time: Timestamp,
+    ) -> Self {
+        let (change, at) = (&*job.change, time.as_millisecond());
+        let earlier = job.earlier_claims(claims, known, at);
+        hints.preferred = [change.withdrawn.values.clone(), job.inherited(&earlier, at)].concat();
+        hints.disposable = job.is_superseded;
+        let namespace =
+            job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
+        let input = Input { known, change, namespace: &namespace, hints: &hints, now: time.as_second() };
+        let mut decision = input.decide(job.stage, share, &mut rand::rng());
+
+        // Requests for one Service take turns. Only one of them can be stored, so the others would leak or withhold values.
+        let is_in_flight = |claim: &Claim| claim.age(at) <= claim.lifetime() + HEAD_START;
+        if !decision.chosen.is_empty() && earlier.iter().any(is_in_flight) {
+            decision.doubt = Some(Doubt::Claims);
+        }
+        if !decision.chosen.is_empty() && change.withdrawn.values.is_empty() && !job.is_superseded {
+            decision.warnings.extend(wrong_range_warning(change, known, claims));
+        }
+        let waits = decision.doubt.is_some_and(|doubt| job.waits_for(doubt));
+        let claim = (!waits && !decision.claim.is_empty()).then(|| Claim {
+            at,
+            cursor: known.releases.cursor,
+            service: change.key.clone(),
+            values: decision.claim.clone(),
+            base: change.base(),
+            is_failing: input.is_expected_to_fail(),
+        });
+        Self { namespace, decision, claim, waits, at, hints, earlier }
+    }
+
+    /// Whether the decision depends on the current claims of the other replicas.
+    pub(super) fn needs_exchange(&self) -> bool {
+        let is_final_choice = !self.waits && !self.decision.chosen.is_empty();
+        self.claim.is_some() || is_final_choice || self.decision.doubt == Some(Doubt::Claims)
+    }
+
+    /// Whether the exchange showed a claim that the decision should have taken into account.
+    pub(super) fn is_contested(&self, job: &Job, known: &Known, claims: &Claims) -> bool {
+        if self.waits || self.decision.chosen.is_empty() {
+            return false;
+        }
+        // With an earlier time, this could find a value that the next attempt does not avoid, and so never end.
+        let now = Timestamp::now().as_millisecond();
+        let is_news = |claim: &Claim| Some(claim) != self.claim.as_ref() && !self.earlier.contains(claim);
+        if job.waits_for(Doubt::Claims) && job.earlier_claims(claims, known, now).iter().any(is_news) {
+            return true;
+        }
+        let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
+        if !self.decision.exhausted.is_empty()
+            && self.hints.leaked.iter().any(|value| !leaked.contains(value))
+        {
+            return true;
+        }
+        let (key, pools) = (&job.change.key, known.pool_state());
+        let mut drawn = self.decision.chosen.iter().filter(|value| !self.hints.preferred.contains(value));
+        drawn.any(|value| {
+            let is_entitled =
+                pools.reserved_for(*value) == Some(key) || pools.last_owner(*value) == Some(key);
+            (!is_entitled && claims.is_contested(*value, key, known, self.at))
+                || (overdue.contains(value) && !self.hints.avoided.contains(value))
+                || (leaked.contains(value) && !self.hints.leaked.contains(value))
+        })
+    }
+}
+
+/// No API shows the server's range of node ports, so a wrong flag shows only in valid requests that fail.
+fn wrong_range_warning(change: &Change, known: &Known, claims: &Claims) -> Option<String> {
+    let is_retried =
+        |claim: &&Claim| claim.is_for(&change.key) && claim.base == change.base() && !claim.is_failing;
+    let mut lost = claims.all().filter(is_retried).flat_map(|claim| claim.never_stored(known));
+    let port =
+        lost.find(|value| value.kind() == Kind::Port && known.pool_state().pool_of(*value).is_none())?;
+    Some(format!(
+        "an earlier request for this Service got node port {port} and was not stored; if that port was out of range, the webhook's \
+         --service-node-port-range ({}) must be set to the API server's",
+        known.flag_ports()
+    ))
+}

@@ -1,0 +1,191 @@
+//! The values of one request, and what the watches show about its outcome.
+//!
+//! kube-apiserver undoes the allocations of a create that fails, so the deletion of an IPAddress ends a create's claim. An update
+//! is different. The server commits its allocations first, and then stores the Service only if that still has the version which
+//! the update was based on. After a conflict it repeats admission, and leaks what it had allocated. Meanwhile its repair loop may
+//! delete the new IPAddress of an update that then succeeds. So only the Service itself shows how an update ended.
+
+use std::fmt;
+use std::time::Duration;
+
+use service_allocators::ServiceKey;
+use service_allocators::pools::Value;
+
+use crate::ledger::{Cursor, Known, LONGEST_REQUEST, RELEASE_DELAY, UNSETTLED};
+
+/// Milliseconds since 1970.
+pub(super) type Millis = i64;
+
+/// How long a claim keeps its values from other requests if nothing is seen of its own. After that it is overdue.
+const LIFETIME: Duration = Duration::from_secs(5);
+/// The lifetime for a request that is expected to fail. The API server allocates its values for a moment, before it validates.
+const SHORT_LIFETIME: Duration = Duration::from_secs(1);
+/// kube-apiserver abandons a write after 34 s. Until then, only the claim keeps an update's address from a second Service.
+pub(super) const LONGEST_WRITE: Duration = Duration::from_secs(35);
+/// If a Service changes this soon after an update was admitted, the two may have conflicted. It is a webhook's default timeout.
+const CONFLICT_WINDOW: Duration = Duration::from_secs(10);
+/// A claim from further in the future comes from a wrong clock, and is ignored.
+const MAX_CLOCK_SKEW: Millis = 20_000;
+
+// These fields follow the values, where releases before 0.4.0 ignore them.
+const BASE_FIELD: &str = "base=";
+const FAILING_FIELD: &str = "failing";
+
+/// The values of one request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub(super) at: Millis,
+    /// What the replica had seen. A newer object with one of the values is the outcome of this request.
+    pub(super) cursor: Cursor,
+    pub(super) service: ServiceKey,
+    pub(super) values: Vec<Value>,
+    /// For an update, the resource version of the Service that it changes.
+    pub(super) base: Option<u64>,
+    /// Whether the API server is expected to reject the request, and so to free the values.
+    pub(super) is_failing: bool,
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The API server has not validated the name yet.
+        let name: String =
+            self.service.to_string().chars().filter(char::is_ascii_graphic).take(127).collect();
+        write!(f, "{} {} {} {name}", self.at, self.cursor.services, self.cursor.addresses)?;
+        self.values.iter().try_for_each(|value| write!(f, " {value}"))?;
+        if let Some(base) = self.base {
+            write!(f, " {BASE_FIELD}{base}")?;
+        }
+        if self.is_failing {
+            write!(f, " {FAILING_FIELD}")?;
+        }
+        Ok(())
+    }
+}
+
+impl Claim {
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split(' ');
+        let at = fields.next()?.parse().ok()?;
+        let cursor =
+            Cursor { services: fields.next()?.parse().ok()?, addresses: fields.next()?.parse().ok()? };
+        let (namespace, name) = fields.next()?.split_once('/')?;
+        Some(Self {
+            at,
+            cursor,
+            service: ServiceKey::new(namespace, name),
+            values: fields.clone().filter_map(Value::parse).collect(),
+            base: fields.clone().find_map(|field| field.strip_prefix(BASE_FIELD)?.parse().ok()),
+            is_failing: fields.any(|field| field == FAILING_FIELD),
+        })
+    }
+
+    pub(super) fn age(&self, now: Millis) -> Duration {
+        if self.at >= now + MAX_CLOCK_SKEW {
+            return Duration::MAX;
+        }
+        Duration::from_millis(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0))
+    }
+
+    pub(super) const fn lifetime(&self) -> Duration {
+        if self.is_failing { SHORT_LIFETIME } else { LIFETIME }
+    }
+
+    pub(super) fn is_current(&self, now: Millis) -> bool {
+        self.age(now) <= self.lifetime()
+    }
+
+    /// Whether the request is for this Service. Requests for generated names have no name yet, and are all distinct.
+    pub(super) fn is_for(&self, service: &ServiceKey) -> bool {
+        self.service == *service && !service.name().is_empty()
+    }
+
+    /// Whether this is a retry of `earlier`, which had its full time and left the Service unchanged, and so was rejected.
+    pub(super) fn replaces(&self, earlier: &Self) -> bool {
+        self.base == earlier.base && self.is_for(&earlier.service) && !earlier.is_current(self.at)
+    }
+
+    /// Whether the request may still be stored.
+    pub(super) fn is_open(&self, known: &Known) -> bool {
+        self.ended(known).is_none() && !self.is_superseded(known)
+    }
+
+    /// The values that the claim keeps from other requests.
+    pub(super) fn held(&self, known: &Known, now: Millis) -> impl Iterator<Item = Value> {
+        let holds_all = self.is_current(now) && self.ended(known).is_none_or(|ago| ago < RELEASE_DELAY);
+        let holds_addresses = self.is_valid_update() && self.age(now) < LONGEST_WRITE && self.is_open(known);
+        self.values.iter().copied().filter(move |value| match value {
+            Value::Port(_) => holds_all,
+            Value::Address(_) => holds_addresses || (holds_all && !self.is_rolled_back(*value, known)),
+        })
+    }
+
+    /// Whether the claim has expired although its request may still be in flight.
+    pub(super) fn is_overdue(&self, known: &Known, now: Millis) -> bool {
+        // The end of a claim that is older than the last list may have been missed.
+        let watched = known.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
+        !self.is_current(now)
+            && self.age(now) < watched.min(LONGEST_REQUEST)
+            && self.ended(known).is_none()
+            && !self.values.iter().all(|value| known.is_stored(*value))
+    }
+
+    /// The values that the API server may have leaked, because the update conflicted with another write.
+    pub(super) fn leaked(&self, known: &Known, now: Millis) -> impl Iterator<Item = Value> {
+        self.may_have_conflicted(known, now).then(|| self.never_stored(known)).into_iter().flatten()
+    }
+
+    /// The values that no Service has had since the claim.
+    pub(super) fn never_stored(&self, known: &Known) -> impl Iterator<Item = Value> {
+        self.values
+            .iter()
+            .copied()
+            .filter(|value| !known.is_stored(*value) && !self.was_stored_and_released(*value, known))
+    }
+
+    /// Whether the claim can still affect a choice.
+    pub(super) fn matters(&self, known: &Known, now: Millis) -> bool {
+        self.is_current(now)
+            || self.is_overdue(known, now)
+            || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(known))
+            || self.leaked(known, now).next().is_some()
+    }
+
+    const fn is_valid_update(&self) -> bool {
+        self.base.is_some() && !self.is_failing
+    }
+
+    fn may_have_conflicted(&self, known: &Known, now: Millis) -> bool {
+        let age = self.age(now);
+        if !self.is_valid_update() || age >= UNSETTLED || !self.is_superseded(known) {
+            return false;
+        }
+        let superseded = self.base.and_then(|base| known.releases.superseded_ago(base));
+        superseded.is_none_or(|ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
+    }
+
+    /// Whether the Service has been written since the request read it, by this request or by another.
+    fn is_superseded(&self, known: &Known) -> bool {
+        match known.service(&self.service) {
+            Some(cached) => cached.version > self.base.unwrap_or(0),
+            None => self.base.is_some_and(|base| base <= known.releases.cursor.services),
+        }
+    }
+
+    /// How long ago the create was rolled back or the Service released a value, if that has been seen.
+    fn ended(&self, known: &Known) -> Option<Duration> {
+        let is_released = |value: &&Value| {
+            self.was_stored_and_released(**value, known) || self.is_rolled_back(**value, known)
+        };
+        let (_, at) = known.releases.recent.get(self.values.iter().find(is_released)?)?;
+        Some(at.elapsed())
+    }
+
+    fn was_stored_and_released(&self, value: Value, known: &Known) -> bool {
+        known.releases.recent.get(&value).is_some_and(|(by, _)| by.services > self.cursor.services)
+    }
+
+    fn is_rolled_back(&self, value: Value, known: &Known) -> bool {
+        self.base.is_none()
+            && known.releases.recent.get(&value).is_some_and(|(by, _)| by.addresses > self.cursor.addresses)
+    }
+}

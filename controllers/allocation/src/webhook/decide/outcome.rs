@@ -1,0 +1,40 @@
+//! Predicts whether the API server will reject a request. No watch shows that afterwards.
+//!
+//! The prediction only shortens the request's claim. It never changes the values, because the server's version may have other
+//! rules of validation than ours.
+
+use service_api::errors::{ErrorKind, FieldError};
+use service_api::service::{validate_create, validate_update};
+
+use super::Input;
+
+/// The fields that the API server fills in between admission and validation.
+const FILLED_IN: [&str; 4] =
+    ["spec.clusterIP", "spec.ipFamilies", "spec.ipFamilyPolicy", "spec.healthCheckNodePort"];
+
+impl Input<'_> {
+    pub(in crate::webhook) fn is_expected_to_fail(&self) -> bool {
+        let is_duplicate = self.hints.disposable && self.change.old.is_none();
+        is_duplicate
+            || self.requested().into_iter().any(|value| self.known.is_stored(value))
+            || self.is_invalid()
+    }
+
+    fn is_invalid(&self) -> bool {
+        let service = self.prepared();
+        let errors = match &self.change.old {
+            Some(old) => validate_update(&service, old),
+            None => validate_create(&service),
+        };
+        errors.iter().any(is_final)
+    }
+}
+
+/// Whether an error remains when the API server has completed the Service, which includes its name, UID and version.
+fn is_final(error: &FieldError) -> bool {
+    let field = error.field.as_str();
+    if field.starts_with("metadata") {
+        return field.starts_with("metadata.labels") || field.starts_with("metadata.annotations");
+    }
+    error.kind != ErrorKind::Required || !FILLED_IN.iter().any(|filled| field.starts_with(filled))
+}

@@ -1,0 +1,206 @@
+//! Updates that conflict, fail or are slow, and settings of the API server that the webhook can only guess.
+
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{LocalBoxFuture, join_all};
+use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS};
+
+use super::other_webhooks::{EARLIER, OtherWebhooks, VALIDATING, instructing};
+use super::*;
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn updates_that_kube_apiserver_would_accept_succeed() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
+    let others = OtherWebhooks::install(&cluster).await;
+    let reserved = [("early", 31110), ("late", 31111)]
+        .map(|(name, port)| json!({"namespace": "reserved", "name": name, "nodePort": port}));
+    for (name, spec) in [
+        ("reserved", json!({"nodePorts": [span(31110, 31111)], "reservations": reserved})),
+        ("leak", json!({"nodePorts": [span(31200, 31203)], "fallback": "Allowed"})),
+        ("cool", json!({"nodePorts": [span(31300, 31301)], "coolDownSeconds": 600})),
+        ("invalid", json!({"nodePorts": [span(31400, 31405)]})),
+        ("denied", json!({"nodePorts": [span(31500, 31505)]})),
+        ("twins", json!({"nodePorts": [span(31600, 31601)]})),
+    ] {
+        cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
+    }
+    cluster.synced().await;
+    let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
+    let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 6] = [
+        ("reserved", a_conflict_spares_a_reserved_port_or_is_explained(&cluster, &others).boxed_local()),
+        ("leak", a_leaked_port_is_skipped(&cluster, &others).boxed_local()),
+        ("cool", a_leaked_previous_port_is_skipped(&cluster, &others).boxed_local()),
+        (
+            "invalid",
+            retries_block_no_other_service(&cluster, "invalid", json!({"spec": invalid}), 422).boxed_local(),
+        ),
+        ("denied", retries_block_no_other_service(&cluster, "denied", denied, 400).boxed_local()),
+        ("twins", concurrent_updates_leak_no_port_of_the_pool(&cluster, &others).boxed_local()),
+    ];
+    let failed = scenarios.map(async |(name, scenario)| {
+        AssertUnwindSafe(scenario).catch_unwind().await.is_err().then_some(name)
+    });
+    assert_eq!(join_all(failed).await.into_iter().flatten().collect::<Vec<_>>(), [""; 0]);
+
+    // A replica that starts later learns of the leak from the Lease.
+    cluster.add_replica().await;
+    for _ in 0..2 {
+        cluster.remove_replica().kill().await.unwrap();
+    }
+    cluster.synced().await;
+    falls_back_from_a_leak(&cluster, "after-restart").await;
+}
+
+fn balancer(ports: u16) -> Value {
+    let ports: Value = (1..=ports).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    json!({"type": "LoadBalancer", "ports": ports})
+}
+
+async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> Answer {
+    send(&cluster.client(), "PATCH", &format!("{}/{name}", services(namespace)), body).await
+}
+
+/// A patch of the spec whose first attempt `webhook` holds.
+fn held(webhook: &str, spec: &Value) -> Value {
+    instructing(json!({"spec": spec}), webhook, &json!({"holdUpdate": true}))
+}
+
+/// Changes a Service to NodePort, and annotates it while `webhook` holds that request.
+async fn conflicting_update(
+    cluster: &Cluster,
+    others: &OtherWebhooks,
+    webhook: &str,
+    (namespace, name): (&str, &str),
+) -> Answer {
+    let update = held(webhook, &json!({"type": "NodePort"}));
+    let annotation = json!({"metadata": {"annotations": {"owner": "another client"}}});
+    let [update, annotate] = [&update, &annotation].map(|body| patch(cluster, namespace, name, body));
+    let (update, annotate) = others.holding(name, update, annotate).await;
+    assert_eq!(annotate.code, 200, "{}", annotate.json());
+    update
+}
+
+async fn a_conflict_spares_a_reserved_port_or_is_explained(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster.create("reserved", "early", &json!({})).await;
+    let early = conflicting_update(cluster, others, EARLIER, ("reserved", "early")).await.json();
+    assert_eq!(early["spec"]["ports"][0]["nodePort"], 31110, "{early}");
+
+    // Here the server has already allocated the port when the other write arrives, and nothing but its repair loop can free it.
+    cluster.create("reserved", "late", &json!({})).await;
+    let late = conflicting_update(cluster, others, VALIDATING, ("reserved", "late")).await;
+    assert_eq!(late.code, 422);
+    assert!(late.warnings().concat().contains("31111 may still be allocated to an update"), "{late:?}");
+}
+
+async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster.create("leak", "leaker", &json!({})).await;
+    let updated = conflicting_update(cluster, others, VALIDATING, ("leak", "leaker")).await.json();
+    let mut ports = BTreeSet::from([port_of(&updated["spec"])]);
+    for name in ["second", "third"] {
+        ports.insert(port_of(&cluster.create("leak", name, &node_port(0)).await));
+    }
+    assert_eq!(ports.range(31200..=31203).count(), 3, "{ports:?}");
+    falls_back_from_a_leak(cluster, "fourth").await;
+}
+
+async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
+    let answer = cluster.post("leak", name, &node_port(0)).await;
+    assert_eq!(answer.code, 201, "{}", answer.json());
+    assert!(answer.warnings().concat().contains("1 probably leaked"), "{answer:?}");
+}
+
+async fn a_leaked_previous_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
+    let previous = port_of(&cluster.create("cool", "cooled", &node_port(0)).await);
+    assert_eq!(patch(cluster, "cool", "cooled", &json!({"spec": {"type": "ClusterIP"}})).await.code, 200);
+    let updated = conflicting_update(cluster, others, VALIDATING, ("cool", "cooled")).await.json();
+    assert_eq!(updated["spec"]["ports"][0]["nodePort"], 31300 + 31301 - previous, "{updated}");
+}
+
+/// The pool has six ports. The rejected update wants two, and the other Services get all six.
+async fn retries_block_no_other_service(cluster: &Cluster, namespace: &str, rejected: Value, code: u16) {
+    cluster.create(namespace, "retrier", &json!({})).await;
+    let retry = async || {
+        let answer = patch(cluster, namespace, "retrier", &rejected).await;
+        assert_eq!(answer.code, code, "{}", answer.json());
+    };
+    retry().await;
+    retry().await;
+    tokio::select! {
+        () = async { loop { retry().await } } => {}
+        _ = async { cluster.create(namespace, "valid", &balancer(4)).await } => {}
+    }
+    eventually("the last ports", async || {
+        (cluster.post(namespace, "last", &balancer(2)).await.code == 201).then_some(())
+    })
+    .await;
+}
+
+async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster.create("twins", "twin", &json!({})).await;
+    let spec = json!({"type": "NodePort"});
+    let bodies = [held(VALIDATING, &spec), json!({"spec": spec})];
+    let [first, second] = bodies.each_ref().map(|body| patch(cluster, "twins", "twin", body));
+    let (first, second) = others.holding("twin", first, others.release_during("twin", second)).await;
+    assert_eq!((first.code, second.code), (200, 200), "{} {}", first.json(), second.json());
+    cluster.create("twins", "other", &node_port(0)).await;
+}
+
+/// The server's repair loop deletes the IPAddress of an update in flight. Outside the default ServiceCIDR, nothing else records it.
+#[tokio::test]
+#[ignore = "needs KUBE_BIN_1_33"]
+async fn the_address_of_a_slow_update_is_not_given_to_a_second_service() {
+    let cluster = Cluster::start("KUBE_BIN_1_33", 2).await;
+    let others = OtherWebhooks::install(&cluster).await;
+    let client = &cluster.server.client;
+    let cidr = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.97.0.0/16"]}});
+    succeed(client, "POST", SERVICE_CIDRS, &cidr).await;
+    cluster.team("slow", json!({"addresses": ["10.97.160.1/32"], "fallback": "Allowed"})).await;
+    cluster.synced().await;
+    cluster.create("slow", "alias", &json!({"type": "ExternalName", "externalName": "example.com"})).await;
+
+    let update = held(VALIDATING, &json!({"type": "ClusterIP", "externalName": null}));
+    let second = async {
+        let address = format!("{IP_ADDRESSES}/10.97.160.1");
+        eventually("the deletion", async || (client.get(&address).await.unwrap().0 == 404).then_some(()))
+            .await;
+        // The create waits for the address until after the five seconds that an ordinary claim lasts.
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        cluster.create("slow", "second", &json!({})).await
+    };
+    let (first, second) = others.holding("alias", patch(&cluster, "slow", "alias", &update), second).await;
+    assert_eq!(address_of(&first.json()["spec"]), "10.97.160.1");
+    assert_ne!(address_of(&second), "10.97.160.1");
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn the_server_chooses_what_no_rule_restricts() {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 0).await;
+    let args = [&WEBHOOK[..], &["--service-node-port-range=30000-60000"]].concat();
+    cluster.balance_to(cluster.spawn(Account::Webhook, &args).await);
+    let client = &cluster.server.client;
+    let excluded = |first, last| with(span(first, last), &json!({"role": "Excluded"}));
+    define(client, "NodePortRange", "few", excluded(30080, 30085)).await;
+    cluster.team("gold", json!({"addresses": ["10.96.16.0/24"], "exclusive": true})).await;
+    cluster.synced().await;
+    let spec = with(node_port(0), &json!({"ipFamilyPolicy": "PreferDualStack"}));
+    for number in 0..5 {
+        let stored = cluster.create("default", &format!("s{number}"), &spec).await;
+        let log = cluster.replicas.lock()[0].output();
+        let chosen = [0, 1].map(|index| log.contains(stored["clusterIPs"][index].as_str().unwrap()));
+        assert_eq!(chosen, [true, false], "{stored}");
+    }
+
+    // Now the webhook has to choose the port, and the retry names the flag.
+    define(client, "NodePortRange", "most", excluded(30100, 32767)).await;
+    cluster.synced().await;
+    cluster.rejects("default", "web", &spec, "not in the valid range").await;
+    let retry = cluster.post("default", "web", &spec).await;
+    assert_eq!(retry.code, 422);
+    assert!(retry.warnings().concat().contains("--service-node-port-range (30000-60000)"), "{retry:?}");
+}
