@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::address::parse_lenient;
 use service_api::service::{
-    CLUSTER_IP_NONE, cluster_ip, cluster_ips, is_headless, needs_cluster_ip, needs_health_check,
-    needs_node_port, ports, protocol, type_of,
+    CLUSTER_IP_NONE, cluster_ip, needs_cluster_ip, needs_health_check, needs_node_port, ports, protocol,
+    stored_cluster_ips, type_of,
 };
 
 use crate::port::Protocols;
@@ -36,7 +36,7 @@ pub(crate) fn is_headless_without_selector(spec: &ServiceSpec) -> bool {
 
 /// Has, or shall have, addresses of the cluster.
 pub(crate) fn holds_addresses(spec: &ServiceSpec) -> bool {
-    needs_cluster_ip(spec) && !is_headless(spec)
+    needs_cluster_ip(spec) && stored_cluster_ips(spec) != [CLUSTER_IP_NONE]
 }
 
 /// Parses a cluster IP as kube-apiserver allocates it: an IPv4-mapped address is the IPv4 address.
@@ -46,7 +46,7 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
 
 /// The addresses that a stored Service holds.
 pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
-    let held = cluster_ips(spec).iter().filter(|_| holds_addresses(spec));
+    let held = stored_cluster_ips(spec).iter().filter(|_| holds_addresses(spec));
     held.filter_map(|text| address(text)).collect()
 }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
-use service_api::service::{cluster_ips, spec_of};
+use service_api::service::{spec_of, stored_cluster_ips};
 
 use crate::plan::Allocations;
 use crate::port::{PortRanges, PortSharing, Protocols};
@@ -41,7 +41,7 @@ impl Claim {
     /// Like [`Self::of`], for a caller that already has the Service's key.
     pub fn with_key(key: ServiceKey, service: &Service) -> Self {
         let spec = spec_of(service);
-        let texts: &[String] = if spec::holds_addresses(spec) { cluster_ips(spec) } else { &[] };
+        let texts: &[String] = if spec::holds_addresses(spec) { stored_cluster_ips(spec) } else { &[] };
         let mut claim = Self {
             service: key,
             addresses: Vec::with_capacity(texts.len()),

@@ -9,6 +9,7 @@ use service_api::service::{ports, spec_of};
 
 use super::pool::Labels;
 use crate::prefix::Family;
+use crate::spec::held_addresses;
 
 /// The Service condition that says whether the Service has its addresses from a pool, or why not.
 pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
@@ -70,9 +71,14 @@ pub fn recorded_pools(service: &Service) -> impl Iterator<Item = &str> {
     annotation(service, POOL_RECORDS).into_iter().flat_map(|names| names.split(','))
 }
 
-/// The IP families in a Service's spec. A manifest may list none.
+/// The IP families in a Service's spec. One that was stored before dual stack has that of its cluster IP, and a manifest may
+/// have none.
 pub(super) fn listed_families(service: &Service) -> Vec<Family> {
-    spec_of(service).ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect()
+    let spec = spec_of(service);
+    if spec.ip_families.is_none() && spec.ip_family_policy.is_none() {
+        return held_addresses(spec).into_iter().map(Family::of).collect();
+    }
+    spec.ip_families.iter().flatten().filter_map(|name| Family::parse(name)).collect()
 }
 
 /// The first of these annotations that is not empty.
@@ -130,7 +136,7 @@ impl<'a> Request<'a> {
             addresses.push(address);
             requested_families.push(family);
         }
-        // Only a manifest lacks `ipFamilies`; the API server fills it in.
+        // Only a manifest has no IP family.
         let families = [listed, requested_families].into_iter().find(|families| !families.is_empty());
         Ok(Self {
             families: families.unwrap_or_else(|| vec![Family::V4]),
@@ -177,5 +183,16 @@ impl Sharing {
             ),
             _ => Some("only one of them has externalTrafficPolicy: Local".to_owned()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_from_before_dual_stack_has_the_family_of_its_cluster_ip() {
+        let service = serde_json::json!({"spec": {"type": "LoadBalancer", "clusterIP": "fd00::5"}});
+        assert_eq!(Request::of(&serde_json::from_value(service).unwrap()).unwrap().families, [Family::V6]);
     }
 }

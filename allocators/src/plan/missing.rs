@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
-use service_api::service::{cluster_ips, families, needs_health_check, needs_node_port};
+use service_api::service::{cluster_ips, families, fill_cluster_ips, needs_health_check, needs_node_port};
 
 use super::{Allocations, Source};
 use crate::error::PlanError;
@@ -51,6 +51,7 @@ impl Allocations {
         source: &mut impl Source,
     ) -> Result<(), PlanError> {
         let mut filled = service.clone();
+        filled.spec.iter_mut().for_each(fill_cluster_ips);
         self.settle_families(None, &mut filled)?;
         let mut spec = filled.spec.take().unwrap_or_default();
         if spec::holds_addresses(&spec) {

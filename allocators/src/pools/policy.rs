@@ -26,11 +26,7 @@ fn is_api_server(service: &ServiceKey) -> bool {
 /// The cluster IPs and node ports that a Service names. `clusterIP` alone counts as `clusterIPs` with one address.
 pub fn values_of(service: &Service) -> Vec<Value> {
     let spec = spec_of(service);
-    let mut addresses = spec::held_addresses(spec);
-    if addresses.is_empty() && spec::holds_addresses(spec) {
-        addresses.extend(spec.cluster_ip.as_deref().and_then(spec::address));
-    }
-    addresses
+    spec::held_addresses(spec)
         .into_iter()
         .map(Value::Address)
         .chain(spec::held_ports(spec).into_keys().map(Value::Port))

@@ -59,6 +59,17 @@ pub fn cluster_ips(spec: &ServiceSpec) -> &[String] {
     spec.cluster_ips.as_deref().unwrap_or_default()
 }
 
+/// `clusterIPs`, or `clusterIP` if only that is set.
+///
+/// A Service that was stored before dual stack has neither `clusterIPs` nor `ipFamilies`. kube-apiserver fills them in for a
+/// get or a list, but not for a watch.
+pub fn stored_cluster_ips(spec: &ServiceSpec) -> &[String] {
+    match cluster_ips(spec) {
+        [] if !cluster_ip(spec).is_empty() => spec.cluster_ip.as_slice(),
+        listed => listed,
+    }
+}
+
 /// `ipFamilies`.
 pub fn families(spec: &ServiceSpec) -> &[String] {
     spec.ip_families.as_deref().unwrap_or_default()

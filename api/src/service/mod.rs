@@ -19,7 +19,7 @@ pub use default::default;
 pub use families::validate_cluster_ips;
 pub use fields::{
     CLUSTER_IP_NONE, cluster_ip, cluster_ips, externally_accessible, families, is_headless, needs_cluster_ip,
-    needs_health_check, needs_node_port, policy, ports, protocol, spec_of, type_of,
+    needs_health_check, needs_node_port, policy, ports, protocol, spec_of, stored_cluster_ips, type_of,
 };
 pub use node_ports::carry_over_node_ports;
 pub use prepare::{

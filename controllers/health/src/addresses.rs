@@ -66,7 +66,9 @@ impl Internal for Service {
         let spec = self.spec.unwrap_or_default();
         let ingress = self.status.and_then(|status| status.load_balancer?.ingress);
         let ingress = ingress.into_iter().flatten().filter_map(|entry| entry.ip);
-        [spec.cluster_ips, spec.external_ips].into_iter().flatten().flatten().chain(ingress).collect()
+        let listed = [spec.cluster_ips, spec.external_ips].into_iter().flatten().flatten();
+        // A Service that was stored before dual stack has only `clusterIP`.
+        listed.chain(spec.cluster_ip).chain(ingress).collect()
     }
 }
 
@@ -137,6 +139,12 @@ impl Addresses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cluster_ip_of_a_service_from_before_dual_stack_is_internal() {
+        let service = serde_json::json!({"spec": {"clusterIP": "10.96.0.5"}});
+        assert_eq!(serde_json::from_value::<Service>(service).unwrap().addresses(), ["10.96.0.5"]);
+    }
 
     #[test]
     fn special_addresses_are_refused_even_if_everything_is_allowed() {

@@ -36,7 +36,7 @@ pub struct Names {
     pub flag: &'static str,
     /// The prefix of its own metrics.
     pub metrics: &'static str,
-    /// The source of its Events, which is upstream's if upstream has the controller.
+    /// The source of its Events, which is upstream's if it replaces a controller of upstream.
     pub component: &'static str,
     /// Its log target.
     pub target: &'static str,
@@ -89,13 +89,13 @@ impl Controller {
             Self::Addresses => Names {
                 flag: "ip-address-audit-controller",
                 metrics: "ip_address_audit_controller",
-                component: "ipallocator-repair-controller",
+                component: "ip-address-audit-controller",
                 target: "service_controllers::allocation::addresses",
             },
             Self::NodePorts => Names {
                 flag: "node-port-audit-controller",
                 metrics: "node_port_audit_controller",
-                component: "portallocator-repair-controller",
+                component: "node-port-audit-controller",
                 target: "service_controllers::allocation::node_ports",
             },
             Self::PortRanges => Names {

@@ -5,6 +5,7 @@
 //! selects and never where an endpoint is written.
 
 use crate::cache::{AddressType, Pod, Service};
+use crate::text::Address;
 
 /// Why a pod that a Service selects is no endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -81,7 +82,7 @@ pub fn in_slices(
 #[must_use]
 pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftOut> {
     let mut why = None;
-    for family in &service.families {
+    for family in service.slice_families() {
         why = Some(in_slices(service, pod, node_exists, *family).err()?);
     }
     why
@@ -102,7 +103,7 @@ pub fn in_endpoints(
     if pod.terminating && !service.publish_not_ready {
         return Err(LeftOut::Terminating);
     }
-    if !pod.ips.iter().any(|ip| endpoints_family(service).holds(ip)) {
+    if endpoints_address(service, pod).is_none() {
         return Err(LeftOut::NoAddressOfFamily);
     }
     let needs_no_port = service.ports.is_empty() && service.headless;
@@ -116,6 +117,12 @@ pub fn in_endpoints(
 #[must_use]
 pub fn endpoints_family(service: &Service) -> AddressType {
     service.families.first().copied().unwrap_or(AddressType::IPv4)
+}
+
+/// The address of a pod in a Service's `Endpoints`. As in upstream, a Service without IP families gets the primary address.
+#[must_use]
+pub fn endpoints_address<'a>(service: &Service, pod: &'a Pod) -> Option<&'a Address> {
+    pod.ips.iter().find(|ip| service.families.first().is_none_or(|family| family.holds(ip)))
 }
 
 /// What holds for every family.

@@ -7,6 +7,7 @@ mod admission;
 mod audits;
 mod failed_writes;
 mod ledger_on_any_server;
+mod ledger_on_kube_apiserver;
 mod load_balancer;
 mod order_independence;
 mod orders;

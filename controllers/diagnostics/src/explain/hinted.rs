@@ -15,7 +15,7 @@ pub(super) fn facts(service: &Service, planned: &Planned, topology: &Topology) -
     if !service.has_slices() {
         return Vec::new();
     }
-    service.families.iter().map(|family| of_family(service, *family, planned, topology)).collect()
+    service.slice_families().iter().map(|family| of_family(service, *family, planned, topology)).collect()
 }
 
 #[derive(Default)]

@@ -51,7 +51,7 @@ pub(super) fn brief_verdict(around: &Around<'_>, service: &Service, pod: &Pod) -
     let unredacted = is_redacted(pod)
         .then(|| Pod { ips: any_family.into_iter().map(Into::into).collect(), ..pod.clone() });
     let families: Vec<FamilyVerdict> = service
-        .families
+        .slice_families()
         .iter()
         .map(|family| {
             let found =
@@ -179,7 +179,7 @@ fn message(
             _ => "no IP address yet".to_owned(),
         },
         Reason::NoAddressOfFamily => {
-            let wanted: Vec<&str> = service.families.iter().map(|family| family.name()).collect();
+            let wanted: Vec<&str> = service.slice_families().iter().map(|family| family.name()).collect();
             let has: Vec<String> = pod.ips.iter().map(ToString::to_string).collect();
             format!("has {} but no {} address", has.join(" and "), wanted.join(" or "))
         }

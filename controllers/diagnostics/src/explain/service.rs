@@ -192,7 +192,7 @@ fn facts(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> Ser
         created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
         deleting: service.deleting,
         selector: selector.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
-        families: service.families.iter().map(|family| family.name().to_owned()).collect(),
+        families: service.slice_families().iter().map(|family| family.name().to_owned()).collect(),
         headless: service_api::service::cluster_ip(spec) == service_api::service::CLUSTER_IP_NONE,
         publish_not_ready_addresses: service.publish_not_ready,
         hinting: match service.hinting() {

@@ -66,8 +66,7 @@ pub fn desired<'a>(
 }
 
 fn address(service: &Service, pod: &Pod) -> Option<SubsetAddress> {
-    let family = verdict::endpoints_family(service);
-    let ip = pod.ips.iter().find(|ip| family.holds(ip))?;
+    let ip = verdict::endpoints_address(service, pod)?;
     Some(SubsetAddress {
         ip: ip.clone(),
         hostname: pod.hostname.clone().filter(|_| pod.subdomain.as_ref() == Some(&service.name)),

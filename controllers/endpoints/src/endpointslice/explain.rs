@@ -24,7 +24,8 @@ pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
 
 fn left_out(index: &Index, service: &Service, pod: &Pod) -> Option<String> {
     let known = pod.node.as_ref().is_some_and(|node| index.nodes.contains_key(node));
-    let verdicts = service.families.iter().map(|family| verdict::in_slices(service, pod, known, *family));
+    let verdicts =
+        service.slice_families().iter().map(|family| verdict::in_slices(service, pod, known, *family));
     let why = verdicts.map(Result::err).collect::<Option<Vec<LeftOut>>>()?.first().copied()?;
     Some(match (why, &pod.node) {
         (LeftOut::TerminalPhase, _) => "it has finished".to_owned(),

@@ -86,7 +86,7 @@ pub struct Service {
     pub selector: Option<Labels>,
     /// Ports.
     pub ports: Vec<ServicePort>,
-    /// Families that its slices come in.
+    /// Its IP families. A headless Service that was stored before dual stack has none.
     pub families: SmallVec<[AddressType; 2]>,
     /// Whether it has no cluster IP.
     pub headless: bool,
@@ -101,6 +101,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// The address types of its slices: its IP families, or both if it has none.
+    #[must_use]
+    pub fn slice_families(&self) -> &[AddressType] {
+        if self.families.is_empty() { &[AddressType::IPv4, AddressType::IPv6] } else { &self.families }
+    }
+
     /// Reads a Service.
     pub fn read(wire: &ServiceWire, shared: &mut Interners) -> Self {
         let annotation =
@@ -165,8 +171,7 @@ impl Service {
     }
 }
 
-/// The families of a Service; for one older than dual-stack those of its cluster IP, for a headless
-/// one both.
+/// The families of a Service, or that of its cluster IP if it was stored before dual stack.
 fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
     let stated: SmallVec<[AddressType; 2]> = wire
         .spec
@@ -184,6 +189,6 @@ fn families(wire: &ServiceWire) -> SmallVec<[AddressType; 2]> {
     match Address::from(wire.spec.cluster_ip.as_str()).is_ipv6() {
         Some(true) => [AddressType::IPv6].into_iter().collect(),
         Some(false) => [AddressType::IPv4].into_iter().collect(),
-        None => [AddressType::IPv4, AddressType::IPv6].into_iter().collect(),
+        None => SmallVec::new(),
     }
 }

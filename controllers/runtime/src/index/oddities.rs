@@ -40,9 +40,9 @@ fn disagree(space: &Namespace, service: &Service) -> bool {
     if !known || object.annotations.get(keys::OVER_CAPACITY).is_some() {
         return false;
     }
-    let family = service.families.first();
+    let Some(family) = service.families.first() else { return false };
     let slices = space.slices_of(SliceKeeper::Slices, &service.name).iter();
-    let served = slices.filter(|slice| Some(&slice.family) == family && !slice.deleting);
+    let served = slices.filter(|slice| slice.family == *family && !slice.deleting);
     let with_ports = served.filter(|slice| !slice.ports.is_empty() || service.ports.is_empty());
     let ready: usize = with_ports.map(|slice| slice.endpoints.iter().filter(|e| e.is_ready()).count()).sum();
     ready != object.ready

@@ -82,11 +82,7 @@ impl Input {
         use service_controllers::objects::stored::from_slice;
         let objects = &mut self.objects;
         match (item.group, item.kind) {
-            ("", "Service") => {
-                let mut service: k8s_openapi::api::core::v1::Service = from_slice(item.json)?;
-                service.spec.iter_mut().for_each(service_api::service::fill_cluster_ips);
-                objects.services.push(service);
-            }
+            ("", "Service") => objects.services.push(from_slice(item.json)?),
             ("", "Node") => {
                 objects.nodes.push(from_slice(item.json)?);
                 self.pools.add_node(item.json);

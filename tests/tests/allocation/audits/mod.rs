@@ -138,13 +138,27 @@ async fn addresses_without_an_entry_get_one_and_that_is_told_once() {
         cluster.events().await.contains(&("ClusterIPNotAllocated".to_owned(), "a".to_owned())).then_some(())
     };
     cluster.until("the Event", told).await;
-    // One that is taken away is there again before anybody else can have it.
+    // A deleted entry is recreated.
     addresses.delete("10.96.0.5", &DeleteParams::default()).await.unwrap();
     cluster.until("the entry again", there).await;
     cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
     let events = cluster.events().await;
     let of_a = events.iter().filter(|(_, name)| name == "a").count();
     assert!((1..=2).contains(&of_a), "{events:?}");
+}
+
+/// This lab releases nothing, like a kube-apiserver whose slow update released the address before the repair.
+#[tokio::test]
+async fn a_repaired_entry_is_freed_without_an_event_once_the_update_is_stored() {
+    let cluster = cluster(&[Controller::Addresses], Repair::Safe);
+    let exists = async || cluster.names::<IPAddress>().await.contains(&"10.96.0.5".to_owned());
+    cluster.create("a", address("10.96.0.5")).await;
+    cluster.until("the repair", async |_: &Client| exists().await.then_some(())).await;
+    let external = Patch::Merge(json!({"spec": {"type": "ExternalName", "externalName": "example.com"}}));
+    cluster.services.patch("a", &PatchParams::default(), &external).await.unwrap();
+    cluster.until("the release", async |_: &Client| (!exists().await).then_some(())).await;
+    let events = cluster.events().await;
+    assert!(events.iter().all(|(reason, _)| reason == "ClusterIPNotAllocated"), "{events:?}");
 }
 
 /// Somebody deletes the entry of a Service's address and makes one for something else, again and again.

@@ -1,7 +1,8 @@
 //! The audit controllers: they compare Services with IPAddresses and ServiceCIDRs, and with NodePorts and their ranges.
 //!
-//! An API server creates an entry before it stores the Service and deletes it afterwards, so the two briefly disagree. An audit
-//! therefore reports only what lasts and what a fresh read confirms.
+//! kube-apiserver creates an IPAddress before it stores the Service, and an update also deletes one before it is stored. So an
+//! entry that appears or disappears does not show how a request ended, and an audit reports and repairs only what lasts and what
+//! a fresh read confirms.
 
 pub(crate) mod plan;
 pub(crate) mod policy;

@@ -94,6 +94,10 @@ pub(crate) fn addresses(known: &Known, key: &ServiceKey, protect: bool, now: Sec
         }
         let age = now - entry.created;
         if !has && entry.managed && age < LEAK_GRACE {
+            // No request in flight depends on an entry that we created. One is left over if we repaired the release of a slow update.
+            if entry.parent_uid.is_some() && entry.version > 0 && !entry.going {
+                verdict.frees.push(entry.clone());
+            }
             verdict.later = Some(verdict.later.unwrap_or(LEAK_GRACE).min(LEAK_GRACE - age).max(1));
             continue;
         }
@@ -402,6 +406,7 @@ mod tests {
     #[case::young("gone", true, LEAK_GRACE - 20, &[], Some(20))]
     #[case::old("gone", true, LEAK_GRACE, &["IPAddressNotAllocated"], None)]
     #[case::by_hand("gone", false, LEAK_GRACE, &[], None)]
+    #[case::update_in_flight("a", true, LEAK_GRACE - 20, &[], Some(20))]
     #[case::wrong("a", true, LEAK_GRACE, &["IPAddressWrongReference"], None)]
     fn an_entry_that_no_service_has(
         #[case] parent: &str,

@@ -13,6 +13,7 @@ use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Reconciler};
 use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
+use tokio::time::Instant;
 
 use super::SETTLE;
 use super::plan::{self, Verdict};
@@ -52,6 +53,8 @@ pub(crate) struct Audit {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Found {
     reason: &'static str,
+    /// When it has lasted long enough to be reported and repaired.
+    due: Instant,
     reported: bool,
     /// Whether its Event is about to expire and has to be emitted again.
     repeat: bool,
@@ -124,14 +127,19 @@ impl Audit {
             self.set_finalizers(attempt, &verdict.guards, true).await?;
         }
         if !verdict.is_doubtful() {
+            self.found.lock().remove(key);
             return Ok(later);
         }
-        if (!verdict.findings.is_empty() && self.is_new(key, &verdict))
-            || !self.confirm(key, &verdict).await?
-        {
+        if let Some(wait) = self.track(key, &verdict.findings) {
+            return Ok(Some(wait));
+        }
+        if !self.confirm(key, &verdict).await? {
             return Ok(Some(SETTLE));
         }
         let verdict = self.ledger.with(|known| self.plan(known, key));
+        if let Some(wait) = self.track(key, &verdict.findings) {
+            return Ok(Some(wait));
+        }
         self.report(attempt, key, &verdict.findings);
         if self.repair == Repair::Safe {
             attempt.decided(|| verdict.words());
@@ -140,30 +148,25 @@ impl Audit {
         Ok(later)
     }
 
-    /// Records the findings. Returns whether one is new and has to last first. An entry that was deleted under its Service
-    /// does not wait, because another Service could take the value.
-    fn is_new(&self, key: &ServiceKey, verdict: &Verdict) -> bool {
-        let (reasons, lost) = self.ledger.with(|known| {
-            let reasons: Vec<&'static str> =
-                verdict.findings.iter().map(|finding| words::reason(known, finding)).collect();
-            let lost = verdict.findings.iter().any(|finding| {
-                matches!(finding, Finding::AddressNotAllocated { .. } | Finding::PortNotAllocated { .. })
-                    && plan::entry_of(finding).is_some_and(|(kind, name)| known.was_lost(kind, &name))
-            });
-            (reasons, lost)
+    /// Records the current findings of a Service. Returns how much longer the newest of them has to last, if at all.
+    fn track(&self, key: &ServiceKey, findings: &[Finding]) -> Option<Duration> {
+        let now = Instant::now();
+        let mut current: BTreeMap<String, Found> = self.ledger.with(|known| {
+            let found = |finding| Found {
+                reason: words::reason(known, finding),
+                due: now + SETTLE,
+                reported: false,
+                repeat: false,
+            };
+            findings.iter().map(|finding| (words::identity(finding), found(finding))).collect()
         });
         let mut all = self.found.lock();
-        let before = all.remove(key).unwrap_or_default();
-        let mut is_new = false;
-        let mut after = BTreeMap::new();
-        for (finding, reason) in verdict.findings.iter().zip(reasons) {
-            let text = words::identity(finding);
-            let found = before.get(&text).copied();
-            is_new |= found.is_none();
-            after.insert(text, found.unwrap_or(Found { reason, reported: false, repeat: false }));
+        for (identity, earlier) in all.remove(key).unwrap_or_default() {
+            current.entry(identity).and_modify(|found| *found = earlier);
         }
-        all.insert(key.clone(), after);
-        is_new && !lost
+        let due = current.values().map(|found| found.due).max()?;
+        all.insert(key.clone(), current);
+        (due > now).then(|| due - now)
     }
 
     /// Reads the entries and then the Service, in the order in which an API server writes them. Returns whether the ledger
@@ -187,8 +190,8 @@ impl Audit {
             let (reason, uid) =
                 self.ledger.with(|known| (words::reason(known, finding), uid_of(known, finding)));
             let mut all = self.found.lock();
-            let found = all.entry(key.clone()).or_default().entry(words::identity(finding));
-            let found = found.or_insert(Found { reason, reported: false, repeat: false });
+            let found = all.get_mut(key).and_then(|own| own.get_mut(&words::identity(finding)));
+            let Some(found) = found else { continue };
             if (!found.reported || found.repeat) && self.repair != Repair::Off {
                 attempt.emit(self.event(finding, reason, &uid));
             }

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::labels::{Requirement, Selector};
-use service_api::service::{cluster_ips, ports, spec_of};
+use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
 
 pub(crate) use self::evidence::is_redacted;
 pub(crate) use self::pods::declared_ports;
@@ -358,6 +358,7 @@ impl Snapshot {
         let concerned = self.subject.concerns(&key.0, &key.1);
         let mut object: Service = if concerned { read(json)? } else { read(json).unwrap_or_default() };
         object.metadata.managed_fields = None;
+        object.spec.iter_mut().for_each(fill_cluster_ips);
         if concerned {
             self.index.apply_service(&wire);
             // The Service's history is also the history of its addresses and node ports.

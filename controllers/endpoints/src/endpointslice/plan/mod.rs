@@ -48,10 +48,10 @@ pub struct SlicePlan {
 #[must_use]
 pub fn plan(inputs: &Inputs<'_>, scope: &Scope<'_>) -> Option<SlicePlan> {
     let mut out = SlicePlan::default();
-    for family in &inputs.service.families {
+    for family in inputs.service.slice_families() {
         plan_family(inputs, scope, *family, &mut out)?;
     }
-    let foreign = inputs.slices.iter().filter(|s| !inputs.service.families.contains(&s.family));
+    let foreign = inputs.slices.iter().filter(|s| !inputs.service.slice_families().contains(&s.family));
     out.writes.extend(foreign.map(|slice| SliceWrite::Delete(Arc::clone(slice))));
     Some(out)
 }

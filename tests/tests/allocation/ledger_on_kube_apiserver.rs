@@ -1,0 +1,136 @@
+//! The ledger under kube-apiserver's own order of writes, and the controllers with Services that its older releases stored.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use service_tests::account::Account;
+use service_tests::api_server::{ASSETS, ApiServer, ranges};
+use service_tests::beside::{Beside, ENDPOINTS, EVENTS, OWN, PODS, SERVICES, SLICES};
+use service_tests::cluster::{IP_ADDRESSES, service};
+use service_tests::http::{Client, Target};
+use service_tests::{require, tls};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+fn binary() -> String {
+    std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into())
+}
+
+async fn start_server() -> ApiServer {
+    ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap()
+}
+
+async fn start_ledger(server: ApiServer, content_type: &str) -> Beside {
+    let flags = [
+        "--controllers=ip-address-audit-controller,node-port-audit-controller",
+        "--leader-elect=false",
+        "--authorization-always-allow-paths=/readyz,/metrics",
+        // The server's range starts at 30000, and it allocates those ports last.
+        "--service-node-port-range=30010-32767",
+        &format!("--kube-api-content-type=application/{content_type}"),
+    ];
+    Beside::on(server, &binary(), Account::Ledger, &flags).await.unwrap()
+}
+
+/// Causes a finding with a port below 30010, and returns its Event. All earlier findings are due by then.
+async fn audited(ledger: &Beside, port: u16) -> Value {
+    let name = format!("marker-{port}");
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]});
+    ledger.send("POST", SERVICES, &service(&name, &spec)).await.unwrap();
+    let path = format!("{EVENTS}?fieldSelector=involvedObject.name={name},reason=PortOutOfRange");
+    let mut events = ledger.until("the Event", &path, |list| list["items"][0].is_object()).await.unwrap();
+    events["items"][0].take()
+}
+
+fn address_writes(ledger: &Beside) -> Vec<&'static str> {
+    let requests = ledger.proxy.asked();
+    let verbs =
+        requests.iter().filter(|request| request.resource == "ipaddresses").map(|request| request.verb);
+    verbs.filter(|verb| !["get", "list", "watch"].contains(verb)).collect()
+}
+
+/// Replaces an object in etcd, which bypasses kube-apiserver's defaults.
+async fn store(server: &mut ApiServer, key: &str, object: &Value) {
+    let url = format!("http://{}", server.real_server().unwrap().etcd_address().unwrap());
+    let etcd = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
+    let put = json!({"key": STANDARD.encode(server.at(key)), "value": STANDARD.encode(object.to_string())});
+    assert_eq!(etcd.call("POST", "/v3/kv/put", &put).await.unwrap().0, 200);
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_service_from_before_dual_stack_keeps_its_address() {
+    let mut server = start_server().await;
+    for (number, content_type) in [(5, "json"), (6, "vnd.kubernetes.protobuf")] {
+        let ip = format!("10.96.0.{number}");
+        let mut services = Vec::new();
+        for (name, ip) in [(format!("web-{number}"), ip.as_str()), (format!("headless-{number}"), "None")] {
+            let object = service(&name, &json!({"clusterIP": ip, "ports": [{"port": 80}]}));
+            services.push((name, server.send("POST", SERVICES, &object).await.unwrap()));
+        }
+        let mut address = server.send("GET", &format!("{IP_ADDRESSES}/{ip}"), &Value::Null).await.unwrap();
+        address["metadata"]["creationTimestamp"] = json!("2020-01-01T00:00:00Z");
+        store(&mut server, &format!("/registry/ipaddresses/{ip}"), &address).await;
+
+        let mut ledger = start_ledger(server, content_type).await;
+        for (name, mut object) in services {
+            for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
+                object["spec"].as_object_mut().unwrap().remove(field);
+            }
+            store(&mut ledger.server, &format!("/registry/services/specs/{{namespace}}/{name}"), &object)
+                .await;
+        }
+        audited(&ledger, 30000 + number).await;
+        assert_eq!(address_writes(&ledger), [] as [&str; 0], "{content_type}");
+        let (_, metrics) = ledger.ask_controllers("/metrics", None).await.unwrap();
+        assert!(metrics.contains("service_ledger_services_without_values 0"), "{metrics}");
+        server = ledger.kill().await.unwrap();
+    }
+    server.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_headless_service_from_before_dual_stack_keeps_its_ipv6_endpoints() {
+    let server = start_server().await;
+    server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await.unwrap();
+    let pod = json!({"metadata": {"name": "web", "labels": {"app": "web"}},
+        "spec": {"nodeName": "n1", "containers": [{"name": "web", "image": "web"}]}});
+    server.send("POST", PODS, &pod).await.unwrap();
+    let status = json!({"status": {"podIP": "fd00::7", "podIPs": [{"ip": "fd00::7"}]}});
+    server.send("PATCH", &format!("{PODS}/web/status"), &status).await.unwrap();
+    let mut run =
+        Beside::on(server, &binary(), Account::Controllers, &["--leader-elect=false"]).await.unwrap();
+    let object = json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"namespace": run.server.namespace, "name": "web", "uid": "web"},
+        "spec": {"clusterIP": "None", "selector": {"app": "web"}, "ports": [{"port": 80}]}});
+    store(&mut run.server, "/registry/services/specs/{namespace}/web", &object).await;
+    run.until("the slice", SLICES, |list| list.to_string().contains("fd00::7")).await.unwrap();
+    let path = format!("{ENDPOINTS}/web");
+    let endpoints = run.until("the Endpoints", &path, |seen| seen["kind"] == "Endpoints").await.unwrap();
+    assert_eq!(endpoints["subsets"][0]["notReadyAddresses"][0]["ip"], "fd00::7");
+    run.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn the_releases_of_an_update_are_not_repaired() {
+    let ledger = start_ledger(start_server().await, "vnd.kubernetes.protobuf").await;
+    // kube-apiserver releases the address, then each port, and only then stores the Service.
+    let ports: Vec<Value> = (80..90).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    let external = json!({"spec": {"type": "ExternalName", "externalName": "example.com"}});
+    for number in 0..5 {
+        let name = format!("web-{number}");
+        let object = service(&name, &json!({"type": "LoadBalancer", "ports": ports}));
+        let stored = ledger.send("POST", SERVICES, &object).await.unwrap();
+        let record = format!("{OWN}/nodeports/{}", stored["spec"]["ports"][0]["nodePort"]);
+        ledger.until("the NodePort", &record, |seen| seen["kind"] == "NodePort").await.unwrap();
+        ledger.send("PATCH", &format!("{SERVICES}/{name}"), &external).await.unwrap();
+    }
+    let event = audited(&ledger, 30000).await;
+    assert_eq!(address_writes(&ledger), [] as [&str; 0]);
+    assert_eq!(event["source"]["component"], "node-port-audit-controller");
+    let of_audit = format!("{EVENTS}?fieldSelector=source=ip-address-audit-controller");
+    assert_eq!(ledger.send("GET", &of_audit, &Value::Null).await.unwrap()["items"], json!([]));
+    ledger.stop().await.unwrap();
+}
