@@ -143,7 +143,7 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -158,7 +158,7 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:

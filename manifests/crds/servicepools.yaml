@@ -383,7 +383,7 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -398,7 +398,7 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -421,7 +421,7 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -436,7 +436,7 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -476,7 +476,7 @@ spec:
                     description: The band that automatic allocation uses last.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:
@@ -491,7 +491,7 @@ spec:
                     description: The band that automatic allocation uses first.
                     properties:
                       free:
-                        description: The number of unallocated values, capped at 2^63 - 1.
+                        description: The number of free values, capped at 2^63 - 1.
                         format: int64
                         type: integer
                       used:

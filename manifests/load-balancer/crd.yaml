@@ -326,7 +326,7 @@ spec:
                 nullable: true
                 properties:
                   free:
-                    description: The number of unallocated values, capped at 2^63 - 1.
+                    description: The number of free values, capped at 2^63 - 1.
                     format: int64
                     type: integer
                   used:
@@ -342,7 +342,7 @@ spec:
                 nullable: true
                 properties:
                   free:
-                    description: The number of unallocated values, capped at 2^63 - 1.
+                    description: The number of free values, capped at 2^63 - 1.
                     format: int64
                     type: integer
                   used:

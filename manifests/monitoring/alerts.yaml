@@ -134,6 +134,17 @@ spec:
           annotations:
             summary: "Node port range {{ $labels.range }} will be full within a week at the last day's rate"
             description: "Run `service-controller-manager ranges` to see the usage. Release ports or widen the range."
+        # A pool of one value is meant to be full.
+        - alert: ServicePoolRunsOut
+          expr: >-
+            max by (pool, kind) (service_pool_values{state="free"})
+            / (sum by (pool, kind) (max by (pool, kind, state) (service_pool_values)) > 1) < 0.1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Less than 10% of the {{ $labels.kind }} values of ServicePool {{ $labels.pool }} are free"
+            description: "Run `service-controller-manager ranges` to see the used, reserved and cooling values. Widen the pool or shorten its cool-down."
         - alert: ServicesWithoutValues
           expr: max(service_ledger_services_without_values) > 0
           for: 10m

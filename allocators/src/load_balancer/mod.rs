@@ -36,6 +36,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Service;
 use service_api::service::spec_of;
 
+pub use crate::pools::Withheld;
 pub use plan::{Assignment, Problem, Reason};
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
 pub use range::AddressRange;
@@ -43,7 +44,7 @@ pub use request::{
     ANNOUNCED_CONDITION, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress, is_load_balancer,
     is_served, recorded_pools, virtual_addresses,
 };
-pub use usage::{Fault, Usage, Withheld};
+pub use usage::{Fault, Usage};
 
 use crate::pools::{PoolId, Pools, Seconds, Value};
 use crate::service_key::ServiceKey;

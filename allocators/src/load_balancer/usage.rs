@@ -1,16 +1,14 @@
 //! How full a pool is, and what is wrong with it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::IpAddr;
 
-use k8s_openapi::jiff::Timestamp;
 use service_api::crds::Fill;
 use service_api::crds::servicepool::{CoolingValue, MAX_COOLING};
 
 use super::LoadBalancers;
 use super::pool::{Pool, PoolKind};
-use crate::pools::{Kind, PoolId, Seconds};
+use crate::pools::{Kind, PoolId, Seconds, Withheld};
 use crate::prefix::{Family, number};
 
 /// Something that keeps a part of a pool from being used. The rest of the pool applies.
@@ -21,35 +19,6 @@ pub struct Fault {
     pub reason: &'static str,
     /// What is wrong.
     pub message: String,
-}
-
-/// The addresses of one IP family that no Service holds, but that a new Service cannot get.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Withheld {
-    /// How many are reserved.
-    pub reserved: u64,
-    /// How many others are cooling down.
-    pub cooling: u64,
-    /// When the first of them becomes available.
-    pub first_available: Option<Seconds>,
-}
-
-impl Withheld {
-    /// How many there are.
-    pub const fn count(&self) -> u64 {
-        self.reserved + self.cooling
-    }
-}
-
-impl fmt::Display for Withheld {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} reserved and {} cooling down", self.reserved, self.cooling)?;
-        match self.first_available.and_then(|second| Timestamp::from_second(second).ok()) {
-            Some(time) => write!(f, ", of which the first is available at {time}"),
-            None => Ok(()),
-        }
-    }
 }
 
 /// The state of one pool.

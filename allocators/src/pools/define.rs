@@ -45,18 +45,20 @@ enum Source {
 
 impl Stretch {
     fn of_net(net: IpNet, band: Option<i64>) -> Self {
-        let first = number(net.network());
-        // An address is its number less one; the zero address is in no range.
-        let (first, end) = (first.saturating_sub(1), number(net.broadcast()));
-        let band = band.map_or_else(
-            || address_band(end.saturating_sub(first)),
-            |band| u64::try_from(band).unwrap_or_default(),
-        );
+        let network = number(net.network());
+        // The key of an address is its number less one; the zero address is in no range.
+        let (first, end) = (network.saturating_sub(1), number(net.broadcast()));
+        let upper = match (band, address_band(end.saturating_sub(first))) {
+            (Some(band), _) => first.saturating_add(Key::try_from(band).unwrap_or_default()),
+            (None, 0) => first,
+            // Kubernetes counts its band from the address after the network address.
+            (None, band) => network + Key::from(band),
+        };
         Self {
             kind: Kind::of(Family::of(net.addr())),
             first,
             end,
-            upper: (first + Key::from(band)).min(end),
+            upper: upper.min(end),
             text: net.to_string(),
             source: Source::Net(net),
         }

@@ -62,7 +62,8 @@ impl Level {
     }
 }
 
-/// The numbers of used and free values of one pool, for each kind of value and each band.
+/// The numbers of allocated and unallocated values of one pool, for each kind of value and each band.
+/// [`super::Availability`] also accounts for reservations and cool-downs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PoolUsage {
     /// The pool's name.

@@ -12,6 +12,7 @@
 //! [`Chooser`] chooses among the rest, but never allocates. The time is always an argument. Without any pool, the choice is the
 //! same as from the whole ranges.
 
+mod availability;
 mod chooser;
 mod cooling;
 mod define;
@@ -43,6 +44,7 @@ use parts::Parts;
 
 pub use crate::refusal::PoolRefusal;
 pub use crate::value::{Kind, Seconds, Value};
+pub use availability::{Availability, Withheld};
 pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
 pub use fill::{Level, PoolUsage};
@@ -234,6 +236,26 @@ impl Pools {
                 })
             }))
             .collect()
+    }
+
+    /// Describes the parts and reservations of one kind that the ranges of `ledger` do not contain.
+    pub(crate) fn not_contained(&self, kind: Kind, ledger: &Allocations) -> Vec<String> {
+        let mut found = Vec::new();
+        for pool in &self.all {
+            let fallback = if pool.fallback == Fallback::Allowed { "allows" } else { "forbids" };
+            for part in pool.stretches.iter().filter(|part| part.kind == kind && !part.is_inside(ledger)) {
+                found.push(format!("{} of ServicePool {}, which {fallback} fallback", part.text, pool.name));
+            }
+        }
+        for ((_, key), Reserved { pool, owner, .. }) in self.reserved.range((kind, 0)..=(kind, Key::MAX)) {
+            if let Some(value) = Value::at(kind, *key).filter(|value| !is_usable(*value, ledger)) {
+                found.push(format!(
+                    "{value}, which ServicePool {} reserves for Service {owner}",
+                    self.all[pool.0].name
+                ));
+            }
+        }
+        found
     }
 
     /// The names of all pools.

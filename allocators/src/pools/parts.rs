@@ -83,6 +83,11 @@ impl Parts {
             .map(|part| (part.first, part.end, &part.unavailable))
     }
 
+    /// Whether a value is in the upper band of its part.
+    pub(super) fn is_upper(&self, key: Key) -> bool {
+        self.find(key).is_some_and(|i| key >= self.0[i].upper)
+    }
+
     /// Whether a value of a part is in the share.
     pub(super) fn is_in_share(&self, key: Key, share: Share) -> bool {
         self.find(key).is_some_and(|i| {

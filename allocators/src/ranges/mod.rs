@@ -19,7 +19,7 @@ use service_api::service::spec_of;
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
 use crate::plan::Allocations;
-use crate::pools::{Policy, Pools, Seconds, Violation};
+use crate::pools::{Availability, Kind, Policy, Pools, Seconds, Violation};
 use crate::port::{NodePortRange, PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::service_key::ServiceKey;
@@ -121,6 +121,20 @@ pub fn violations(
             found.into_iter().map(|violation| (spec::key(service), violation))
         })
         .collect()
+}
+
+/// The availability of the values of each ServicePool at `now`, by its name. Cool-downs are read from the pool's status.
+pub fn availability(
+    objects: &Objects,
+    questions: &Questions,
+    now: Seconds,
+) -> BTreeMap<String, BTreeMap<Kind, Availability>> {
+    let ledger = Survey::of(objects, questions).ledger;
+    let mut pools = Pools::new(&objects.pools);
+    for object in &objects.pools {
+        pools.restore(object, &ledger);
+    }
+    pools.names().map(|(_, name)| (name.to_owned(), pools.availability(name, &ledger, now))).collect()
 }
 
 impl<'a> Survey<'a> {

@@ -1,6 +1,4 @@
-//! What another value of `--service-cluster-ip-range` or `--service-node-port-range` would mean.
-//!
-//! Owns the comparison of Services with ranges that do not exist. It changes nothing.
+//! Previews the effect of another `--service-cluster-ip-range` or `--service-node-port-range` on Services and pools.
 
 use ipnet::IpNet;
 use service_api::crds::Role;
@@ -8,10 +6,17 @@ use service_api::service::spec_of;
 
 use super::{Band, NodePortRange, Outlook, Stray, Survey, clash};
 use crate::bands::address_band;
+use crate::families::ClusterFamilies;
+use crate::ip::RangeState;
 use crate::pick::Piece;
+use crate::plan::Allocations;
+use crate::pools::{Kind, Pools};
 use crate::port::{PortLedger, PortSharing};
 use crate::prefix::{Family, ServicePrefix};
 use crate::{free::FreeSet, spec};
+
+/// The name of the previewed range.
+const NAME: &str = "outlook";
 
 pub(super) fn outlook(survey: &Survey<'_>) -> Vec<Outlook> {
     let mut all: Vec<Outlook> = survey.questions.if_cidrs.iter().map(|net| cidr(survey, *net)).collect();
@@ -20,7 +25,7 @@ pub(super) fn outlook(survey: &Survey<'_>) -> Vec<Outlook> {
 }
 
 fn cidr(survey: &Survey<'_>, net: IpNet) -> Outlook {
-    let clashes = clash::of_network(net, survey.objects);
+    let mut clashes = clash::of_network(net, survey.objects);
     let prefix = match ServicePrefix::new(net) {
         Ok(prefix) if prefix.usable() > 0 => prefix,
         other => {
@@ -47,6 +52,13 @@ fn cidr(survey: &Survey<'_>, net: IpNet) -> Outlook {
         Band { used: piece.taken(), free: piece.free() }
     };
     let family = prefix.family();
+    let mut previewed = Allocations::new(
+        ClusterFamilies::single(family),
+        PortLedger::without_ranges(PortSharing::WithinService),
+    );
+    if previewed.addresses.set_range(NAME, &[net], RangeState::Ready).is_ok() {
+        clashes.extend(pools_outside(survey, Kind::of(family), &previewed));
+    }
     let moves = survey.objects.services.iter().flat_map(|service| {
         let key = spec::key(service);
         let own = spec::held_addresses(spec_of(service)).into_iter().filter(|ip| Family::of(*ip) == family);
@@ -64,7 +76,6 @@ fn cidr(survey: &Survey<'_>, net: IpNet) -> Outlook {
 }
 
 fn ports(survey: &Survey<'_>, range: NodePortRange) -> Outlook {
-    const NAME: &str = "outlook";
     let mut ledger = PortLedger::without_ranges(PortSharing::WithinService);
     ledger.set_range(NAME, range, Role::Dynamic, None);
     for (port, holders) in survey.ledger.ports.held() {
@@ -79,12 +90,24 @@ fn ports(survey: &Survey<'_>, range: NodePortRange) -> Outlook {
             .iter()
             .map(move |h| Stray { service: h.owner.to_string(), value: format!("node port {port}") })
     });
+    let previewed = Allocations::new(ClusterFamilies::single(Family::V4), ledger);
+    let mut clashes = clash::of_ports(range, survey.questions.ephemeral);
+    clashes.extend(pools_outside(survey, Kind::Port, &previewed));
     Outlook {
         range: range.to_string(),
         fault: None,
         lower: Band::of(lower),
         upper: Band::of(upper),
         moves: survey.many(moves),
-        clashes: clash::of_ports(range, survey.questions.ephemeral),
+        clashes,
     }
+}
+
+/// One conflict for each part of a pool, and each reservation, that the previewed range does not contain.
+fn pools_outside(survey: &Survey<'_>, kind: Kind, previewed: &Allocations) -> Vec<String> {
+    let outside = Pools::new(&survey.objects.pools).not_contained(kind, previewed);
+    outside
+        .iter()
+        .map(|part| format!("does not contain {part}; change the pool before you recreate Services"))
+        .collect()
 }

@@ -136,7 +136,7 @@ pub struct Outlook {
     pub upper: Band,
     /// Who has a value of the same kind that is not in it, and would have to be created anew.
     pub moves: Many<Stray>,
-    /// What it overlaps with.
+    /// The networks or ports that it overlaps, and the pools and reservations that it does not contain.
     pub clashes: Vec<String>,
 }
 

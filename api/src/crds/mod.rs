@@ -54,7 +54,7 @@ pub struct PortSpan {
 pub struct Fill {
     /// The number of allocated values.
     pub used: i64,
-    /// The number of unallocated values, capped at 2^63 - 1.
+    /// The number of free values, capped at 2^63 - 1.
     pub free: i64,
 }
 

@@ -129,3 +129,82 @@ fn logs_reads_utf16_takes_short_names_and_escapes_control_characters() {
     assert!(ok("logs -o yaml", &log).starts_with("--- {"));
     has(&run("logs --controller other", &log).2, &["no lines matched", "endpointslice-controller"]);
 }
+
+/// A ready pool with one cooling address, and with a reservation of each kind.
+const POOL: &str = "---
+apiVersion: service-control-plane.io/v1alpha1
+kind: ServicePool
+metadata: {name: gold, uid: gold, resourceVersion: '1'}
+spec:
+  serviceSelector: {matchLabels: {tier: gold}}
+  addresses: [10.96.0.128/31]
+  nodePorts: [{firstPort: 32000, lastPort: 32003}]
+  coolDownSeconds: 600
+  fallback: Forbidden
+  reservations: [{address: 10.96.0.128, namespace: shop, name: till}, {nodePort: 32000, namespace: shop, name: till}]
+status:
+  conditions: [{type: Ready, status: 'True', reason: InUse, message: '', lastTransitionTime: '2026-01-01T00:00:00Z'}]
+  coolingDown: [{value: 10.96.0.129, service: shop/old, since: 9000000000}]
+";
+
+fn with_pool() -> String {
+    [&CIDR.replace("main", "kubernetes"), WEB, POOL].concat()
+}
+
+#[test]
+fn ranges_does_not_count_the_withheld_values_of_a_pool_as_free() {
+    let table = "\
+SERVICEPOOL  VALUES     LOWER USED  UPPER USED  RESERVED  COOLING  FREE
+gold         ipv4       0/0         0/2         1         1        0
+gold         nodePorts  0/0         0/4         1         0        3";
+    has(&ok("ranges -f", with_pool()), &[table]);
+    let report: Value = serde_json::from_str(&ok("ranges -o json -f", with_pool())).unwrap();
+    assert_eq!(report["pools"][0]["kinds"]["ipv4"][1], json!({"used": 0, "free": 0}));
+    assert_eq!(
+        report["poolValues"][0],
+        json!({"pool": "gold", "kind": "ipv4", "free": 0, "reserved": 1, "coolingDown": 1})
+    );
+}
+
+#[test]
+fn a_preview_of_ranges_names_the_pools_and_reservations_outside_them() {
+    has(
+        &ok("ranges --if-cidr 10.200.0.0/16 --if-node-port-range 32002-32767 -f", with_pool()),
+        &[
+            "10.200.0.0/16 does not contain 10.96.0.128/31 of ServicePool gold, which forbids fallback",
+            "10.200.0.0/16 does not contain 10.96.0.128, which ServicePool gold reserves for Service shop/till",
+            "32002-32767 does not contain 32000-32003 of ServicePool gold",
+            "32002-32767 does not contain 32000, which ServicePool gold reserves",
+        ],
+    );
+    let wider =
+        ok("ranges --if-cidr 10.96.0.0/16,fd00::/112 --if-node-port-range 20000-32767 -f", with_pool());
+    assert!(!wider.contains("ServicePool gold"), "{wider}");
+}
+
+#[test]
+fn a_simulation_of_other_ranges_names_the_pools_and_reservations_outside_them() {
+    let simulate =
+        |flags: &str| run(&format!("simulate --service-node-port-range {flags} -f"), with_pool()).1;
+    has(
+        &simulate("30000-32767 --set servicecidr.kubernetes=10.200.0.0/16"),
+        &[
+            "ServicePool gold: 10.96.0.128/31 is in no ServiceCIDR",
+            "the reservation of 10.96.0.128",
+            "A part of the pool cannot be used",
+        ],
+    );
+    has(
+        &simulate("30000-31999"),
+        &["32000-32003 is in no usable node port range", "the reservation of 32000"],
+    );
+    let unchanged = simulate("30000-32767");
+    assert!(unchanged.contains("initial state") && !unchanged.contains("gold"), "{unchanged}");
+}
+
+#[test]
+fn explain_notes_that_a_failed_update_may_hold_an_unused_port_of_a_pool() {
+    for (port, advice) in [(32000, "Only Service shop/till"), (32001, "This port is free")] {
+        has(&ok(&format!("explain nodeport {port} --dump"), with_pool()), &[advice, "up to nine minutes"]);
+    }
+}

@@ -140,7 +140,7 @@ async fn of_a_cluster_that_is_right_there_is_nothing_to_write() {
     assert_eq!(of_shop(0), [], "{found:#}");
     let deleted = |kind: &str| ("Delete".to_owned(), kind.to_owned());
     assert_eq!(of_shop(1), [deleted("EndpointSlice"), deleted("Endpoints")]);
-    // Nothing of that was written.
-    assert_eq!(beside.send("GET", SLICES, &Value::Null).await.unwrap(), before);
+    // Nothing of that was written. The list's own version moves with any write to etcd.
+    assert_eq!(beside.send("GET", SLICES, &Value::Null).await.unwrap()["items"], before["items"]);
     beside.stop().await.unwrap();
 }

@@ -259,3 +259,42 @@ fn a_changed_pool_takes_up_what_was_known() {
     assert!(!rest.contains(&ip(&a)) && !rest.contains(&ip(&b)));
     assert!(cluster.create("late", json!({})).is_err());
 }
+
+#[test]
+fn a_pool_that_covers_a_range_has_the_bands_of_that_range() {
+    let mut cluster = Cluster::new(&[pool("all", json!({"addresses": ["10.96.0.0/24"]}))]);
+    for number in 17..=254 {
+        let created = cluster.create(&format!("s{number}"), json!({"type": "ClusterIP"})).unwrap();
+        assert!(ip(&created).parse::<std::net::Ipv4Addr>().unwrap().octets()[3] > 16, "{}", ip(&created));
+    }
+    assert_eq!(cluster.pools.usage_of("all", &cluster.ledger).unwrap().kinds[&Kind::V4], [(0, 16), (238, 0)]);
+}
+
+#[rstest]
+#[case::cooling(1059, (2, 1), Some(1060))]
+#[case::cooled(1060, (2, 0), Some(1200))]
+#[case::expired(1200, (1, 0), None)]
+fn the_free_values_are_those_that_new_members_get(
+    #[case] now: Seconds,
+    #[case] withheld: (u64, u64),
+    #[case] first_available: Option<Seconds>,
+) {
+    let reservations = json!([
+        {"address": "10.96.0.128", "namespace": "shop", "name": "stored"},
+        {"address": "10.96.0.129", "namespace": "shop", "name": "deleted"},
+        {"address": "10.96.0.130", "namespace": "shop", "name": "absent", "until": "1970-01-01T00:20:00Z"},
+    ]);
+    let spec = json!({"coolDownSeconds": 60, "nodePorts": [], "fallback": "Forbidden", "reservations": reservations});
+    let mut cluster = Cluster::new(&[gold(spec)]);
+    cluster.create("stored", json!({})).unwrap();
+    for name in ["deleted", "unreserved"] {
+        let service = cluster.create(name, json!({})).unwrap();
+        cluster.delete(&service);
+    }
+    let values = cluster.pools.availability("gold", &cluster.ledger, now)[&Kind::V4];
+    assert_eq!(values.withheld, Withheld { reserved: withheld.0, cooling: withheld.1, first_available });
+    cluster.now = now;
+    cluster.pools.advance(now, &cluster.ledger);
+    let admitted = (0..16).filter(|number| cluster.create(&format!("s{number}"), json!({})).is_ok()).count();
+    assert_eq!(values.total_free(), admitted as u64);
+}

@@ -12,7 +12,6 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetri
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use service_allocators::pools::Kind;
 use tokio::time::Instant;
 
 use super::trend::Trend;
@@ -105,7 +104,8 @@ impl Collector for Gauges {
         let lacking: Gauge = Gauge::default();
         let violations: Family<ByRule, Gauge> = Family::default();
         ledger.with(|known| {
-            known.index_violations(super::writes::now());
+            let now = super::writes::now();
+            known.index_violations(now);
             for (_, violation) in known.violations() {
                 violations
                     .get_or_create(&ByRule { reason: violation.reason(), object: violation.object.clone() })
@@ -120,11 +120,15 @@ impl Collector for Gauges {
                 let (used, free) = (lower.0 + upper.0, lower.1 + upper.1);
                 ports.push(Fill { range: name.to_owned(), used, free });
             }
-            for usage in known.pool_state().usage(known.allocations()) {
-                for kind in Kind::ALL {
-                    let Some((used, free)) = usage.total(kind) else { continue };
-                    for (state, count) in [("used", used), ("free", free)] {
-                        let part = PoolPart { pool: usage.pool.clone(), kind: kind.name(), state };
+            for (_, pool) in known.pool_state().names() {
+                for (kind, values) in known.pool_state().availability(pool, known.allocations(), now) {
+                    for (state, count) in [
+                        ("used", values.total_used()),
+                        ("free", values.total_free()),
+                        ("reserved", values.withheld.reserved),
+                        ("cooling", values.withheld.cooling),
+                    ] {
+                        let part = PoolPart { pool: pool.to_owned(), kind: kind.name(), state };
                         set(&pools.get_or_create(&part), count);
                     }
                 }

@@ -30,6 +30,10 @@ use crate::words::{counted, listed};
 /// So many of those that hold a range are named.
 const NAMED: usize = 10;
 
+/// No object shows such a port. kube-apiserver frees it on the third run of a repair loop that runs every three minutes.
+const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
+    update for up to nine minutes.";
+
 /// What a Service that the cluster depends on leads to.
 fn essential(service: &str) -> Option<&'static str> {
     match service {
@@ -293,9 +297,9 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         (Holding::Free, _) if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
         (Holding::Free, Some(role))
             if role != Role::Excluded
-                && let Some(verdict) = withheld(snapshot, &origin, Value::Port(port)) =>
+                && let Some((holding, message, advice)) = withheld(snapshot, &origin, Value::Port(port)) =>
         {
-            verdict
+            (holding, message, format!("{advice} {LEAKED_PORT}"))
         }
         (Holding::Free, None | Some(Role::Dynamic)) if range_unknown => {
             let why = "the API does not publish it".to_owned();
@@ -314,7 +318,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         (Holding::Free, Some(_)) => (
             holding,
             format!("not used by any Service; {}", origin.message),
-            "This port is free. Request it with spec.ports[].nodePort.".to_owned(),
+            format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT}"),
         ),
         _ => (holding, message, frees),
     };

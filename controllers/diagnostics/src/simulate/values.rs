@@ -28,18 +28,27 @@ pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Va
     }
 }
 
-/// Services whose values no range has.
-pub(super) fn notes(snapshot: &Snapshot) -> Option<String> {
-    if !snapshot.knows_all_cidrs() {
-        return None;
+/// The Services, pools and reservations that are outside every range.
+pub(super) fn notes(snapshot: &Snapshot) -> Vec<String> {
+    let knows_cidrs = snapshot.knows_all_cidrs();
+    if !knows_cidrs && snapshot.assumes_port_range() {
+        return Vec::new();
     }
     let objects = Objects {
         services: snapshot.accepted_services().map(|(_, service)| service.clone()).collect(),
-        cidrs: snapshot.cidrs.clone(),
+        cidrs: if knows_cidrs { snapshot.cidrs.clone() } else { Vec::new() },
         port_ranges: snapshot.port_ranges.clone(),
+        pools: snapshot.pools.clone(),
         ..Objects::default()
     };
-    let report = survey(&objects, &Questions::default());
-    let outside = &report.outside;
-    (outside.count > 0).then(|| format!("outside every range: {}", Shown(outside)))
+    let node_ports = snapshot.server_port_range().unwrap_or_default();
+    let report = survey(&objects, &Questions { node_ports, ..Questions::default() });
+    let mut notes = Vec::new();
+    if report.outside.count > 0 {
+        notes.push(format!("outside every range: {}", Shown(&report.outside)));
+    }
+    for pool in &report.pools {
+        notes.extend(pool.faults.iter().map(|fault| format!("ServicePool {}: {fault}", pool.name)));
+    }
+    notes
 }

@@ -110,6 +110,12 @@ impl World {
             Change::Put(kind, object) => {
                 let json = serde_json::to_vec(&object).map_err(|error| error.to_string())?;
                 self.snapshot.add(kind, &json).map_err(|error| format!("{}: {error}", kind.name()))?;
+                if kind == Kind::ServiceCidr {
+                    // The stored conditions describe the previous ranges, and would hide a finding.
+                    for status in self.snapshot.pools.iter_mut().filter_map(|pool| pool.status.as_mut()) {
+                        status.conditions.clear();
+                    }
+                }
             }
             Change::PodGone { namespace, name } => {
                 let fact = self.snapshot.index.delete_pod(&namespace, &name);

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use serde::Serialize;
-use service_allocators::ranges::{self, Many, Questions, Report};
+use service_allocators::ranges::{self, Band, Many, Objects, Questions, Report};
 use service_controllers::explain::pools::PoolReport;
 
 use super::load::Input;
@@ -11,11 +11,55 @@ use super::load::Input;
 pub(super) struct FullReport {
     #[serde(flatten)]
     pub(super) ranges: Report,
+    #[serde(rename = "poolValues")]
+    pub(super) pool_values: Vec<PoolValues>,
     pub(super) violations: Many<Violation>,
     #[serde(rename = "loadBalancerPools")]
     pub(super) load_balancer_pools: Vec<PoolReport>,
     /// Kinds that the input does not cover. Counts that depend on them are lower bounds.
     unknown: Vec<&'static str>,
+}
+
+/// The values of one kind in a ServicePool that no Service has.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PoolValues {
+    pub(super) pool: String,
+    pub(super) kind: &'static str,
+    pub(super) free: u64,
+    pub(super) reserved: u64,
+    pub(super) cooling_down: u64,
+    /// The allocated and unallocated values of each band, for the table.
+    #[serde(skip)]
+    pub(super) bands: [Band; 2],
+}
+
+/// Takes the reserved and cooling values out of the pools' free values, and returns their counts.
+fn split_free_values(
+    report: &mut Report,
+    objects: &Objects,
+    questions: &Questions,
+    now: Timestamp,
+) -> Vec<PoolValues> {
+    let mut availability = ranges::availability(objects, questions, now.as_second());
+    let mut rows = Vec::new();
+    for pool in &mut report.pools {
+        for (kind, values) in availability.remove(&pool.name).unwrap_or_default() {
+            let Some(bands) = pool.kinds.get_mut(kind.name()) else { continue };
+            rows.push(PoolValues {
+                pool: pool.name.clone(),
+                kind: kind.name(),
+                free: values.total_free(),
+                reserved: values.withheld.reserved,
+                cooling_down: values.withheld.cooling,
+                bands: *bands,
+            });
+            for (band, free) in bands.iter_mut().zip(values.free) {
+                band.free = free;
+            }
+        }
+    }
+    rows
 }
 
 /// An address or port that a pool, a reservation or an excluded range does not allow.
@@ -34,6 +78,7 @@ impl FullReport {
         let Input { objects, pools, namespaces, knows_services, notes } = input;
         let mut report = ranges::survey(&objects, questions);
         report.notes.splice(0..0, notes);
+        let pool_values = split_free_values(&mut report, &objects, questions, now);
         let mut found = ranges::violations(&objects, questions, &namespaces, now.as_second());
         found.sort_by_key(|(_, violation)| violation.is_fallback());
         let first = found.iter().take(questions.shown).map(|(service, violation)| Violation {
@@ -50,6 +95,7 @@ impl FullReport {
         ];
         Self {
             ranges: report,
+            pool_values,
             violations: Many { count: found.len(), first: first.collect() },
             load_balancer_pools: pools.report_in(
                 &objects.cidrs,

@@ -54,10 +54,18 @@ fn tables(report: &FullReport) -> Vec<String> {
             usage(r.upper, services),
         ]
     });
-    let pools = report.ranges.pools.iter().flat_map(|pool| {
-        pool.kinds.iter().map(move |(kind, [lower, upper])| {
-            [pool.name.clone(), kind.clone(), usage(*lower, services), usage(*upper, services)]
-        })
+    let pools = report.pool_values.iter().map(|values| {
+        let [lower, upper] = values.bands.map(|band| usage(band, services));
+        let free = if services { values.free.to_string() } else { "?".to_owned() };
+        [
+            values.pool.clone(),
+            values.kind.to_owned(),
+            lower,
+            upper,
+            values.reserved.to_string(),
+            values.cooling_down.to_string(),
+            free,
+        ]
     });
     let balancers = report.load_balancer_pools.iter().map(|pool| {
         let [v4, v6] = [&pool.v4, &pool.v6].map(|fill| {
@@ -77,7 +85,7 @@ fn tables(report: &FullReport) -> Vec<String> {
     [
         table(["SERVICECIDR", "CIDR", "STATE", "LOWER USED", "UPPER USED"], cidrs),
         table(["NODEPORTRANGE", "PORTS", "ROLE", "LOWER USED", "UPPER USED"], ports),
-        table(["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED"], pools),
+        table(["SERVICEPOOL", "VALUES", "LOWER USED", "UPPER USED", "RESERVED", "COOLING", "FREE"], pools),
         table(
             ["LOAD BALANCER POOL", "KIND", "ADDRESSES", "IPV4 USED", "IPV6 USED", "RESERVED", "COOLING"],
             balancers,

@@ -133,3 +133,38 @@ async fn what_two_controllers_find_is_told_once() {
     let of_range = events.iter().filter(|(reason, _)| reason == "ClusterIPOutOfRange").count();
     assert_eq!(of_range, 1, "{events:?}");
 }
+
+#[tokio::test]
+async fn reserved_and_cooling_values_are_not_free_until_their_time_ends() {
+    let mut registry = Default::default();
+    let cluster =
+        started(reached, &[Controller::Pools], (Repair::Safe, false), Gauges::register(&mut registry));
+    let pools: Api<ServicePool> = Api::all(cluster.client.clone());
+    let mut reservation = json!({"address": "10.96.0.128", "namespace": "default", "name": "absent"});
+    let pool = json!({"metadata": {"name": "gold"},
+        "spec": {"addresses": ["10.96.0.128/31"], "coolDownSeconds": 600, "reservations": [reservation]}});
+    pools.create(&PostParams::default(), &serde_json::from_value(pool).unwrap()).await.unwrap();
+    let filling_with = async |used: i64, free: i64| {
+        let status = pools.get("gold").await.unwrap().status?;
+        status.v4.filter(|bands| (bands.upper.used, bands.upper.free) == (used, free))?;
+        status.conditions.into_iter().find(|condition| condition.type_ == "Filling")
+    };
+    cluster.create("a", address("10.96.0.129")).await;
+    cluster.until("the allocation", async |_: &Client| filling_with(1, 0).await).await;
+    cluster.services.delete("a", &DeleteParams::default()).await.unwrap();
+    let full = cluster.until("the cool-down", async |_: &Client| filling_with(0, 0).await).await;
+    assert_eq!(full.reason, "Full");
+    assert!(full.message.contains("with 1 reserved and 1 cooling down"), "{}", full.message);
+    for (state, count) in [("used", 0), ("free", 0), ("reserved", 1), ("cooling", 1)] {
+        let series = format!(r#"service_pool_values{{pool="gold",kind="ipv4",state="{state}"}}"#);
+        assert_eq!(value(&exposition(&registry).unwrap(), &series), Some(count), "{state}");
+    }
+
+    // No event marks either end.
+    let soon = k8s_openapi::jiff::Timestamp::now() + Duration::from_secs(4);
+    reservation["until"] = json!(format!("{soon:.0}"));
+    let shorter = Patch::Merge(json!({"spec": {"coolDownSeconds": 5, "reservations": [reservation]}}));
+    pools.patch("gold", &PatchParams::default(), &shorter).await.unwrap();
+    let empty = cluster.until("both ends", async |_: &Client| filling_with(0, 2).await).await;
+    assert_eq!(empty.reason, "EnoughLeft");
+}

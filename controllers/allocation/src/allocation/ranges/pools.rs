@@ -1,9 +1,11 @@
 //! Decides the status of a ServicePool. Pure.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::json;
-use service_allocators::pools::{Kind, Level, PoolUsage};
+use service_allocators::pools::{Availability, Kind, Level, Seconds};
 use service_api::crds::cooling::{self, CoolingPort};
 use service_api::crds::servicepool::{MAX_COOLING, User};
 use service_api::crds::{BandFill, Fill, ServicePool, ServicePoolStatus};
@@ -17,14 +19,23 @@ const USERS: usize = 5;
 /// The condition that says how full a pool is.
 const FILLING: &str = "Filling";
 
+type Usage = BTreeMap<Kind, Availability>;
+
+/// When the status of a pool next changes without any event, because a violation, a reservation or a cool-down ends.
+pub(crate) fn next_change(known: &Known, name: &str, now: Seconds) -> Option<Seconds> {
+    let usage = known.pool_state().availability(name, known.allocations(), now);
+    let releases = usage.into_values().filter_map(|values| values.withheld.first_available);
+    known.violations().filter_map(|(_, violation)| violation.until).chain(releases).min()
+}
+
 /// Decides for one pool.
 pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> RangeDecision {
     let name = pool.metadata.name.as_deref().unwrap_or_default();
-    let usage = known.pool_state().usage_of(name, known.allocations());
+    let usage = known.pool_state().availability(name, known.allocations(), now.as_second());
     let before = pool.status.clone().unwrap_or_default();
-    let ready = ready(known, name, usage.as_ref());
+    let ready = ready(known, name, &usage);
     let users = |kind| known.largest_users(name, kind, USERS).map(user).collect::<Vec<User>>();
-    let filling = filling(usage.as_ref(), level_in(&before.conditions));
+    let filling = filling(&usage, level_in(&before.conditions));
     let generation = pool.metadata.generation;
     let is_news = filling.level > level_in(&before.conditions);
     let event = is_news.then(|| (filling.level.reason(), fill_message(&filling.text, &users(filling.kind))));
@@ -42,7 +53,7 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
     let in_words = format!("{}{used}", ready.in_words());
     let conditions = with_condition(&before.conditions, ready, generation, now);
     let conditions = with_condition(&conditions, filling_condition, generation, now);
-    let fill = |kind| usage.as_ref().and_then(|usage| band_fill(usage, kind));
+    let fill = |kind| usage.get(&kind).map(band_fill);
     let mut status = ServicePoolStatus {
         observed_generation: generation,
         conditions: with_condition(&conditions, compliant(known, name), generation, now),
@@ -53,7 +64,7 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
         cooling_down: Vec::new(),
     };
     let cooling = known.pool_state().cooling_down(name, now.as_second(), MAX_COOLING);
-    // The end of a cool-down needs no write, because it follows from the recorded time.
+    // An expired entry alone needs no write, because its end follows from the recorded time.
     let is_new = cooling.iter().any(|value| !before.cooling_down.contains(value));
     status.cooling_down.clone_from(if is_new { &cooling } else { &before.cooling_down });
     let differs = pool.status.as_ref() != Some(&status);
@@ -66,10 +77,10 @@ pub(crate) fn decide(known: &Known, pool: &ServicePool, now: Timestamp) -> Range
 }
 
 /// A pool is ready if it has usable values of every kind that it lists.
-fn ready(known: &Known, name: &str, usage: Option<&PoolUsage>) -> WantedCondition {
+fn ready(known: &Known, name: &str, usage: &Usage) -> WantedCondition {
     let faults = known.pool_state().faults().iter().filter(|fault| fault.pool == name);
     let faults: Vec<&str> = faults.map(|fault| fault.text.as_str()).collect();
-    let empty = usage.into_iter().flat_map(|usage| &usage.kinds).find(|(_, bands)| !has_values(**bands));
+    let empty = usage.iter().find(|(_, values)| values.total_size() == 0);
     let (reason, message) = match empty {
         _ if !faults.is_empty() => ("Faulty", faults.join("; ")),
         Some((Kind::V4 | Kind::V6, _)) if !known.knows_addresses() => ("AddressesUnsupported",
@@ -106,13 +117,9 @@ fn replacing(status: &ServicePoolStatus, ports: &[CoolingPort]) -> serde_json::V
     patch
 }
 
-fn has_values([lower, upper]: [(u64, u64); 2]) -> bool {
-    lower != (0, 0) || upper != (0, 0)
-}
-
-fn band_fill(usage: &PoolUsage, kind: Kind) -> Option<BandFill> {
-    let [lower, upper] = usage.kinds.get(&kind)?;
-    Some(BandFill { lower: Fill::of(lower.0, lower.1), upper: Fill::of(upper.0, upper.1) })
+fn band_fill(values: &Availability) -> BandFill {
+    let [lower, upper] = [0, 1].map(|band| Fill::of(values.used[band], values.free[band]));
+    BandFill { lower, upper }
 }
 
 /// The level that the conditions of a pool record.
@@ -138,15 +145,15 @@ struct Filling {
 }
 
 /// The state of the fullest kind. `before` is the recorded level.
-fn filling(usage: Option<&PoolUsage>, before: Level) -> Filling {
-    let kinds = usage.into_iter().flat_map(|usage| usage.kinds.keys().map(move |kind| (usage, *kind)));
-    let levels = kinds.filter_map(|(usage, kind)| {
-        let (used, free) = usage.total(kind)?;
-        (used + free > 0).then(|| Filling {
-            level: before.next(used, free),
-            kind: Some(kind),
-            text: format!("{used} of {} {} are used", used + free, kind.noun()),
-        })
+fn filling(usage: &Usage, before: Level) -> Filling {
+    let levels = usage.iter().filter(|(_, values)| values.total_size() > 0).map(|(kind, values)| {
+        let (used, withheld) = (values.total_used(), values.withheld);
+        let others = if withheld.count() == 0 { String::new() } else { format!(", with {withheld}") };
+        Filling {
+            level: before.next(used + withheld.count(), values.total_free()),
+            kind: Some(*kind),
+            text: format!("{used} of {} {} are used{others}", values.total_size(), kind.noun()),
+        }
     });
     levels.max_by_key(|filling| filling.level).unwrap_or_default()
 }

@@ -16,7 +16,7 @@ use super::pools;
 use crate::allocation::work::{Queues, Subject};
 use crate::ledger::Ledger;
 
-/// The longest wait for a violation to expire.
+/// The longest wait for a violation, a reservation or a cool-down to end.
 const LONGEST_WAIT: Duration = Duration::from_hours(24);
 
 /// node-port-range-controller or service-pool-controller.
@@ -61,14 +61,14 @@ impl RangeController {
         }
     }
 
-    /// Returns when a violation expires, which changes the status without any event.
+    /// Returns when the status next changes without any event.
     async fn reconcile_pool(&self, attempt: &Attempt, name: &str) -> Outcome {
         let now = Timestamp::now();
         let planned = self.ledger.with(|known| {
             known.count_users();
             known.index_violations(now.as_second());
             let pool = known.pools().get(name)?;
-            let expiry = known.violations().filter_map(|(_, violation)| violation.until).min();
+            let expiry = pools::next_change(known, name, now.as_second());
             Some((pools::decide(known, pool, now), pool.clone(), expiry))
         });
         let Some((decision, pool, expiry)) = planned else { return Ok(None) };

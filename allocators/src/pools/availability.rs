@@ -1,0 +1,143 @@
+//! Counts the values of a pool that a new member can get, and those that reservations and cool-downs withhold.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use k8s_openapi::jiff::Timestamp;
+
+use super::{Key, Kind, Open, PoolId, Pools, Seconds, Value};
+use crate::plan::Allocations;
+
+/// The values of one kind that no Service holds, but that a new Service cannot get.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Withheld {
+    /// How many are reserved.
+    pub reserved: u64,
+    /// How many others are cooling down.
+    pub cooling: u64,
+    /// When the first of them becomes available.
+    pub first_available: Option<Seconds>,
+}
+
+impl Withheld {
+    /// How many there are.
+    pub const fn count(&self) -> u64 {
+        self.reserved + self.cooling
+    }
+}
+
+impl fmt::Display for Withheld {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} reserved and {} cooling down", self.reserved, self.cooling)?;
+        match self.first_available.and_then(|second| Timestamp::from_second(second).ok()) {
+            Some(time) => write!(f, ", of which the first is available at {time}"),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The values of one kind in a pool. Each array has the count of the lower band, then that of the upper band.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Availability {
+    /// All usable values.
+    pub size: [u64; 2],
+    /// Those that are allocated.
+    pub used: [u64; 2],
+    /// Those that any new member can get.
+    pub free: [u64; 2],
+    /// The others.
+    pub withheld: Withheld,
+}
+
+impl Availability {
+    /// The usable values of both bands.
+    pub const fn total_size(&self) -> u64 {
+        self.size[0].saturating_add(self.size[1])
+    }
+
+    /// The allocated values of both bands.
+    pub const fn total_used(&self) -> u64 {
+        self.used[0].saturating_add(self.used[1])
+    }
+
+    /// The free values of both bands.
+    pub const fn total_free(&self) -> u64 {
+        self.free[0].saturating_add(self.free[1])
+    }
+}
+
+/// Why a value is withheld, and until when. A reservation may have no end.
+struct Restriction {
+    is_reserved: bool,
+    until: Option<Seconds>,
+}
+
+impl Pools {
+    /// The availability at `now` of each kind of value that the pool of this name has.
+    pub fn availability(
+        &self,
+        name: &str,
+        ledger: &Allocations,
+        now: Seconds,
+    ) -> BTreeMap<Kind, Availability> {
+        let Some((id, _)) = self.names().find(|(_, own)| *own == name) else { return BTreeMap::new() };
+        Kind::ALL
+            .into_iter()
+            .filter_map(|kind| Some((kind, self.availability_of(id, kind, ledger, now)?)))
+            .collect()
+    }
+
+    fn availability_of(
+        &self,
+        id: PoolId,
+        kind: Kind,
+        ledger: &Allocations,
+        now: Seconds,
+    ) -> Option<Availability> {
+        let ranges: &dyn Open = if kind == Kind::Port { &ledger.ports } else { &ledger.addresses };
+        let parts = self.parts.get(&kind)?;
+        let bands = parts.fill(id, kind, ranges)?;
+        let open = [ranges.open(kind, false), ranges.open(kind, true)].concat();
+        let mut free = bands.map(|(_, unallocated)| unallocated);
+        let mut withheld = Withheld::default();
+        for (key, restriction) in self.restrictions(id, kind, now) {
+            let is_open = open.iter().any(|(start, end, _)| (*start..*end).contains(&key));
+            if !is_open || Value::at(kind, key).is_none_or(|value| ledger.contains(value)) {
+                continue;
+            }
+            let band = usize::from(parts.is_upper(key));
+            free[band] = free[band].saturating_sub(1);
+            if restriction.is_reserved {
+                withheld.reserved += 1;
+            } else {
+                withheld.cooling += 1;
+            }
+            withheld.first_available = withheld.first_available.into_iter().chain(restriction.until).min();
+        }
+        Some(Availability {
+            size: bands.map(|(used, unallocated)| used.saturating_add(unallocated)),
+            used: bands.map(|(used, _)| used),
+            free,
+            withheld,
+        })
+    }
+
+    /// The values that are reserved or cooling down at `now`. A value that is both counts as reserved.
+    fn restrictions(&self, id: PoolId, kind: Kind, now: Seconds) -> BTreeMap<Key, Restriction> {
+        let mut all: BTreeMap<Key, Restriction> = self
+            .reserved
+            .range((kind, 0)..=(kind, Key::MAX))
+            .filter(|(_, reserved)| reserved.pool == id && !reserved.is_over(now))
+            .map(|((_, key), reserved)| (*key, Restriction { is_reserved: true, until: reserved.until }))
+            .collect();
+        for (_, key, freed) in self.cooling[id.0].last(now, usize::MAX).filter(|(own, ..)| *own == kind) {
+            let cooled = freed.at.saturating_add(self.all[id.0].cool_down);
+            let restriction =
+                all.entry(key).or_insert(Restriction { is_reserved: false, until: Some(cooled) });
+            restriction.until = restriction.until.map(|until| until.max(cooled));
+        }
+        all
+    }
+}
