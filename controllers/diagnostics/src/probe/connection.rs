@@ -13,10 +13,11 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const FAILURES: u32 = 2;
 
 /// The network namespace of a client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub enum ClientKind {
     /// A new pod without labels.
+    #[default]
     Pod,
     /// A new pod on the host network.
     Node,
@@ -27,7 +28,7 @@ pub enum ClientKind {
 }
 
 /// Where a connection starts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Client {
     /// The kind of client.

@@ -73,7 +73,7 @@ pub enum PlanError {
 }
 
 /// The work of one client.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Task {
     /// Who connects.

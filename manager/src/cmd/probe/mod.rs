@@ -1,7 +1,7 @@
 //! `probe`: loads a Service, runs the connection tests that `service_controllers::probe` plans, and prints its verdict.
 
-mod objects;
-mod pods;
+pub(super) mod objects;
+pub(super) mod pods;
 mod text;
 
 use std::io::{self, ErrorKind, Write as _};
@@ -208,6 +208,6 @@ async fn handshake(host: &str, port: u16) -> Outcome {
 }
 
 /// Writes a line to standard error. A closed pipe must not prevent the clean-up.
-fn progress(line: &str) {
+pub(super) fn progress(line: &str) {
     let _ = writeln!(io::stderr(), "{}", printable(line));
 }

@@ -1,4 +1,4 @@
-//! Creates a probe's pods, waits for their results, and removes them.
+//! Creates a probe's pods, waits for their results, and removes them. `verify` runs its pods in the same way.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client};
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use service_controllers::error::{in_a_line, with_causes};
 use service_controllers::probe::{Incomplete, Plan, Results, Task, Template};
 use tokio::time::{Instant, sleep};
@@ -58,7 +59,7 @@ fn failed(action: &'static str, needs: &'static str) -> impl FnOnce(kube::Error)
     move |source| PodError::Request { action, needs, source: Box::new(source) }
 }
 
-fn describe(error: &kube::Error) -> String {
+pub(crate) fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => in_a_line(&status.message),
         error => with_causes(error),
@@ -66,7 +67,7 @@ fn describe(error: &kube::Error) -> String {
 }
 
 /// A 403 comes from authorization or from admission, and only the API server's message tells which.
-fn is_unauthorized(error: &kube::Error) -> bool {
+pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
     is_status(error, 403) && describe(error).contains(" is forbidden: User ")
 }
 
@@ -87,11 +88,13 @@ fn is_status(error: &kube::Error, code: u16) -> bool {
 }
 
 /// The objects of one probe. Call [`Self::remove`] whatever [`Self::create`] returns.
-pub(super) struct Pods<'a> {
+pub(crate) struct Pods<'a> {
     client: &'a Client,
     api: Api<Pod>,
     jobs: Api<Job>,
     template: Template,
+    /// Replaces the template's resources, if admission rejects those.
+    resources: Option<Value>,
     deadline: Instant,
     /// What may exist. It is set before each request, because one that fails may still have taken effect.
     has_job: bool,
@@ -100,7 +103,7 @@ pub(super) struct Pods<'a> {
 }
 
 impl<'a> Pods<'a> {
-    pub(super) fn new(client: &'a Client, template: &Template, timeout: Duration) -> Self {
+    pub(crate) fn new(client: &'a Client, template: &Template, timeout: Duration) -> Self {
         let namespace = &template.namespace;
         let (api, jobs) =
             (Api::namespaced(client.clone(), namespace), Api::namespaced(client.clone(), namespace));
@@ -110,6 +113,7 @@ impl<'a> Pods<'a> {
             jobs,
             template: template.clone(),
             deadline: Instant::now() + timeout,
+            resources: None,
             has_job: false,
             started: 0,
             job_uid: None,
@@ -117,41 +121,73 @@ impl<'a> Pods<'a> {
     }
 
     pub(super) async fn create(&mut self, plan: &Plan) -> Result<(), PodError> {
-        // Nothing is created unless it can be removed. A request for a missing object tests the permission.
-        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
-        if let Some(task) = plan.pods.first()
-            && let Err(error) = self.create_pod(&dry_run, 0, task, None).await
-        {
-            if !error.is_denied_by_admission() {
-                return Err(error);
-            }
-            // A LimitRange may reject the probe's small requests, and then has defaults for them.
-            self.template.omits_resources = true;
-            self.create_pod(&dry_run, 0, task, None).await.map_err(|_| error)?;
+        if let Some(task) = plan.pods.first() {
+            self.prepare(task).await?;
         }
+        self.start(&plan.pods).await
+    }
+
+    /// Checks that a task's pod can be created and removed, and creates the Job that will own the pods.
+    pub(crate) async fn prepare(&mut self, task: &Task) -> Result<(), PodError> {
+        self.choose_resources(task).await?;
+        // Nothing is created unless it can be removed. A request for a missing object tests the permission.
         delete(&self.api, &self.template.pod_name(0)).await.map_err(failed("delete pods", NEEDS_PODS))?;
         self.job_uid = self.create_job().await?;
-        self.start(&plan.pods).await
+        Ok(())
+    }
+
+    /// The template's small requests fit on a busy node, but a LimitRange may reject them. One that has a minimum or a maximum
+    /// also has defaults, and one that only limits the ratio admits requests that equal the limits.
+    async fn choose_resources(&mut self, task: &Task) -> Result<(), PodError> {
+        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+        let error = match self.create_pod(&dry_run, self.next_pod(task)).await {
+            Err(error) if error.is_denied_by_admission() => error,
+            result => return result,
+        };
+        let amounts = json!({"cpu": "200m", "memory": "128Mi"});
+        for resources in [json!({}), json!({"requests": amounts, "limits": amounts})] {
+            self.resources = Some(resources);
+            if self.create_pod(&dry_run, self.next_pod(task)).await.is_ok() {
+                return Ok(());
+            }
+        }
+        Err(error)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.started == 0
     }
 
     /// Creates a pod for each task.
     pub(super) async fn start(&mut self, tasks: &[Task]) -> Result<(), PodError> {
         for task in tasks {
-            self.started += 1;
-            self.create_pod(&PostParams::default(), self.started - 1, task, self.job_uid.as_deref()).await?;
+            self.start_edited(task, |_| ()).await?;
         }
         Ok(())
     }
 
-    async fn create_pod(
-        &self,
-        params: &PostParams,
-        index: usize,
+    /// Creates a task's pod after `edit` has changed its manifest, and returns its name.
+    pub(crate) async fn start_edited(
+        &mut self,
         task: &Task,
-        job: Option<&str>,
-    ) -> Result<(), PodError> {
-        let created =
-            self.api.create(params, &serde_json::from_value(self.template.pod(index, task, job))?).await;
+        edit: impl FnOnce(&mut Value),
+    ) -> Result<String, PodError> {
+        let (name, mut pod) = (self.template.pod_name(self.started), self.next_pod(task));
+        edit(&mut pod);
+        self.started += 1;
+        self.create_pod(&PostParams::default(), pod).await.map(|()| name)
+    }
+
+    fn next_pod(&self, task: &Task) -> Value {
+        let mut pod = self.template.pod(self.started, task, self.job_uid.as_deref());
+        if let Some(resources) = &self.resources {
+            pod["spec"]["containers"][0]["resources"] = resources.clone();
+        }
+        pod
+    }
+
+    async fn create_pod(&self, params: &PostParams, pod: Value) -> Result<(), PodError> {
+        let created = self.api.create(params, &serde_json::from_value(pod)?).await;
         created.map(drop).map_err(failed("create pods", NEEDS_PODS))
     }
 
@@ -217,16 +253,39 @@ impl<'a> Pods<'a> {
                 return ended;
             }
             if Instant::now() >= self.deadline {
-                let warning = objects::last_warning(self.client, &self.template.namespace, name).await;
-                let why = warning.unwrap_or_else(|| format!("it is {}", status.phase.unwrap_or_default()));
-                return Err(PodError::Timeout { pod, why: in_a_line(&why) });
+                return Err(self.timed_out(name, pod, status).await);
             }
             sleep(POLL).await;
         }
     }
 
+    /// Waits until a pod runs and has an address.
+    pub(crate) async fn running(&self, name: &str, timeout: Duration) -> Result<Pod, PodError> {
+        let (pod, deadline) = (format!("pod {name} ({})", self.template.image), Instant::now() + timeout);
+        loop {
+            let current = self.api.get(name).await.map_err(failed("get pods", NEEDS_PODS))?;
+            let status = current.status.clone().unwrap_or_default();
+            if ended(&pod, &status, &self.template.name).transpose()?.is_some() {
+                return Err(PodError::Container { pod, why: "it exited early".to_owned() });
+            }
+            if status.phase.as_deref() == Some("Running") && status.pod_ip.is_some() {
+                return Ok(current);
+            }
+            if Instant::now() >= deadline {
+                return Err(self.timed_out(name, pod, status).await);
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn timed_out(&self, name: &str, pod: String, status: PodStatus) -> PodError {
+        let warning = objects::last_warning(self.client, &self.template.namespace, name).await;
+        let why = warning.unwrap_or_else(|| format!("it is {}", status.phase.unwrap_or_default()));
+        PodError::Timeout { pod, why: in_a_line(&why) }
+    }
+
     /// A failure only prints a warning, so that it hides neither the results nor an earlier error.
-    pub(super) async fn remove(self) {
+    pub(crate) async fn remove(self) {
         let names: Vec<_> = (0..self.started).map(|index| self.template.pod_name(index)).collect();
         let pods = join_all(names.iter().map(|name| delete(&self.api, name))).await;
         let job = if self.has_job { delete(&self.jobs, &self.template.name).await } else { Ok(()) };
