@@ -91,6 +91,7 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
         ),
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
         Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
+        Ok((args::Action::Verify(args), _)) => run_to_completion(cmd::verify::run(&args), WRONG_USE),
         Ok((args::Action::InstallCrds(args), _)) => {
             run_to_completion(async { cmd::install_crds::run(&args).await.map(|()| true) }, FAILED)
         }

@@ -64,6 +64,15 @@ Examples:
   # Show the pods that would run on two nodes, with an image from your registry
   service-controller-manager probe web --node node-1,node-7 --image registry.example/busybox:1.37 --dry-run";
 
+pub(super) const VERIFY: &str = "\
+Examples:
+  # Test the current cluster, and change nothing outside a scratch namespace
+  service-controller-manager verify
+  # Also test a ServicePool and a ServiceCIDR
+  service-controller-manager verify --pools --service-cidrs
+  # Run two steps in CI, with an image from your registry
+  service-controller-manager verify --steps release,conditions --image registry.example/busybox:1.37 -o junit > verify.xml";
+
 pub(super) const PROXY: &str = "\
 Examples:
   # Program this node

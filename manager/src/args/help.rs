@@ -73,6 +73,19 @@ const SUMMARIES: &[Summary] = &[
         ],
     },
     Summary {
+        command: "verify",
+        about: "Test a cluster's allocation and EndpointSlices",
+        arguments: &[
+            ("steps", "Run only these steps"),
+            ("pools", "Also create and fill a ServicePool"),
+            ("service-cidrs", "Also add and remove a ServiceCIDR"),
+            ("image", "BusyBox image for the pods"),
+            ("cleanup", "Only remove what killed runs left behind"),
+            ("output", "Output format, such as json or junit"),
+            KUBECONFIG,
+        ],
+    },
+    Summary {
         command: "ranges",
         about: "Show how full the address and node port ranges are",
         arguments: &[NAMESPACE, DUMP, ("if-cidr", "Show the effect of another range"), OUTPUT, KUBECONFIG],
@@ -166,7 +179,7 @@ pub(crate) fn arrange(root: Command, arguments: &[OsString]) -> Command {
     let program = root.get_bin_name().unwrap_or(root.get_name()).to_owned();
     let about = root.get_about().map(ToString::to_string).unwrap_or_default();
     root.about(wrap(&about, WIDTH))
-        .help_template("{about}\n\n{usage-heading} {usage}\n\nCommands:\n{subcommands}{after-help}")
+        .help_template("{about}\n\n{usage-heading} {usage}\nCommands:\n{subcommands}{after-help}")
         .after_help(format!("Start with: {program} lab --demo"))
         .mut_subcommands(|command| {
             let mut summaries = SUMMARIES.iter().enumerate();

@@ -21,6 +21,7 @@ mod run;
 mod shell;
 mod simulate;
 mod survey;
+mod verify;
 mod webhook;
 
 pub(crate) use announce::AnnounceArgs;
@@ -49,6 +50,7 @@ pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathErro
 pub use shell::{CompletionArgs, ManArgs};
 pub use simulate::SimulateArgs;
 pub use survey::{OutputFormat, RangesArgs};
+pub(crate) use verify::{VerifyArgs, VerifyFormat};
 pub(crate) use webhook::WebhookFlags;
 pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
 

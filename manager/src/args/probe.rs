@@ -8,7 +8,7 @@ use service_api::names::{dns_label, dns_subdomain};
 use super::{ColorMode, ExplainFormat, GoDuration, LoggingArgs, PlaceArgs, check::FailOn};
 
 /// The BusyBox of Kubernetes' own tests, pinned by the digest of its multi-architecture index.
-const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9";
+pub(super) const IMAGE: &str = "registry.k8s.io/e2e-test-images/busybox:1.36.1-1@sha256:a9155b13325b2abef48e71de77bb8ac015412a566829f621d06bfae5c699b1b9";
 
 #[derive(Debug, Args)]
 pub(crate) struct ProbeArgs {
@@ -76,7 +76,7 @@ fn node(text: &str) -> Result<String, String> {
     dns_subdomain(text).into_iter().next().map_or_else(|| Ok(text.to_owned()), Err)
 }
 
-fn timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn timeout(text: &str) -> Result<Duration, String> {
     let GoDuration(duration) = text.parse::<GoDuration>().map_err(|error| error.to_string())?;
     let is_valid = (Duration::from_secs(1)..=Duration::from_hours(1)).contains(&duration);
     is_valid.then_some(duration).ok_or_else(|| "expected a duration from 1s to 1h".to_owned())

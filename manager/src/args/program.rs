@@ -4,7 +4,7 @@
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use super::{AddedFlags, AnnounceArgs, CheckArgs, Cli, Command, PlaceArgs, ProbeArgs, examples};
+use super::{AddedFlags, AnnounceArgs, CheckArgs, Cli, Command, PlaceArgs, ProbeArgs, VerifyArgs, examples};
 
 #[derive(Debug, Parser)]
 #[command(name = "service-controller-manager", version, max_term_width = 100)]
@@ -25,6 +25,10 @@ pub(crate) enum Action {
     /// does.
     #[command(after_help = examples::PROBE)]
     Probe(Box<ProbeArgs>),
+    /// Test a cluster's allocation and EndpointSlices in a scratch namespace. Exits with 0 if no step failed, 1 if one did, and
+    /// 2 if it could not run.
+    #[command(after_help = examples::VERIFY)]
+    Verify(Box<VerifyArgs>),
     #[command(flatten)]
     Library(Box<Command>),
     /// Answer ARP and NDP on this node for the addresses of LoadBalancer Services.

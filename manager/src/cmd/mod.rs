@@ -20,6 +20,7 @@ mod run;
 mod shadow;
 mod shell;
 mod simulate;
+pub(crate) mod verify;
 mod webhook;
 
 use std::io;

@@ -13,3 +13,4 @@ mod ranges;
 mod release;
 mod repository;
 mod simulate;
+mod verify;

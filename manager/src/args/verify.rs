@@ -1,0 +1,57 @@
+//! `verify`: tests of a cluster's allocation and EndpointSlices.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum, value_parser};
+
+use super::probe::{IMAGE, timeout};
+use super::{ColorMode, LoggingArgs, PlaceArgs};
+
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Run only these steps.
+    #[arg(long, env = "SCM_STEPS", value_name = "NAME[,NAME]", value_delimiter = ',')]
+    pub(crate) steps: Vec<String>,
+    /// Skip these steps.
+    #[arg(long, env = "SCM_SKIP", value_name = "NAME[,NAME]", value_delimiter = ',')]
+    pub(crate) skip: Vec<String>,
+    /// Also create and fill a small ServicePool that selects only the scratch namespace.
+    #[arg(long, env = "SCM_POOLS")]
+    pub(crate) pools: bool,
+    /// Also add and remove a small ServiceCIDR. A Service that another client creates meanwhile may get an address from it.
+    #[arg(long, env = "SCM_SERVICE_CIDRS")]
+    pub(crate) service_cidrs: bool,
+    /// Also start one pod more than fits into an EndpointSlice, which is 101 pods by default.
+    #[arg(long, env = "SCM_SLICE_SPLIT")]
+    pub(crate) slice_split: bool,
+    /// The size at which --slice-split expects the controller to split a slice.
+    #[arg(long, env = "SCM_MAX_ENDPOINTS_PER_SLICE", value_name = "N", default_value_t = 100, value_parser = value_parser!(u16).range(1..=1000))]
+    pub(crate) max_endpoints_per_slice: u16,
+    /// Image of the pods. Any image with a `sleep` command works.
+    #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
+    pub(crate) image: String,
+    /// Maximum time to wait for each change, such as the start of a pod or the update of a slice.
+    #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = timeout)]
+    pub(crate) timeout: Duration,
+    /// Run no steps, and remove what killed runs left behind. Runs in progress are not affected.
+    #[arg(long, env = "SCM_CLEANUP", conflicts_with_all = ["steps", "skip", "pools", "service_cidrs", "slice_split"])]
+    pub(crate) cleanup: bool,
+    #[command(flatten)]
+    pub(crate) place: PlaceArgs,
+    /// Output format. With any other than text, progress goes to standard error.
+    #[arg(short, long, env = "SCM_OUTPUT", value_name = "FORMAT", default_value = "text")]
+    pub(crate) output: VerifyFormat,
+    /// When to use color.
+    #[arg(long, env = "SCM_COLOR", value_name = "WHEN", default_value = "auto")]
+    pub(crate) color: ColorMode,
+    #[command(flatten)]
+    pub(crate) logging: LoggingArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum VerifyFormat {
+    Text,
+    Json,
+    Yaml,
+    Junit,
+}

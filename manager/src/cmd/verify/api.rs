@@ -1,0 +1,201 @@
+//! The requests of a run, in JSON. An unexpected response fails the step, and a missing response aborts the run.
+
+use std::fmt;
+use std::time::Duration;
+
+use http::{Method, Request, header::CONTENT_TYPE};
+use kube::Client;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+use service_client::source::{Fetched, Item, Query, fetch};
+use service_controllers::error::{in_a_line, with_causes};
+use service_controllers::objects::stored;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::outcome::{Outcome, Stop};
+use crate::cmd::probe::pods::is_unauthorized;
+
+pub(super) const NAMESPACES: &str = "/api/v1/namespaces";
+pub(super) const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+pub(super) const IP_ADDRESSES: &str = "/apis/networking.k8s.io/v1/ipaddresses";
+pub(super) const SERVICE_POOLS: &str = "/apis/service-control-plane.io/v1alpha1/servicepools";
+pub(super) const NODE_PORTS: &str = "/apis/service-control-plane.io/v1alpha1/nodeports";
+pub(super) const NODE_PORT_RANGES: &str = "/apis/service-control-plane.io/v1alpha1/nodeportranges";
+
+/// The pause between two checks doubles from the first of these to the second.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// An error response of the API server.
+#[derive(Debug)]
+pub(super) struct Rejection {
+    request: String,
+    pub(super) code: u16,
+    pub(super) message: String,
+}
+
+impl Rejection {
+    /// Kubernetes reports this only in the text of a validation error.
+    pub(super) fn is_already_allocated(&self) -> bool {
+        self.message.contains("already allocated")
+    }
+}
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "status {}: {}", self.code, in_a_line(&self.message))
+    }
+}
+
+impl From<Rejection> for Stop {
+    fn from(rejection: Rejection) -> Self {
+        Self::fail(format!("{} to succeed", rejection.request), rejection.to_string())
+    }
+}
+
+pub(super) type Response = Result<Json, Rejection>;
+
+#[derive(Clone)]
+pub(super) struct Api {
+    pub(super) client: Client,
+    /// How long to wait for each expected change.
+    pub(super) timeout: Duration,
+    pub(super) interrupted: CancellationToken,
+}
+
+impl Api {
+    /// A signal takes effect between requests, because a cancelled request could create an object after the clean-up.
+    pub(super) fn check_interrupted(&self) -> Outcome<()> {
+        if self.interrupted.is_cancelled() {
+            return Err(Stop::Abort("interrupted before verify finished".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Sends a request that the server may reject. A throttled request is repeated.
+    pub(super) async fn send(&self, method: Method, path: &str, body: &Json) -> Outcome<Response> {
+        let description = format!("{method} {path}");
+        let abort = |why: String| Stop::Abort(format!("cannot {description}: {why}"));
+        let content_type = if method == Method::PATCH {
+            "application/strategic-merge-patch+json"
+        } else {
+            "application/json"
+        };
+        let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            self.check_interrupted()?;
+            let request = Request::builder().method(&method).uri(path).header(CONTENT_TYPE, content_type);
+            let request = request.body(body.clone()).map_err(|error| abort(error.to_string()))?;
+            let error = match self.client.request(request).await {
+                Ok(object) => return Ok(Ok(object)),
+                Err(error) => error,
+            };
+            let kube::Error::Api(status) = &error else { return Err(abort(with_causes(&error))) };
+            let (code, message) = (status.code, status.message.clone());
+            if code == 429 && Instant::now() < deadline {
+                sleep(LONGEST_PAUSE).await;
+            } else if matches!(code, 401 | 429) || is_unauthorized(&error) {
+                return Err(abort(message));
+            } else {
+                return Ok(Err(Rejection { request: description, code, message }));
+            }
+        }
+    }
+
+    pub(super) async fn create(&self, path: &str, object: &Json) -> Outcome<Json> {
+        Ok(self.send(Method::POST, path, object).await??)
+    }
+
+    pub(super) async fn patch(&self, path: &str, patch: &Json) -> Outcome<Json> {
+        Ok(self.send(Method::PATCH, path, patch).await??)
+    }
+
+    /// Returns null if the object does not exist.
+    pub(super) async fn get(&self, path: &str) -> Outcome<Json> {
+        null_if_missing(self.send(Method::GET, path, &Json::Null).await?)
+    }
+
+    /// Deletes an object, unless it is already gone.
+    pub(super) async fn delete(&self, path: &str) -> Outcome<()> {
+        null_if_missing(self.send(Method::DELETE, path, &Json::Null).await?).map(drop)
+    }
+
+    /// Lists objects page by page. A kind that the server does not have gives an empty list.
+    pub(super) async fn list<T: DeserializeOwned>(&self, query: Query) -> Outcome<Vec<T>> {
+        self.check_interrupted()?;
+        let mut found = Vec::new();
+        let mut keep = |item: Item<'_>| stored::from_slice(item.json).map(|object| found.push(object));
+        match fetch(&self.client, &query, &mut keep).await {
+            Ok(Fetched::Whole | Fetched::NotFound) => Ok(found),
+            Ok(Fetched::Refused(why)) => Err(Stop::Abort(why)),
+            Err(error) => Err(Stop::Abort(error.to_string())),
+        }
+    }
+
+    /// Repeats a check while it fails, and returns its last failure at the timeout.
+    pub(super) async fn eventually<T>(&self, check: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
+        let deadline = Instant::now() + self.timeout;
+        let mut pause = SHORTEST_PAUSE;
+        loop {
+            match check().await {
+                Err(Stop::Fail { .. }) if Instant::now() < deadline => sleep(pause).await,
+                outcome => return outcome,
+            }
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+    }
+
+    /// Waits until an object no longer exists.
+    pub(super) async fn wait_until_gone(&self, path: &str) -> Outcome<()> {
+        self.eventually(async || match self.get(path).await? {
+            Json::Null => Ok(()),
+            object => {
+                let (kind, name) = (text(&object["kind"]), name_of(&object));
+                Err(Stop::fail(format!("{kind} {name} to be removed"), "that it still exists"))
+            }
+        })
+        .await
+    }
+
+    /// Waits until an object has a condition with this status.
+    pub(super) async fn wait_for_condition(&self, path: &str, name: &str, status: &str) -> Outcome<()> {
+        self.eventually(async || {
+            let object = self.get(path).await?;
+            let seen = match condition(&object, name) {
+                Some(found) if found["status"] == status => return Ok(()),
+                Some(found) => format!("{name}={}: {}", text(&found["status"]), text(&found["message"])),
+                None if object.is_null() => "no such object".to_owned(),
+                None => "no such condition".to_owned(),
+            };
+            Err(Stop::fail(format!("the condition {name}={status} on {path}"), seen))
+        })
+        .await
+    }
+}
+
+fn null_if_missing(response: Response) -> Outcome<Json> {
+    match response {
+        Err(rejection) if rejection.code == 404 => Ok(Json::Null),
+        response => Ok(response?),
+    }
+}
+
+/// The elements of an optional array.
+pub(super) fn items(array: &Json) -> impl Iterator<Item = &Json> {
+    array.as_array().into_iter().flatten()
+}
+
+/// The content of an optional string.
+pub(super) fn text(string: &Json) -> &str {
+    string.as_str().unwrap_or_default()
+}
+
+pub(super) fn name_of(object: &Json) -> &str {
+    text(&object["metadata"]["name"])
+}
+
+pub(super) fn condition<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
+    items(&object["status"]["conditions"]).find(|condition| condition["type"] == name)
+}

@@ -1,0 +1,240 @@
+//! The ranges that apply to the scratch namespace, and which of their values a step may use. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::{fmt, ops};
+
+use ipnet::IpNet;
+use service_allocators::bands::{address_band, port_band};
+use service_allocators::pools::{Kind, Pools, Value};
+use service_allocators::{Family, NodePortRange, ServicePrefix, prefix};
+use service_api::crds::{self, Role, ServicePool};
+
+/// How much of a band is searched. Before Kubernetes 1.33, only the first 65,536 addresses of an IPv6 range are usable.
+const SEARCHED: u128 = 65_000;
+/// A step holds at most five values of a kind, and must leave as many to other clients.
+const HEADROOM: usize = 10;
+/// With a cool-down, the values of all steps add up.
+const HEADROOM_WITH_COOL_DOWN: usize = 64;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Band {
+    Lower,
+    Upper,
+}
+
+/// A range of cluster IPs or node ports, with its bands as numbers.
+#[derive(Debug, Clone)]
+pub(super) struct Range {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    lower: ops::Range<u128>,
+    upper: ops::Range<u128>,
+}
+
+impl Range {
+    fn new(kind: Kind, name: String, all: ops::Range<u128>, band: u64) -> Self {
+        let boundary = all.start.saturating_add(band.into()).min(all.end);
+        Self { kind, name, lower: all.start..boundary, upper: boundary..all.end }
+    }
+
+    pub(super) fn of_prefix(cidr: ServicePrefix) -> Self {
+        let first = prefix::number(cidr.base()).saturating_add(1);
+        let all = first..first.saturating_add(cidr.usable().into());
+        Self::new(Kind::of(cidr.family()), cidr.to_string(), all, address_band(cidr.size()))
+    }
+
+    pub(super) fn of_ports(ports: NodePortRange, band: Option<i32>) -> Self {
+        let band = band.map_or(port_band(ports.size()), |band| band.unsigned_abs().into());
+        let first = u128::from(ports.first());
+        let all = first..first + u128::from(ports.size());
+        Self::new(Kind::Port, ports.to_string(), all, band)
+    }
+
+    /// Unlike a ServiceCIDR, a pool includes the first and last address of its CIDR.
+    fn of_pool_cidr(net: IpNet, band: Option<i64>) -> Self {
+        let all = prefix::number(net.network())..prefix::number(net.broadcast()).saturating_add(1);
+        let band = match (band, address_band(all.end - all.start)) {
+            (Some(band), _) => band.unsigned_abs(),
+            (None, 0) => 0,
+            // The default band ends where it would in a ServiceCIDR.
+            (None, band) => band + 1,
+        };
+        Self::new(Kind::of(Family::of(net.addr())), net.to_string(), all, band)
+    }
+
+    fn band(&self, band: Band) -> &ops::Range<u128> {
+        match band {
+            Band::Lower => &self.lower,
+            Band::Upper => &self.upper,
+        }
+    }
+
+    fn band_contains(&self, band: Band, value: Value) -> bool {
+        value.kind() == self.kind && self.band(band).contains(&number(value))
+    }
+
+    pub(super) fn contains(&self, value: Value) -> bool {
+        self.band_contains(Band::Lower, value) || self.band_contains(Band::Upper, value)
+    }
+
+    /// The values of a band, in a rotation that `seed` chooses.
+    fn values(&self, band: Band, seed: u32) -> impl Iterator<Item = Value> + use<> {
+        let (kind, ops::Range { start, end }) = (self.kind, self.band(band).clone());
+        let length = SEARCHED.min(end - start);
+        (0..length).filter_map(move |index| value(kind, start + (index + u128::from(seed)) % length))
+    }
+}
+
+impl fmt::Display for Range {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let span = |band: &ops::Range<u128>| {
+            let last = value(self.kind, band.clone().next_back()?)?;
+            Some(format!("{}-{last}", value(self.kind, band.start)?))
+        };
+        let [lower, upper] = [&self.lower, &self.upper].map(|band| span(band).unwrap_or("empty".to_owned()));
+        write!(f, "{} (lower band {lower}, upper band {upper})", self.name)
+    }
+}
+
+fn number(value: Value) -> u128 {
+    match value {
+        Value::Address(address) => prefix::number(address),
+        Value::Port(port) => port.into(),
+    }
+}
+
+fn value(kind: Kind, number: u128) -> Option<Value> {
+    match kind {
+        Kind::V4 => prefix::address(Family::V4, number).map(Value::Address),
+        Kind::V6 => prefix::address(Family::V6, number).map(Value::Address),
+        Kind::Port => u16::try_from(number).ok().map(Value::Port),
+    }
+}
+
+pub(super) fn port_range(first: i32, last: i32) -> Option<NodePortRange> {
+    NodePortRange::new(first.try_into().ok()?, last.try_into().ok()?)
+}
+
+/// The ranges and rules of a cluster, and the values that were taken at the start of the run.
+pub(super) struct Bands {
+    /// The ranges of the API server.
+    pub(super) server: Vec<Range>,
+    pub(super) port_ranges: Vec<crds::NodePortRange>,
+    pub(super) pools: Pools,
+    /// The pools that select the run's Services.
+    own_pools: BTreeMap<Kind, ServicePool>,
+    taken: BTreeSet<Value>,
+}
+
+impl Bands {
+    pub(super) fn new(server: Vec<Range>, taken: BTreeSet<Value>) -> Self {
+        Self { server, port_ranges: Vec::new(), pools: Pools::default(), own_pools: BTreeMap::new(), taken }
+    }
+
+    /// Applies the cluster's pools, given the labels of the run's Services and of their namespace.
+    pub(super) fn set_pools(
+        &mut self,
+        pools: &[ServicePool],
+        service: &BTreeMap<String, String>,
+        namespace: &BTreeMap<String, String>,
+    ) {
+        self.pools = Pools::new(pools);
+        let membership = self.pools.membership(service, namespace);
+        for kind in Kind::ALL {
+            let name =
+                self.pools.names().find(|(id, _)| membership.pool(kind) == Some(*id)).map(|(_, name)| name);
+            let pool = pools.iter().find(|pool| pool.metadata.name.as_deref() == name);
+            self.own_pools.extend(pool.map(|pool| (kind, pool.clone())));
+        }
+        let cooling = pools.iter().flat_map(|pool| &pool.status).flat_map(|status| &status.cooling_down);
+        self.taken.extend(cooling.filter_map(|cooling| Value::parse(&cooling.value)));
+    }
+
+    pub(super) fn own_pool(&self, kind: Kind) -> Option<&ServicePool> {
+        self.own_pools.get(&kind)
+    }
+
+    pub(super) fn own_pool_name(&self, kind: Kind) -> Option<&str> {
+        self.own_pool(kind)?.metadata.name.as_deref()
+    }
+
+    /// The ranges from which the run's Services should get values of this kind.
+    pub(super) fn ranges(&self, kind: Kind) -> Vec<Range> {
+        let mut ranges: Vec<Range> = if let Some(ServicePool { spec, .. }) = self.own_pool(kind) {
+            let band = spec.lower_band.unwrap_or_default();
+            let cidrs = spec.addresses.iter().filter_map(|cidr| cidr.parse().ok());
+            let ports = spec.node_ports.iter().filter_map(|span| port_range(span.first_port, span.last_port));
+            cidrs
+                .map(|cidr| Range::of_pool_cidr(cidr, band.addresses))
+                .chain(ports.map(|ports| Range::of_ports(ports, band.node_ports)))
+                .collect()
+        } else {
+            let dynamic =
+                self.port_ranges.iter().map(|range| &range.spec).filter(|spec| spec.role == Role::Dynamic);
+            dynamic
+                .filter_map(|spec| {
+                    Some(Range::of_ports(port_range(spec.first_port, spec.last_port)?, spec.lower_band))
+                })
+                .chain(self.server.iter().cloned())
+                .collect()
+        };
+        let mut names = BTreeSet::new();
+        ranges.retain(|range| range.kind == kind && names.insert(range.name.clone()));
+        ranges
+    }
+
+    /// Whether a value is unused, and no rule sets it aside for other Services.
+    fn is_free(&self, value: Value) -> bool {
+        !self.taken.contains(&value)
+            && self.server.iter().any(|range| range.contains(value))
+            && self.pools.pool_of(value) == self.own_pool_name(value.kind())
+            && self.pools.reserved_for(value).is_none()
+            && !self.is_withheld(value)
+    }
+
+    /// Whether a NodePortRange keeps the value from automatic allocation.
+    fn is_withheld(&self, value: Value) -> bool {
+        let Value::Port(port) = value else { return false };
+        let mut specs = self.port_ranges.iter().map(|range| &range.spec);
+        specs.any(|spec| {
+            spec.role != Role::Dynamic && (spec.first_port..=spec.last_port).contains(&port.into())
+        })
+    }
+
+    /// The free values of a band. Concurrent runs have different seeds, so they start at different values.
+    pub(super) fn free(&self, kind: Kind, band: Band, seed: u32) -> impl Iterator<Item = Value> {
+        let all = self.ranges(kind).into_iter().flat_map(move |range| range.values(band, seed));
+        all.filter(|value| self.is_free(*value))
+    }
+
+    /// Aligned blocks of `size` free values in the upper band.
+    pub(super) fn free_blocks(&self, kind: Kind, size: u8, seed: u32) -> impl Iterator<Item = Vec<Value>> {
+        let size = u128::from(size);
+        let firsts =
+            self.free(kind, Band::Upper, seed).map(number).filter(move |first| first.is_multiple_of(size));
+        firsts.filter_map(move |first| {
+            (0..size).map(|index| value(kind, first + index).filter(|value| self.is_free(*value))).collect()
+        })
+    }
+
+    /// The number of free values that a run needs, if there are fewer.
+    pub(super) fn missing_headroom(&self, kind: Kind) -> Option<usize> {
+        let cools_down = self.own_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0);
+        let needed = if cools_down { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
+        // Ranges may overlap.
+        let mut seen = BTreeSet::new();
+        let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
+        (free.filter(|value| seen.insert(*value)).take(needed).count() < needed).then_some(needed)
+    }
+
+    /// Whether automatic allocation may give this value. It uses a range's lower band only when the upper one runs out.
+    pub(super) fn may_be_chosen(&self, value: Value) -> bool {
+        let is_running_out = |range: &Range| {
+            range.values(Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()
+        };
+        let allows = |range: &Range| {
+            range.band_contains(Band::Upper, value) || (range.contains(value) && is_running_out(range))
+        };
+        !self.is_withheld(value) && self.ranges(value.kind()).iter().any(allows)
+    }
+}

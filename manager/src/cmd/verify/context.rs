@@ -1,0 +1,71 @@
+//! What the steps of one run share.
+
+use serde_json::Value as Json;
+use service_allocators::pools::Kind;
+use service_controllers::probe::Template;
+use tokio::sync::OnceCell;
+
+use super::api::{Api, name_of};
+use super::backends::Backends;
+use super::installed::Installed;
+use super::outcome::{Outcome, Stop};
+use super::services::Services;
+use super::survey::Survey;
+use crate::args::VerifyArgs;
+use crate::cmd::probe::objects::assigns_users;
+
+/// The cluster removes the pods of a killed run after this many times `--timeout`, which is more than their steps can wait.
+const POD_LIFETIME: u32 = 30;
+
+pub(super) struct Context<'a> {
+    pub(super) args: &'a VerifyArgs,
+    pub(super) api: &'a Api,
+    pub(super) installed: &'a Installed,
+    pub(super) namespace: &'a Json,
+    pub(super) services: Services<'a>,
+    pub(super) backends: Backends<'a>,
+    /// Chooses the values that the steps request.
+    pub(super) seed: u32,
+    survey: OnceCell<Outcome<Survey>>,
+}
+
+impl<'a> Context<'a> {
+    pub(super) async fn new(
+        args: &'a VerifyArgs,
+        api: &'a Api,
+        installed: &'a Installed,
+        namespace: &'a Json,
+    ) -> Self {
+        let mut template = Template::default();
+        (template.name, template.namespace) = ("backend".to_owned(), name_of(namespace).to_owned());
+        template.image.clone_from(&args.image);
+        template.deadline = args.timeout * POD_LIFETIME;
+        template.user_is_assigned = assigns_users(&api.client, name_of(namespace)).await;
+        Self {
+            args,
+            api,
+            installed,
+            namespace,
+            services: Services::new(api, name_of(namespace)),
+            backends: Backends::new(api, template),
+            seed: uuid::Uuid::new_v4().as_fields().0,
+            survey: OnceCell::new(),
+        }
+    }
+
+    /// The first step that needs the survey takes it, so a cluster that rejects Services fails steps instead of the run.
+    pub(super) async fn survey(&self) -> Outcome<&Survey> {
+        let take = || Survey::take(self.api, &self.services, self.installed, self.namespace);
+        self.survey.get_or_init(take).await.as_ref().map_err(Stop::clone)
+    }
+
+    /// The survey for a step that allocates. Skips the step if it could take the last values of a range or pool.
+    pub(super) async fn survey_with_headroom(&self) -> Outcome<&Survey> {
+        let survey = self.survey().await?;
+        let shortage = |kind: Kind| Some((kind.noun(), survey.bands.missing_headroom(kind)?));
+        match survey.kinds().find_map(shortage) {
+            Some((noun, needed)) => Err(Stop::skip(format!("fewer than {needed} {noun} are free"))),
+            None => Ok(survey),
+        }
+    }
+}

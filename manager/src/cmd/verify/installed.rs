@@ -1,0 +1,86 @@
+//! Finds the components of this project that a cluster has, whether or not they work.
+
+use serde_json::Value as Json;
+use service_allocators::NodePortRange;
+use service_client::source::Query;
+
+use super::api::{Api, items, name_of, text};
+use super::outcome::Outcome;
+
+pub(super) const WEBHOOK: &str = "service-webhook";
+pub(super) const LEDGER: &str = "service-ledger";
+
+/// The workloads in `manifests/`. The chart gives them the same names, in any namespace.
+const WORKLOADS: &[(&str, &str)] = &[
+    ("daemonsets", "service-announcer"),
+    ("daemonsets", "service-node-proxy"),
+    ("deployments", "service-controller-manager"),
+    ("deployments", "service-endpoint-health"),
+    ("deployments", LEDGER),
+    ("deployments", "service-load-balancer"),
+    ("deployments", "service-shadow"),
+    ("statefulsets", WEBHOOK),
+];
+
+pub(super) struct Installed {
+    pub(super) version: String,
+    pub(super) is_lab: bool,
+    /// Whether the API server should call the webhook, which the lab never does.
+    pub(super) has_webhook: bool,
+    pub(super) has_ledger: bool,
+    pub(super) workloads: Vec<Json>,
+}
+
+impl Installed {
+    pub(super) async fn find(api: &Api) -> Outcome<Self> {
+        let version = text(&api.get("/version").await?["gitVersion"]).to_owned();
+        let is_lab = version.ends_with("+service-lab");
+        let workloads = workloads(api).await?;
+        let has_workload = |name: &str| workloads.iter().any(|workload| name_of(workload) == name);
+        let configurations: Vec<Json> = api
+            .list(Query::list("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations"))
+            .await?;
+        let is_configured = configurations
+            .iter()
+            .flat_map(|configuration| items(&configuration["webhooks"]))
+            .any(|webhook| webhook["name"] == "mutate.service-control-plane.io");
+        // The binding also shows a ledger that runs outside the cluster. Its CRDs and its Lease would outlive an uninstall.
+        let binding =
+            api.get(&format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{LEDGER}")).await?;
+        Ok(Self {
+            version,
+            is_lab,
+            has_webhook: !is_lab && (is_configured || has_workload(WEBHOOK)),
+            has_ledger: is_lab || has_workload(LEDGER) || !binding.is_null(),
+            workloads,
+        })
+    }
+
+    pub(super) fn enforces_pools(&self) -> bool {
+        self.is_lab || self.has_webhook
+    }
+}
+
+pub(super) async fn workloads(api: &Api) -> Outcome<Vec<Json>> {
+    let mut found = Vec::new();
+    for (resource, name) in WORKLOADS {
+        let all = Query::list(format!("/apis/apps/v1/{resource}"));
+        found
+            .extend(api.list::<Json>(all.selected("fieldSelector", &format!("metadata.name={name}"))).await?);
+    }
+    Ok(found)
+}
+
+/// A workload's `--service-node-port-range`. Returns nothing if the value is not in its manifest, as with a ConfigMap.
+pub(super) fn node_port_range(workload: &Json) -> Option<NodePortRange> {
+    let container = &workload["spec"]["template"]["spec"]["containers"][0];
+    let arguments = items(&container["command"]).chain(items(&container["args"]));
+    let words = arguments.flat_map(|argument| text(argument).split('='));
+    let flag = words.skip_while(|word| *word != "--service-node-port-range").nth(1);
+    let variable =
+        items(&container["env"]).find(|variable| variable["name"] == "SCM_SERVICE_NODE_PORT_RANGE");
+    match flag.or(variable.map(|variable| text(&variable["value"]))) {
+        Some(value) => value.parse().ok(),
+        None => container["envFrom"].is_null().then(NodePortRange::default),
+    }
+}

@@ -1,0 +1,206 @@
+//! `verify`: tests a cluster's allocation and EndpointSlices in a scratch namespace.
+//!
+//! This module runs the table in [`steps`], and cleans up however the run ends.
+
+mod api;
+mod backends;
+mod bands;
+mod context;
+mod installed;
+mod outcome;
+mod permissions;
+mod report;
+mod scratch;
+mod services;
+mod steps;
+mod survey;
+
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use service_client::bounded::bounded_by;
+use service_client::source::printable;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use self::api::{Api, NAMESPACES, SERVICE_CIDRS, name_of};
+use self::context::Context;
+use self::installed::Installed;
+use self::outcome::{Outcome, Stop, listed};
+use self::report::{Report, StepReport, Verdict};
+use self::steps::{STEPS, Step};
+use super::probe::progress;
+use crate::args::{ColorMode, ExplainFormat, VerifyArgs, VerifyFormat};
+use crate::cluster::{self, ClusterError, Watched};
+use crate::output::{printed, to_stdout};
+use crate::paint::Paint;
+use crate::shutdown;
+use crate::trace::{self, TraceError};
+
+/// kube-apiserver gives up on a write after 34 s, so a request that is abandoned later creates nothing.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Why the run could not start or finish.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VerifyError {
+    #[error(transparent)]
+    Trace(#[from] TraceError),
+    #[error("there is no step {:?}; the steps are {}", .0, listed(STEPS.iter().map(|step| step.name)))]
+    UnknownStep(String),
+    #[error("the step {step} {reason}")]
+    MissingFlag { step: &'static str, reason: &'static str },
+    #[error("{}", cluster::with_next_step(.0))]
+    Cluster(#[from] ClusterError),
+    #[error("cannot listen for signals: {0}")]
+    Signals(io::Error),
+    #[error("{}", printable(&.0.to_string()))]
+    Stopped(#[from] Stop),
+    #[error("no step ran, so nothing was verified; choose other steps with --steps and --skip")]
+    NoStepRan,
+    #[error("cannot remove namespace {namespace}: {}; run verify --cleanup", printable(&source.to_string()))]
+    Cleanup { namespace: String, source: Stop },
+    #[error("cannot write to standard output: {0}")]
+    Output(#[from] io::Error),
+}
+
+/// Prints the results and returns whether no step failed.
+pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
+    trace::start(&args.logging, true, None)?;
+    if args.cleanup {
+        scratch::remove_killed(&connect(args).await?).await?;
+        return Ok(true);
+    }
+    let (start, mut report) = (Instant::now(), Report::default());
+    let result = Box::pin(verify(args, &mut report)).await;
+    report.seconds = start.elapsed().as_secs_f64();
+    match &result {
+        Ok(()) => show(args, &report.summary()),
+        Err(error) => report.error = Some(error.to_string()),
+    }
+    match args.output {
+        VerifyFormat::Text => {}
+        VerifyFormat::Json => to_stdout(&printed(ExplainFormat::Json, &report, String::new))?,
+        VerifyFormat::Yaml => to_stdout(&printed(ExplainFormat::Yaml, &report, String::new))?,
+        VerifyFormat::Junit => to_stdout(&report.junit())?,
+    }
+    result.map(|()| report.failed == 0)
+}
+
+/// The result ignores signals, as the clean-up must.
+async fn connect(args: &VerifyArgs) -> Result<Api, ClusterError> {
+    let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+    Ok(Api {
+        client: bounded_by(&client, REQUEST_TIMEOUT),
+        timeout: args.timeout,
+        interrupted: CancellationToken::new(),
+    })
+}
+
+fn select(args: &VerifyArgs) -> Result<Vec<&'static Step>, VerifyError> {
+    let find = |name: &String| {
+        STEPS.iter().find(|step| step.name == name).ok_or_else(|| VerifyError::UnknownStep(name.clone()))
+    };
+    for name in &args.skip {
+        find(name)?;
+    }
+    for name in &args.steps {
+        let step = find(name)?;
+        if let Some(reason) = (step.missing_flag)(args) {
+            return Err(VerifyError::MissingFlag { step: step.name, reason });
+        }
+    }
+    Ok(STEPS
+        .iter()
+        .filter(|step| args.steps.is_empty() || args.steps.iter().any(|name| name == step.name))
+        .collect())
+}
+
+/// Why the command line leaves out a selected step, if it does.
+fn exclusion(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
+    if args.skip.iter().any(|name| name == step.name) {
+        Some("excluded by --skip")
+    } else {
+        (step.missing_flag)(args)
+    }
+}
+
+async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyError> {
+    let steps = select(args)?;
+    let api = connect(args).await?;
+    let enabled = steps.iter().filter(|step| exclusion(args, step).is_none());
+    permissions::check(&api, enabled.flat_map(|step| step.permissions)).await?;
+    let installed = Installed::find(&api).await?;
+    let name = scratch::new_name();
+    show(args, &format!("Verifying Kubernetes {} in namespace {name}\n\n", printable(&installed.version)));
+    report.server_version = Some(installed.version.clone());
+    report.namespace = Some(name.clone());
+
+    let interrupted = shutdown::on_signal_or_hangup().map_err(VerifyError::Signals)?;
+    let interruptible = Api { interrupted, ..api.clone() };
+    let in_namespace = async {
+        let namespace = api.create(NAMESPACES, &scratch::manifest(&name)).await?;
+        let context = Context::new(args, &interruptible, &installed, &namespace).await;
+        let result = run_steps(&context, &steps, report).await;
+        context.backends.remove().await;
+        result
+    };
+    let result = tokio::select! {
+        result = in_namespace => result,
+        never = scratch::keep_alive(&api, &name) => match never {},
+    };
+    let cleaned = clean_up(args, &api, &name).await;
+    if let (Err(_), Err(error)) = (&result, &cleaned) {
+        progress(&format!("warning: {error}"));
+    }
+    result?;
+    cleaned?;
+    if report.passed + report.failed == 0 { Err(VerifyError::NoStepRan) } else { Ok(()) }
+}
+
+async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) -> Outcome<()> {
+    let Context { args, api, namespace, .. } = context;
+    if let Some(now) = scratch::created_at(namespace)
+        && let Err(error) = scratch::remove_expired(api, now).await
+    {
+        progress(&format!("warning: cannot remove what an earlier run left behind: {error}"));
+    }
+    let paint = Paint::of(if args.output == VerifyFormat::Text { args.color } else { ColorMode::Never });
+    for step in steps {
+        let start = Instant::now();
+        let outcome = match exclusion(args, step) {
+            Some(reason) => Err(Stop::skip(reason)),
+            None => (step.run)(context).await,
+        };
+        let verdict = match outcome {
+            Ok(detail) => Verdict::Pass { detail },
+            Err(Stop::Skip(reason)) => Verdict::Skip { reason },
+            Err(Stop::Fail { expected, seen }) => Verdict::Fail { expected, seen, next: step.next },
+            Err(abort @ Stop::Abort(_)) => return Err(abort),
+        };
+        let finished = StepReport { name: step.name, verdict, seconds: start.elapsed().as_secs_f64() };
+        show(args, &finished.text(paint));
+        report.add(finished);
+        scratch::release_values(api, name_of(namespace)).await?;
+    }
+    Ok(())
+}
+
+/// Once the deletions are accepted the cluster completes them by itself, so a slow one is only a warning.
+async fn clean_up(args: &VerifyArgs, api: &Api, name: &str) -> Result<(), VerifyError> {
+    let removed = api.eventually(async || scratch::remove(api, name).await).await;
+    removed.map_err(|source| VerifyError::Cleanup { namespace: name.to_owned(), source })?;
+    for collection in [NAMESPACES].into_iter().chain(args.service_cidrs.then_some(SERVICE_CIDRS)) {
+        if let Err(error) = api.wait_until_gone(&format!("{collection}/{name}")).await {
+            progress(&format!("warning: the cluster has not finished the clean-up: {error}"));
+        }
+    }
+    Ok(())
+}
+
+/// Prints progress, on standard error if standard output is for a program. A closed pipe must not prevent the clean-up.
+fn show(args: &VerifyArgs, text: &str) {
+    let _ = match args.output {
+        VerifyFormat::Text => to_stdout(text),
+        _ => io::stderr().write_all(text.as_bytes()),
+    };
+}

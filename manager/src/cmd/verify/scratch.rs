@@ -1,0 +1,133 @@
+//! The scratch namespace of a run, and the removal of what runs leave behind.
+//!
+//! A run keeps extending the lifetime of its namespace, so an expired namespace belongs to a run that was killed. The lifetime
+//! counts from `creationTimestamp`, which makes it independent of the clients' clocks.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::{Value as Json, json};
+use service_client::source::Query;
+use tokio::time::{Instant, sleep};
+
+use super::api::{Api, NAMESPACES, SERVICE_CIDRS, SERVICE_POOLS, items, name_of, text};
+use super::outcome::{Outcome, Stop};
+use crate::cmd::probe::progress;
+
+/// Marks the namespace and the cluster-scoped objects of a run. Its value is the namespace's name.
+pub(super) const RUN_LABEL: &str = "service-control-plane.io/verify-run";
+const LIFETIME: &str = "service-control-plane.io/lifetime-seconds";
+const RENEW_EVERY: Duration = Duration::from_secs(3);
+const EXPIRE_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) fn new_name() -> String {
+    format!("service-verify-{:08x}", uuid::Uuid::new_v4().as_fields().0)
+}
+
+pub(super) fn manifest(name: &str) -> Json {
+    json!({
+        "apiVersion": "v1",
+        "kind": "Namespace",
+        "metadata": {
+            "name": name,
+            "labels": {RUN_LABEL: name, "pod-security.kubernetes.io/enforce": "restricted"},
+            "annotations": {LIFETIME: EXPIRE_AFTER.as_secs().to_string()},
+        },
+    })
+}
+
+/// The metadata of a run's ServicePool or ServiceCIDR. It is also removed if a user deletes the namespace.
+pub(super) fn owned_by(namespace: &Json) -> Json {
+    let name = name_of(namespace);
+    let owner =
+        json!({"apiVersion": "v1", "kind": "Namespace", "name": name, "uid": namespace["metadata"]["uid"]});
+    json!({"name": name, "labels": {RUN_LABEL: name}, "ownerReferences": [owner]})
+}
+
+/// Extends the lifetime of a namespace that was just created, for as long as the future is polled.
+pub(super) async fn keep_alive(api: &Api, name: &str) -> Infallible {
+    let created = Instant::now();
+    loop {
+        sleep(RENEW_EVERY).await;
+        let lifetime = (created.elapsed() + EXPIRE_AFTER).as_secs().to_string();
+        let patch = json!({"metadata": {"annotations": {LIFETIME: lifetime}}});
+        if let Err(error) = api.patch(&format!("{NAMESPACES}/{name}"), &patch).await {
+            tracing::debug!(%error, "cannot extend the lifetime of the namespace");
+        }
+    }
+}
+
+/// Deletes the objects of a run that hold addresses and ports.
+pub(super) async fn release_values(api: &Api, name: &str) -> Outcome<()> {
+    let own = |path: &str| {
+        (path.to_owned(), Query::list(path).selected("labelSelector", &format!("{RUN_LABEL}={name}")))
+    };
+    for (path, query) in
+        [own(&format!("{NAMESPACES}/{name}/services")), own(SERVICE_POOLS), own(SERVICE_CIDRS)]
+    {
+        for object in api.list::<Json>(query).await? {
+            api.delete(&format!("{path}/{}", name_of(&object))).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes everything of a run, without waiting for the namespace controller.
+pub(super) async fn remove(api: &Api, name: &str) -> Outcome<()> {
+    let released = release_values(api, name).await;
+    api.delete(&format!("{NAMESPACES}/{name}")).await.and(released)
+}
+
+/// Removes the runs that expired before `now`. Returns when each of the others will expire, unless it is still running.
+pub(super) async fn remove_expired(api: &Api, now: i64) -> Outcome<Vec<(String, i64)>> {
+    let mut remaining = Vec::new();
+    let list = api.get(&format!("{NAMESPACES}?labelSelector={RUN_LABEL}")).await?;
+    for namespace in items(&list["items"]) {
+        let name = name_of(namespace);
+        match expiry(namespace) {
+            Some(expiry) if expiry < now => {
+                remove(api, name).await?;
+                progress(&format!("Deleted namespace {name}, which an earlier run left behind."));
+            }
+            Some(expiry) => remaining.push((name.to_owned(), expiry)),
+            None => {}
+        }
+    }
+    Ok(remaining)
+}
+
+/// Removes all killed runs, which means waiting until every run has either extended its lifetime or expired.
+pub(super) async fn remove_killed(api: &Api) -> Outcome<()> {
+    let sweep = async || {
+        let sample = api.create(&format!("{NAMESPACES}?dryRun=All"), &manifest(&new_name())).await?;
+        let now =
+            created_at(&sample).ok_or_else(|| Stop::fail("the API server's time", "no creationTimestamp"))?;
+        remove_expired(api, now).await
+    };
+    let mut undecided = sweep().await?;
+    for (name, _) in &undecided {
+        progress(&format!("Waiting up to {} s to see whether {name} is in use...", EXPIRE_AFTER.as_secs()));
+    }
+    while !undecided.is_empty() {
+        sleep(Duration::from_secs(1)).await;
+        let remaining = sweep().await?;
+        undecided.retain(|run| remaining.contains(run));
+    }
+    progress("No killed run is left.");
+    Ok(())
+}
+
+/// In seconds since 1970, on the API server's clock.
+pub(super) fn created_at(object: &Json) -> Option<i64> {
+    text(&object["metadata"]["creationTimestamp"]).parse().ok().map(Timestamp::as_second)
+}
+
+/// Returns nothing for a namespace that is already terminating, or that only has a copy of the label.
+fn expiry(namespace: &Json) -> Option<i64> {
+    let metadata = &namespace["metadata"];
+    if metadata["labels"][RUN_LABEL] != metadata["name"] || !metadata["deletionTimestamp"].is_null() {
+        return None;
+    }
+    created_at(namespace)?.checked_add(text(&metadata["annotations"][LIFETIME]).parse().ok()?)
+}

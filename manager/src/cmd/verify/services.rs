@@ -1,0 +1,122 @@
+//! The Services of the scratch namespace. None has endpoints behind a cluster IP, so none receives traffic.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use http::Method;
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use service_allocators::pools::{Kind, Value};
+
+use super::api::{Api, NAMESPACES, Response, items, name_of, text};
+use super::outcome::{Outcome, ensure};
+use super::scratch::RUN_LABEL;
+
+pub(super) struct Services<'a> {
+    api: &'a Api,
+    path: String,
+    pub(super) labels: BTreeMap<String, String>,
+    /// The values that the run has had. They may be cooling down, so later steps do not request them.
+    used: Mutex<BTreeSet<Value>>,
+}
+
+impl<'a> Services<'a> {
+    pub(super) fn new(api: &'a Api, namespace: &str) -> Self {
+        let labels = BTreeMap::from([(RUN_LABEL.to_owned(), namespace.to_owned())]);
+        Self { api, path: format!("{NAMESPACES}/{namespace}/services"), labels, used: Mutex::default() }
+    }
+
+    /// A Service that has port 80, unless the spec has other ports.
+    pub(super) fn manifest(&self, name: &str, mut spec: Json) -> Json {
+        if spec["ports"].is_null() {
+            spec["ports"] = json!([{"port": 80}]);
+        }
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": self.labels}, "spec": spec})
+    }
+
+    pub(super) async fn dry_run(&self, service: &Json) -> Outcome<Json> {
+        self.api.create(&format!("{}?dryRun=All", self.path), service).await
+    }
+
+    pub(super) async fn try_create(&self, name: &str, spec: Json) -> Outcome<Response> {
+        self.api.send(Method::POST, &self.path, &self.manifest(name, spec)).await
+    }
+
+    /// Returns the Service once it has its values.
+    pub(super) async fn create(&self, name: &str, spec: Json) -> Outcome<Json> {
+        self.allocated(&self.try_create(name, spec).await??).await
+    }
+
+    /// Returns the Service once it has its values.
+    pub(super) async fn patch(&self, name: &str, spec: Json) -> Outcome<Json> {
+        let patched = self.api.patch(&format!("{}/{name}", self.path), &json!({"spec": spec})).await?;
+        self.allocated(&patched).await
+    }
+
+    pub(super) async fn delete(&self, name: &str) -> Outcome<()> {
+        self.api.delete(&format!("{}/{name}", self.path)).await
+    }
+
+    /// Waits for the values of a Service, which the allocation controller adds only after it is stored.
+    pub(super) async fn allocated(&self, service: &Json) -> Outcome<Json> {
+        let reread = async || {
+            let current = self.api.get(&format!("{}/{}", self.path, name_of(service))).await?;
+            check_allocated(&current).map(|()| current)
+        };
+        let service = if check_allocated(service).is_ok() {
+            service.clone()
+        } else {
+            self.api.eventually(reread).await?
+        };
+        self.used.lock().extend(values(&service));
+        Ok(service)
+    }
+
+    pub(super) fn has_used(&self, value: Value) -> bool {
+        self.used.lock().contains(&value)
+    }
+}
+
+fn check_allocated(service: &Json) -> Outcome<()> {
+    let spec = &service["spec"];
+    ensure(spec["type"] == "ExternalName" || !text(&spec["clusterIP"]).is_empty(), "a cluster IP", "none")?;
+    let has_ports = items(&spec["ports"]).all(|port| port["nodePort"].is_u64());
+    ensure(spec["type"] != "NodePort" || has_ports, "a node port for each port", spec["ports"].to_string())?;
+    let needs_health_check = spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local";
+    ensure(!needs_health_check || spec["healthCheckNodePort"].is_u64(), "a health check node port", "none")
+}
+
+/// The cluster IPs and then the node ports of a Service, including duplicates and those that its type should not have.
+pub(super) fn values(service: &Json) -> Vec<Value> {
+    let spec = &service["spec"];
+    let addresses = items(&spec["clusterIPs"]).filter_map(|address| Value::parse(text(address)));
+    let ports = items(&spec["ports"]).map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
+    addresses.chain(ports.filter_map(|port| Value::parse(&port.to_string()))).collect()
+}
+
+pub(super) fn values_of_kind(service: &Json, kind: Kind) -> Vec<Value> {
+    values(service).into_iter().filter(|value| value.kind() == kind).collect()
+}
+
+/// The spec of a Service that gets any value of this kind.
+pub(super) fn needing(kind: Kind) -> Json {
+    match kind {
+        Kind::V4 => json!({"ipFamilies": ["IPv4"]}),
+        Kind::V6 => json!({"ipFamilies": ["IPv6"]}),
+        Kind::Port => json!({"type": "NodePort"}),
+    }
+}
+
+/// The spec of a Service that requests this value.
+pub(super) fn requesting(value: Value) -> Json {
+    let mut spec = needing(value.kind());
+    match value {
+        Value::Address(address) => spec["clusterIP"] = address.to_string().into(),
+        Value::Port(port) => spec["ports"] = json!([{"port": 80, "nodePort": port}]),
+    }
+    spec
+}
+
+/// The spec of a Service that selects the pods of `app` in all of the cluster's IP families, and needs no value.
+pub(super) fn headless(app: &str) -> Json {
+    json!({"clusterIP": "None", "ipFamilyPolicy": "PreferDualStack", "selector": {"app": app}})
+}

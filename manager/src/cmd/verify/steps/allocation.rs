@@ -1,0 +1,240 @@
+//! The steps that allocate and release cluster IPs and node ports.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use serde_json::{Value as Json, json};
+use service_allocators::pools::{Kind, Value};
+
+use crate::cmd::verify::api::{IP_ADDRESSES, NODE_PORTS, name_of};
+use crate::cmd::verify::bands::Band;
+use crate::cmd::verify::context::Context;
+use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
+use crate::cmd::verify::services::{needing, requesting, values, values_of_kind};
+
+/// The number of Services that are created concurrently.
+pub(super) const CONCURRENT: u8 = 4;
+/// How many values a step requests before it gives up, because other clients may have taken some since the survey.
+const ATTEMPTS: usize = 5;
+/// No controller implements this class, and cloud providers ignore a Service that has a class.
+const UNIMPLEMENTED_CLASS: &str = "verify.service-control-plane.io/none";
+
+pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
+    let survey = run.survey_with_headroom().await?;
+    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let chosen = create_concurrently(run, "upper-band", &spec).await?;
+    for value in &chosen {
+        let expected = format!("a value in the upper band of {}", listed(survey.bands.ranges(value.kind())));
+        ensure(survey.bands.may_be_chosen(*value), expected, value.to_string())?;
+    }
+    Ok(format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len()))
+}
+
+pub(super) async fn requested(run: &Context<'_>) -> Outcome {
+    let survey = run.survey_with_headroom().await?;
+    let mut lines = Vec::new();
+    for (band, label) in [(Band::Lower, "lower"), (Band::Upper, "upper")] {
+        let mut granted = Vec::new();
+        for kind in survey.kinds() {
+            let name = name_for(&format!("requested-{label}"), kind);
+            granted.extend(request_one_of(run, &name, survey.bands.free(kind, band, run.seed)).await?);
+        }
+        lines.push(format!("granted in the {label} band: {}", listed(granted)));
+    }
+    Ok(lines.join("\n"))
+}
+
+pub(super) async fn duplicates(run: &Context<'_>) -> Outcome {
+    run.survey_with_headroom().await?.require_rejections()?;
+    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let held = values(&run.services.create("duplicates", spec).await?);
+    for value in &held {
+        ensure_taken(run, "duplicates-rival", *value).await?;
+    }
+    Ok(format!("a second Service was denied {}", listed(held)))
+}
+
+pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
+    let survey = run.survey_with_headroom().await?;
+    if survey.families.len() < 2 {
+        return Err(Stop::skip(format!("the cluster has only {}", survey.primary.noun())));
+    }
+    survey.require_rejections()?;
+    let name = "dual-stack";
+    let single = values(&run.services.create(name, json!({})).await?);
+    let dual = values(&run.services.patch(name, json!({"ipFamilyPolicy": "RequireDualStack"})).await?);
+    let has_both = dual.iter().map(|address| address.kind()).eq(survey.families.iter().copied());
+    let expected = format!("{} and an address of the other family", listed(&single));
+    ensure(has_both && dual.starts_with(&single), expected, listed(&dual))?;
+    ensure_values(&run.services.patch(name, json!({"ipFamilyPolicy": "SingleStack"})).await?, &single)?;
+    Ok(format!("a Service gained and lost its second family: {}", listed(dual)))
+}
+
+pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
+    run.survey_with_headroom().await?;
+    let name = "type-changes";
+    let address = values(&run.services.create(name, json!({})).await?);
+    let both = values(&run.services.patch(name, json!({"type": "NodePort"})).await?);
+    ensure(both.starts_with(&address), format!("{} and a node port", listed(&address)), listed(&both))?;
+    ensure_values(&run.services.patch(name, json!({"type": "ClusterIP"})).await?, &address)?;
+    let external = json!({"type": "ExternalName", "externalName": "verify.invalid"});
+    ensure_values(&run.services.patch(name, external).await?, &[])?;
+    run.services.patch(name, json!({"type": "ClusterIP", "externalName": null})).await?;
+    ensure_released(run, name, &both).await?;
+    Ok("values followed the types ClusterIP, NodePort and ExternalName".to_owned())
+}
+
+pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
+    let survey = run.survey_with_headroom().await?;
+    let name = "health-check-port";
+    let spec = json!({
+        "type": "LoadBalancer",
+        "loadBalancerClass": UNIMPLEMENTED_CLASS,
+        "allocateLoadBalancerNodePorts": false,
+        "externalTrafficPolicy": "Local",
+    });
+    let admitted = run.services.dry_run(&run.services.manifest(name, spec.clone())).await?;
+    if admitted["spec"]["loadBalancerClass"] != UNIMPLEMENTED_CLASS {
+        return Err(Stop::skip(
+            "admission changes loadBalancerClass, so a load balancer could be provisioned",
+        ));
+    }
+    let service = run.services.create(name, spec).await?;
+    let ports = values_of_kind(&service, Kind::Port);
+    let [port] = ports[..] else { return Err(Stop::fail("only a health check node port", listed(ports))) };
+    ensure(survey.bands.may_be_chosen(port), "a health check node port in the upper band", port.to_string())?;
+    if !survey.allocates_later {
+        ensure_taken(run, "health-check-port-rival", port).await?;
+    }
+    let changed = run.services.patch(name, json!({"externalTrafficPolicy": "Cluster"})).await?;
+    ensure_values(&changed, &values_of_kind(&service, survey.primary))?;
+    ensure_released(run, name, &ports).await?;
+    Ok(format!("{port} was held only while externalTrafficPolicy was Local"))
+}
+
+pub(super) async fn release(run: &Context<'_>) -> Outcome {
+    run.survey_with_headroom().await?.require_rejections()?;
+    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let held = values(&run.services.create("release", spec).await?);
+    ensure_released(run, "release", &held).await?;
+    Ok(format!("deleting a Service freed {}", listed(held)))
+}
+
+pub(super) async fn address_records(run: &Context<'_>) -> Outcome {
+    run.survey_with_headroom().await?.require_service_cidrs()?;
+    let name = "address-records";
+    let held = values(&run.services.create(name, json!({"ipFamilyPolicy": "PreferDualStack"})).await?);
+    ensure_recorded(run, name, &held).await?;
+    Ok(format!("an IPAddress was created and removed for {}", listed(held)))
+}
+
+pub(super) async fn port_records(run: &Context<'_>) -> Outcome {
+    if !run.installed.has_ledger {
+        return Err(Stop::skip("the ledger is not installed"));
+    }
+    run.survey_with_headroom().await?;
+    let name = "port-records";
+    let held = values_of_kind(&run.services.create(name, needing(Kind::Port)).await?, Kind::Port);
+    ensure_recorded(run, name, &held).await?;
+    Ok(format!("a NodePort was created and removed for {}", listed(held)))
+}
+
+fn name_for(prefix: &str, kind: Kind) -> String {
+    format!("{prefix}-{}", kind.name().to_lowercase())
+}
+
+/// Returns the values of the new Services, which must all differ.
+pub(super) async fn create_concurrently(
+    run: &Context<'_>,
+    prefix: &str,
+    spec: &Json,
+) -> Outcome<BTreeSet<Value>> {
+    let create = async |index| run.services.create(&format!("{prefix}-{index}"), spec.clone()).await;
+    let mut chosen = BTreeSet::new();
+    for service in join_all((0..CONCURRENT).map(create)).await {
+        for value in values(&service?) {
+            ensure(chosen.insert(value), "different values for each Service", format!("{value} twice"))?;
+        }
+    }
+    Ok(chosen)
+}
+
+/// Creates a Service with the first of the candidates that is still free. Returns nothing if there are no candidates.
+async fn request_one_of(
+    run: &Context<'_>,
+    name: &str,
+    candidates: impl Iterator<Item = Value>,
+) -> Outcome<Option<Value>> {
+    let mut outcome = Ok(None);
+    for value in candidates.filter(|value| !run.services.has_used(*value)).take(ATTEMPTS) {
+        match run.services.try_create(name, requesting(value)).await? {
+            Ok(service) => {
+                let granted = values_of_kind(&run.services.allocated(&service).await?, value.kind());
+                ensure(granted == [value], format!("the requested value {value}"), listed(&granted))?;
+                return Ok(Some(value));
+            }
+            Err(rejection) => {
+                outcome = Err(Stop::fail(format!("the requested value {value}"), rejection.to_string()))
+            }
+        }
+    }
+    outcome
+}
+
+fn ensure_values(service: &Json, expected: &[Value]) -> Outcome<()> {
+    let seen = values(service);
+    ensure(seen == expected, format!("these values after the update: {}", listed(expected)), listed(&seen))
+}
+
+async fn ensure_taken(run: &Context<'_>, name: &str, value: Value) -> Outcome<()> {
+    let expected = format!("a second request for {value} to be rejected as already allocated");
+    match run.services.try_create(name, requesting(value)).await? {
+        Ok(_) => Err(Stop::fail(expected, "that the Service was created")),
+        Err(rejection) => ensure(rejection.is_already_allocated(), expected, rejection.to_string()),
+    }
+}
+
+/// Deletes a Service and requests each of its former values. The name stays, because a cool-down excludes other Services.
+async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Outcome<()> {
+    for value in former {
+        run.services.delete(name).await?;
+        let request = async || {
+            let response = run.services.try_create(name, requesting(*value)).await?;
+            response
+                .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
+        };
+        run.api.eventually(request).await?;
+    }
+    Ok(())
+}
+
+/// Checks that each value's record names the Service until the Service is deleted.
+async fn ensure_recorded(run: &Context<'_>, name: &str, held: &[Value]) -> Outcome<()> {
+    let check = async |should_exist: bool| {
+        for value in held {
+            let record = record_of(run, *value).await?;
+            let parent = &record["spec"]["parentRef"];
+            let exists = parent["name"] == name && parent["namespace"] == name_of(run.namespace);
+            let expected =
+                if should_exist { "to name its Service" } else { "to be removed with its Service" };
+            let seen =
+                if record.is_null() { "no record".to_owned() } else { format!("a record for {parent}") };
+            ensure(exists == should_exist, format!("the record of {value} {expected}"), seen)?;
+        }
+        Ok(())
+    };
+    run.api.eventually(async || check(true).await).await?;
+    run.services.delete(name).await?;
+    run.api.eventually(async || check(false).await).await
+}
+
+async fn record_of(run: &Context<'_>, value: Value) -> Outcome<Json> {
+    if value.kind() != Kind::Port {
+        return run.api.get(&format!("{IP_ADDRESSES}/{value}")).await;
+    }
+    match run.api.get(&format!("{NODE_PORTS}/{value}")).await? {
+        // A lab with `--node-port-sharing protocol` has a record for each protocol.
+        Json::Null if run.installed.is_lab => run.api.get(&format!("{NODE_PORTS}/{value}-tcp")).await,
+        record => Ok(record),
+    }
+}

@@ -1,0 +1,176 @@
+//! The steps that check EndpointSlices.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value as Json, json};
+use service_allocators::Family;
+use service_controllers::keys::{SERVICE_NAME, ZONE};
+
+use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
+use crate::cmd::verify::backends::PORT_NAME;
+use crate::cmd::verify::context::Context;
+use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
+use crate::cmd::verify::services::headless;
+
+const PORT: u16 = 8080;
+
+/// A Service without pods gets an empty slice, so this step needs no node.
+pub(super) async fn writer(run: &Context<'_>) -> Outcome {
+    let service = run.services.create("slice-writer", headless("none")).await?;
+    let check = async || {
+        let slices = slices_of(run, &service).await?;
+        ensure(!slices.is_empty(), "an EndpointSlice for a Service with a selector", "none")?;
+        Ok(format!("EndpointSlices are written by {}", writers(&slices)))
+    };
+    run.api.eventually(check).await
+}
+
+pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
+    let pods = run.backends.start("conditions", &[PORT], None).await?;
+    let service = run.services.create("conditions", headless("conditions")).await?;
+    let pod = &pods[0];
+    let describe = |_: &Json, endpoint: &Json| {
+        let condition = |name| format!("{name}={}", endpoint["conditions"][name]);
+        ["ready", "serving", "terminating"].map(condition).join(" ")
+    };
+    let expect = async |state: &str| {
+        expect_endpoints(run, &service, endpoints_of(&service, pod, state), describe).await
+    };
+    for is_ready in [true, false, true] {
+        run.backends.set_ready(pod, is_ready).await?;
+        expect(&format!("ready={is_ready} serving={is_ready} terminating=false")).await?;
+    }
+    let path = run.backends.path(pod);
+    run.api.delete(&format!("{path}?gracePeriodSeconds={}", run.api.timeout.as_secs() + 1)).await?;
+    let terminating = expect("ready=false serving=true terminating=true").await;
+    run.api.delete(&format!("{path}?gracePeriodSeconds=0")).await?;
+    let slices = terminating?;
+    expect_endpoints(run, &service, Vec::new(), describe).await?;
+    Ok(format!("{} followed a ready, unready, terminating and deleted pod", writers(&slices)))
+}
+
+pub(super) async fn named_ports(run: &Context<'_>) -> Outcome {
+    let ports = [PORT, PORT + 1];
+    let pods = run.backends.start("named-ports", &ports, None).await?;
+    let mut spec = headless("named-ports");
+    spec["ports"] = json!([{"port": 80, "targetPort": PORT_NAME}]);
+    let service = run.services.create("named-ports", spec).await?;
+    let expected =
+        pods.iter().zip(ports).flat_map(|(pod, port)| endpoints_of(&service, pod, &format!("port {port}")));
+    expect_endpoints(run, &service, expected.collect(), describe_ports).await?;
+    Ok(format!("one port name resolved to each pod's own number: {}", listed(ports)))
+}
+
+pub(super) async fn mirroring(run: &Context<'_>) -> Outcome {
+    let name = "mirroring";
+    let service = run.services.create(name, json!({"clusterIP": "None"})).await?;
+    let collection = format!("{NAMESPACES}/{}/endpoints", name_of(run.namespace));
+    let path = format!("{collection}/{name}");
+    run.api
+        .create(&collection, &json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": name}}))
+        .await?;
+    let mut slices = Vec::new();
+    // These addresses are reserved for documentation, and nothing connects to them.
+    for address in ["192.0.2.1", "192.0.2.2"] {
+        run.api
+            .patch(&path, &json!({"subsets": [{"addresses": [{"ip": address}], "ports": [{"port": PORT}]}]}))
+            .await?;
+        slices =
+            expect_endpoints(run, &service, vec![format!("{address} port {PORT}")], describe_ports).await?;
+    }
+    run.api.delete(&path).await?;
+    expect_endpoints(run, &service, Vec::new(), describe_ports).await?;
+    Ok(format!("{} mirrored a new, changed and deleted Endpoints object", writers(&slices)))
+}
+
+pub(super) async fn zone_hints(run: &Context<'_>) -> Outcome {
+    let nodes = run.backends.usable_nodes().await?;
+    let zone = nodes.iter().map(|node| text(&node["metadata"]["labels"][ZONE])).find(|zone| !zone.is_empty());
+    let zone = zone.ok_or_else(|| Stop::skip(format!("no usable node has the label {ZONE}")))?;
+    let mut spec = headless("zone-hints");
+    spec["trafficDistribution"] = "PreferClose".into();
+    let service = run.services.create("zone-hints", spec).await?;
+    if service["spec"]["trafficDistribution"].is_null() {
+        return Err(Stop::skip("trafficDistribution needs Kubernetes 1.31 or later"));
+    }
+    let pods = run.backends.start("zone-hints", &[PORT], Some(zone)).await?;
+    run.backends.set_ready(&pods[0], true).await?;
+    let expected = endpoints_of(&service, &pods[0], &format!("in zone {zone} with hints for {zone}"));
+    let describe = |_: &Json, endpoint: &Json| {
+        let hints = items(&endpoint["hints"]["forZones"]).map(|hint| text(&hint["name"]));
+        format!("in zone {} with hints for {}", listed(endpoint["zone"].as_str()), listed(hints))
+    };
+    expect_endpoints(run, &service, expected, describe).await?;
+    Ok(format!("an endpoint in zone {zone} has a hint for that zone"))
+}
+
+pub(super) async fn split(run: &Context<'_>) -> Outcome {
+    let limit = usize::from(run.args.max_endpoints_per_slice);
+    let pods = run.backends.start("slice-split", &vec![PORT; limit + 1], None).await?;
+    let mut spec = headless("slice-split");
+    spec["ipFamilyPolicy"] = "SingleStack".into();
+    let service = run.services.create("slice-split", spec).await?;
+    let expected = pods.iter().flat_map(|pod| endpoints_of(&service, pod, "port 80"));
+    let slices = expect_endpoints(run, &service, expected.collect(), describe_ports).await?;
+    let mut sizes: Vec<usize> = slices.iter().map(|slice| items(&slice["endpoints"]).count()).collect();
+    sizes.sort_unstable();
+    let seen = format!("slices of {} endpoints", listed(sizes.iter().rev()));
+    ensure(
+        sizes.last() == Some(&limit),
+        format!("a split at {limit} endpoints (--max-endpoints-per-slice)"),
+        &seen,
+    )?;
+    Ok(format!("{} pods are in {seen}", pods.len()))
+}
+
+async fn slices_of(run: &Context<'_>, service: &Json) -> Outcome<Vec<Json>> {
+    let path = format!("/apis/discovery.k8s.io/v1/namespaces/{}/endpointslices", name_of(run.namespace));
+    let list = run.api.get(&format!("{path}?labelSelector={SERVICE_NAME}%3D{}", name_of(service))).await?;
+    Ok(items(&list["items"]).cloned().collect())
+}
+
+/// Waits until the Service has exactly these endpoints, and returns its slices. An endpoint is written as its address, followed
+/// by what `describe` returns for its slice and itself.
+async fn expect_endpoints(
+    run: &Context<'_>,
+    service: &Json,
+    mut expected: Vec<String>,
+    describe: impl Fn(&Json, &Json) -> String,
+) -> Outcome<Vec<Json>> {
+    expected.sort();
+    let check = async || {
+        let slices = slices_of(run, service).await?;
+        let mut seen = Vec::new();
+        for slice in &slices {
+            for endpoint in items(&slice["endpoints"]) {
+                seen.push(format!("{} {}", text(&endpoint["addresses"][0]), describe(slice, endpoint)));
+            }
+        }
+        seen.sort();
+        ensure(seen == expected, format!("these endpoints: {}", listed(&expected)), listed(&seen))?;
+        Ok(slices)
+    };
+    run.api.eventually(check).await
+}
+
+/// The endpoints that a pod should have: one for each of the Service's IP families.
+fn endpoints_of(service: &Json, pod: &Json, description: &str) -> Vec<String> {
+    let is_served =
+        |family: Family| items(&service["spec"]["ipFamilies"]).any(|name| name == family.as_str());
+    items(&pod["status"]["podIPs"])
+        .filter_map(|entry| text(&entry["ip"]).parse().ok())
+        .filter(|address| is_served(Family::of(*address)))
+        .map(|address| format!("{address} {description}"))
+        .collect()
+}
+
+fn describe_ports(slice: &Json, _endpoint: &Json) -> String {
+    format!("port {}", listed(items(&slice["ports"]).map(|port| &port["port"])))
+}
+
+/// Our controllers use upstream's `managed-by` labels, so only the field managers tell the two apart.
+fn writers(slices: &[Json]) -> String {
+    let entries = slices.iter().flat_map(|slice| items(&slice["metadata"]["managedFields"]));
+    let managers: BTreeSet<&str> = entries.map(|entry| text(&entry["manager"])).collect();
+    if managers.is_empty() { "an unnamed controller".to_owned() } else { listed(managers) }
+}

@@ -1,0 +1,144 @@
+//! Finds out how a cluster allocates. kube-apiserver does not publish its flags, but its rejections name the ranges.
+
+use k8s_openapi::api::core::v1::Service;
+use serde_json::{Value as Json, json};
+use service_allocators::pools::{Kind, Value, values_of};
+use service_allocators::{Family, ServicePrefix};
+use service_api::crds;
+use service_client::source::Query;
+
+use super::api::{Api, NODE_PORT_RANGES, SERVICE_CIDRS, SERVICE_POOLS, items, text};
+use super::bands::{Bands, Range, port_range};
+use super::installed::Installed;
+use super::outcome::{Outcome, Stop};
+use super::services::{Services, headless, values};
+
+/// Some providers enabled this version before Kubernetes 1.33.
+const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
+/// No range contains it, and no pool's rule applies to it. The API server allocates before it validates.
+const IMPOSSIBLE_PORT: u32 = 70_000;
+
+pub(super) struct Survey {
+    /// The kind of a Service's first cluster IP.
+    pub(super) primary: Kind,
+    /// The API server's IP families, starting with the primary one.
+    pub(super) families: Vec<Kind>,
+    /// Empty before Kubernetes 1.33.
+    pub(super) service_cidrs: Vec<Json>,
+    /// Whether the API server stores Services without values, and leaves them to the allocation controller.
+    pub(super) allocates_later: bool,
+    pub(super) bands: Bands,
+}
+
+impl Survey {
+    pub(super) async fn take(
+        api: &Api,
+        services: &Services<'_>,
+        installed: &Installed,
+        namespace: &Json,
+    ) -> Outcome<Self> {
+        let sample = services.dry_run(&services.manifest("survey", headless("none"))).await?;
+        let families: Vec<Kind> = items(&sample["spec"]["ipFamilies"])
+            .filter_map(|family| Family::parse(text(family)))
+            .map(Kind::of)
+            .collect();
+        let primary = *families.first().ok_or_else(|| Stop::fail("IP families in a new Service", "none"))?;
+        let plain = services.dry_run(&services.manifest("survey", json!({}))).await;
+        let allocates_later = plain.is_ok_and(|service| values(&service).is_empty());
+
+        let service_cidrs: Vec<Json> = api.list(Query::list(SERVICE_CIDRS)).await?;
+        let port_ranges: Vec<crds::NodePortRange> = api.list(Query::list(NODE_PORT_RANGES)).await?;
+        let mut server = if service_cidrs.is_empty() {
+            older_address_ranges(api, services, &families).await?
+        } else {
+            usable_ranges(&service_cidrs)
+        };
+        let ports = if allocates_later {
+            port_ranges
+                .iter()
+                .filter_map(|range| port_range(range.spec.first_port, range.spec.last_port))
+                .collect()
+        } else {
+            let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": IMPOSSIBLE_PORT}]});
+            ranges_in_rejection(services, spec, "ports").await?
+        };
+        server.extend(ports.into_iter().map(|ports| Range::of_ports(ports, None)));
+
+        let existing: Vec<Service> = api.list(Query::all::<Service>()).await?;
+        let mut bands = Bands::new(server, existing.iter().flat_map(values_of).collect());
+        if installed.enforces_pools() {
+            let mut pools: Vec<crds::ServicePool> = api.list(Query::list(SERVICE_POOLS)).await?;
+            if service_cidrs.is_empty() {
+                // Without ServiceCIDRs, the webhook ignores the addresses of pools.
+                for pool in &mut pools {
+                    pool.spec.addresses.clear();
+                }
+            }
+            let labels = serde_json::from_value(namespace["metadata"]["labels"].clone()).unwrap_or_default();
+            bands.set_pools(&pools, &services.labels, &labels);
+            bands.port_ranges = port_ranges;
+        }
+        Ok(Self { primary, families, service_cidrs, allocates_later, bands })
+    }
+
+    /// The IP families, and then node ports.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = Kind> {
+        self.families.iter().copied().chain([Kind::Port])
+    }
+
+    /// Skips a step that learns from the API server's response whether a value is free.
+    pub(super) fn require_rejections(&self) -> Outcome<()> {
+        if self.allocates_later {
+            return Err(Stop::skip("the API server does not allocate, so it accepts every requested value"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn require_service_cidrs(&self) -> Outcome<()> {
+        if self.service_cidrs.is_empty() {
+            return Err(Stop::skip("ServiceCIDRs and IPAddresses need Kubernetes 1.33 or later"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn server_has(&self, value: Value) -> bool {
+        self.bands.server.iter().any(|range| range.contains(value))
+    }
+}
+
+pub(super) fn prefixes(service_cidr: &Json) -> impl Iterator<Item = ServicePrefix> {
+    items(&service_cidr["spec"]["cidrs"]).filter_map(|cidr| text(cidr).parse().ok())
+}
+
+fn usable_ranges(service_cidrs: &[Json]) -> Vec<Range> {
+    let usable = service_cidrs.iter().filter(|cidr| cidr["metadata"]["deletionTimestamp"].is_null());
+    usable.flat_map(prefixes).map(Range::of_prefix).collect()
+}
+
+async fn older_address_ranges(api: &Api, services: &Services<'_>, families: &[Kind]) -> Outcome<Vec<Range>> {
+    let mut ranges = usable_ranges(&api.list(Query::list(BETA_SERVICE_CIDRS)).await?);
+    if ranges.is_empty() {
+        for family in families {
+            let outside = if *family == Kind::V4 { "0.0.0.1" } else { "100::1" };
+            let found = ranges_in_rejection(services, json!({"clusterIP": outside}), "IPs").await?;
+            ranges.extend(found.into_iter().map(Range::of_prefix));
+        }
+    }
+    Ok(ranges)
+}
+
+/// Requests a value outside every range. A dry run would not check the range.
+async fn ranges_in_rejection<T: std::str::FromStr>(
+    services: &Services<'_>,
+    spec: Json,
+    noun: &str,
+) -> Outcome<Vec<T>> {
+    let expected = format!("a rejection that names the range of valid {noun}");
+    let Err(rejection) = services.try_create("survey", spec).await? else {
+        return Err(Stop::fail(expected, "that the Service was created"));
+    };
+    let ranges = rejection.message.split_once(&format!("The range of valid {noun} is "));
+    ranges
+        .and_then(|(_, ranges)| ranges.split(", ").map(|range| range.parse().ok()).collect())
+        .ok_or_else(|| Stop::fail(expected, rejection.to_string()))
+}

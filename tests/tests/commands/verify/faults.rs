@@ -1,0 +1,154 @@
+//! A fault for each step.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+
+use super::harness::{Exchange, Fault, Lab, NO_FAULT};
+
+/// A step, a part of its failure message, and the fault.
+type Case = (&'static str, &'static str, Fault);
+
+const NAMESPACED: &[Case] = &[
+    ("components", "0 of 2 pods ready", |exchange| install(exchange, "service-ledger", &[])),
+    ("webhook", "admitted a Service without one", |exchange| {
+        install(exchange, "service-webhook", &[]);
+        accept(exchange, "webhook");
+    }),
+    ("ranges", "names the range of valid ports", |exchange| accept(exchange, "survey")),
+    ("node-port-range", "service-webhook to have the API server's", |exchange| {
+        install(exchange, "service-webhook", &["--service-node-port-range=30000-30999"]);
+    }),
+    ("node-port-range", "20000-32767", |exchange| {
+        install(exchange, "service-ledger", &["--service-node-port-range", "20000-32767"]);
+    }),
+    ("ip-families", "10.96.0.0/16, fd00:96::/112", |exchange| {
+        exchange.replace("/spec/ipFamilies", json!(["IPv4"]))
+    }),
+    ("upper-band", "Seen:     10.96.1.0", |exchange| {
+        if exchange.creates("upper-band-0") {
+            exchange.replace("/spec/clusterIPs/0", json!("10.96.1.0"));
+        }
+    }),
+    ("upper-band", "31000 twice", |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000))),
+    ("requested", "the requested value 300", |exchange| {
+        exchange.replace("/spec/ports/0/nodePort", json!(31000))
+    }),
+    ("duplicates", "to be rejected as already allocated", |exchange| accept(exchange, "duplicates-rival")),
+    ("dual-stack", "an address of the other family", |exchange| {
+        exchange.replace("/spec/clusterIPs/1", Value::Null)
+    }),
+    ("type-changes", "these values after the update", |exchange| {
+        if exchange.request["spec"]["type"] == "ClusterIP" {
+            exchange.response["spec"]["ports"][0]["nodePort"] = json!(31000);
+        }
+    }),
+    ("health-check-port", "to be rejected as already allocated", |exchange| {
+        accept(exchange, "health-check-port-rival")
+    }),
+    ("release", "to be free again", |exchange| {
+        if exchange.creates("release") && exchange.request["spec"]["ports"][0]["nodePort"].is_u64() {
+            exchange.reject(422, "provided port is already allocated");
+        }
+    }),
+    ("address-records", "to name its Service", |exchange| {
+        exchange.replace("/spec/parentRef/name", json!("other"))
+    }),
+    ("port-records", "no record", |exchange| {
+        if exchange.is("GET", "/nodeports/") {
+            exchange.reject(404, "not found");
+        }
+    }),
+    ("slice-writer", "an EndpointSlice for a Service", hide_slices),
+    ("conditions", "ready=true serving=false", |exchange| {
+        exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true))
+    }),
+    ("conditions", "serving=true terminating=true", |exchange| {
+        exchange.replace("/items/0/endpoints/0/conditions/terminating", json!(false));
+    }),
+    ("named-ports", "port 9090", |exchange| exchange.replace("/items/0/ports/0/port", json!(9090))),
+    ("mirroring", "192.0.2.2", |exchange| {
+        exchange.replace("/items/0/endpoints/0/addresses/0", json!("192.0.2.1"))
+    }),
+    ("zone-hints", "with hints for none", |exchange| {
+        exchange.replace("/items/0/endpoints/0/hints", Value::Null)
+    }),
+    // The command expects a split at two endpoints, and the lab's limit is higher.
+    ("slice-split", "slices of 3 endpoints", NO_FAULT),
+];
+
+const CLUSTER_SCOPED: &[Case] = &[
+    ("pool", "the full pool to reject", |exchange| accept(exchange, "pool-surplus")),
+    ("pool", "values of ServicePool", |exchange| {
+        if exchange.creates("pool-0") {
+            exchange.replace("/spec/clusterIPs/0", json!("10.96.0.9"));
+        }
+    }),
+    ("service-cidr", "Ready=False", |exchange| {
+        if exchange.is("GET", "/servicecidrs/")
+            && exchange.response["metadata"]["deletionTimestamp"].is_string()
+        {
+            exchange.reject(404, "not found");
+        }
+    }),
+];
+
+/// Reports a rejected Service as created.
+fn accept(exchange: &mut Exchange, name: &str) {
+    if exchange.creates(name) && exchange.code >= 400 {
+        exchange.code = 201;
+        exchange.response.clone_from(&exchange.request);
+    }
+}
+
+pub(super) fn hide_slices(exchange: &mut Exchange) {
+    if exchange.is("GET", "/endpointslices") {
+        exchange.replace("/items", json!([]));
+    }
+}
+
+/// Makes the lab look like kube-apiserver with a workload that has no ready pod.
+fn install(exchange: &mut Exchange, name: &str, args: &[&str]) {
+    exchange.replace("/gitVersion", json!("v1.34.3"));
+    if exchange.is("GET", "/nodeportranges") {
+        exchange.replace("/items", json!([]));
+    }
+    if exchange.is("GET", "/apis/apps/") && exchange.is("GET", name.trim_start_matches("service-")) {
+        let spec = json!({"replicas": 2, "template": {"spec": {"containers": [{"args": args}]}}});
+        exchange
+            .replace("/items", json!([{"metadata": {"namespace": "system", "name": name}, "spec": spec}]));
+    }
+}
+
+async fn assert_fails(lab: &Lab, (step, message, fault): &Case) {
+    let flags = "--timeout=8s --pools --service-cidrs --slice-split --max-endpoints-per-slice=2";
+    let run = lab.verify(&format!("--steps={step} {flags}"), *fault).await;
+    run.assert(
+        1,
+        &[&format!("fail  {step} "), message, "Expected: ", "Seen: ", "Next: ", "0 passed, 1 failed"],
+    );
+}
+
+#[tokio::test]
+async fn every_step_fails_for_its_fault() {
+    let (lab, exclusive) = tokio::join!(Lab::start(), Lab::with(&[]));
+    // Most cases wait for the timeout, so they run concurrently.
+    tokio::join!(join_all(NAMESPACED.iter().map(|case| assert_fails(&lab, case))), async {
+        for case in CLUSTER_SCOPED {
+            assert_fails(&exclusive, case).await;
+        }
+    });
+    lab.assert_nothing_is_left().await;
+    exclusive.assert_nothing_is_left().await;
+
+    let unknown = lab.verify("--steps=typo", NO_FAULT).await;
+    unknown.assert(2, &["there is no step \"typo\""]);
+    let all: BTreeSet<&str> =
+        unknown.err.trim().split_once("the steps are ").unwrap().1.split(", ").collect();
+    let planted: BTreeSet<&str> = NAMESPACED.iter().chain(CLUSTER_SCOPED).map(|(step, ..)| *step).collect();
+    assert_eq!(planted, all);
+    for step in all {
+        assert!(include_str!("../../../../docs/verify.md").contains(&format!("| `{step}` |")), "{step}");
+    }
+}

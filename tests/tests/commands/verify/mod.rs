@@ -1,0 +1,195 @@
+//! `verify` on the lab. `allocation/admission/verify.rs` runs it on kube-apiserver.
+
+mod faults;
+mod harness;
+
+use serde_json::{Value, json};
+use service_tests::beside::OWN;
+use service_tests::eventually::eventually;
+
+use self::faults::hide_slices;
+use self::harness::{Exchange, Fault, Lab, NO_FAULT};
+
+/// With [`hide_pool_status`], this run waits while it has a pod, Services and a pool.
+const WAITING: &str = "verify --steps=named-ports,pool --pools --timeout=10m";
+
+fn hide_pool_status(exchange: &mut Exchange) {
+    if exchange.is("GET", "/servicepools/") {
+        exchange.replace("/status", Value::Null);
+    }
+}
+
+fn pool(spec: &Value) -> Value {
+    json!({"apiVersion": "service-control-plane.io/v1alpha1", "kind": "ServicePool", "metadata": {"name": "all"}, "spec": spec})
+}
+
+#[tokio::test]
+async fn the_default_steps_pass_and_write_only_in_their_namespace() {
+    let lab = Lab::start().await;
+    let run = lab.verify("-o json", NO_FAULT).await;
+    run.assert(
+        0,
+        &[
+            "lower band 10.96.0.1-10.96.1.0",
+            "upper band 30086-32767",
+            "allocated by the lab",
+            "written by service-controller-manager",
+        ],
+    );
+    assert_eq!(run.steps("skip"), ["components", "webhook", "slice-split", "service-cidr", "pool"]);
+    let report = run.json();
+    let namespace = report["namespace"].as_str().unwrap();
+    for write in run.writes() {
+        let is_inside = write.uri.path().contains(&format!("/namespaces/{namespace}"));
+        assert!(is_inside || write.request["kind"] == "Namespace", "{}", write.uri);
+        let spec = &write.request["spec"];
+        assert!(spec["type"] != "LoadBalancer" || spec["loadBalancerClass"].is_string(), "{spec}");
+    }
+    lab.assert_nothing_is_left().await;
+
+    let optional = "--steps=slice-split,service-cidr,pool --slice-split --service-cidrs --pools";
+    lab.verify(optional, NO_FAULT).await.assert(0, &["slices of 100, 1 endpoints", "3 passed"]);
+    lab.assert_nothing_is_left().await;
+}
+
+#[tokio::test]
+async fn the_allocation_controller_is_named_and_steps_without_a_node_are_skipped() {
+    let lab = Lab::with(&["--allocation=reconcile"]).await;
+    lab.verify("", NO_FAULT).await.assert(0, &["allocated by service-allocation-controller", "has no node"]);
+    lab.verify("--steps=conditions", NO_FAULT).await.assert(2, &["has no node", "no step ran"]);
+    lab.verify("--steps=release --skip=release", NO_FAULT).await.assert(2, &["no step ran"]);
+    lab.verify("--steps=pool", NO_FAULT).await.assert(2, &["needs --pools"]);
+    lab.assert_nothing_is_left().await;
+}
+
+#[tokio::test]
+async fn a_pool_of_the_cluster_is_obeyed_and_never_exhausted() {
+    let lab = Lab::with(&[]).await;
+    let spec = json!({
+        "addresses": ["10.96.16.0/24"],
+        "nodePorts": [{"firstPort": 31000, "lastPort": 31099}],
+        "coolDownSeconds": 600,
+        "fallback": "Forbidden",
+    });
+    lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
+    let run = lab.verify("--pools", NO_FAULT).await;
+    run.assert(
+        0,
+        &[
+            "ServicePool all",
+            "upper band 10.96.16.17-",
+            "lower band 31000-31015",
+            "pass  release",
+            "pass  pool",
+        ],
+    );
+
+    let small = json!({"spec": {"addresses": ["10.96.32.0/29"], "coolDownSeconds": 0}});
+    lab.send("PATCH", &format!("{OWN}/servicepools/all"), small).await;
+    lab.verify("--steps=upper-band", NO_FAULT).await.assert(2, &["fewer than 10 IPv4 addresses are free"]);
+}
+
+#[tokio::test]
+async fn no_load_balancer_is_created_if_admission_removes_its_class() {
+    let lab = Lab::with(&[]).await;
+    let run = lab
+        .verify("--steps=health-check-port", |exchange| {
+            exchange.replace("/spec/loadBalancerClass", Value::Null)
+        })
+        .await;
+    run.assert(2, &["admission changes loadBalancerClass"]);
+    assert!(run.writes().all(|write| !write.creates("health-check-port") || write.is("POST", "dryRun")));
+}
+
+#[tokio::test]
+async fn json_and_junit_report_every_kind_of_result() {
+    let lab = Lab::with(&[]).await;
+    let deny: Fault = |exchange| {
+        if exchange.creates("release") {
+            exchange.reject(403, "denied by <a & \"b\">");
+        }
+    };
+    let run = lab.verify("--steps=webhook,ranges,release -o json", deny).await;
+    run.assert(1, &["--steps release"]);
+    assert_eq!(
+        ["skip", "pass", "fail"].map(|result| run.steps(result)),
+        [["webhook"], ["ranges"], ["release"]]
+    );
+    assert_eq!(run.json()["steps"][2]["seen"], "status 403: denied by <a & \"b\">");
+
+    let run = lab.verify("--steps=webhook,ranges,release -o junit", deny).await;
+    let counts = r#"tests="3" failures="1" errors="0" skipped="1""#;
+    run.assert(1, &[counts, "<failure message=", "<skipped message=", "&lt;a &amp; &quot;b&quot;&gt;"]);
+    assert!(run.out.starts_with("<?xml") && run.out.ends_with("</testsuites>\n"), "{}", run.out);
+    lab.verify("--steps=webhook -o junit", NO_FAULT).await.assert(2, &[r#"<error message="no step ran"#]);
+}
+
+#[tokio::test]
+async fn a_missing_permission_node_or_image_is_named_without_waiting() {
+    let lab = Lab::start().await;
+    let without_pods: Fault = |exchange| {
+        if exchange.request["spec"]["resourceAttributes"]["resource"] == "pods" {
+            exchange.replace("/status/allowed", json!(false));
+        }
+    };
+    let run = lab.verify("", without_pods).await;
+    run.assert(2, &["permission to create pods, delete pods, get pods, patch pods/status;"]);
+    assert_eq!(run.writes().count(), 0);
+    lab.verify("--steps=release", without_pods).await.assert(0, &["1 passed"]);
+
+    let cases: [(&str, Fault); 3] = [
+        ("(missing:1) cannot pull its image", |exchange| {
+            exchange
+                .replace("/status/containerStatuses/0/state", json!({"waiting": {"reason": "ErrImagePull"}}));
+        }),
+        ("no node can run pod backend-0", |exchange| {
+            if exchange.is("GET", "/pods/") {
+                let condition = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable"});
+                exchange.replace("/status", json!({"conditions": [condition]}));
+            }
+        }),
+        ("every Linux node is unready, cordoned or tainted", |exchange| {
+            if exchange.is("GET", "/nodes") {
+                exchange.replace("/items/0/spec", json!({"unschedulable": true}));
+                exchange.replace("/items/1/spec", json!({"taints": [{"key": "a", "effect": "NoSchedule"}]}));
+            }
+        }),
+    ];
+    for (message, fault) in cases {
+        lab.verify("--steps=conditions --image=missing:1", fault).await.assert(2, &[message]);
+        lab.assert_nothing_is_left().await;
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_run_cleans_up() {
+    let lab = Lab::start().await;
+    let run = lab.spawn(WAITING, hide_pool_status).await;
+    run.wait_for("GET", "/servicepools/").await;
+    run.signal("INT").await.assert(2, &["pass  named-ports", "interrupted"]);
+    lab.assert_nothing_is_left().await;
+}
+
+#[tokio::test]
+async fn a_later_run_removes_a_killed_run_and_spares_a_running_one() {
+    let lab = Lab::start().await;
+    let running = lab.spawn("verify --steps=slice-writer --timeout=10m", hide_slices).await;
+    running.wait_for("GET", "/endpointslices").await;
+    let in_use = lab.scratch_namespaces().await;
+    for later in ["--cleanup", "--steps=ranges"] {
+        let killed = lab.spawn(WAITING, hide_pool_status).await;
+        let pool = killed.wait_for("GET", "/servicepools/").await;
+        let name = pool["metadata"]["name"].as_str().unwrap();
+        // Just after a renewal, no other one is in flight that could undo the patch below.
+        killed.wait_for("PATCH", "/api/v1/namespaces/").await;
+        killed.signal("KILL").await;
+        let expired =
+            json!({"metadata": {"annotations": {"service-control-plane.io/lifetime-seconds": "0"}}});
+        lab.send("PATCH", &format!("/api/v1/namespaces/{name}"), expired).await;
+
+        lab.verify(later, NO_FAULT).await.assert(0, &[&format!("Deleted namespace {name}")]);
+        eventually("one namespace", async || (lab.scratch_namespaces().await == in_use).then_some(())).await;
+    }
+    running.signal("TERM").await.assert(2, &["interrupted"]);
+    lab.assert_nothing_is_left().await;
+}
