@@ -28,7 +28,7 @@ pub(crate) use entry::version_of;
 pub use entry::{Entry, EntryKind, IN_USE, LAST_CLAIM, MANAGED_BY, MANAGER, SERVICE_UID};
 pub use feed::{Fed, Wanted, feed};
 pub use known::{Changes, Happened, Known, Mark};
-pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, UNSETTLED};
+pub(crate) use known::{Cursor, LONGEST_REQUEST, Mode, RELEASE_DELAY, SLOW_RELEASE, UNSETTLED};
 pub use lean::Lean;
 pub use services::Facts;
 

@@ -12,7 +12,7 @@ use super::claim::{Claim, LONGEST_WRITE, Millis};
 use super::claims::Claims;
 use super::decide::{Decision, Doubt, Input};
 use super::review::{Change, Stage};
-use crate::ledger::{Known, LONGEST_REQUEST};
+use crate::ledger::{Known, LONGEST_REQUEST, SLOW_RELEASE};
 
 /// How long watches get to deliver a change that has already happened.
 const WATCH_LAG: Duration = Duration::from_millis(250);
@@ -117,6 +117,7 @@ pub(super) fn attempt<'a>(
 
     let mut hints = Hints::default();
     hints.avoided = claims.overdue(known, at);
+    hints.avoided.extend(known.releases.ports_released_within(SLOW_RELEASE));
     hints.leaked = claims.leaked(known, at);
     hints.unconfirmed = known
         .unbound_addresses()

@@ -101,7 +101,10 @@ impl Claim {
 
     /// Whether this is a retry of `earlier`, which had its full time and left the Service unchanged, and so was rejected.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        self.base == earlier.base && self.is_for(&earlier.service) && !earlier.is_current(self.at)
+        self.base == earlier.base
+            && self.is_for(&earlier.service)
+            && earlier.at < self.at
+            && !earlier.is_current(self.at)
     }
 
     /// Whether the request may still be stored.

@@ -9,7 +9,7 @@ use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
 use super::claim::{Claim, Millis};
-use crate::ledger::Known;
+use crate::ledger::{Known, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
@@ -81,7 +81,7 @@ impl Claims {
     /// The values that automatic choice must not use.
     pub(super) fn pending(&self, known: &Known, now: Millis) -> Vec<Value> {
         let held = self.effective(known, now).flat_map(|claim| claim.held(known, now));
-        held.chain(known.releases.ports_being_freed()).collect()
+        held.chain(known.releases.ports_released_within(RELEASE_DELAY)).collect()
     }
 
     /// The values of expired claims whose requests may still be in flight.
@@ -165,7 +165,7 @@ mod tests {
     use service_allocators::{NodePortRange, PortSharing};
 
     use super::*;
-    use crate::ledger::{Changes, Cursor, Ledger, Mode, RELEASE_DELAY};
+    use crate::ledger::{Changes, Cursor, Ledger, Mode};
 
     const NOW: Millis = 1_000_000;
     const EXPIRED: Millis = NOW + 5001;
@@ -275,6 +275,18 @@ mod tests {
             second.expire(known, now);
             assert_eq!((second.leaked(known, now), second.overdue(known, now)), (vec![], vec![]));
         });
+    }
+
+    #[test]
+    fn an_old_claim_does_not_replace_a_new_one() {
+        let mut second = reading(create(&[PORT]), NOW);
+        second.add(Claim { at: NOW - 100_000, ..create(&[Value::Port(30002)]) });
+        assert!(ledger().with(|known| second.is_contested(
+            PORT,
+            &ServiceKey::new("shop", "api"),
+            known,
+            NOW
+        )));
     }
 
     #[test]

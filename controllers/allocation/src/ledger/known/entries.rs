@@ -23,7 +23,7 @@ pub(super) struct Entries {
     pub(super) table: EntryTable,
     /// Those that were cached when the current list began. Any version replaces them, because etcd may have been restored.
     stale: HashSet<EntryId>,
-    /// Those that were deleted while a Service had their value, until they are recreated.
+    /// Those that were deleted while their Service had their value, until they are recreated.
     lost: BTreeSet<EntryId>,
     /// The names of the NodePorts that users created.
     manual_ports: BTreeSet<Box<str>>,
@@ -81,7 +81,7 @@ impl Known {
         self.entries().filter(move |entry| entry.kind == kind).map(|entry| &*entry.name)
     }
 
-    /// Whether the entry of a value was deleted while a Service still has that value.
+    /// Whether the entry of a value was deleted while its Service still has that value.
     pub fn was_lost(&self, kind: EntryKind, name: &str) -> bool {
         self.entries.lost.contains(&(kind, name.into()))
     }
@@ -174,7 +174,7 @@ impl Known {
         let Some(old) = self.entries.table.remove(kind, name) else { return };
         self.release(&old, now);
         self.update_unbound(old.address());
-        if self.is_held_by_a_service(&old) {
+        if self.is_held_by_its_parent(&old) {
             self.entries.lost.insert((kind, name.into()));
         }
         self.notify_services_of(&old, &(kind.event(EntryChange::Deleted), Some(name.into())));
@@ -218,9 +218,10 @@ impl Known {
         }
     }
 
-    fn is_held_by_a_service(&self, entry: &Entry) -> bool {
-        entry.address().is_some_and(|address| !self.live.services_with(address).is_empty())
-            || entry.number().is_some_and(|port| !self.allocations().ports.holders(port).is_empty())
+    fn is_held_by_its_parent(&self, entry: &Entry) -> bool {
+        let recorded = entry.address().map(Value::Address).or(entry.number().map(Value::Port));
+        let parent = entry.parent.as_ref().and_then(|key| self.service(key));
+        parent.is_some_and(|parent| parent.values().any(|value| Some(value) == recorded))
     }
 
     /// Notifies the entry's parent, and every Service that has its value.

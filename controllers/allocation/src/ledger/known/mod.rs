@@ -22,7 +22,7 @@ use service_allocators::{
 };
 
 pub use changes::{Changes, Happened};
-pub(crate) use releases::{Cursor, LONGEST_REQUEST, RELEASE_DELAY, Releases, UNSETTLED};
+pub(crate) use releases::{Cursor, LONGEST_REQUEST, RELEASE_DELAY, Releases, SLOW_RELEASE, UNSETTLED};
 pub use responses::Mark;
 
 /// What the ledger is used for.

@@ -16,6 +16,8 @@ pub(crate) const LONGEST_REQUEST: Duration = Duration::from_mins(1);
 pub(crate) const UNSETTLED: Duration = Duration::from_mins(10);
 /// kube-apiserver frees node ports only after the deletion of their Service shows in watches.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_secs(1);
+/// A busy kube-apiserver can take this long, because it frees one port at a time.
+pub(crate) const SLOW_RELEASE: Duration = Duration::from_secs(5);
 
 /// A resource version of a Service and one of an IPAddress. Only versions of the same kind are compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -99,9 +101,9 @@ impl Releases {
         self.superseded.get(&version).map(Instant::elapsed)
     }
 
-    /// The released node ports that the API server may not have freed yet.
-    pub(crate) fn ports_being_freed(&self) -> impl Iterator<Item = Value> {
-        self.ports.iter().filter(|(_, at)| at.elapsed() < RELEASE_DELAY).map(|(port, _)| *port)
+    /// The released node ports that the API server may not have freed yet. `period` is at most [`SLOW_RELEASE`].
+    pub(crate) fn ports_released_within(&self, period: Duration) -> impl Iterator<Item = Value> {
+        self.ports.iter().filter(move |(_, at)| at.elapsed() < period).map(|(port, _)| *port)
     }
 
     /// Records a release; the caller fills in the version of the object.
@@ -110,7 +112,7 @@ impl Releases {
         // The release of an address is the deletion of its IPAddress. That of a port shows nowhere.
         if matches!(value, Value::Port(_)) {
             self.mark_used([value]);
-            while self.ports.pop_front_if(|(_, at)| now - *at >= RELEASE_DELAY).is_some() {}
+            while self.ports.pop_front_if(|(_, at)| now - *at >= SLOW_RELEASE).is_some() {}
             self.ports.push_back((value, now));
         }
         make_room(&mut self.recent, |(_, at)| *at);

@@ -1,7 +1,5 @@
 //! Chooses the cluster IPs and node ports that a Service leaves open, with the planner of `service-allocators`.
 
-use std::time::Duration;
-
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use rand::Rng;
 use service_allocators::bands::port_band;
@@ -13,15 +11,13 @@ use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
+use super::settled::Settled;
 use super::{Decision, Doubt, Input, Reason};
 use crate::webhook::patch::{self, Operation};
 use crate::webhook::review::Verdict;
 
 const NO_ADDRESSES: &str =
     "ServicePool addresses are ignored: they need the ServiceCIDR API of Kubernetes 1.33 or later";
-
-/// How often a choice is repeated to avoid a recently used value.
-const REDRAWS: usize = 8;
 
 /// The Service as the API server would store it with our values.
 struct Choice {
@@ -43,34 +39,16 @@ enum Addresses {
 }
 
 impl Input<'_> {
-    /// A slow request outlives its claim, and no watch shows when a node port is freed. So a recently used value may still be
-    /// taken, and the best of several draws is used.
-    pub(super) fn choose_least_recently_used(&self, share: Share, rng: &mut impl Rng) -> Decision {
-        let risk = |decision: &Decision| -> Duration {
-            let drawn = decision.chosen.iter().filter(|value| !self.hints.preferred.contains(value));
-            drawn.map(|value| self.known.releases.unsettled_for(*value)).max().unwrap_or_default()
-        };
-        let mut best = self.choose(share, rng);
-        for _ in 0..REDRAWS {
-            if risk(&best).is_zero() {
-                break;
-            }
-            best = std::cmp::min_by_key(best, self.choose(share, rng), risk);
-        }
-        best
-    }
-
     /// Makes one random choice.
     pub(super) fn choose(&self, share: Share, rng: &mut impl Rng) -> Decision {
         let service = self.prepared();
         let mut chooser = Chooser::new(self.known.pool_state(), &service, self.namespace, self.now, rng)
             .replacing(self.change.old.as_ref())
             .within(share)
-            .with_hints(self.hints)
-            .trusting_requests();
+            .with_hints(self.hints);
         let membership = chooser.membership();
         let may_reject = !is_system_service(&self.change.key) && !self.hints.disposable;
-        match self.fill_in(service, membership, &mut chooser) {
+        match self.fill_in(service, membership, &mut Settled { source: &mut chooser, known: self.known }) {
             Ok(choice) => self.admit(&choice, chooser.shortage()),
             Err(PlanError::Internal(message)) if may_reject => no_free_value(message, chooser.shortage()),
             // The API server reports an invalid Service in its own words.

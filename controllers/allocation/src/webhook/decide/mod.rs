@@ -3,7 +3,7 @@
 //! | Step | Module | Stages |
 //! | --- | --- | --- |
 //! | Check the values that the Service requests against the rules | `check` | Both |
-//! | Choose the values that it leaves open, avoiding recently used ones | `choose` | Mutating |
+//! | Choose the values that it leaves open, avoiding recently used ones | `choose`, `settled` | Mutating |
 //! | Note whether waiting a moment could give a better result | `doubt` | Mutating |
 //! | Predict whether the API server will reject the request | `outcome` | Mutating |
 //!
@@ -14,6 +14,7 @@ mod check;
 mod choose;
 mod doubt;
 mod outcome;
+mod settled;
 
 use std::collections::BTreeMap;
 
@@ -115,7 +116,7 @@ impl Input<'_> {
         if checked.rejects() {
             return checked;
         }
-        let mut decision = self.choose_least_recently_used(share, rng);
+        let mut decision = self.choose(share, rng);
         if decision.doubt.is_some() && share != Share::WHOLE {
             // This replica's share may be full although the pool is not.
             decision = self.choose(Share::WHOLE, rng);
@@ -134,6 +135,12 @@ impl Input<'_> {
         if self.leaves_addresses_open() {
             // The addresses may be placeholders, and the mutating stage has checked those that are not.
             requested.retain(|value| value.kind() == Kind::Port);
+        }
+        if self.change.dry_run {
+            // kube-apiserver's placeholders for node ports are outside its range.
+            requested.retain(
+                |value| !matches!(value, Value::Port(port) if !self.known.flag_ports().contains(*port)),
+            );
         }
         let mut decision = self.check(&requested);
         if let Verdict::Refuse(message) = &mut decision.verdict {
