@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use service_tests::{account, launch::kubeconfig_as, person::has, process::clear_settings};
 use tokio::process::Command;
 
-use super::{Cluster, binary, eventually, remove, service, services, succeed};
+use super::{Cluster, binary, define, eventually, remove, service, services, span, succeed};
 
 const MANUAL: &str = include_str!("../../../../docs/verify.md");
 const USER: &str = "verifier";
@@ -169,4 +169,38 @@ async fn pods_are_admitted_under_restricted_pod_security_and_a_limit_on_the_rati
     cluster
         .assert_command(Some(USER), "verify --steps=conditions --timeout=5s", 2, &["did not start in time"])
         .await;
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhook_fail() {
+    let cluster = Cluster::start("KUBE_BIN", 1).await;
+    let pool = json!({
+        "addresses": ["10.96.16.0/24"],
+        "nodePorts": [span(31000, 31199)],
+        "coolDownSeconds": 600,
+        "fallback": "Forbidden",
+    });
+    cluster.configure(&json!({"failurePolicy": "Fail"})).await;
+    define(&cluster.server.client, "ServicePool", "all", pool).await;
+    cluster
+        .assert_command(None, ALLOCATION, 0, &["ServicePool all: allocated by the webhook", "pass  release"])
+        .await;
+
+    let webhook = include_str!("../../../../manifests/webhook/statefulset.yaml");
+    let ledger = include_str!("../../../../manifests/ledger/deployment.yaml");
+    for (manifest, subcommand, message) in
+        [(webhook, "webhook", "service-webhook to have"), (ledger, "run", "service-ledger to have")]
+    {
+        let mut workload = account::documents(manifest).unwrap().pop().unwrap();
+        workload["spec"]["template"]["spec"]["containers"][0]["args"] =
+            json!([subcommand, "--service-node-port-range=30000-30999"]);
+        let path = cluster.server.apply(&workload).await.unwrap();
+        cluster.assert_command(None, "verify --steps=node-port-range", 1, &[message, "30000-30999"]).await;
+        remove(&cluster.server.client, &path).await;
+    }
+
+    cluster.remove_replica().kill().await.unwrap();
+    let stopped = "verify --steps=webhook,release --timeout=1s";
+    cluster.assert_command(None, stopped, 1, &["failed calling webhook", "0 passed, 2 failed"]).await;
 }
