@@ -29,7 +29,6 @@ mod log;
 mod namespace;
 pub mod nslookup;
 mod parameters;
-mod place;
 mod probe;
 mod process;
 mod program;

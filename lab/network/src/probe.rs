@@ -18,7 +18,13 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
 use tokio::{net::TcpStream, process::Command, time::timeout};
 
-use crate::{follow::Pods, namespace::Namespace, place::Place, sandbox, serving::container_port, tls};
+use crate::{
+    follow::Pods,
+    namespace::Namespace,
+    sandbox::{self, Place},
+    serving::container_port,
+    tls,
+};
 
 /// How much of what a command prints, or a server answers, is read.
 const OUTPUT: usize = 10 * 1024;

@@ -19,7 +19,11 @@ use tokio::{
     sync::mpsc,
 };
 
-use crate::{log::Log, parameters::Parameters, place::Place, sandbox};
+use crate::{
+    log::Log,
+    parameters::Parameters,
+    sandbox::{self, Place},
+};
 
 const CHUNK: usize = 16 * 1024;
 /// Pieces of input or output that wait for who reads them.

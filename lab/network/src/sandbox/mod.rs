@@ -24,7 +24,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::place::Place;
+use crate::{namespace::Namespace, upload::Uploads};
 
 const LONGEST_HOST_NAME: usize = 63;
 /// The entries of `/proc/thread-self/ns` that a command joins, in addition to its pod's network.
@@ -40,6 +40,25 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::NET_ADMIN)
     .union(CapabilitySet::NET_BIND_SERVICE)
     .union(CapabilitySet::NET_RAW);
+
+/// Where a command runs.
+#[derive(Debug, Clone)]
+pub(crate) struct Place {
+    /// The pod's namespace.
+    pub namespace: Namespace,
+    /// The pod's host name.
+    pub host: String,
+    /// What it has as `/etc/resolv.conf`; none for the machine's.
+    pub resolver: Option<String>,
+    /// The image of the container.
+    pub image: String,
+    /// The container's environment variables.
+    pub environment: Vec<(String, String)>,
+    /// The container's files and processes.
+    pub sandbox: Arc<Sandbox>,
+    /// The files that were sent to the pod.
+    pub uploads: Uploads,
+}
 
 /// The files and processes of one run of a container.
 #[derive(Debug, Default)]

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     log::Log,
-    place::Place,
+    sandbox::Place,
     serving::{Answers, Listen, Protocol},
     upload::Uploads,
 };
