@@ -1,28 +1,42 @@
 #!/usr/bin/env bash
-# Builds the image and installs it in a kind cluster: hack/kind-up.sh [endpoints|ledger|webhook|proxy|load-balancer|shadow|all]
+# Builds the image, installs it in a kind cluster, and tests that cluster with `verify`.
+#
+# Usage: hack/kind-up.sh [endpoints|ledger|webhook|proxy|load-balancer|shadow|all]... [-- VERIFY_FLAG...]
 #   endpoints      replaces upstream's endpoint controllers
 #   ledger         records and audits cluster IPs and node ports
 #   webhook        allocates from ServicePools
-#   proxy          replaces kube-proxy
+#   proxy          replaces kube-proxy; needs the kernel options in docs/nodeproxy.md
 #   load-balancer  assigns and announces the addresses of LoadBalancer Services
 #   shadow         runs read-only alongside the active controllers
 #   all            everything but shadow (default)
-# Needs Docker or Podman, kind and kubectl, and makes the cluster kubectl's current context. KIND_NODE_IMAGE selects another
-# Kubernetes version, and KIND_EXPERIMENTAL_PROVIDER the container engine. See docs/kind.md for what to try.
+#
+# Needs Docker or Podman, kind 0.27 or later and kubectl, and makes the cluster kubectl's current context. See docs/kind.md.
+#   KIND_NODE_IMAGE             selects another Kubernetes version
+#   KIND_EXPERIMENTAL_PROVIDER  selects the container engine
+#   SCM_BUILD_PROFILE           the Cargo profile: quick (default), release or dist
 set -euo pipefail
-mode=${1:-all}
-case $mode in
-    all) components=(proxy endpoints ledger webhook load-balancer) ;;
-    endpoints | ledger | webhook | proxy | load-balancer | shadow) components=("$mode") ;;
-    *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
-esac
+# macOS has bash 3.2, in which `set -u` rejects an empty array, and BSD's sed.
+all="proxy endpoints ledger webhook load-balancer"
+components=
+while [ $# -gt 0 ]; do
+    mode=$1
+    shift
+    case $mode in
+        --) break ;;
+        all) components="$components $all" ;;
+        endpoints | ledger | webhook | proxy | load-balancer | shadow) components="$components $mode" ;;
+        *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    esac
+done
+components=${components:-$all}
 cd "$(dirname "$0")/.."
 name=service-controllers
+program=service-controller-manager
 image=service-controller-manager:0.4.0
 node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 
 kube() { kubectl --context "kind-$name" "$@"; }
-wants() { [[ " ${components[*]} " == *" $1 "* ]]; }
+wants() { [[ " $components " == *" $1 "* ]]; }
 installed() { [ -n "$(kube -n kube-system get "$1" --ignore-not-found -o name)" ]; }
 die() { echo "error: $*" >&2; exit 1; }
 unsuitable() { die "cluster $name $1; run 'kind delete cluster --name $name' and try again"; }
@@ -32,6 +46,24 @@ find_engine() {
     if command -v podman >/dev/null && [[ $(docker -v 2>/dev/null) != Docker* ]]; then echo podman; else echo docker; fi
 }
 
+check_tools() {
+    local tool minor problem
+    for tool in "$engine" kind kubectl; do
+        command -v "$tool" >/dev/null || die "$tool is required but is not on PATH"
+    done
+    "$engine" info >/dev/null || die "'$engine info' failed; start $engine, and check that you may use it"
+    if [ "$engine" = docker ]; then
+        docker buildx version >/dev/null || die "the build needs BuildKit; install Docker's buildx plugin"
+    fi
+    minor=$(kind version | sed -n 's/^kind v0\.\([0-9]*\).*/\1/p')
+    if [ -n "$minor" ] && [ "$minor" -lt 27 ]; then
+        problem="kind 0.$minor cannot load an image into nodes with containerd 2; install kind 0.27 or later"
+        # An older node image may still have containerd 1.
+        [ -n "${KIND_NODE_IMAGE:-}" ] || die "$problem"
+        echo "warning: $problem" >&2
+    fi
+}
+
 upstream_endpoints_disabled() {
     local manager
     manager=$("$engine" exec "$name-control-plane" cat /etc/kubernetes/manifests/kube-controller-manager.yaml) ||
@@ -39,7 +71,7 @@ upstream_endpoints_disabled() {
     [[ $manager == *-endpointslice-controller* ]]
 }
 
-# Disables only the upstream components that this mode replaces.
+# Disables only the upstream components that the modes replace.
 cluster_config() {
     if wants endpoints; then cat manifests/kind.yaml; else sed '/^kubeadmConfigPatches:/,$d' manifests/kind.yaml; fi
     if wants proxy; then echo 'networking: {kubeProxyMode: none}'; fi
@@ -54,27 +86,46 @@ check_cluster() {
     if wants proxy && installed daemonset/kube-proxy; then unsuitable "still runs kube-proxy"; fi
 }
 
+has_endpoint_controllers() {
+    wants endpoints || ! upstream_endpoints_disabled || installed deployment/service-controller-manager
+}
+
 # An existing cluster may lack an upstream component that nothing replaces yet. The proxy needs no other component.
 check_prerequisites() {
-    ! wants proxy || return 0
-    installed daemonset/kube-proxy || installed daemonset/service-node-proxy ||
+    wants proxy || installed daemonset/kube-proxy || installed daemonset/service-node-proxy ||
         die "cluster $name has no Service proxy; run '$0 proxy' first"
-    wants endpoints || ! upstream_endpoints_disabled || installed deployment/service-controller-manager ||
+    [ "${components# }" = proxy ] || has_endpoint_controllers ||
         die "cluster $name has no endpoint controllers; run '$0 endpoints' first"
+}
+
+# Also extracts the binary to $work.
+build_image() {
+    local container
+    DOCKER_BUILDKIT=1 "$engine" build -t "$image" --build-arg "PROFILE=${SCM_BUILD_PROFILE:-quick}" .
+    container=$("$engine" create "$image")
+    "$engine" cp "$container:/$program" "$work/$program"
+    "$engine" rm "$container" >/dev/null
 }
 
 load_image() {
     if [ "$engine" = docker ]; then
-        docker build -t "$image" .
         kind load docker-image "$image" --name "$name"
     else
-        # Podman would put a short name under localhost/, where the kubelet does not look for it.
-        "$engine" build -t "docker.io/library/$image" .
-        archive=$(mktemp -d)
-        trap 'rm -rf "$archive"' EXIT
-        "$engine" save -o "$archive/image.tar" "docker.io/library/$image"
-        kind load image-archive "$archive/image.tar" --name "$name"
+        "$engine" save -o "$work/image.tar" "$image"
+        kind load image-archive "$work/image.tar" --name "$name"
     fi
+    # The binary is built for Linux, so its commands run on a node.
+    "$engine" cp "$work/$program" "$name-control-plane:/usr/local/bin/$program"
+}
+
+# Prints the status, Events and logs of a workload's pods.
+show_pods() {
+    local pod
+    kube -n kube-system get pods -o wide
+    for pod in $(kube -n kube-system get pods -o name | grep "^pod/${1#*/}-"); do
+        kube -n kube-system get events --field-selector "involvedObject.name=${pod#*/},type=Warning"
+        kube -n kube-system logs "$pod" --all-containers --prefix --tail 20 --ignore-errors
+    done
 }
 
 # deploy FOLDER WORKLOAD...
@@ -85,24 +136,47 @@ deploy() {
     for workload in "${@:2}"; do
         # The tag stays the same, so only a restart picks up a rebuilt image.
         [ -z "$existing" ] || kube -n kube-system rollout restart "$workload"
-        kube -n kube-system rollout status "$workload" --timeout 300s
+        if ! kube -n kube-system rollout status "$workload" --timeout 300s; then
+            show_pods "$workload" >&2 || true
+            die "$workload did not become ready; the Events and logs of its pods are above"
+        fi
     done
 }
 
+# verify FLAG...
+verify() {
+    local command=("$engine" exec)
+    # Ctrl-C reaches the command only through a terminal.
+    if [ -t 0 ] && [ -t 1 ]; then command+=(-it); fi
+    command+=("$name-control-plane" "$program" verify --kubeconfig /etc/kubernetes/admin.conf)
+    if wants webhook || installed statefulset/service-webhook; then
+        [[ " ${*:-} " == *" --pools "* ]] || command+=(--pools)
+    fi
+    command+=(${1+"$@"})
+    echo "Cluster $name is installed. Testing it with: ${command[*]}"
+    "${command[@]}"
+}
+
 engine=${KIND_EXPERIMENTAL_PROVIDER:-$(find_engine)}
-for program in "$engine" kind kubectl; do
-    command -v "$program" >/dev/null || die "$program is required but is not on PATH"
-done
+# Podman would put a short name under localhost/, where the kubelet does not look for it.
+[ "$engine" = docker ] || image=docker.io/library/$image
+check_tools
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 if kind get clusters | grep -x "$name" >/dev/null; then
     kind export kubeconfig --name "$name"
     check_cluster
     check_prerequisites
+    build_image
 else
+    build_image
     cluster_config | kind create cluster --image "$node_image" --config -
     check_cluster
 fi
 load_image
-for component in "${components[@]}"; do
+# Later components need the earlier ones, whatever the order of the arguments.
+for component in $all shadow; do
+    wants "$component" || continue
     case $component in
         proxy) deploy manifests/proxy daemonset/service-node-proxy ;;
         endpoints) deploy manifests deployment/service-controller-manager ;;
@@ -111,4 +185,9 @@ for component in "${components[@]}"; do
         ledger | shadow) deploy "manifests/$component" "deployment/service-$component" ;;
     esac
 done
-kube get nodes
+if has_endpoint_controllers; then
+    kube wait --for=condition=Ready nodes --all --timeout 300s
+    verify ${1+"$@"}
+else
+    echo "warning: cluster $name was not tested, because it has no endpoint controllers; run '$0 endpoints' next" >&2
+fi

@@ -25,7 +25,7 @@ jobs:
       - uses: helm/kind-action@v1
         with: {version: v0.31.0, install_only: true}
       - uses: ./.github/actions/rust
-      - run: hack/kind-up.sh all
+      - run: hack/kind-up.sh endpoints ledger webhook load-balancer
       - name: Follow the guide
         run: |
           exports=$(hack/install-tools.sh kubernetes)

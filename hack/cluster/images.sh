@@ -8,8 +8,12 @@ add_program() { "$here/../image/rootfs.sh" "$state/image" "$@"; }
 
 # load_archive FILE [NODE]: imports an image archive on NODE, or on all nodes.
 load_archive() {
-    local node
-    for node in ${2:-$(nodes)}; do on "$node" ctr images import - <"$1" >/dev/null; done
+    local node pid imports=()
+    for node in ${2:-$(nodes)}; do
+        on "$node" ctr images import - <"$1" >/dev/null &
+        imports+=($!)
+    done
+    for pid in "${imports[@]}"; do wait "$pid"; done
 }
 
 # import_image NAME CONFIG [NODE]: packs and imports the programs added so far.

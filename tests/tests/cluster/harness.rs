@@ -51,8 +51,12 @@ impl Cluster {
         );
         std::os::unix::fs::symlink(BINARY, checkout.join("service-controller-manager")).unwrap();
         let build = checkout.join("hack/image/build.sh");
-        succeed(Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY));
-        succeed(cluster.command(&["up"]).env("CONTROLLERS", controllers));
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                succeed(Command::new(build).arg(checkout.join("image.tar")).env("SCM_BINARY", BINARY))
+            });
+            succeed(cluster.command(&["up"]).env("CONTROLLERS", controllers));
+        });
         // A kind cluster may already have the image that the Dockerfile builds, under the same tag.
         if std::env::var_os("SCM_TEST_KEEP_IMAGE").is_none() {
             cluster.driver(&["load", "image.tar"]);

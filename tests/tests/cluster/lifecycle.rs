@@ -6,7 +6,7 @@ use service_tests::guide;
 
 use crate::{
     harness::{Cluster, commands},
-    load_balancer, scrapes,
+    load_balancer, scrapes, verify,
 };
 
 const CREATE_RANGE: &str = "kubectl apply -f - <<END
@@ -42,7 +42,7 @@ fn installs_carries_traffic_survives_power_cuts_and_uninstalls() {
     cluster.follow("The ledger and the webhook");
     spreads_replicas(&cluster);
     allocates_from_a_pool(&cluster);
-    carries_traffic_through_a_rollout(&cluster);
+    verify::passes_with_the_webhook_allocating(&cluster, || carries_traffic_through_a_rollout(&cluster));
     survives_a_control_plane_power_cut(&cluster);
     survives_the_loss_of_the_leaders_node(&cluster);
     uninstalls_without_losing_data(&cluster);
@@ -56,14 +56,18 @@ fn the_kind_guide_works_on_a_helm_installation() {
     cluster.sh(ADD_COMPONENTS);
     cluster.assert_conntrack_timeouts("n2");
     cluster.await_pool();
-    cluster.deploy_web();
-    cluster.await_node_port("web");
-    load_balancer::expose(&cluster);
-    cluster.sh(CREATE_DEAD_ENDPOINT);
-    cluster.until("kubectl get endpointslice database -o jsonpath='{..ready}'", "false");
+    verify::passes_with_all_components(&cluster, || {
+        cluster.deploy_web();
+        cluster.await_node_port("web");
+        load_balancer::expose(&cluster);
+        cluster.sh(CREATE_DEAD_ENDPOINT);
+        cluster.until("kubectl get endpointslice database -o jsonpath='{..ready}'", "false");
+    });
     cluster.sh("kubectl delete -f hack/cluster/web.yaml; kubectl delete servicepool lifecycle");
 
-    let page = guide::page("kind.md").replace("busybox:1.37", "busybox:local");
+    let page = guide::page("kind.md")
+        .replace("busybox:1.37", "busybox:local")
+        .replace("docker exec service-controllers-control-plane ", "");
     guide::follow(&page, |command| cluster.try_sh(command));
     guide::follow(guide::section(&guide::page("log.md"), "On a cluster"), |command| cluster.try_sh(command));
     cluster.sh("kubectl -n kube-system rollout status deployments,daemonsets");

@@ -12,3 +12,4 @@ mod load_balancer;
 mod migration;
 mod probe;
 mod scrapes;
+mod verify;

@@ -3,7 +3,7 @@
 
 use crate::{
     harness::{Cluster, Traffic, commands},
-    load_balancer,
+    load_balancer, verify,
 };
 
 const GUIDE: &str = "on-a-cluster.md";
@@ -18,10 +18,12 @@ const UPGRADE: &str = "helm upgrade --install service-controller-manager charts/
 #[ignore = "needs root and the tools of hack/install-tools.sh"]
 fn traffic_survives_a_failed_installation_the_move_and_the_way_back() {
     let cluster = Cluster::start_with_controllers("*,bootstrapsigner,tokencleaner");
-    cluster.driver(&["kube-proxy", "iptables"]);
-    cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0"));
-    cluster.deploy_web();
-    await_every_address(&cluster, "web");
+    verify::passes_without_flags(&cluster, || {
+        cluster.driver(&["kube-proxy", "iptables"]);
+        cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0"));
+        cluster.deploy_web();
+        await_every_address(&cluster, "web");
+    });
     load_balancer::works_alone(&cluster);
     let traffic = cluster.start_traffic();
 

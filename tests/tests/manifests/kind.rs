@@ -2,42 +2,115 @@
 
 use rstest::rstest;
 
-use crate::files::sh;
+use crate::files::{read, sh};
 
-/// Each fake logs its arguments to descriptor 3. The variables describe the cluster.
+/// Each fake logs its arguments to descriptor 3. The variables describe the cluster, and a command that contains `FAILS` fails.
 const FAKES: &str = r#"
 exec 3>&1
+record() { echo "$*" >&3; [[ $* != *"${FAILS-nothing}"* ]]; }
 engine() {
-    echo "$*" >&3
+    record "$@" || return 2
     # Otherwise the writer of a Dockerfile could get SIGPIPE.
     case $* in *build*" -") cat >/dev/null ;; esac
-    case $2 in exec) echo "${FLAGS--endpointslice-controller}" ;; -v) echo "${DOCKER-Docker} version 1" ;; esac
+    case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version 1" ;; esac
 }
 docker() { engine docker "$@"; }
 podman() { engine podman "$@"; }
-kind() { echo "kind $*" >&3; case $1 in get) echo "${EXISTS:+service-controllers}" ;; create) cat >&3 ;; esac; }
+kind() {
+    record kind "$@" || return 2
+    case $1 in
+        get) echo "${EXISTS:+service-controllers}" ;;
+        create) cat >&3 ;;
+        version) echo "kind v${KIND-0.27.0} go1.24.0 darwin/arm64" ;;
+    esac
+}
 kubectl() {
-    echo "kubectl $*" >&3
+    record kubectl "$@" || return 2
     case $* in
         */version) echo "\"minor\": \"${MINOR-34}\"" ;;
         *kube-proxy*) echo "${PROXY-}" ;;
         *"get ${MISSING-nothing} "*) ;;
-        *component=kube-controller-manager*) head -1 "$STATES"; sed -i 1d "$STATES" ;;
+        *component=kube-controller-manager*) head -1 "$STATES"; rest=$(sed 1d "$STATES"); echo "$rest" >"$STATES" ;;
+        *"get pods -o name") printf 'pod/%s\n' coredns-a service-node-proxy-a service-node-proxy-b ;;
         *--ignore-not-found*) echo "${EXISTS-}" ;;
         *kustomize*) cat "$4/kustomization.yaml" ;;
         *apply*) cat >&3 ;;
     esac
 }
 helm() { :; }
-unset KIND_EXPERIMENTAL_PROVIDER
-export -f engine docker podman kind kubectl helm
+unset KIND_EXPERIMENTAL_PROVIDER KIND_NODE_IMAGE SCM_BUILD_PROFILE
+export -f record engine docker podman kind kubectl helm
 "#;
 
 fn kind_up(cluster: &str, mode: &str) -> Result<String, String> {
     sh(&format!("{FAKES} {cluster} hack/kind-up.sh {mode}"))
 }
 
+/// Both outputs of a run that must fail. The last line has its exit status.
+fn failed_kind_up(cluster: &str, mode: &str) -> String {
+    kind_up(cluster, &format!("{mode} 2>&1 && exit 1 || echo \"status $?\"")).unwrap()
+}
+
+#[test]
+fn the_guides_command_builds_first_keeps_kube_proxy_and_ends_with_verify() {
+    let guide = read("docs/kind.md");
+    let modes = guide.lines().find_map(|line| line.strip_prefix("hack/kind-up.sh ")).unwrap();
+    let log = kind_up("", modes).unwrap();
+    let (before, after) = log.split_once("kind create").unwrap();
+    assert!(before.contains("--build-arg PROFILE=quick") && !after.contains("docker build"), "{log}");
+    assert!(!log.contains("kubeProxyMode") && after.contains("control-plane:/usr/local/bin/"), "{log}");
+    let last = log.lines().last().unwrap();
+    assert!(
+        last.starts_with("docker exec") && last.contains(" verify ") && last.ends_with(" --pools"),
+        "{log}"
+    );
+    assert!(read(".github/workflows/kind.yaml").contains(&format!("hack/kind-up.sh {modes}\n")));
+}
+
 #[rstest]
+#[case("FLAGS=", "ledger", "")]
+#[case("EXISTS=yes", "ledger", " --pools")]
+#[case("", "-- --image mine:1", " --pools --image mine:1")]
+#[case("FLAGS=", "webhook -- --pools", " --pools")]
+fn verify_gets_its_flags_and_sets_the_exit_status(
+    #[case] cluster: &str,
+    #[case] mode: &str,
+    #[case] flags: &str,
+) {
+    let log = failed_kind_up(&format!("{cluster} FAILS=' verify '"), mode);
+    assert!(log.ends_with(&format!("admin.conf{flags}\nstatus 2\n")), "{log}");
+}
+
+#[rstest]
+#[case("KIND=0.26.0", "install kind 0.27 or later")]
+#[case("KIND=0.9.0", "install kind 0.27 or later")]
+#[case("FAILS='docker info'", "start docker")]
+#[case("FAILS=buildx", "install Docker's buildx plugin")]
+#[case("KIND_EXPERIMENTAL_PROVIDER=absent", "absent is required")]
+#[case("EXISTS=yes MISSING=deployment/service-controller-manager", "kind-up.sh endpoints' first")]
+fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[case] expected: &str) {
+    let log = failed_kind_up(machine, "proxy webhook");
+    assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
+}
+
+#[test]
+fn a_failed_build_creates_nothing() {
+    let log = failed_kind_up("FAILS='build -t'", "all");
+    assert!(log.contains("docker build -t") && !log.contains(" create "), "{log}");
+}
+
+#[test]
+fn a_failed_rollout_prints_the_logs_of_its_pods() {
+    let log = failed_kind_up("FAILS='rollout status'", "all");
+    assert_eq!(log.matches("logs pod/service-node-proxy-").count(), 2, "{log}");
+    assert!(
+        log.contains("daemonset/service-node-proxy did not become ready") && !log.contains("coredns"),
+        "{log}"
+    );
+}
+
+#[rstest]
+#[case("webhook endpoints webhook", &["manifests", "manifests/webhook"])]
 #[case("endpoints", &["manifests"])]
 #[case("ledger", &["manifests/ledger"])]
 #[case("webhook", &["manifests/webhook"])]

@@ -1,0 +1,120 @@
+//! Runs of `verify`. It mostly waits, and must be safe on a cluster that is in use, so each run overlaps other steps of its test.
+
+use std::thread;
+
+use serde_json::Value;
+
+use crate::harness::Cluster;
+
+/// Makes the webhook choose every value in the scratch namespace.
+const CREATE_POOL: &str = "kubectl apply -f - <<END
+apiVersion: service-control-plane.io/v1alpha1
+kind: ServicePool
+metadata: {name: scratch}
+spec:
+  namespaceSelector: {matchExpressions: [{key: service-control-plane.io/verify-run, operator: Exists}]}
+  addresses: [10.96.100.0/24]
+  nodePorts: [{firstPort: 31000, lastPort: 31199}]
+  lowerBand: {addresses: 16, nodePorts: 16}
+END
+kubectl wait --for=condition=Ready --timeout=2m servicepool/scratch";
+/// The cluster has one IP family, and the other two steps would take too long.
+const ALWAYS_SKIPPED: [&str; 3] = ["dual-stack", "service-cidr", "slice-split"];
+
+/// Needs a cluster with none of our components.
+pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) {
+    // The nodes cannot pull, so their own BusyBox stands in for the default image. containerd looks it up without the tag.
+    let image = cluster
+        .sh(r"service-controller-manager verify --help | grep -oE '\S+@sha256:\w+' | sed 's/:[^:]*@/@/'");
+    for node in ["n1", "n2"] {
+        cluster.on_node(node, &format!("ctr images tag docker.io/library/busybox:local {image}"));
+    }
+    let report = Report::of_run(cluster, "", meanwhile);
+    report.assert_skips(&[
+        "components",
+        "webhook",
+        "node-port-range",
+        "ip-families",
+        "port-records",
+        "zone-hints",
+        "pool",
+    ]);
+    report.assert_actors("kube-apiserver", "kube-controller-manager");
+}
+
+/// Needs the controllers, the ledger and the webhook.
+pub(crate) fn passes_with_the_webhook_allocating(cluster: &Cluster, meanwhile: impl FnOnce()) {
+    cluster.sh(CREATE_POOL);
+    let report = Report::of_run(cluster, "--image busybox:local --pools", meanwhile);
+    report.assert_skips(&["zone-hints"]);
+    report.assert_actors("the webhook", "service-controller-manager");
+}
+
+/// Needs the chart with every component enabled.
+pub(crate) fn passes_with_all_components(cluster: &Cluster, meanwhile: impl FnOnce()) {
+    cluster.sh("kubectl label nodes --all topology.kubernetes.io/zone=a");
+    let report = Report::of_run(cluster, "--image busybox:local --pools", meanwhile);
+    cluster.sh("kubectl label nodes --all topology.kubernetes.io/zone-");
+    report.assert_skips(&[]);
+    for name in [
+        "controller-manager",
+        "ledger",
+        "webhook",
+        "node-proxy",
+        "load-balancer",
+        "announcer",
+        "endpoint-health",
+    ] {
+        report.assert_detail("components", &format!("kube-system/service-{name}:"));
+    }
+    report.assert_detail("pool", "the webhook filled");
+    report.assert_detail("conditions", "service-controller-manager followed");
+}
+
+/// The JSON output of a run that exited with status 0.
+struct Report(Value);
+
+impl Report {
+    fn of_run(cluster: &Cluster, flags: &str, meanwhile: impl FnOnce()) -> Self {
+        let output = thread::scope(|scope| {
+            let run =
+                scope.spawn(|| cluster.sh(&format!("service-controller-manager verify -o json {flags}")));
+            meanwhile();
+            run.join().unwrap()
+        });
+        let report: Value = serde_json::from_str(&output).unwrap();
+        eprintln!("verify passed {} steps in {} s", report["passed"], report["seconds"]);
+        Self(report)
+    }
+
+    fn steps(&self) -> impl Iterator<Item = &Value> {
+        self.0["steps"].as_array().unwrap().iter()
+    }
+
+    fn detail(&self, name: &str) -> &str {
+        self.steps().find(|step| step["name"] == name).and_then(|step| step["detail"].as_str()).expect(name)
+    }
+
+    fn assert_detail(&self, name: &str, expected: &str) {
+        assert!(self.detail(name).contains(expected), "{name} lacks {expected:?}: {:#}", self.0);
+    }
+
+    /// Asserts that these steps were skipped, and that the others passed.
+    fn assert_skips(&self, skipped: &[&str]) {
+        for step in self.steps() {
+            let is_skipped = skipped.iter().chain(&ALWAYS_SKIPPED).any(|name| step["name"] == *name);
+            assert_eq!(step["result"], if is_skipped { "skip" } else { "pass" }, "{step}");
+        }
+    }
+
+    /// Asserts who allocated the cluster IPs and the node ports, and who wrote the slices.
+    fn assert_actors(&self, allocator: &str, writer: &str) {
+        let lines = self.detail("ranges").lines();
+        let allocators: Vec<&str> =
+            lines.filter_map(|line| Some(line.split_once("allocated by ")?.1)).collect();
+        assert_eq!(allocators, [allocator; 2], "{:#}", self.0);
+        assert_eq!(self.detail("slice-writer"), format!("EndpointSlices are written by {writer}"));
+        self.assert_detail("conditions", writer);
+        self.assert_detail("mirroring", writer);
+    }
+}
