@@ -5,7 +5,7 @@
 #
 # Groups (default: all but keepalived):
 #   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
-#   old-kubernetes  Kubernetes 1.30 and 1.32 with etcd from conda-forge    KUBE_BIN_1_30, KUBE_BIN_1_32
+#   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
@@ -22,6 +22,7 @@ set -euo pipefail
 kubernetes=1.34.3
 kubernetes_1_30=1.30.3
 kubernetes_1_32=1.32.3
+kubernetes_1_33=1.33.4
 etcd=3.4.16
 helm=4.2.0
 ruff=0.14.0
@@ -156,6 +157,7 @@ install_group() {
         old-kubernetes)
             kubernetes_directory KUBE_BIN_1_30 "kubernetes-server=$kubernetes_1_30" "etcd=$etcd"
             kubernetes_directory KUBE_BIN_1_32 "kubernetes-server=$kubernetes_1_32" "etcd=$etcd"
+            kubernetes_directory KUBE_BIN_1_33 "kubernetes-server=$kubernetes_1_33" "etcd=$etcd"
             ;;
         runtime)
             [ -n "${CONTAINER_RUNTIME_ROOT:-}" ] ||

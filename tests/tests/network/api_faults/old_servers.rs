@@ -1,4 +1,4 @@
-//! Every consumer against real API servers that lack ServiceCIDRs, IPAddresses and, at first, our CRDs.
+//! Every consumer against real API servers that at first lack our CRDs. Before 1.33 they also lack ServiceCIDRs and IPAddresses.
 
 use std::path::Path;
 
@@ -13,11 +13,15 @@ use super::{
 };
 
 #[rstest]
-#[case::v1_30("KUBE_BIN_1_30")]
-#[case::v1_32("KUBE_BIN_1_32")]
+#[case::v1_30("KUBE_BIN_1_30", false)]
+#[case::v1_32("KUBE_BIN_1_32", false)]
+#[case::v1_33("KUBE_BIN_1_33", true)]
 #[tokio::test]
-#[ignore = "needs root, nft, and kube-apiserver 1.30 and 1.32"]
-async fn everything_supported_runs_and_the_rest_is_named_once(#[case] binaries: &str) {
+#[ignore = "needs root, nft, and kube-apiserver 1.30, 1.32 and 1.33"]
+async fn everything_supported_runs_and_the_rest_is_named_once(
+    #[case] binaries: &str,
+    #[case] serves_cidrs: bool,
+) {
     require::programs(&["nft"]);
     require::private_namespaces();
     super::add_default_route();
@@ -37,13 +41,17 @@ async fn everything_supported_runs_and_the_rest_is_named_once(#[case] binaries: 
     consumers.see_pool(&client).await;
 
     for process in consumers.processes() {
-        assert_eq!(process.output().matches("does not serve ServiceCIDR").count(), 1);
+        assert_eq!(
+            process.output().matches("does not serve ServiceCIDR").count(),
+            usize::from(!serves_cidrs)
+        );
     }
     for words in ["does not serve ServicePool", "now serves ServicePool"] {
         assert_eq!(consumers.ledger.output().matches(words).count(), 1, "{words}");
     }
-    let missing = r#"service_controller_kind_served{kind="servicecidrs"} 0"#;
-    until(&admin(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(missing)).await;
+    let served =
+        format!(r#"service_controller_kind_served{{kind="servicecidrs"}} {}"#, u8::from(serves_cidrs));
+    until(&admin(&consumers.run), "/metrics", |text| text.as_str().unwrap().contains(&served)).await;
     let (_, warnings) = client.get("/api/v1/events?fieldSelector=type=Warning").await.unwrap();
     assert_eq!(warnings["items"], serde_json::json!([]));
 }
