@@ -141,7 +141,12 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
 }
 
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("ORDER_SEEDS") else { return 0..default };
+    seeds_in("ORDER_SEEDS", default)
+}
+
+/// The seeds that a variable gives as a count or a range.
+pub(crate) fn seeds_in(variable: &str, default: u64) -> std::ops::Range<u64> {
+    let Ok(text) = std::env::var(variable) else { return 0..default };
     let (first, end) = text.split_once("..").unwrap_or(("0", &text));
     first.parse().unwrap()..end.parse().unwrap()
 }

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use service_tests::cluster::IP_ADDRESSES;
@@ -93,112 +93,14 @@ async fn replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_v
     let mut specs = fill(&cluster, 0..100, true).await;
     assert_eq!(specs.iter().map(port_of).collect::<BTreeSet<_>>().len(), 100);
     cluster.rejects("load", "more", &node_port(0), "100 used, 0 reserved, 0 cooling down").await;
-    specs.extend(fill(&cluster, 100..240, false).await);
+    specs.extend(fill(&cluster, 100..239, false).await);
     let lower = specs
         .iter()
         .map(address_of)
-        .filter(|address| address.parse::<std::net::Ipv4Addr>().unwrap().octets()[3] < 16);
+        .filter(|address| address.parse::<std::net::Ipv4Addr>().unwrap().octets()[3] <= 16);
     assert_eq!(lower.collect::<Vec<_>>(), [""; 0], "the upper band is used first");
-    fill(&cluster, 240..256, false).await;
+    fill(&cluster, 239..256, false).await;
     cluster.rejects("load", "more", &json!({}), "256 used, 0 reserved, 0 cooling down").await;
-}
-
-/// Creates `count` Services from concurrent clients. Returns how long each took.
-async fn timed(cluster: &Cluster, namespace: &str, clients: usize, count: usize) -> Vec<Duration> {
-    let body = json!({"metadata": {"generateName": "s"}, "spec": {"ports": [{"port": 80}]}});
-    let all = (0..clients).map(async |_| {
-        let (client, mut times) = (cluster.client(), Vec::new());
-        client.get("/version").await.unwrap();
-        for _ in 0..count.div_ceil(clients) {
-            let start = Instant::now();
-            succeed(&client, "POST", &services(namespace), &body).await;
-            times.push(start.elapsed());
-        }
-        times
-    });
-    join_all(all).await.concat()
-}
-
-/// Allocates every other address of the /16. Both allocators go by IPAddresses, which are much cheaper to create than Services.
-async fn prefill(cluster: &Cluster, count: usize) {
-    let parent = json!({"group": "example.com", "resource": "gateways", "name": "prefill"});
-    join_all((0..CLIENTS).map(async |index| {
-        let client = cluster.client();
-        for number in (index..count).step_by(CLIENTS) {
-            let name = format!("10.96.{}.{}", number / 128, number % 128 * 2);
-            let address = json!({"metadata": {"name": name}, "spec": {"parentRef": parent}});
-            succeed(&client, "POST", IP_ADDRESSES, &address).await;
-        }
-    }))
-    .await;
-}
-
-/// Waits until the webhook has seen the addresses that were allocated without it, because nothing else keeps it from choosing them.
-/// A watch is ordered, so it has seen them all once it has seen a later Service fill a pool of one address.
-async fn await_bypassed_addresses(cluster: &Cluster) {
-    const ADDRESS: &str = "10.96.0.3";
-    let client = &cluster.server.client;
-    let labels = json!({"sentinel": ""});
-    let spec = json!({"addresses": [format!("{ADDRESS}/32")], "serviceSelector": {"matchLabels": labels}, "priority": 99, "fallback": "Forbidden"});
-    let pool = define(client, "ServicePool", "sentinel", spec).await;
-    let mut probe = service("probe", &json!({"ports": [{"port": 80}]}));
-    probe["metadata"]["labels"] = labels;
-    let dry_run = format!("{}?dryRun=All", services("default"));
-    let await_answer = async |text: &str| {
-        eventually(text, async || {
-            let (_, answer) = client.call("POST", &dry_run, &probe).await.unwrap();
-            answer.to_string().contains(text).then_some(())
-        })
-        .await;
-    };
-
-    cluster.create("bypass", "sentinel", &json!({"clusterIP": ADDRESS})).await;
-    await_answer("1 used").await;
-    cluster.delete("bypass", "sentinel").await;
-    await_answer(&format!("\"{ADDRESS}\"")).await;
-    remove(client, &pool).await;
-}
-
-/// Also the latency benchmark: `SCM_TEST_SAMPLES` sets its length, and `SCM_TEST_PREFILL` the number of allocated addresses.
-#[tokio::test]
-#[ignore = "needs KUBEBUILDER_ASSETS"]
-async fn generated_names_are_admitted_from_a_cluster_wide_pool() {
-    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
-    namespace(&cluster.server.client, "bypass", "bypass").await;
-    let selector = json!({"matchExpressions": [{"key": "team", "operator": "NotIn", "values": ["bypass"]}]});
-    cluster
-        .configure(&json!({"namespaceSelector": selector, "failurePolicy": "Fail", "timeoutSeconds": 8}))
-        .await;
-    prefill(&cluster, scale("SCM_TEST_PREFILL", 30)).await;
-    let compare = async |case: &str, namespace: &str| {
-        for (clients, count) in [(1, 5), (CLIENTS, 2 * CLIENTS)] {
-            let mut times: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
-            for _ in 0..scale("SCM_TEST_SAMPLES", 1) {
-                times[0].extend(timed(&cluster, "bypass", clients, count).await);
-                await_bypassed_addresses(&cluster).await;
-                times[1].extend(timed(&cluster, namespace, clients, count).await);
-            }
-            let [without, with] = times.map(|mut times| {
-                times.sort_unstable();
-                times[times.len() / 2]
-            });
-            println!(
-                "{case}, {clients} clients: median {with:.1?}, without the webhook {without:.1?}, ratio {:.2}",
-                with.div_duration_f64(without)
-            );
-        }
-    };
-    compare("no pool", "default").await;
-    cluster.team("load", json!({"addresses": [CIDRS[0]], "lowerBand": {"addresses": 32768}})).await;
-    cluster.synced().await;
-    compare("/16 pool", "load").await;
-    let stored = succeed(&cluster.server.client, "GET", &services("load"), &Value::Null).await;
-    for service in stored["items"].as_array().unwrap() {
-        assert!(
-            address_of(&service["spec"]).parse::<std::net::Ipv4Addr>().unwrap().octets()[2] >= 128,
-            "{service}"
-        );
-    }
 }
 
 /// kube-apiserver allocates before it calls validating webhooks, so a slow one makes it hold ports that no watch shows.

@@ -1,5 +1,7 @@
 //! kube-apiserver with the shipped webhook configurations and roles, and webhook replicas behind a load balancer.
 
+mod control;
+mod cost;
 mod decoding;
 mod differential;
 mod interop;
@@ -8,6 +10,9 @@ mod other_webhooks;
 mod restore;
 mod rules;
 mod stale;
+mod test_webhook;
+mod updates;
+mod verify;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,6 +50,10 @@ fn binary() -> String {
     std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into())
 }
 
+fn server_options(cidrs: [&str; 2]) -> ServerOptions {
+    ServerOptions { service_cidrs: cidrs.map(str::to_owned).into(), node_port_range: PORTS.into() }
+}
+
 struct Cluster {
     server: ApiServer,
     port: u16,
@@ -61,8 +70,7 @@ impl Cluster {
     }
 
     async fn with_cidrs(variable: &str, replicas: usize, cidrs: [&str; 2]) -> Self {
-        let options =
-            ServerOptions { service_cidrs: cidrs.map(str::to_owned).into(), node_port_range: PORTS.into() };
+        let options = server_options(cidrs);
         let server = ApiServer::real(require::variable(variable).into(), &options).await.unwrap();
         server
             .until("kube-system", "/api/v1/namespaces/kube-system", |seen| seen["kind"] == "Namespace")

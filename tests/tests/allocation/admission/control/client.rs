@@ -1,0 +1,182 @@
+//! Sends the requests of a seed, and records what each of them did.
+
+use std::fmt;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use serde_json::{Value as Json, json};
+use service_tests::cluster::service;
+use service_tests::http::{Answer, Client};
+
+use super::script::{Script, Sequence, Step, Twist, Verb};
+use super::witness::{Attempt, Testimony, Values, Witness, revision_of, values_in};
+use crate::admission::{send, services};
+
+/// One request and its outcome.
+pub(super) struct Record<'a> {
+    pub(super) script: &'a Script,
+    pub(super) sequence: &'a Sequence,
+    pub(super) number: usize,
+    pub(super) step: Step,
+    /// Since the start of the run.
+    pub(super) time: Range<Duration>,
+    pub(super) code: u16,
+    /// Whether a webhook warned. kube-apiserver's own warnings start with a field path.
+    pub(super) has_warning: bool,
+    /// The rejection and the warnings, which are only printed.
+    message: String,
+    /// The revision that it stored, if any.
+    pub(super) revision: Option<u64>,
+    pub(super) before: Values,
+    pub(super) after: Values,
+    pub(super) testimony: Testimony,
+}
+
+impl Record<'_> {
+    pub(super) fn succeeded(&self) -> bool {
+        self.code < 300
+    }
+
+    pub(super) fn is_for(&self, sequence: &Sequence) -> bool {
+        std::ptr::eq(self.sequence, sequence)
+    }
+
+    /// Whether it failed for a reason other than its twist and the existence of the Service.
+    fn was_refused(&self) -> bool {
+        let is_doomed = matches!(self.step.twist, Twist::Invalid | Twist::Denied);
+        !self.succeeded() && !is_doomed && !matches!(self.code, 404 | 409)
+    }
+
+    /// The attempts that kube-apiserver committed and then could not store. It does not undo them. Besides a twist, its own
+    /// cache causes them, by starting an update from an outdated Service.
+    pub(super) fn lost_attempts(&self) -> &[Attempt] {
+        let attempts = &self.testimony.attempts;
+        match self.step.twist {
+            _ if self.step.verb == Verb::Create => &[],
+            Twist::Denied => &[],
+            _ if self.succeeded() => &attempts[..attempts.len().saturating_sub(1)],
+            _ => attempts,
+        }
+    }
+}
+
+impl fmt::Display for Record<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |values: &Values| values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+        let Step { verb, twist, service_type, ports, dual_stack, .. } = self.step;
+        write!(f, "{:.2?} {}/{} {verb:?}", self.time, self.script.namespace, self.sequence.name)?;
+        if verb != Verb::Delete {
+            write!(f, " {service_type:?} ports={ports} dual={dual_stack} {twist:?}")?;
+        }
+        for attempt in &self.testimony.attempts {
+            write!(f, " (+[{}] -[{}])", list(&attempt.allocated), list(&attempt.released))?;
+        }
+        write!(f, " => {} [{}] {}", self.code, list(&self.after), self.message)
+    }
+}
+
+/// The clients of one server.
+pub(super) struct Clients<'a, 'b> {
+    pub(super) witness: Witness,
+    pub(super) started: Instant,
+    /// For the control, the records of the other run. A request that was refused there is a dry run here. That shows whether
+    /// the server accepts it, and keeps the Services of both runs alike.
+    pub(super) mirrored: &'b [Record<'a>],
+}
+
+impl<'a> Clients<'a, '_> {
+    /// Runs the sequences concurrently, and then deletes their Services.
+    pub(super) async fn play(&self, script: &'a Script) -> Vec<Record<'a>> {
+        let finished = tokio::sync::Barrier::new(script.sequences.len());
+        let play_sequence = async |sequence: &'a Sequence| {
+            let client = Client::new(self.witness.target.clone());
+            let mut stored = Json::Null;
+            let mut records = Vec::new();
+            for number in 0..=sequence.steps.len() {
+                if number == sequence.steps.len() {
+                    finished.wait().await;
+                }
+                records.push(self.request(&client, script, sequence, number, &mut stored).await);
+            }
+            records
+        };
+        join_all(script.sequences.iter().map(play_sequence)).await.into_iter().flatten().collect()
+    }
+
+    /// Sends one request, and updates `stored` to the resulting Service.
+    async fn request(
+        &self,
+        client: &Client,
+        script: &'a Script,
+        sequence: &'a Sequence,
+        number: usize,
+        stored: &mut Json,
+    ) -> Record<'a> {
+        let mut step = sequence.steps.get(number).copied().unwrap_or(Step::DELETE);
+        let counterpart = self.mirrored.iter().find(|other| other.is_for(sequence) && other.number == number);
+        let refused = counterpart.filter(|other| other.was_refused());
+        if refused.is_some() {
+            step.twist = Twist::DryRun;
+        }
+        if step.verb == Verb::Apply {
+            // An apply cannot remove the ports of another field manager.
+            step.ports = step.ports.max(stored["spec"]["ports"].as_array().map_or(0, Vec::len));
+        }
+        let mut body = service(&sequence.name, &step.spec());
+        if sequence.is_member {
+            body["metadata"]["labels"] = json!({"pool": script.namespace});
+        }
+        let path = format!("{}/{}", services(&script.namespace), sequence.name);
+
+        tokio::time::sleep(step.pause).await;
+        self.witness.begin(&path, step.twist);
+        let start = self.started.elapsed();
+        let answer = send_step(client, &step, &path, &body).await;
+        let time = start..self.started.elapsed();
+        let mut testimony = self.witness.end(&path);
+        if refused.is_some_and(|other| other.testimony.deleted_at.is_some()) {
+            // A dry run meets no other client.
+            testimony.deleted_at = revision_of(&send(client, "DELETE", &path, &json!({})).await.json());
+        }
+
+        let response = answer.json();
+        let message =
+            response["message"].as_str().unwrap_or_default().to_owned() + " " + &answer.warnings().join("; ");
+        let revision = revision_of(&response).filter(|_| step.twist != Twist::DryRun);
+        let before = values_in(stored);
+        if revision.is_some() && step.verb != Verb::Delete {
+            *stored = response;
+        } else if revision.or(testimony.deleted_at).is_some() {
+            *stored = Json::Null;
+        }
+        let after = values_in(stored);
+        Record {
+            script,
+            sequence,
+            number,
+            step,
+            time,
+            code: answer.code,
+            has_warning: answer.warnings().iter().any(|warning| !warning.starts_with("spec.")),
+            message,
+            revision,
+            before,
+            after,
+            testimony,
+        }
+    }
+}
+
+async fn send_step(client: &Client, step: &Step, path: &str, body: &Json) -> Answer {
+    let query = if step.twist == Twist::DryRun { "dryRun=All" } else { "" };
+    let (collection, _) = path.rsplit_once('/').unwrap();
+    let (method, url) = match step.verb {
+        Verb::Create => ("POST", format!("{collection}?{query}")),
+        Verb::Apply => ("PATCH", format!("{path}?fieldManager=owner&force=true&{query}")),
+        Verb::Patch => ("PATCH", format!("{path}?{query}")),
+        Verb::Replace => ("PUT", format!("{path}?{query}")),
+        Verb::Delete => return send(client, "DELETE", path, &json!({})).await,
+    };
+    send(client, method, &url, body).await
+}

@@ -1,0 +1,149 @@
+//! A control experiment: the same concurrent requests on kube-apiserver with our components, and on a bare one.
+//!
+//! ```text
+//! script (a seed) --> client --> kube-apiserver --> witness (a second webhook)
+//!                       |             |                |
+//!                       +-------- remains -------------+--> oracle
+//! ```
+//!
+//! `CONTROL_SEEDS` is a count or a range. A seed fixes the requests and their conflicts, but not the timing between Services.
+
+mod client;
+mod oracle;
+mod remains;
+mod script;
+mod witness;
+
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use rstest::rstest;
+use service_tests::cluster::SERVICE_CIDRS;
+use tokio::time::sleep;
+
+use self::client::{Clients, Record};
+use self::oracle::{Run, SETTLE};
+use self::script::{ADDED_CIDR, SEEDS_PER_SERVER, Script};
+use self::witness::Witness;
+use super::*;
+use crate::order_independence::seeds_in;
+
+/// One seed of each theme.
+const DEFAULT_SEEDS: u64 = 4;
+const CONCURRENT_SEEDS: usize = 4;
+/// How long kube-apiserver may take to notice that a connection to a replica is closed.
+const RECONNECT: Duration = Duration::from_millis(500);
+
+/// Creates what both runs have in common.
+async fn prepare<'a, 'b>(
+    server: &ApiServer,
+    scripts: &[Script],
+    mirrored: &'b [Record<'a>],
+) -> Clients<'a, 'b> {
+    let range = json!({"metadata": {"name": "added"}, "spec": {"cidrs": [ADDED_CIDR]}});
+    succeed(&server.client, "POST", SERVICE_CIDRS, &range).await;
+    for script in scripts {
+        namespace(&server.client, &script.namespace, "control").await;
+    }
+    Clients { witness: Witness::install(server).await, started: Instant::now(), mirrored }
+}
+
+async fn run_with_components<'a>(variable: &str, scripts: &'a [Script]) -> Run<'a> {
+    let mut cluster = Cluster::start(variable, 2).await;
+    let clients = prepare(&cluster.server, scripts, &[]).await;
+    for Script { namespace, pool, .. } in scripts {
+        define(&cluster.server.client, "ServicePool", namespace, pool.spec(namespace)).await;
+    }
+    let mut ledger = cluster.ledger(&[]).await;
+    cluster.synced().await;
+
+    let mut run = Run::default();
+    for wave in scripts.chunks(CONCURRENT_SEEDS) {
+        let requests = join_all(wave.iter().map(|script| clients.play(script)));
+        let (records, outages) = tokio::join!(requests, kill_replicas(&cluster, wave, clients.started));
+        run.records.extend(records.into_iter().flatten());
+        run.outages.extend(outages);
+        // Nothing shows that the ledger has no more repairs or Events to come.
+        sleep(SETTLE + Duration::from_secs(1)).await;
+        let is_empty = |list: &Value| list["items"] == json!([]);
+        cluster
+            .server
+            .until("the release of all NodePorts", &format!("{OWN}/nodeports"), is_empty)
+            .await
+            .unwrap();
+        run.leaks.extend(remains::leaks(&mut cluster.server).await);
+    }
+    run.warnings = remains::warnings(&cluster.server).await;
+    ledger.check_running().unwrap();
+    for replica in &mut *cluster.replicas.lock() {
+        replica.check_running().unwrap();
+    }
+    run
+}
+
+/// Kills and replaces the oldest replica for each seed that says so. Returns when requests may have been affected.
+async fn kill_replicas(cluster: &Cluster, scripts: &[Script], started: Instant) -> Vec<Range<Duration>> {
+    let mut outages = Vec::new();
+    for delay in scripts.iter().filter_map(|script| script.kill_after) {
+        sleep(delay).await;
+        let start = started.elapsed();
+        cluster.remove_replica().kill().await.unwrap();
+        outages.push(start..started.elapsed() + RECONNECT);
+        cluster.add_replica().await;
+    }
+    outages
+}
+
+async fn run_bare<'a>(variable: &str, scripts: &'a [Script], mirrored: &[Record<'a>]) -> Run<'a> {
+    let mut server =
+        ApiServer::real(require::variable(variable).into(), &server_options(CIDRS)).await.unwrap();
+    let clients = prepare(&server, scripts, mirrored).await;
+    let mut run = Run::default();
+    for wave in scripts.chunks(CONCURRENT_SEEDS) {
+        let records = join_all(wave.iter().map(|script| clients.play(script))).await;
+        run.records.extend(records.into_iter().flatten());
+        run.leaks.extend(remains::leaks(&mut server).await);
+    }
+    // kube-apiserver writes its Events in the background.
+    sleep(Duration::from_secs(1)).await;
+    run.warnings = remains::warnings(&server).await;
+    run
+}
+
+/// Prints the requests of each seed that a fault names.
+fn print_traces(run: &Run<'_>, scripts: &[Script], faults: &[String]) {
+    for Script { namespace, pool, .. } in scripts {
+        if !faults.iter().any(|fault| fault.contains(&format!("{namespace}/"))) {
+            continue;
+        }
+        println!("{namespace}: {pool:?}; replicas were killed at {:.2?}", run.outages);
+        let mut records: Vec<_> =
+            run.records.iter().filter(|record| record.script.namespace == *namespace).collect();
+        records.sort_by_key(|record| record.time.start);
+        for record in records {
+            println!("  {record}");
+        }
+    }
+}
+
+#[rstest]
+#[case::v1_34("KUBEBUILDER_ASSETS")]
+#[case::v1_33("KUBE_BIN_1_33")]
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS and KUBE_BIN_1_33"]
+async fn our_components_add_no_duplicate_leak_false_event_or_refusal(#[case] variable: &str) {
+    let scripts: Vec<Script> = seeds_in("CONTROL_SEEDS", DEFAULT_SEEDS).map(Script::generate).collect();
+    assert!(!scripts.is_empty(), "CONTROL_SEEDS selects no seed");
+    let mut faults = Vec::new();
+    for scripts in scripts.chunks(SEEDS_PER_SERVER.into()) {
+        let ours = Box::pin(run_with_components(variable, scripts)).await;
+        let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
+        faults.extend(ours.faults_beyond(&bare));
+        // The control also tests the oracle, which must account for all that kube-apiserver leaks alone.
+        faults.extend(bare.unexplained_leaks().iter().map(|leak| format!("on the bare server, {leak}")));
+        print_traces(&ours, scripts, &faults);
+        println!("with our components: {}\nbare: {}", ours.summary(), bare.summary());
+    }
+    assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
+}

@@ -1,0 +1,257 @@
+//! Judges a run. It relies on the requests, the second webhook and kube-apiserver's Events, never on the product's reasons.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use service_allocators::pools::{Kind, Value};
+
+use super::client::Record;
+use super::remains::{Leak, Warning};
+use super::script::{Pool, Sequence, Twist};
+use super::witness::Values;
+
+/// The manual lets a failed request hold its values for this long.
+const CLAIM: Duration = Duration::from_secs(5);
+/// It also keeps a released value unused for this long. Cool-downs count whole seconds, which adds as much again.
+const RELEASE: Duration = Duration::from_secs(1);
+/// The ledger reports an inconsistency that has lasted this long.
+pub(super) const SETTLE: Duration = Duration::from_secs(2);
+const KINDS: [Kind; 3] = [Kind::V4, Kind::V6, Kind::Port];
+
+/// Everything that was observed on one server.
+#[derive(Default)]
+pub(super) struct Run<'a> {
+    /// The order is the same in every run of the same seeds.
+    pub(super) records: Vec<Record<'a>>,
+    pub(super) leaks: BTreeSet<Leak>,
+    pub(super) warnings: Vec<Warning>,
+    /// When kube-apiserver may have called a replica that was killed.
+    pub(super) outages: Vec<Range<Duration>>,
+}
+
+fn overlap(a: &Range<Duration>, b: &Range<Duration>) -> bool {
+    a.start <= b.end && b.start <= a.end
+}
+
+impl Run<'_> {
+    /// The faults that this run has and `bare` does not explain.
+    pub(super) fn faults_beyond(&self, bare: &Self) -> Vec<String> {
+        [
+            self.duplicates(),
+            self.unexplained_leaks(),
+            self.false_events(),
+            self.differences(bare),
+            self.misplacements(),
+        ]
+        .concat()
+    }
+
+    /// Replays the writes in the order of their revisions, so that even a brief duplicate is found.
+    pub(super) fn duplicates(&self) -> Vec<String> {
+        let nothing = Values::new();
+        let mut writes = BTreeMap::new();
+        for record in &self.records {
+            writes.extend(record.testimony.deleted_at.map(|revision| (revision, (record, &nothing))));
+            writes.extend(record.revision.map(|revision| (revision, (record, &record.after))));
+        }
+        let mut holders: BTreeMap<Value, &Record<'_>> = BTreeMap::new();
+        let mut faults = Vec::new();
+        for (record, values) in writes.into_values() {
+            holders.retain(|_, holder| !holder.is_for(record.sequence));
+            for value in values {
+                if let Some(holder) = holders.insert(*value, record) {
+                    faults.push(format!("duplicate of {value}: {record}\n    after {holder}"));
+                }
+            }
+        }
+        faults
+    }
+
+    /// kube-apiserver leaks the values of a lost attempt, and those that its repair loop restores from an outdated cache.
+    pub(super) fn unexplained_leaks(&self) -> Vec<String> {
+        let by_server = self.leaked_by_server(Duration::MAX);
+        let unexplained = self.leaks.iter().filter(|leak| leak.is_ours || !by_server.contains(&leak.value));
+        unexplained.map(|leak| format!("leak: {leak:?}{}", self.last_use(&[leak.value].into()))).collect()
+    }
+
+    fn leaked_by_server(&self, until: Duration) -> Values {
+        let earlier = self.records.iter().filter(|record| record.time.start <= until);
+        let lost = earlier.flat_map(Record::lost_attempts).flat_map(|attempt| &attempt.allocated);
+        lost.copied().chain(self.repaired_by_server(&["ClusterIPNotAllocated", "PortNotAllocated"])).collect()
+    }
+
+    /// The values of kube-apiserver's Events with these reasons. It merges the Events about one revision of a Service, so each
+    /// stands for all of its addresses or all of its ports.
+    fn repaired_by_server(&self, reasons: &[&str]) -> Values {
+        let is_port = |value: &Value| value.kind() == Kind::Port;
+        let mut repaired = Values::new();
+        for warning in
+            self.warnings.iter().filter(|event| !event.is_ours && reasons.contains(&&*event.reason))
+        {
+            for named in warning.values() {
+                let of_service = self.records.iter().filter(|record| record.sequence.name == warning.object);
+                let revisions =
+                    of_service.map(|record| &record.after).filter(|values| values.contains(&named));
+                repaired.extend(revisions.flatten().filter(|value| is_port(value) == is_port(&named)));
+                repaired.insert(named);
+            }
+        }
+        repaired
+    }
+
+    fn last_use(&self, values: &Values) -> String {
+        let users = self.records.iter().filter(|record| !record.before.is_disjoint(values));
+        let last = users.max_by_key(|record| record.time.end);
+        last.map(|record| format!("\n    last held until {record}")).unwrap_or_default()
+    }
+
+    fn false_events(&self) -> Vec<String> {
+        let untrue = self.warnings.iter().filter(|warning| warning.is_ours && !self.is_founded(warning));
+        untrue
+            .map(|warning| format!("false Event: {warning:?}{}", self.last_use(&warning.values())))
+            .collect()
+    }
+
+    fn is_founded(&self, warning: &Warning) -> bool {
+        let candidates: Values = match &*warning.reason {
+            "ClusterIPNotAllocated" => self.unprotected(),
+            "IPAddressNotAllocated" | "IPAddressWrongReference" => self.leaked_by_server(Duration::MAX),
+            "OutsidePool" | "PoolFallback" | "ExclusivePoolViolated" => {
+                self.records.iter().flat_map(misplaced).collect()
+            }
+            "EightyPercentUsed" | "NinetyPercentUsed" | "Full" => return self.was_filling(&warning.object),
+            _ => return false,
+        };
+        !candidates.is_disjoint(&warning.values())
+    }
+
+    /// The values that kube-apiserver may have freed under a Service for longer than an update normally does.
+    fn unprotected(&self) -> Values {
+        let mut values = self.repaired_by_server(&["IPAddressWrongReference"]);
+        for record in &self.records {
+            values.extend(record.lost_attempts().iter().flat_map(|attempt| &attempt.released));
+            if record.time.start + SETTLE <= record.time.end {
+                values.extend(&record.before - &record.after);
+            }
+        }
+        values
+    }
+
+    /// Whether the demand for a pool ever reached 80% of it.
+    fn was_filling(&self, name: &str) -> bool {
+        self.records.iter().filter(|record| record.script.namespace == name).any(|record| {
+            KINDS.into_iter().any(|kind| 5 * self.demand(record, kind) >= 4 * record.script.pool.size(kind))
+        })
+    }
+
+    /// The requests that ended differently on the bare server, unless a pool's rule forbids them.
+    fn differences(&self, bare: &Self) -> Vec<String> {
+        let pairs = self.records.iter().zip(&bare.records);
+        pairs
+            .filter(|(ours, bare)| {
+                ours.code != bare.code && !self.is_forbidden(ours) && !self.met_slow_release(ours)
+            })
+            .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
+            .collect()
+    }
+
+    fn is_forbidden(&self, record: &Record<'_>) -> bool {
+        let pool = &record.script.pool;
+        let is_confined = record.sequence.is_member && !pool.allows_fallback;
+        let is_full = is_confined && KINDS.into_iter().any(|kind| self.is_short(record, kind));
+        // The webhook cannot know whether a value has leaked, so it may try one and warn, and leave the rejection to the server.
+        let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
+        // Without the mutating call, kube-apiserver chooses values that the validating call may have to reject.
+        let was_allocated = !record.testimony.attempts.is_empty() || record.step.twist == Twist::DryRun;
+        (gives_reason && (is_full || self.lost_its_reservation(record)))
+            || (record.code == 403 && was_allocated && self.met_outage(record))
+    }
+
+    /// A documented limit: no watch shows when a port is freed, so an overloaded server can reject one of a pool's last ports.
+    fn met_slow_release(&self, request: &Record<'_>) -> bool {
+        let is_pool_port = |value: &Value| value.kind() == Kind::Port && request.script.pool.contains(*value);
+        let is_slow_release = |other: &Record<'_>| {
+            other.time.start + RELEASE < other.time.end
+                && overlap(&other.time, &request.time)
+                && other.before.difference(&other.after).any(is_pool_port)
+        };
+        matches!(request.code, 422 | 500)
+            && self.is_short(request, Kind::Port)
+            && self.records.iter().any(is_slow_release)
+    }
+
+    /// A Service whose reserved value is taken is rejected rather than given another.
+    fn lost_its_reservation(&self, record: &Record<'_>) -> bool {
+        let leaked = self.leaked_by_server(record.time.end);
+        let is_lost = |value: &Value| leaked.contains(value) && record.step.needs(value.kind()) > 0;
+        record.sequence.name == Pool::OWNER && record.script.pool.reserved.iter().any(is_lost)
+    }
+
+    fn met_outage(&self, record: &Record<'_>) -> bool {
+        self.outages.iter().any(|outage| overlap(outage, &record.time))
+    }
+
+    /// The values on the wrong side of a pool's boundary. Without this check, a webhook that does nothing would pass.
+    fn misplacements(&self) -> Vec<String> {
+        let is_fault = |record: &&Record<'_>| {
+            let may_fall_back = record.sequence.is_member && record.script.pool.allows_fallback;
+            let is_fallback = |value: Value| may_fall_back && self.is_short(record, value.kind());
+            !misplaced(record).into_iter().all(is_fallback) && !self.met_outage(record)
+        };
+        self.records.iter().filter(is_fault).map(|record| format!("misplaced: {record}")).collect()
+    }
+
+    fn is_short(&self, record: &Record<'_>, kind: Kind) -> bool {
+        record.step.needs(kind) > 0 && self.demand(record, kind) > record.script.pool.size(kind)
+    }
+
+    /// An upper bound of the pool's values that were needed or unavailable during a request. A Service counts once, however many
+    /// requests it sent.
+    fn demand(&self, request: &Record<'_>, kind: Kind) -> usize {
+        let pool = &request.script.pool;
+        let mut unavailable = self.leaked_by_server(request.time.end);
+        unavailable.extend(&pool.reserved);
+        let rest = if pool.cool_down.is_zero() { RELEASE } else { pool.cool_down + 2 * RELEASE };
+        for record in &self.records {
+            // A request waits for released values, but not for a cool-down.
+            let resting = record.time.start..record.time.end + rest;
+            if resting.contains(&request.time.end) {
+                unavailable.extend(&record.before - &record.after);
+            }
+        }
+        unavailable.retain(|value| value.kind() == kind && pool.contains(*value));
+        let members = request.script.sequences.iter().filter(|sequence| sequence.is_member);
+        unavailable.len() + members.map(|member| self.most_needed(member, request, kind)).sum::<usize>()
+    }
+
+    /// The most values that a Service held or requested during `request`.
+    fn most_needed(&self, member: &Sequence, request: &Record<'_>, kind: Kind) -> usize {
+        let own = || self.records.iter().filter(|record| record.is_for(member));
+        let previous = own().rfind(|record| record.time.end < request.time.start);
+        let held =
+            previous.map_or(0, |record| record.after.iter().filter(|value| value.kind() == kind).count());
+        let concurrent = own().filter(|record| {
+            let lingers = !record.succeeded() && record.step.twist != Twist::DryRun;
+            let end = if lingers { record.time.end + CLAIM } else { record.time.end };
+            overlap(&(record.time.start..end), &request.time)
+        });
+        concurrent.map(|record| record.step.needs(kind)).fold(held, usize::max)
+    }
+
+    pub(super) fn summary(&self) -> String {
+        let mut codes = BTreeMap::<u16, usize>::new();
+        for record in &self.records {
+            *codes.entry(record.code).or_default() += 1;
+        }
+        let lost = self.records.iter().flat_map(Record::lost_attempts).count();
+        let (duplicates, leaks) = (self.duplicates().len(), self.leaks.len());
+        format!("responses {codes:?}, {lost} lost attempts, {leaks} leaked values, {duplicates} duplicates")
+    }
+}
+
+/// The values that a request gave to a member outside the pool, or to another Service inside it.
+fn misplaced(record: &Record<'_>) -> Values {
+    let added = record.after.difference(&record.before).copied();
+    added.filter(|value| record.script.pool.contains(*value) != record.sequence.is_member).collect()
+}

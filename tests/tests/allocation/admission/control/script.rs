@@ -1,0 +1,327 @@
+//! What a seed decides: a pool, and the requests of one client for each Service.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use serde_json::{Value as Json, json};
+use service_allocators::pools::{Kind, Value};
+
+use crate::admission::span;
+
+/// Kubernetes 1.33 also records the default ServiceCIDR's addresses in a bitmap, so an added one behaves differently.
+pub(super) const ADDED_CIDR: &str = "10.97.0.0/16";
+/// This many consecutive seeds have disjoint pools.
+pub(super) const SEEDS_PER_SERVER: u16 = 56;
+const MOST_PORTS: u16 = 24;
+const STEPS: usize = 6;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    Create,
+    Apply,
+    Patch,
+    Replace,
+    Delete,
+}
+
+/// What happens to a request on its way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Twist {
+    Plain,
+    DryRun,
+    /// kube-apiserver rejects it after it has allocated.
+    Invalid,
+    /// The second webhook rejects it.
+    Denied,
+    /// The second webhook delays it.
+    Slow,
+    /// Another client annotates the Service before the first attempt is stored.
+    MeetsPatch,
+    /// Another client deletes the Service before the first attempt is stored.
+    MeetsDelete,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Type {
+    ExternalName,
+    ClusterIP,
+    NodePort,
+    LoadBalancer,
+}
+
+/// One request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    pub(super) pause: Duration,
+    pub(super) verb: Verb,
+    pub(super) twist: Twist,
+    pub(super) service_type: Type,
+    pub(super) ports: usize,
+    pub(super) dual_stack: bool,
+}
+
+impl Step {
+    pub(super) const DELETE: Self = Self {
+        pause: Duration::ZERO,
+        verb: Verb::Delete,
+        twist: Twist::Plain,
+        service_type: Type::ExternalName,
+        ports: 0,
+        dual_stack: false,
+    };
+
+    pub(super) fn spec(&self) -> Json {
+        let ports: Json =
+            (1..=self.ports).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+        let mut spec = json!({"type": format!("{:?}", self.service_type), "ports": ports});
+        if self.service_type == Type::ExternalName {
+            spec["externalName"] = "example.com".into();
+        } else {
+            spec["ipFamilyPolicy"] = if self.dual_stack { "RequireDualStack" } else { "SingleStack" }.into();
+        }
+        if self.service_type == Type::LoadBalancer {
+            spec["externalTrafficPolicy"] = "Local".into();
+        }
+        if self.twist == Twist::Invalid {
+            spec["loadBalancerSourceRanges"] = json!(["10.0.0.1"]);
+        }
+        spec
+    }
+
+    /// How many values of a kind the Service has if the request succeeds.
+    pub(super) fn needs(&self, kind: Kind) -> usize {
+        match (kind, self.service_type) {
+            (_, Type::ExternalName) | (Kind::Port, Type::ClusterIP) => 0,
+            (Kind::V4, _) => 1,
+            (Kind::V6, _) => self.dual_stack.into(),
+            (Kind::Port, Type::NodePort) => self.ports,
+            (Kind::Port, Type::LoadBalancer) => self.ports + 1,
+        }
+    }
+}
+
+/// An exclusive ServicePool. Any other is documented to collide with kube-apiserver's own choices.
+#[derive(Debug)]
+pub(super) struct Pool {
+    networks: [IpNet; 2],
+    ports: Range<u16>,
+    pub(super) allows_fallback: bool,
+    pub(super) cool_down: Duration,
+    /// Reserved for the Service [`Self::OWNER`].
+    pub(super) reserved: Vec<Value>,
+}
+
+impl Pool {
+    pub(super) const OWNER: &str = "member-0";
+
+    pub(super) fn contains(&self, value: Value) -> bool {
+        match value {
+            Value::Address(address) => self.networks.iter().any(|network| network.contains(&address)),
+            Value::Port(port) => self.ports.contains(&port),
+        }
+    }
+
+    pub(super) fn size(&self, kind: Kind) -> usize {
+        match kind {
+            Kind::V4 | Kind::V6 => 1 << (32 - self.networks[0].prefix_len()),
+            Kind::Port => self.ports.len(),
+        }
+    }
+
+    pub(super) fn spec(&self, namespace: &str) -> Json {
+        let reservation = |value: &Value| match value {
+            Value::Address(address) => {
+                json!({"address": address, "namespace": namespace, "name": Self::OWNER})
+            }
+            Value::Port(port) => json!({"nodePort": port, "namespace": namespace, "name": Self::OWNER}),
+        };
+        json!({
+            "serviceSelector": {"matchLabels": {"pool": namespace}},
+            "addresses": self.networks.map(|network| network.to_string()),
+            "nodePorts": [span(self.ports.start, self.ports.end - 1)],
+            "exclusive": true,
+            "fallback": if self.allows_fallback { "Allowed" } else { "Forbidden" },
+            "coolDownSeconds": self.cool_down.as_secs(),
+            "reservations": self.reserved.iter().map(reservation).collect::<Json>(),
+        })
+    }
+}
+
+/// The requests for one Service, which are sent in order.
+#[derive(Debug)]
+pub(super) struct Sequence {
+    pub(super) name: String,
+    pub(super) is_member: bool,
+    pub(super) steps: Vec<Step>,
+}
+
+/// What a seed concentrates on. An even mixture of everything rarely builds up pressure on anything.
+struct Theme {
+    members: usize,
+    address_bits: u8,
+    ports: u16,
+    fewest_service_ports: usize,
+    /// The type of new Services, if they are to get their values by updates.
+    initial_type: Option<Type>,
+    types: &'static [Type],
+    twists: &'static [Twist],
+    has_retrying_client: bool,
+    kills_replica: bool,
+}
+
+const MIXED: Theme = Theme {
+    members: 4,
+    address_bits: 4,
+    ports: MOST_PORTS,
+    fewest_service_ports: 1,
+    initial_type: None,
+    types: &[Type::ExternalName, Type::ClusterIP, Type::NodePort, Type::LoadBalancer],
+    twists: &[
+        Twist::Plain,
+        Twist::Plain,
+        Twist::DryRun,
+        Twist::Invalid,
+        Twist::Denied,
+        Twist::Slow,
+        Twist::MeetsPatch,
+        Twist::MeetsDelete,
+    ],
+    has_retrying_client: false,
+    kills_replica: false,
+};
+
+const THEMES: [Theme; 4] = [
+    // Updates that are repeated after a conflict.
+    Theme {
+        members: 3,
+        ports: 16,
+        types: &[Type::ClusterIP, Type::NodePort, Type::ExternalName],
+        twists: &[Twist::Plain, Twist::MeetsPatch, Twist::MeetsPatch],
+        ..MIXED
+    },
+    // A client that retries an invalid update, in a pool that has just enough ports for all.
+    Theme {
+        members: 1,
+        ports: 6,
+        initial_type: Some(Type::ExternalName),
+        fewest_service_ports: 2,
+        types: &[Type::ExternalName, Type::LoadBalancer],
+        twists: &[Twist::Plain],
+        has_retrying_client: true,
+        ..MIXED
+    },
+    // Slow updates that compete for too few addresses.
+    Theme {
+        members: 6,
+        address_bits: 2,
+        initial_type: Some(Type::ExternalName),
+        types: &[Type::ExternalName, Type::ClusterIP],
+        twists: &[Twist::Slow],
+        ..MIXED
+    },
+    Theme { kills_replica: true, ..MIXED },
+];
+
+impl Theme {
+    fn pool(&self, slot: u16, rng: &mut StdRng) -> Pool {
+        let range = if rng.random_bool(0.7) { 97 } else { 96 };
+        let networks: [IpNet; 2] = [
+            format!("10.{range}.{}.0/{}", 100 + slot, 32 - self.address_bits),
+            format!("fd00:96::{:x}00/{}", 100 + slot, 128 - self.address_bits),
+        ]
+        .map(|network| network.parse().unwrap());
+        let first_port = 31000 + slot * MOST_PORTS;
+        let mut reserved = vec![Value::Port(first_port), Value::Address(networks[0].addr())];
+        reserved.retain(|_| rng.random());
+        Pool {
+            networks,
+            ports: first_port..first_port + self.ports,
+            allows_fallback: rng.random(),
+            cool_down: Duration::from_secs(if rng.random_bool(0.25) { 2 } else { 0 }),
+            reserved,
+        }
+    }
+
+    fn steps(&self, rng: &mut StdRng) -> Vec<Step> {
+        let pauses = if self.has_retrying_client { [1000, 1500, 2000] } else { [0, 100, 500] };
+        let mut steps = Vec::new();
+        let mut stored_type = None;
+        for _ in 0..STEPS {
+            let verbs: &[Verb] = match stored_type {
+                None => &[Verb::Create, Verb::Apply],
+                Some(_) => &[Verb::Patch, Verb::Patch, Verb::Apply, Verb::Replace],
+            };
+            let keeps_type = rng.random_bool(0.2);
+            let mut types = self.types.to_vec();
+            types.retain(|next| stored_type.is_none_or(|stored| keeps_type == (stored == *next)));
+            let step = Step {
+                pause: Duration::from_millis(*pauses.choose(rng).unwrap()),
+                verb: *verbs.choose(rng).unwrap(),
+                twist: *self.twists.choose(rng).unwrap(),
+                service_type: self
+                    .initial_type
+                    .filter(|_| stored_type.is_none())
+                    .unwrap_or(*types.choose(rng).unwrap()),
+                ports: rng.random_range(self.fewest_service_ports..=3),
+                dual_stack: rng.random_bool(0.3),
+            };
+            steps.push(step);
+            // Whether a Service outlives the other client's delete depends on the verb, so it is deleted again.
+            if step.twist == Twist::MeetsDelete || rng.random_bool(0.1) {
+                steps.push(Step::DELETE);
+                stored_type = None;
+            } else if !matches!(step.twist, Twist::DryRun | Twist::Invalid | Twist::Denied) {
+                stored_type = Some(step.service_type);
+            }
+        }
+        steps
+    }
+}
+
+/// Retries for longer than a request can wait for a value.
+fn retrying_client() -> Sequence {
+    let create = Step { verb: Verb::Create, service_type: Type::ClusterIP, ports: 1, ..Step::DELETE };
+    let retry = Step {
+        pause: Duration::from_millis(700),
+        verb: Verb::Patch,
+        twist: Twist::Invalid,
+        service_type: Type::NodePort,
+        ..create
+    };
+    let steps = std::iter::once(create).chain([retry; 12]).collect();
+    Sequence { name: "retrying".to_owned(), is_member: true, steps }
+}
+
+/// One seed. Its sequences run concurrently.
+#[derive(Debug)]
+pub(super) struct Script {
+    /// Also the name of the pool.
+    pub(super) namespace: String,
+    pub(super) pool: Pool,
+    pub(super) sequences: Vec<Sequence>,
+    /// When a replica of the webhook is killed.
+    pub(super) kill_after: Option<Duration>,
+}
+
+impl Script {
+    pub(super) fn generate(seed: u64) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let slot = u16::try_from(seed % u64::from(SEEDS_PER_SERVER)).unwrap();
+        let theme = &THEMES[usize::from(slot) % THEMES.len()];
+        let members = (0..theme.members).map(|number| (format!("member-{number}"), true));
+        let sequences = members
+            .chain([("outsider".to_owned(), false)])
+            .map(|(name, is_member)| Sequence { name, is_member, steps: theme.steps(&mut rng) })
+            .chain(theme.has_retrying_client.then(retrying_client))
+            .collect();
+        Self {
+            namespace: format!("seed-{seed}"),
+            pool: theme.pool(slot, &mut rng),
+            sequences,
+            kill_after: theme.kills_replica.then(|| Duration::from_millis(rng.random_range(0..2000))),
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The second webhook. It validates, so it runs after kube-apiserver has allocated and before the Service is stored. There it
+//! records the values of every attempt, and delays it, rejects it or makes it conflict.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+use service_allocators::pools::Value;
+use service_tests::api_server::ApiServer;
+use service_tests::http::{Client, Target};
+
+use super::script::Twist;
+use crate::admission::{services, test_webhook};
+
+const DELAY: Duration = Duration::from_millis(600);
+/// The field manager of the conflicting patch.
+const RIVAL: &str = "rival";
+
+pub(super) type Values = BTreeSet<Value>;
+
+/// The cluster IPs and node ports of a Service.
+pub(super) fn values_in(service: &Json) -> Values {
+    let spec = &service["spec"];
+    let each = |field: &str| spec[field].as_array().into_iter().flatten();
+    let ports = each("ports").map(|port| &port["nodePort"]).chain([&spec["healthCheckNodePort"]]);
+    let ports = ports.filter_map(Json::as_u64).map(|port| Value::Port(port.try_into().unwrap()));
+    each("clusterIPs").filter_map(|address| Value::parse(address.as_str()?)).chain(ports).collect()
+}
+
+/// One pass of a request through admission.
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) allocated: Values,
+    pub(super) released: Values,
+}
+
+/// What happened to a request inside the server.
+#[derive(Debug)]
+pub(super) struct Testimony {
+    twist: Twist,
+    pub(super) attempts: Vec<Attempt>,
+    /// The revision at which the other client deleted the Service.
+    pub(super) deleted_at: Option<u64>,
+}
+
+pub(super) fn revision_of(object: &Json) -> Option<u64> {
+    object["metadata"]["resourceVersion"].as_str()?.parse().ok()
+}
+
+#[derive(Clone)]
+pub(super) struct Witness {
+    pub(super) target: Target,
+    /// The requests in flight, by the path of their Service.
+    requests: Arc<Mutex<BTreeMap<String, Testimony>>>,
+}
+
+impl Witness {
+    pub(super) async fn install(server: &ApiServer) -> Self {
+        let witness = Self { target: server.target.clone(), requests: Arc::default() };
+        let reviewer = witness.clone();
+        let review = move |request| reviewer.clone().review(request);
+        test_webhook::install(&server.client, "Validating", "witness", review).await;
+        witness
+    }
+
+    /// Announces a request for the Service at `path`.
+    pub(super) fn begin(&self, path: &str, twist: Twist) {
+        let testimony = Testimony { twist, attempts: Vec::new(), deleted_at: None };
+        self.requests.lock().insert(path.to_owned(), testimony);
+    }
+
+    pub(super) fn end(&self, path: &str) -> Testimony {
+        self.requests.lock().remove(path).unwrap()
+    }
+
+    /// Records an attempt. Returns the twist of its request, and whether it is the first attempt.
+    fn record(&self, path: &str, request: &Json) -> Option<(Twist, bool)> {
+        if request["dryRun"] == true || request["options"]["fieldManager"] == RIVAL {
+            return None;
+        }
+        let mut requests = self.requests.lock();
+        let testimony = requests.get_mut(path)?;
+        let (old, new) = (values_in(&request["oldObject"]), values_in(&request["object"]));
+        testimony.attempts.push(Attempt { allocated: &new - &old, released: &old - &new });
+        Some((testimony.twist, testimony.attempts.len() == 1))
+    }
+
+    async fn review(self, request: Json) -> Json {
+        let [namespace, name] = ["namespace", "name"].map(|field| request[field].as_str().unwrap());
+        let path = format!("{}/{name}", services(namespace));
+        let rival = Client::new(self.target.clone());
+        match self.record(&path, &request) {
+            Some((Twist::Denied, _)) => return json!({"allowed": false}),
+            Some((Twist::Slow, _)) => tokio::time::sleep(DELAY).await,
+            Some((Twist::MeetsPatch, true)) => {
+                let patch = json!({"metadata": {"annotations": {RIVAL: request["uid"]}}});
+                rival.call("PATCH", &format!("{path}?fieldManager={RIVAL}"), &patch).await.unwrap();
+            }
+            Some((Twist::MeetsDelete, true)) => {
+                let (_, deleted) = rival.call("DELETE", &path, &Json::Null).await.unwrap();
+                if let Some(testimony) = self.requests.lock().get_mut(&path) {
+                    testimony.deleted_at = revision_of(&deleted);
+                }
+            }
+            _ => {}
+        }
+        json!({"allowed": true})
+    }
+}
