@@ -5,9 +5,7 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response};
 use serde_json::{Value, json};
-
-/// The page size with which the endpoint controllers confirm their inputs. No watcher uses it.
-const CONFIRMATION_PAGE: &str = "500";
+use service_client::objects::ObjectKind;
 
 /// A request, by the parts that faults depend on.
 pub(super) struct Call {
@@ -56,13 +54,19 @@ impl Call {
         self.parameter("watch") == Some("true")
     }
 
-    /// Whether it fills a cache, unlike a list of one object, a selection without pages or a confirmation of all objects.
+    /// Whether it starts to fill a cache. In any encoding, a watcher's first page has the size that belongs to its kind.
     pub(super) fn is_list(&self) -> bool {
-        let selects = self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_some();
-        let is_lookup =
-            self.parameter("limit").map_or(selects, |limit| ["1", CONFIRMATION_PAGE].contains(&limit));
-        let lists =
-            if self.is_watch() { self.parameter("sendInitialEvents") == Some("true") } else { !is_lookup };
+        let kinds = [ObjectKind::Pods, ObjectKind::Slices, ObjectKind::Endpoints];
+        // All other kinds have the page size of Services.
+        let kind =
+            kinds.into_iter().find(|kind| kind.resource() == self.resource).unwrap_or(ObjectKind::Services);
+        let lists = if self.is_watch() {
+            self.parameter("sendInitialEvents") == Some("true")
+        } else if let Some(limit) = self.parameter("limit") {
+            limit.parse() == Ok(kind.page_size()) && self.parameter("continue").is_none()
+        } else {
+            self.parameter("labelSelector").or(self.parameter("fieldSelector")).is_none()
+        };
         lists && !self.writes() && self.key.is_none()
     }
 

@@ -12,7 +12,6 @@ use futures::FutureExt as _;
 use http::Method;
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use prometheus_client::registry::Registry;
 use rand::RngExt as _;
 use serde_json::{Value, json};
 use service_allocators::pools::Share;
@@ -31,6 +30,7 @@ use tokio::time::sleep;
 use super::faults::Fault;
 use super::history::{Change, Objects, each};
 use super::progress::{Work, WorkKind};
+use super::registry::Registry;
 use super::run::{Run, Scenario, Start};
 use super::server::{Invariants, Server};
 use crate::stored::Stored;
@@ -64,7 +64,11 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
             allocation: if with_webhook { Allocation::Transaction } else { Allocation::Reconcile },
             ..LabConfig::local()
         },
-        invariants: || Box::new(Owners),
+        invariants: if with_webhook {
+            || Box::new(Owners { ports_are_mirrored: true })
+        } else {
+            || Box::new(Owners { ports_are_mirrored: false })
+        },
         program: Box::new(move |start| {
             if WEBHOOKS.contains(&start.name) {
                 run_webhook(start, Arc::clone(&running)).boxed()
@@ -85,14 +89,19 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     let deletions = add_nested_ranges(&mut run).await;
     run.start_processes();
     run.wait(Duration::from_secs(1)).await;
+    let registry = with_webhook.then(|| Registry::new(run.server.clone()));
     let mut requests = JoinSet::new();
     for step in 0..STEPS {
         for (_, path) in deletions.iter().filter(|(at, _)| *at == step) {
             assert!(run.server.send(Method::DELETE, path, &json!({})).await.0 < 300);
         }
-        let user =
-            User { server: run.server.clone(), webhook: None, delay: run.pick(&[0, 0, 10, 1000]).unwrap() };
-        let user = User { webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(), ..user };
+        let user = User {
+            server: run.server.clone(),
+            registry: registry.clone(),
+            webhook: replicas.lock().get(run.pick(&WEBHOOKS).unwrap()).cloned(),
+            delay: run.pick(&[0, 0, 10, 1000]).unwrap(),
+            meets_conflict: run.rng.random_bool(0.25),
+        };
         // There are no more members than the pool has values, so each of them can be served.
         let (number, choice) = (run.rng.random_range(0..POOL_SIZE + 2), run.rng.random_range(0..4));
         requests.spawn(user.change(number, choice));
@@ -101,8 +110,8 @@ pub(super) async fn simulate(seed: u64, faults: Option<Vec<Fault>>) {
     run.settle().await;
     assert!(std::iter::from_fn(|| requests.try_join_next()).count() == STEPS, "a request hangs");
     assert_eq!(Stored::read(&run.server.client()).await.complaints(), [""; 0], "the settled ledger is wrong");
-    if with_webhook {
-        fill_the_pool(&mut run, &replicas).await;
+    if let Some(registry) = &registry {
+        fill_the_pool(&mut run, registry, &replicas).await;
     }
     run.compare_with_a_fresh_process().await;
 }
@@ -122,15 +131,20 @@ async fn add_nested_ranges(run: &mut Run) -> Vec<(usize, String)> {
 }
 
 /// Like a fresh webhook, the running replicas must find exactly the values that are free.
-async fn fill_the_pool(run: &mut Run, replicas: &Replicas) {
+async fn fill_the_pool(run: &mut Run, registry: &Registry, replicas: &Replicas) {
     let mut requests = JoinSet::new();
     for number in 0..POOL_SIZE {
         let old = run.server.state().objects.get("services", &format!("default/s{number}")).cloned();
         if old.as_ref().is_none_or(|old| old["spec"]["type"] != "NodePort") {
             let webhook = replicas.lock().get(WEBHOOKS[number % 2]).cloned();
-            let user = User { server: run.server.clone(), webhook, delay: 10 };
-            let new = with_type(old.as_deref().cloned().unwrap_or_else(|| new_service(number)), "NodePort");
-            requests.spawn(async move { user.write(old.as_deref(), new).await });
+            let user = User {
+                server: run.server.clone(),
+                registry: Some(registry.clone()),
+                webhook,
+                delay: 10,
+                meets_conflict: false,
+            };
+            requests.spawn(async move { user.write(number, old, "NodePort").await });
         }
     }
     for outcome in requests.join_all().await {
@@ -160,7 +174,7 @@ async fn run_controllers(start: Start, allocates: bool) {
 
 async fn run_webhook(start: Start, replicas: Replicas) {
     let Start { name, client, shutdown, .. } = start;
-    let mut registry = Registry::default();
+    let mut registry = prometheus_client::registry::Registry::default();
     let (metrics, watches) = (WebhookMetrics::register(&mut registry), WatchMetrics::register(&mut registry));
     let settings = webhook::Settings { node_ports: NODE_PORTS.parse().unwrap(), share: Share::WHOLE };
     let (webhook, wanted) = (Webhook::new(&settings, metrics), Wanted { pools: true });
@@ -177,9 +191,16 @@ fn new_service(number: usize) -> Value {
         "spec": {"ports": [{"port": 80, "protocol": "TCP"}]}})
 }
 
+fn path_of(service: &Value) -> String {
+    format!("{SERVICES}/{}", service["metadata"]["name"].as_str().unwrap())
+}
+
 fn with_type(mut service: Value, kind: &str) -> Value {
     service["spec"]["type"] = kind.into();
-    if kind == "ClusterIP" {
+    if kind == "ExternalName" {
+        service["spec"] =
+            json!({"type": kind, "externalName": "example.com", "ports": [{"port": 80, "protocol": "TCP"}]});
+    } else if kind == "ClusterIP" {
         service["spec"]["externalTrafficPolicy"].take();
         service["spec"]["ports"][0]["nodePort"].take();
     }
@@ -189,45 +210,87 @@ fn with_type(mut service: Value, kind: &str) -> Value {
 /// A client, and the admission chain that its requests pass.
 struct User {
     server: Server,
+    /// Absent if the controller allocates.
+    registry: Option<Registry>,
     webhook: Option<Replica>,
     /// Milliseconds between the webhook's choice and the write.
     delay: u64,
+    /// Whether another client changes the Service during the first attempt of an update.
+    meets_conflict: bool,
 }
 
 impl User {
     /// Creates, deletes or recreates a Service, or changes its type. Under faults, any of these may be rejected.
     async fn change(self, number: usize, choice: u8) {
         let old = self.server.state().objects.get("services", &format!("default/s{number}")).cloned();
-        let outcome = match old.as_deref() {
+        let outcome = match old {
             Some(old) if choice < 2 => {
-                let kind = if old["spec"]["type"] == "NodePort" { "ClusterIP" } else { "NodePort" };
-                self.write(Some(old), with_type(old.clone(), kind)).await
+                let kind = match old["spec"]["type"].as_str() {
+                    Some("NodePort" | "ClusterIP") if choice == 1 && self.registry.is_some() => {
+                        "ExternalName"
+                    }
+                    Some("NodePort") => "ClusterIP",
+                    _ => "NodePort",
+                };
+                self.write(number, Some(old), kind).await
             }
             _ => {
-                if old.is_some() {
-                    self.server.send(Method::DELETE, &format!("{SERVICES}/s{number}"), &json!({})).await;
+                if let Some(old) = old {
+                    self.delete(&old).await;
                     if choice == 2 {
                         return;
                     }
                 }
-                let kind = if choice == 0 { "ClusterIP" } else { "NodePort" };
-                self.write(None, with_type(new_service(number), kind)).await
+                self.write(number, None, if choice == 0 { "ClusterIP" } else { "NodePort" }).await
             }
         };
         self.server.state().trace(format_args!("user's change of s{number}: {outcome:?}"));
     }
 
-    /// Returns whether the webhook chose a value, or else the rejection.
-    async fn write(&self, old: Option<&Value>, mut new: Value) -> Result<bool, Value> {
-        let chose = self.review(Stage::Mutate, old, &mut new).await?;
+    async fn delete(&self, service: &Value) {
+        if let Some(registry) = &self.registry {
+            registry.delete(service).await;
+        } else {
+            self.server.send(Method::DELETE, &path_of(service), &json!({})).await;
+        }
+    }
+
+    /// Creates a Service of this type, or patches `old` to it. Returns whether the webhook chose a value, or else the rejection.
+    async fn write(&self, number: usize, mut old: Option<Arc<Value>>, kind: &str) -> Result<bool, Value> {
+        let key = format!("default/s{number}");
+        let mut meets_conflict = self.meets_conflict;
+        loop {
+            let mut new = with_type(old.as_deref().cloned().unwrap_or_else(|| new_service(number)), kind);
+            let Some(registry) = &self.registry else {
+                return self.write_to_lab(old.is_some(), &new).await.map(|()| false);
+            };
+            let chose = self.review(Stage::Mutate, old.as_deref(), &mut new).await?;
+            // Other webhooks run both before and after the allocation.
+            sleep(Duration::from_millis(self.delay / 2)).await;
+            let allocated = registry.allocate(old.as_deref(), &mut new)?;
+            self.review(Stage::Validate, old.as_deref(), &mut new)
+                .await
+                .inspect_err(|_| registry.undo(&allocated))?;
+            sleep(Duration::from_millis(self.delay / 2)).await;
+            let Some(base) = &old else { return registry.create(new, &allocated).map(|()| chose) };
+            if std::mem::take(&mut meets_conflict) {
+                self.server.state().annotate("services", &key);
+            }
+            if registry.update(base, new, &allocated).await {
+                return Ok(chose);
+            }
+            old = Some(
+                self.server.state().objects.get("services", &key).cloned().ok_or("the Service is gone")?,
+            );
+        }
+    }
+
+    async fn write_to_lab(&self, exists: bool, service: &Value) -> Result<(), Value> {
         sleep(Duration::from_millis(self.delay)).await;
-        self.review(Stage::Validate, old, &mut new).await?;
-        let (method, path) = match old {
-            Some(old) => (Method::PUT, format!("{SERVICES}/{}", old["metadata"]["name"].as_str().unwrap())),
-            None => (Method::POST, SERVICES.to_owned()),
-        };
-        let (code, body) = self.server.send(method, &path, &new).await;
-        if code < 300 { Ok(chose) } else { Err(body["message"].clone()) }
+        let (method, path) =
+            if exists { (Method::PUT, path_of(service)) } else { (Method::POST, SERVICES.to_owned()) };
+        let (code, body) = self.server.send(method, &path, service).await;
+        if code < 300 { Ok(()) } else { Err(body["message"].clone()) }
     }
 
     /// Applies the webhook's patch, and returns whether there was one. The `failurePolicy` is `Ignore`.
@@ -255,7 +318,10 @@ impl User {
 }
 
 /// No address or port has two owners, whether Services or ledger entries name them, and a range outlives its addresses.
-struct Owners;
+struct Owners {
+    /// Whether NodePorts only follow what the server has allocated. They then lag, and have to be right only in the end.
+    ports_are_mirrored: bool,
+}
 
 /// The allocations of a Service, as the resource and name of their entries.
 fn allocations(service: &Value) -> Vec<(&'static str, String)> {
@@ -298,7 +364,7 @@ impl Invariants for Owners {
             }
         }
         // The lab changes a Service and its entries in one transaction of several revisions.
-        if !change.by_product {
+        if !change.by_product || (self.ports_are_mirrored && change.resource == "nodeports") {
             return Ok(());
         }
         let changed = match (change.resource, &change.new) {
@@ -325,7 +391,12 @@ impl Invariants for Owners {
 
     fn pending(&self, objects: &Objects) -> BTreeSet<Work> {
         let incomplete = objects.all("services").filter(|(_, service)| {
-            allocations(service).len() < if service["spec"]["type"] == "NodePort" { 2 } else { 1 }
+            let needed = match service["spec"]["type"].as_str() {
+                Some("ExternalName") => 0,
+                Some("NodePort") => 2,
+                _ => 1,
+            };
+            allocations(service).len() < needed
         });
         let allocations = incomplete.map(|(key, service)| Work {
             kind: WorkKind::Change,

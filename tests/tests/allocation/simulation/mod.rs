@@ -17,6 +17,7 @@ mod history;
 mod ledger;
 mod progress;
 mod published;
+mod registry;
 mod run;
 pub(crate) mod server;
 
@@ -117,7 +118,8 @@ fn no_seed_breaks_an_invariant() {
     let seeds = only.map_or(crate::order_independence::seeds(SEEDS), |seed| seed..seed + 1);
     let (simulator, next) = (Simulator::build(), AtomicU64::new(seeds.start));
     let faults = Fault::ALL.map(|fault| format!("fault {fault:?}"));
-    let effects = ["-> 403", "-> 409", "-> 410", "-> 429", "-> 500", "-> lost"].map(str::to_owned);
+    let effects =
+        ["-> 403", "-> 409", "-> 410", "-> 429", "-> 500", "-> lost", "meets a conflict"].map(str::to_owned);
     let unseen = Mutex::new(faults.into_iter().chain(effects).collect::<BTreeSet<_>>());
     let failures = Mutex::new(BTreeMap::new());
     let work = || {
