@@ -24,7 +24,7 @@ pub(super) struct Record<'a> {
     pub(super) code: u16,
     /// Whether a webhook warned. kube-apiserver's own warnings start with a field path.
     pub(super) has_warning: bool,
-    /// The rejection and the warnings, which are only printed.
+    /// The rejection and the warnings.
     message: String,
     /// The revision that it stored, if any.
     pub(super) revision: Option<u64>,
@@ -36,6 +36,11 @@ pub(super) struct Record<'a> {
 impl Record<'_> {
     pub(super) fn succeeded(&self) -> bool {
         self.code < 300
+    }
+
+    /// Whether the response names a value. kube-apiserver has no field for the value that it could not allocate.
+    pub(super) fn names(&self, value: &impl fmt::Display) -> bool {
+        self.message.contains(&format!(" {value}: "))
     }
 
     pub(super) fn is_for(&self, sequence: &Sequence) -> bool {
