@@ -40,6 +40,14 @@ impl Rejection {
     pub(super) fn is_already_allocated(&self) -> bool {
         self.message.contains("already allocated")
     }
+
+    /// Whether a quota, an admission policy or another project's webhook denied the request. Only the API server's text tells.
+    pub(super) fn is_by_policy(&self) -> bool {
+        let webhook = self.message.strip_prefix("admission webhook \"").and_then(|rest| rest.split_once('"'));
+        webhook.is_some_and(|(name, _)| !name.ends_with(".service-control-plane.io"))
+            || self.message.contains("exceeded quota")
+            || self.message.contains("ValidatingAdmissionPolicy")
+    }
 }
 
 impl fmt::Display for Rejection {
@@ -136,11 +144,24 @@ impl Api {
 
     /// Repeats a check while it fails, and returns its last failure at the timeout.
     pub(super) async fn eventually<T>(&self, check: impl AsyncFn() -> Outcome<T>) -> Outcome<T> {
+        self.repeat_while(|stop| matches!(stop, Stop::Fail { .. }), check).await
+    }
+
+    /// Repeats an action until the timeout, even while the API server is unreachable or still loads its roles after a restart.
+    pub(super) async fn persistently(&self, action: impl AsyncFn() -> Outcome<()>) -> Outcome<()> {
+        self.repeat_while(|_| true, action).await
+    }
+
+    async fn repeat_while<T>(
+        &self,
+        is_temporary: fn(&Stop) -> bool,
+        check: impl AsyncFn() -> Outcome<T>,
+    ) -> Outcome<T> {
         let deadline = Instant::now() + self.timeout;
         let mut pause = SHORTEST_PAUSE;
         loop {
             match check().await {
-                Err(Stop::Fail { .. }) if Instant::now() < deadline => sleep(pause).await,
+                Err(stop) if is_temporary(&stop) && Instant::now() < deadline => sleep(pause).await,
                 outcome => return outcome,
             }
             pause = LONGEST_PAUSE.min(pause * 2);

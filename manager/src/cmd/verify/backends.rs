@@ -37,7 +37,8 @@ impl<'a> Backends<'a> {
         }
         nodes.retain(is_usable);
         if nodes.is_empty() {
-            let why = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`";
+            let why = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`, \
+                       or use --skip conditions,named-ports,zone-hints";
             return Err(Stop::Abort(why.to_owned()));
         }
         Ok(nodes)

@@ -14,7 +14,7 @@ const SEARCHED: u128 = 65_000;
 /// A step holds at most five values of a kind, and must leave as many to other clients.
 const HEADROOM: usize = 10;
 /// With a cool-down, the values of all steps add up.
-const HEADROOM_WITH_COOL_DOWN: usize = 64;
+pub(super) const HEADROOM_WITH_COOL_DOWN: usize = 64;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Band {
@@ -217,10 +217,17 @@ impl Bands {
         })
     }
 
+    pub(super) fn cools_down(&self, kind: Kind) -> bool {
+        self.own_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0)
+    }
+
+    pub(super) fn mark_taken(&mut self, value: Value) {
+        self.taken.insert(value);
+    }
+
     /// The number of free values that a run needs, if there are fewer.
     pub(super) fn missing_headroom(&self, kind: Kind) -> Option<usize> {
-        let cools_down = self.own_pool(kind).is_some_and(|pool| pool.spec.cool_down_seconds > 0);
-        let needed = if cools_down { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
+        let needed = if self.cools_down(kind) { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
         // Ranges may overlap.
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));

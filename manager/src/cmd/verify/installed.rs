@@ -7,6 +7,7 @@ use service_client::source::Query;
 use super::api::{Api, items, name_of, text};
 use super::outcome::Outcome;
 
+pub(super) const CONTROLLERS: &str = "service-controller-manager";
 pub(super) const WEBHOOK: &str = "service-webhook";
 pub(super) const LEDGER: &str = "service-ledger";
 
@@ -14,7 +15,7 @@ pub(super) const LEDGER: &str = "service-ledger";
 const WORKLOADS: &[(&str, &str)] = &[
     ("daemonsets", "service-announcer"),
     ("daemonsets", "service-node-proxy"),
-    ("deployments", "service-controller-manager"),
+    ("deployments", CONTROLLERS),
     ("deployments", "service-endpoint-health"),
     ("deployments", LEDGER),
     ("deployments", "service-load-balancer"),
@@ -54,6 +55,15 @@ impl Installed {
             has_ledger: is_lab || has_workload(LEDGER) || !binding.is_null(),
             workloads,
         })
+    }
+
+    /// Whether our workload is configured to write EndpointSlices.
+    pub(super) fn writes_slices(&self) -> bool {
+        let workloads = self.workloads.iter().filter(|workload| name_of(workload) == CONTROLLERS);
+        workloads
+            .flat_map(|workload| items(&workload["spec"]["template"]["spec"]["containers"][0]["args"]))
+            .flat_map(|argument| text(argument).split(['=', ',']))
+            .any(|word| word == "endpointslice-controller")
     }
 
     pub(super) fn enforces_pools(&self) -> bool {

@@ -171,6 +171,9 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
         };
+        if matches!(outcome, Err(Stop::Fail { .. })) {
+            scratch::check_active(api, name_of(namespace)).await?;
+        }
         let verdict = match outcome {
             Ok(detail) => Verdict::Pass { detail },
             Err(Stop::Skip(reason)) => Verdict::Skip { reason },
@@ -187,7 +190,7 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
 
 /// Once the deletions are accepted the cluster completes them by itself, so a slow one is only a warning.
 async fn clean_up(args: &VerifyArgs, api: &Api, name: &str) -> Result<(), VerifyError> {
-    let removed = api.eventually(async || scratch::remove(api, name).await).await;
+    let removed = api.persistently(async || scratch::remove(api, name).await).await;
     removed.map_err(|source| VerifyError::Cleanup { namespace: name.to_owned(), source })?;
     for collection in [NAMESPACES].into_iter().chain(args.service_cidrs.then_some(SERVICE_CIDRS)) {
         if let Err(error) = api.wait_until_gone(&format!("{collection}/{name}")).await {

@@ -58,6 +58,15 @@ pub(super) async fn keep_alive(api: &Api, name: &str) -> Infallible {
     }
 }
 
+/// Aborts the run if its namespace was deleted, because every step would fail on a healthy cluster.
+pub(super) async fn check_active(api: &Api, name: &str) -> Outcome<()> {
+    let namespace = api.get(&format!("{NAMESPACES}/{name}")).await?;
+    if namespace.is_null() || !namespace["metadata"]["deletionTimestamp"].is_null() {
+        return Err(Stop::Abort(format!("another client deleted namespace {name}; run verify again")));
+    }
+    Ok(())
+}
+
 /// Deletes the objects of a run that hold addresses and ports.
 pub(super) async fn release_values(api: &Api, name: &str) -> Outcome<()> {
     let own = |path: &str| {

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::Method;
+use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
-use service_allocators::pools::{Kind, Value};
+use service_allocators::pools::{Kind, Value, values_of};
+use service_client::source::Query;
 
 use super::api::{Api, NAMESPACES, Response, items, name_of, text};
-use super::outcome::{Outcome, ensure};
+use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
 
 pub(super) struct Services<'a> {
@@ -33,12 +35,27 @@ impl<'a> Services<'a> {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": self.labels}, "spec": spec})
     }
 
+    /// Shared clusters often forbid the types other than ClusterIP, which skips the step that needs one.
+    async fn write(&self, method: Method, suffix: &str, service: &Json) -> Outcome<Response> {
+        let response = self.api.send(method, &format!("{}{suffix}", self.path), service).await?;
+        match (response, service["spec"]["type"].as_str()) {
+            (Err(rejection), Some(kind)) if kind != "ClusterIP" && rejection.is_by_policy() => {
+                Err(Stop::skip(format!("the cluster forbids this {kind} Service with {rejection}")))
+            }
+            (response, _) => Ok(response),
+        }
+    }
+
+    pub(super) async fn try_dry_run(&self, service: &Json) -> Outcome<Response> {
+        self.write(Method::POST, "?dryRun=All", service).await
+    }
+
     pub(super) async fn dry_run(&self, service: &Json) -> Outcome<Json> {
-        self.api.create(&format!("{}?dryRun=All", self.path), service).await
+        Ok(self.try_dry_run(service).await??)
     }
 
     pub(super) async fn try_create(&self, name: &str, spec: Json) -> Outcome<Response> {
-        self.api.send(Method::POST, &self.path, &self.manifest(name, spec)).await
+        self.write(Method::POST, "", &self.manifest(name, spec)).await
     }
 
     /// Returns the Service once it has its values.
@@ -48,7 +65,7 @@ impl<'a> Services<'a> {
 
     /// Returns the Service once it has its values.
     pub(super) async fn patch(&self, name: &str, spec: Json) -> Outcome<Json> {
-        let patched = self.api.patch(&format!("{}/{name}", self.path), &json!({"spec": spec})).await?;
+        let patched = self.write(Method::PATCH, &format!("/{name}"), &json!({"spec": spec})).await??;
         self.allocated(&patched).await
     }
 
@@ -69,6 +86,14 @@ impl<'a> Services<'a> {
         };
         self.used.lock().extend(values(&service));
         Ok(service)
+    }
+
+    /// Whether a Service in another namespace has this value.
+    pub(super) async fn is_held_elsewhere(&self, value: Value) -> Outcome<bool> {
+        let all: Vec<Service> = self.api.list(Query::all::<Service>()).await?;
+        let others =
+            all.iter().filter(|service| service.metadata.namespace.as_ref() != self.labels.get(RUN_LABEL));
+        Ok(others.flat_map(values_of).any(|held| held == value))
     }
 
     pub(super) fn has_used(&self, value: Value) -> bool {

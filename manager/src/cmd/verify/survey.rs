@@ -8,15 +8,17 @@ use service_api::crds;
 use service_client::source::Query;
 
 use super::api::{Api, NODE_PORT_RANGES, SERVICE_CIDRS, SERVICE_POOLS, items, text};
-use super::bands::{Bands, Range, port_range};
+use super::bands::{Band, Bands, HEADROOM_WITH_COOL_DOWN, Range, port_range};
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
-use super::services::{Services, headless, values};
+use super::services::{Services, headless, requesting, values};
 
 /// Some providers enabled this version before Kubernetes 1.33.
 const BETA_SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1beta1/servicecidrs";
 /// No range contains it, and no pool's rule applies to it. The API server allocates before it validates.
 const IMPOSSIBLE_PORT: u32 = 70_000;
+/// Limits the dry runs that look for values in their cool-down.
+const MAX_DRY_RUNS: usize = 1024;
 
 pub(super) struct Survey {
     /// The kind of a Service's first cluster IP.
@@ -77,6 +79,9 @@ impl Survey {
             let labels = serde_json::from_value(namespace["metadata"]["labels"].clone()).unwrap_or_default();
             bands.set_pools(&pools, &services.labels, &labels);
             bands.port_ranges = port_ranges;
+            for kind in Kind::ALL {
+                find_cooling_values(services, &mut bands, kind).await?;
+            }
         }
         Ok(Self { primary, families, service_cidrs, allocates_later, bands })
     }
@@ -104,6 +109,31 @@ impl Survey {
     pub(super) fn server_has(&self, value: Value) -> bool {
         self.bands.server.iter().any(|range| range.contains(value))
     }
+}
+
+/// A pool's status lists its cooling values only while the ledger runs, so repeated runs could use up the pool. Dry runs show
+/// whether enough values are really free.
+async fn find_cooling_values(services: &Services<'_>, bands: &mut Bands, kind: Kind) -> Outcome<()> {
+    if !bands.cools_down(kind) {
+        return Ok(());
+    }
+    let free = bands.free(kind, Band::Lower, 0).chain(bands.free(kind, Band::Upper, 0));
+    let candidates: Vec<Value> = free.take(MAX_DRY_RUNS).collect();
+    let mut admitted = 0;
+    for value in candidates {
+        match services.try_dry_run(&services.manifest("survey", requesting(value))).await {
+            Ok(Ok(_)) => admitted += 1,
+            Ok(Err(rejection)) if rejection.code < 500 => bands.mark_taken(value),
+            Ok(Err(rejection)) => return Err(rejection.into()),
+            // The run cannot get such values at all.
+            Err(Stop::Skip(_)) => break,
+            Err(stop) => return Err(stop),
+        }
+        if admitted == HEADROOM_WITH_COOL_DOWN {
+            break;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn prefixes(service_cidr: &Json) -> impl Iterator<Item = ServicePrefix> {

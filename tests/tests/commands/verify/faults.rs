@@ -12,6 +12,13 @@ type Case = (&'static str, &'static str, Fault);
 
 const NAMESPACED: &[Case] = &[
     ("components", "0 of 2 pods ready", |exchange| install(exchange, "service-ledger", &[])),
+    ("components", "2 of an older revision", |exchange| {
+        install(exchange, "service-ledger", &[]);
+        if exchange.is("GET", "/deployments") {
+            exchange
+                .replace("/items/0/status", json!({"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2}));
+        }
+    }),
     ("webhook", "admitted a Service without one", |exchange| {
         install(exchange, "service-webhook", &[]);
         accept(exchange, "webhook");
@@ -61,6 +68,10 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("slice-writer", "an EndpointSlice for a Service", hide_slices),
+    ("slice-writer", "a slice written by kube-controller-manager", |exchange| {
+        install(exchange, "service-controller-manager", &["--controllers=endpointslice-controller"]);
+        exchange.replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
+    }),
     ("conditions", "ready=true serving=false", |exchange| {
         exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true))
     }),
@@ -114,10 +125,12 @@ fn install(exchange: &mut Exchange, name: &str, args: &[&str]) {
     if exchange.is("GET", "/nodeportranges") {
         exchange.replace("/items", json!([]));
     }
-    if exchange.is("GET", "/apis/apps/") && exchange.is("GET", name.trim_start_matches("service-")) {
+    if exchange.is("GET", "/apis/apps/") && exchange.is("GET", name.rsplit('-').next().unwrap()) {
         let spec = json!({"replicas": 2, "template": {"spec": {"containers": [{"args": args}]}}});
-        exchange
-            .replace("/items", json!([{"metadata": {"namespace": "system", "name": name}, "spec": spec}]));
+        exchange.replace(
+            "/items",
+            json!([{"metadata": {"namespace": "system", "name": name}, "spec": spec, "status": {}}]),
+        );
     }
 }
 

@@ -3,6 +3,8 @@
 mod faults;
 mod harness;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use serde_json::{Value, json};
 use service_tests::beside::OWN;
 use service_tests::eventually::eventually;
@@ -87,6 +89,77 @@ async fn a_pool_of_the_cluster_is_obeyed_and_never_exhausted() {
     let small = json!({"spec": {"addresses": ["10.96.32.0/29"], "coolDownSeconds": 0}});
     lab.send("PATCH", &format!("{OWN}/servicepools/all"), small).await;
     lab.verify("--steps=upper-band", NO_FAULT).await.assert(2, &["fewer than 10 IPv4 addresses are free"]);
+}
+
+#[tokio::test]
+async fn cooling_values_count_even_if_no_ledger_reports_them() {
+    let lab = Lab::with(&[]).await;
+    let spec = json!({"nodePorts": [{"firstPort": 31000, "lastPort": 31065}], "coolDownSeconds": 600});
+    lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
+    let without_status: Fault = |exchange| {
+        if exchange.is("GET", "/servicepools") {
+            exchange.replace("/items/0/status", Value::Null);
+        }
+    };
+    lab.verify("--steps=upper-band", without_status).await.assert(0, &["1 passed"]);
+    lab.verify("--steps=upper-band", without_status).await.assert(2, &["fewer than 64 node ports"]);
+}
+
+#[tokio::test]
+async fn a_forbidden_service_type_is_skipped_unless_our_webhook_denies_it() {
+    fn deny(exchange: &mut Exchange, message: &str) {
+        if exchange.request["spec"]["type"] == "LoadBalancer" {
+            exchange.reject(403, message);
+        }
+    }
+    let lab = Lab::with(&[]).await;
+    let steps = "--steps=ranges,health-check-port";
+    let policies: [Fault; 3] = [
+        |exchange| deny(exchange, "forbidden: exceeded quota: team"),
+        |exchange| deny(exchange, "forbidden: ValidatingAdmissionPolicy 'a' with binding 'a' denied request"),
+        |exchange| deny(exchange, r#"admission webhook "policy.example.com" denied the request"#),
+    ];
+    for policy in policies {
+        lab.verify(steps, policy).await.assert(0, &["forbids this LoadBalancer Service"]);
+    }
+    let ours: Fault = |exchange| {
+        deny(exchange, r#"admission webhook "mutate.service-control-plane.io" denied the request"#)
+    };
+    lab.verify(steps, ours).await.assert(1, &["fail  health-check-port"]);
+}
+
+#[tokio::test]
+async fn a_value_that_another_client_takes_counts_as_released() {
+    let lab = Lab::with(&[]).await;
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 31000}]});
+    let rival = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "rival"}, "spec": spec});
+    lab.send("POST", "/api/v1/namespaces/default/services", rival).await;
+    let had_that_port: Fault = |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000));
+    lab.verify("--steps=release", had_that_port).await.assert(0, &["31000"]);
+}
+
+#[tokio::test]
+async fn a_deleted_namespace_is_not_a_failed_step() {
+    let lab = Lab::with(&[]).await;
+    let deleted: Fault = |exchange| {
+        if exchange.uri.path().contains("/namespaces/service-verify-") {
+            exchange.reject(404, "not found");
+        }
+    };
+    lab.verify("--steps=release", deleted).await.assert(2, &["another client deleted namespace"]);
+}
+
+#[tokio::test]
+async fn the_clean_up_outlasts_an_outage() {
+    static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+    let lab = Lab::with(&[]).await;
+    let restarting: Fault = |exchange| {
+        if exchange.is("DELETE", "/namespaces/") && !HAS_FAILED.swap(true, Ordering::Relaxed) {
+            exchange.reject(401, "Unauthorized");
+        }
+    };
+    lab.verify("--steps=ranges", restarting).await.assert(0, &["1 passed"]);
+    assert!(HAS_FAILED.load(Ordering::Relaxed));
 }
 
 #[tokio::test]

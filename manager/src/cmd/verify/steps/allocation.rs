@@ -203,7 +203,15 @@ async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Out
             response
                 .map_err(|rejection| Stop::fail(format!("{value} to be free again"), rejection.to_string()))
         };
-        run.api.eventually(request).await?;
+        // Another client can only have taken the value if it was released. That check lists all Services, so it is not polled.
+        let judge = async |outcome: Outcome<Json>| match outcome {
+            Err(Stop::Fail { .. }) if run.services.is_held_elsewhere(*value).await? => Ok(()),
+            outcome => outcome.map(drop),
+        };
+        match judge(request().await).await {
+            Err(Stop::Fail { .. }) => judge(run.api.eventually(request).await).await?,
+            outcome => outcome?,
+        }
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use super::outcome::Outcome;
 use super::permissions::Permission;
 use crate::args::VerifyArgs;
 
+const SHOW_ALLOCATORS: &str = "kubectl describe pods -A -l 'app in (service-webhook,service-ledger)'";
 const SHOW_RANGES: &str = "service-controller-manager ranges";
 const SHOW_SLICES: &str = "service-controller-manager check -A";
 const SHOW_WEBHOOK: &str = "kubectl describe pods -A -l app=service-webhook";
@@ -33,11 +34,7 @@ pub(super) const STEPS: &[Step] = &[
     ),
     Step::new("webhook", |run| Box::pin(setup::webhook(run)), SHOW_WEBHOOK),
     Step::new("ranges", |run| Box::pin(setup::ranges(run)), SHOW_RANGES),
-    Step::new(
-        "node-port-range",
-        |run| Box::pin(setup::node_port_range(run)),
-        "kubectl describe pods -A -l 'app in (service-webhook,service-ledger)'",
-    ),
+    Step::new("node-port-range", |run| Box::pin(setup::node_port_range(run)), SHOW_ALLOCATORS),
     Step::new(
         "ip-families",
         |run| Box::pin(setup::ip_families(run)),
@@ -82,7 +79,7 @@ pub(super) const STEPS: &[Step] = &[
         (!args.service_cidrs).then_some("needs --service-cidrs, because it creates a ServiceCIDR")
     }),
     // This step is last, because its pool applies to the namespace until the webhook has seen the deletion.
-    Step::new("pool", |run| Box::pin(cluster_scoped::pool(run)), SHOW_WEBHOOK)
+    Step::new("pool", |run| Box::pin(cluster_scoped::pool(run)), SHOW_ALLOCATORS)
         .needs(&[(&["create", "get", "delete"], "servicepools.service-control-plane.io")])
         .opt_in(|args| (!args.pools).then_some("needs --pools, because it creates a ServicePool")),
 ];

@@ -29,6 +29,12 @@ pub(super) async fn components(run: &Context<'_>) -> Outcome {
             let desired = workload["spec"]["replicas"].as_u64().or(status["desiredNumberScheduled"].as_u64());
             let seen = format!("{ready} of {} pods ready", desired.unwrap_or(0));
             ensure(ready > 0, format!("a ready pod of {name}"), &seen)?;
+            // If the new pods of a rollout crash, the old ones stay ready and would pass every step.
+            let [all, updated] =
+                ["replicas", "updatedReplicas"].map(|count| status[count].as_u64().unwrap_or(0));
+            let old = all.saturating_sub(updated);
+            let expected = format!("a ready pod of the latest revision of {name}");
+            ensure(updated == 0 || ready > old, expected, format!("{seen}, and {old} of an older revision"))?;
             lines.push(format!("{name}: {seen}"));
         }
         Ok(lines.join("\n"))

@@ -9,6 +9,7 @@ use service_controllers::keys::{SERVICE_NAME, ZONE};
 use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
 use crate::cmd::verify::backends::PORT_NAME;
 use crate::cmd::verify::context::Context;
+use crate::cmd::verify::installed::CONTROLLERS;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
 use crate::cmd::verify::services::headless;
 
@@ -20,9 +21,18 @@ pub(super) async fn writer(run: &Context<'_>) -> Outcome {
     let check = async || {
         let slices = slices_of(run, &service).await?;
         ensure(!slices.is_empty(), "an EndpointSlice for a Service with a selector", "none")?;
-        Ok(format!("EndpointSlices are written by {}", writers(&slices)))
+        Ok(writers(&slices))
     };
-    run.api.eventually(check).await
+    let seen = run.api.eventually(check).await?;
+    // Upstream's controller would pass every step in place of an installed one that does not work.
+    ensure(
+        !(run.installed.writes_slices() && seen.contains("kube-controller-manager")),
+        format!(
+            "the installed {CONTROLLERS} to write the slices, with upstream's endpoint controllers disabled"
+        ),
+        format!("a slice written by {seen}"),
+    )?;
+    Ok(format!("EndpointSlices are written by {seen}"))
 }
 
 pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
