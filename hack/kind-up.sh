@@ -161,7 +161,13 @@ engine=${KIND_EXPERIMENTAL_PROVIDER:-$(find_engine)}
 # Podman would put a short name under localhost/, where the kubelet does not look for it.
 [ "$engine" = docker ] || image=docker.io/library/$image
 check_tools
-work=$(mktemp -d)
+if [[ $("$engine" info 2>/dev/null) == */var/snap/docker/* ]]; then
+    # Docker's snap has a private /tmp, which breaks `docker cp` and `kind load`. It can write to the home directory.
+    work=$(mktemp -d "$HOME/kind-up.XXXXXX")
+    export TMPDIR=$work
+else
+    work=$(mktemp -d)
+fi
 trap 'rm -rf "$work"' EXIT
 if kind get clusters | grep -x "$name" >/dev/null; then
     kind export kubeconfig --name "$name"

@@ -12,6 +12,7 @@ engine() {
     record "$@" || return 2
     # Otherwise the writer of a Dockerfile could get SIGPIPE.
     case $* in *build*" -") cat >/dev/null ;; esac
+    case $* in *" info") echo "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
     case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version 1" ;; esac
 }
 docker() { engine docker "$@"; }
@@ -91,6 +92,15 @@ fn verify_gets_its_flags_and_sets_the_exit_status(
 fn a_missing_prerequisite_is_reported_before_the_build(#[case] machine: &str, #[case] expected: &str) {
     let log = failed_kind_up(machine, "proxy webhook");
     assert!(log.contains(expected) && !log.contains("build -t") && !log.contains("kind create"), "{log}");
+}
+
+#[test]
+fn dockers_snap_gets_a_temporary_directory_under_home() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().display();
+    let log = kind_up(&format!("HOME='{path}' SNAP_ROOT=/var/snap/docker/common"), "all").unwrap();
+    assert!(log.contains(&format!("docker cp {path}/kind-up.")), "{log}");
+    assert_eq!(home.path().read_dir().unwrap().count(), 0);
 }
 
 #[test]
