@@ -173,6 +173,7 @@ impl Attempt {
             values: decision.claim.clone(),
             base: change.base(),
             is_failing: input.is_expected_to_fail(),
+            has_conflicted: false,
         });
         Self { namespace, decision, claim, waits, at, hints, earlier }
     }
@@ -190,7 +191,7 @@ impl Attempt {
         }
         // With an earlier time, this could find a value that the next attempt does not avoid, and so never end.
         let now = Timestamp::now().as_millisecond();
-        let is_news = |claim: &Claim| Some(claim) != self.claim.as_ref() && !self.earlier.contains(claim);
+        let is_news = |claim: &Claim| !self.earlier.contains(claim);
         if job.waits_for(Doubt::Claims) && job.earlier_claims(claims, known, now).iter().any(is_news) {
             return true;
         }

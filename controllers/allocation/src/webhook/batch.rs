@@ -101,17 +101,16 @@ impl Batcher {
                 .namespace
                 .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
             let is_relabelled = *current != attempt.namespace;
+            // The decision is checked against all claims but its own.
+            if let Some(claim) = &attempt.claim {
+                self.claims.lock().withdraw(claim);
+            }
             let (may_be_superseded, is_contested) = self.ledger.with(|known| {
                 (
                     job.unchecked_version(known).is_some(),
                     attempt.is_contested(&job, known, &self.claims.lock()),
                 )
             });
-            if let Some(claim) =
-                attempt.claim.as_ref().filter(|_| may_be_superseded || is_relabelled || is_contested)
-            {
-                self.claims.lock().withdraw(claim);
-            }
             // A reply fails if the API server has given up.
             if may_be_superseded {
                 let _ = reply.send(None);
@@ -122,9 +121,11 @@ impl Batcher {
                 again.push((job, reply));
             } else {
                 let kept = &attempt.decision.claim;
-                self.claims
-                    .lock()
-                    .release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));
+                let mut claims = self.claims.lock();
+                claims.release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));
+                if let Some(claim) = attempt.claim {
+                    claims.add(claim);
+                }
                 let _ = reply.send(Some(attempt.decision));
             }
         }

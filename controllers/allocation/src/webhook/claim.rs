@@ -30,6 +30,7 @@ const MAX_CLOCK_SKEW: Millis = 20_000;
 // These fields follow the values, where releases before 0.4.0 ignore them.
 const BASE_FIELD: &str = "base=";
 const FAILING_FIELD: &str = "failing";
+const CONFLICT_FIELD: &str = "conflicted";
 
 /// The values of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub(super) struct Claim {
     pub(super) base: Option<u64>,
     /// Whether the API server is expected to reject the request, and so to free the values.
     pub(super) is_failing: bool,
+    /// Whether a replica saw another write overtake the update. A replica that starts later cannot find that out.
+    pub(super) has_conflicted: bool,
 }
 
 impl fmt::Display for Claim {
@@ -57,6 +60,9 @@ impl fmt::Display for Claim {
         }
         if self.is_failing {
             write!(f, " {FAILING_FIELD}")?;
+        }
+        if self.has_conflicted {
+            write!(f, " {CONFLICT_FIELD}")?;
         }
         Ok(())
     }
@@ -75,6 +81,7 @@ impl Claim {
             service: ServiceKey::new(namespace, name),
             values: fields.clone().filter_map(Value::parse).collect(),
             base: fields.clone().find_map(|field| field.strip_prefix(BASE_FIELD)?.parse().ok()),
+            has_conflicted: fields.clone().any(|field| field == CONFLICT_FIELD),
             is_failing: fields.any(|field| field == FAILING_FIELD),
         })
     }
@@ -99,12 +106,17 @@ impl Claim {
         self.service == *service && !service.name().is_empty()
     }
 
-    /// Whether this is a retry of `earlier`, which had its full time and left the Service unchanged, and so was rejected.
+    /// Whether this is a retry of `earlier`, which had its full time and left the Service unchanged, and so was probably rejected.
+    /// It may only be slow, so the retry has to take over the addresses that it holds.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
-        self.base == earlier.base
-            && self.is_for(&earlier.service)
-            && earlier.at < self.at
+        let is_retry = self.base == earlier.base && self.is_for(&earlier.service) && earlier.at < self.at;
+        let holds_addresses = earlier.is_valid_update() && earlier.age(self.at) < LONGEST_WRITE;
+        let stays_safe = |value: &Value| {
+            matches!(value, Value::Port(_)) || (!self.is_failing && self.values.contains(value))
+        };
+        is_retry
             && !earlier.is_current(self.at)
+            && (!holds_addresses || earlier.values.iter().all(stays_safe))
     }
 
     /// Whether the request may still be stored.
@@ -163,7 +175,7 @@ impl Claim {
             return false;
         }
         let superseded = self.base.and_then(|base| known.releases.superseded_ago(base));
-        superseded.is_none_or(|ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
+        superseded.map_or(self.has_conflicted, |ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
     }
 
     /// Whether the Service has been written since the request read it, by this request or by another.

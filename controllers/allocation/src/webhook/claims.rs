@@ -21,7 +21,7 @@ const PREFIX: &str = "claims.service-control-plane.io/";
 #[derive(Debug)]
 pub(super) struct Claims {
     replica: String,
-    /// Those that this replica publishes, oldest first.
+    /// Those that this replica publishes. If they do not all fit, the first are omitted.
     own: Vec<Claim>,
     others: Vec<Claim>,
     obsolete: Vec<String>,
@@ -55,6 +55,14 @@ impl Claims {
             let is_needed = || claim.matters(known, now) || self.overrides_another(claim, known, now);
             claim.is_current(now) || (is_needed() && !self.is_replaced(claim))
         });
+        // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
+        for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
+            let marked = Claim { has_conflicted: true, ..claim.clone() };
+            if own.contains(claim) || !claim.is_current(now) {
+                own.retain(|own| own != claim && *own != marked);
+                own.push(marked);
+            }
+        }
         self.own = own;
     }
 
@@ -179,7 +187,15 @@ mod tests {
 
     fn create(values: &[Value]) -> Claim {
         let (cursor, service) = (Cursor { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
-        Claim { at: NOW, cursor, service, values: values.to_vec(), base: None, is_failing: false }
+        Claim {
+            at: NOW,
+            cursor,
+            service,
+            values: values.to_vec(),
+            base: None,
+            is_failing: false,
+            has_conflicted: false,
+        }
     }
 
     fn update(values: &[Value]) -> Claim {
@@ -290,9 +306,29 @@ mod tests {
     }
 
     #[test]
+    fn a_retry_does_not_end_the_hold_on_an_address() {
+        let address = Value::parse("10.96.0.5").unwrap();
+        let mut second = reading(update(&[address]), NOW);
+        second.add(Claim { at: EXPIRED, is_failing: true, ..update(&[address]) });
+        ledger().with(|known| {
+            store(known, 7, 30000);
+            assert_eq!(second.pending(known, NOW + 20_000), [address]);
+        });
+    }
+
+    #[test]
+    fn a_new_replica_does_not_take_a_finished_update_for_a_leak() {
+        ledger().with(|known| {
+            store(known, 9, 30000);
+            assert_eq!(reading(update(&[PORT]), EXPIRED).leaked(known, EXPIRED), []);
+        });
+    }
+
+    #[test]
     fn a_leak_outlives_the_annotation_of_a_dead_replica() {
         let now = NOW + 5 * EPOCH;
-        let (mut second, mut third) = (reading(update(&[PORT]), now), Claims::new(3));
+        let (mut second, mut third) =
+            (reading(Claim { has_conflicted: true, ..update(&[PORT]) }, now), Claims::new(3));
         ledger().with(|known| {
             store(known, 8, 30000);
             second.expire(known, now);

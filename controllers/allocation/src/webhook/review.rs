@@ -12,6 +12,8 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{self, values_of};
+use service_api::address::{Family, parse_lenient};
+use service_api::service::{cluster_ip, families, fill_cluster_ips};
 
 use super::patch::{self, Operation, Withdrawn};
 use crate::ledger::version_of;
@@ -158,7 +160,7 @@ impl ReviewRequest<'_> {
     fn change(&self, stage: Stage, new: &RawValue, old: Option<&RawValue>) -> serde_json::Result<Change> {
         let decode = |raw: &RawValue| stored::from_slice::<Service>(raw.get().as_bytes());
         let mut new = decode(new)?;
-        let old = old.map(decode).transpose()?;
+        let old = old.map(decode).transpose()?.map(with_families);
         let namespace = new.metadata.namespace.get_or_insert(self.namespace.clone().unwrap_or_default());
         let name = new.metadata.name.get_or_insert(self.name.clone().unwrap_or_default());
         let key = ServiceKey::new(namespace.clone(), name.clone());
@@ -168,6 +170,18 @@ impl ReviewRequest<'_> {
         };
         Ok(Change { key, new, old, dry_run: self.dry_run.unwrap_or_default(), withdrawn })
     }
+}
+
+/// Completes a Service that was stored before dual stack. The API server does so too, but only after admission.
+fn with_families(mut service: Service) -> Service {
+    if let Some(spec) = service.spec.as_mut().filter(|spec| families(spec).is_empty())
+        && let Some(address) = parse_lenient(cluster_ip(spec))
+    {
+        fill_cluster_ips(spec);
+        spec.ip_families = Some(vec![Family::of(address).to_string()]);
+        spec.ip_family_policy.get_or_insert_with(|| "SingleStack".to_owned());
+    }
+    service
 }
 
 /// Decodes a review into its UID and its subject.

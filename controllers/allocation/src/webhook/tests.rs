@@ -364,6 +364,15 @@ fn an_update_gets_what_it_comes_to_need() {
 }
 
 #[test]
+fn a_member_that_was_stored_before_dual_stack_gets_a_port_of_its_pool() {
+    let webhook = webhook(Share::WHOLE, json!({}));
+    let old = service("shop", &json!({"clusterIP": "10.96.0.130"}));
+    let new = service("shop", &json!({"clusterIP": "10.96.0.130", "type": "NodePort"}));
+    let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, Some(&old))));
+    assert!((31000..=31009).contains(&after["spec"]["ports"][0]["nodePort"].as_i64().unwrap()));
+}
+
+#[test]
 fn what_is_stored_meanwhile_is_not_chosen() {
     let webhook = webhook(Share::WHOLE, json!({"fallback": "Forbidden", "addresses": ["10.96.0.128/30"]}));
     webhook.ledger.with(|known| {

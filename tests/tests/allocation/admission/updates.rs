@@ -16,6 +16,8 @@ use super::*;
 async fn updates_that_kube_apiserver_would_accept_succeed() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 2).await;
     let others = OtherWebhooks::install(&cluster).await;
+    // A request must not succeed merely because the webhook timed out.
+    cluster.configure(&json!({"failurePolicy": "Fail", "timeoutSeconds": 8})).await;
     let reserved = [("early", 31110), ("late", 31111)]
         .map(|(name, port)| json!({"namespace": "reserved", "name": name, "nodePort": port}));
     for (name, spec) in [

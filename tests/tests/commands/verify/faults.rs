@@ -31,7 +31,7 @@ const NAMESPACED: &[Case] = &[
         install(exchange, "service-ledger", &["--service-node-port-range", "20000-32767"]);
     }),
     ("ip-families", "10.96.0.0/16, fd00:96::/112", |exchange| {
-        exchange.replace("/spec/ipFamilies", json!(["IPv4"]))
+        exchange.replace("/spec/ipFamilies", json!(["IPv4"]));
     }),
     ("upper-band", "Seen:     10.96.1.0", |exchange| {
         if exchange.creates("upper-band-0") {
@@ -40,11 +40,11 @@ const NAMESPACED: &[Case] = &[
     }),
     ("upper-band", "31000 twice", |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000))),
     ("requested", "the requested value 300", |exchange| {
-        exchange.replace("/spec/ports/0/nodePort", json!(31000))
+        exchange.replace("/spec/ports/0/nodePort", json!(31000));
     }),
     ("duplicates", "to be rejected as already allocated", |exchange| accept(exchange, "duplicates-rival")),
     ("dual-stack", "an address of the other family", |exchange| {
-        exchange.replace("/spec/clusterIPs/1", Value::Null)
+        exchange.replace("/spec/clusterIPs/1", Value::Null);
     }),
     ("type-changes", "these values after the update", |exchange| {
         if exchange.request["spec"]["type"] == "ClusterIP" {
@@ -52,7 +52,7 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("health-check-port", "to be rejected as already allocated", |exchange| {
-        accept(exchange, "health-check-port-rival")
+        accept(exchange, "health-check-port-rival");
     }),
     ("release", "to be free again", |exchange| {
         if exchange.creates("release") && exchange.request["spec"]["ports"][0]["nodePort"].is_u64() {
@@ -60,7 +60,7 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("address-records", "to name its Service", |exchange| {
-        exchange.replace("/spec/parentRef/name", json!("other"))
+        exchange.replace("/spec/parentRef/name", json!("other"));
     }),
     ("port-records", "no record", |exchange| {
         if exchange.is("GET", "/nodeports/") {
@@ -73,17 +73,17 @@ const NAMESPACED: &[Case] = &[
         exchange.replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
     }),
     ("conditions", "ready=true serving=false", |exchange| {
-        exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true))
+        exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true));
     }),
     ("conditions", "serving=true terminating=true", |exchange| {
         exchange.replace("/items/0/endpoints/0/conditions/terminating", json!(false));
     }),
     ("named-ports", "port 9090", |exchange| exchange.replace("/items/0/ports/0/port", json!(9090))),
     ("mirroring", "192.0.2.2", |exchange| {
-        exchange.replace("/items/0/endpoints/0/addresses/0", json!("192.0.2.1"))
+        exchange.replace("/items/0/endpoints/0/addresses/0", json!("192.0.2.1"));
     }),
     ("zone-hints", "with hints for none", |exchange| {
-        exchange.replace("/items/0/endpoints/0/hints", Value::Null)
+        exchange.replace("/items/0/endpoints/0/hints", Value::Null);
     }),
     // The command expects a split at two endpoints, and the lab's limit is higher.
     ("slice-split", "slices of 3 endpoints", NO_FAULT),

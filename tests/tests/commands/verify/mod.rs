@@ -123,7 +123,7 @@ async fn a_forbidden_service_type_is_skipped_unless_our_webhook_denies_it() {
         lab.verify(steps, policy).await.assert(0, &["forbids this LoadBalancer Service"]);
     }
     let ours: Fault = |exchange| {
-        deny(exchange, r#"admission webhook "mutate.service-control-plane.io" denied the request"#)
+        deny(exchange, r#"admission webhook "mutate.service-control-plane.io" denied the request"#);
     };
     lab.verify(steps, ours).await.assert(1, &["fail  health-check-port"]);
 }
@@ -167,7 +167,7 @@ async fn no_load_balancer_is_created_if_admission_removes_its_class() {
     let lab = Lab::with(&[]).await;
     let run = lab
         .verify("--steps=health-check-port", |exchange| {
-            exchange.replace("/spec/loadBalancerClass", Value::Null)
+            exchange.replace("/spec/loadBalancerClass", Value::Null);
         })
         .await;
     run.assert(2, &["admission changes loadBalancerClass"]);

@@ -174,7 +174,7 @@ async fn request_one_of(
                 return Ok(Some(value));
             }
             Err(rejection) => {
-                outcome = Err(Stop::fail(format!("the requested value {value}"), rejection.to_string()))
+                outcome = Err(Stop::fail(format!("the requested value {value}"), rejection.to_string()));
             }
         }
     }

@@ -67,7 +67,7 @@ async fn create_pool(run: &Context<'_>, survey: &Survey) -> Outcome<Vec<Value>> 
         match block[..] {
             [Value::Address(first), ..] => spec["addresses"] = json!([cidr_of_four(first)]),
             [Value::Port(first), .., Value::Port(last)] => {
-                spec["nodePorts"] = json!([{"firstPort": first, "lastPort": last}])
+                spec["nodePorts"] = json!([{"firstPort": first, "lastPort": last}]);
             }
             _ => return Err(Stop::skip(format!("no {CONCURRENT} consecutive {} are free", kind.noun()))),
         }
