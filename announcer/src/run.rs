@@ -105,7 +105,10 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     };
     let has_started = CancellationToken::new();
     let follow_cluster = async {
-        runtime.caches_filled().await;
+        tokio::select! {
+            () = runtime.first_lists() => {}
+            panic = runtime.panicked() => return Err(panic),
+        }
         has_started.cancel();
         tokio::select! {
             result = runtime.run(&stop) => result,

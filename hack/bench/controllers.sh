@@ -2,6 +2,7 @@
 # Measures the EndpointSlice and Endpoints controllers.
 #
 # Usage: hack/bench/controllers.sh                                   against kube-controller-manager, on one kube-apiserver
+#        hack/bench/controllers.sh large-takeover                    a change of leader and a cold start, with a Service of PODS pods (default 5000)
 #        hack/bench/controllers.sh backlog                           only one of its figures: an unready pod behind 600 Services
 #        hack/bench/controllers.sh takeover                          only those of a change of leader, with 200 changed Services
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
@@ -21,7 +22,7 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ $1 != backlog && $1 != takeover ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ $1 != backlog && $1 != *takeover ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -35,6 +36,11 @@ turns() {
         printf 'floor: %q %q\n' "$BENCH_EXAMPLES/tools" bench_wire
     done
 }
+if [[ ${1:-} == large-takeover ]]; then
+    # Upstream gets one turn, which is mostly the wait for its Lease to expire.
+    turns | sed '2,${/^upstream:/d;}' | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream large-takeover
+    exit
+fi
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
 [[ ${1:-} == takeover ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog

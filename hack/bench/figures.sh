@@ -42,7 +42,10 @@ export SCM_BINARY BENCH_EXAMPLES
 for group; do
     printf '\n## %s\n\n' "$group"
     case $group in
-    controllers) hack/bench/controllers.sh ;;
+    controllers)
+        hack/bench/controllers.sh
+        hack/bench/controllers.sh large-takeover
+        ;;
     faults) hack/bench/faults.sh ;;
     proxy)
         printf 'Four endpoints a Service:\n\n'

@@ -12,11 +12,11 @@ use service_client::{
     objects::{CustomKind, IdentityWire, Lenient, ObjectKind, Read, Watched},
     watch::{
         guard::{Guard, Observer},
-        outage::Outage,
-        stream::{WatchEvent, follow},
+        set::WatchSet,
+        stream::WatchEvent,
     },
 };
-use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     kinds::{self, Kind, Shown, key_of},
@@ -27,27 +27,35 @@ use crate::{
 /// A broken connection is shown once the backoff has grown to this: the first reconnects usually succeed.
 const REPEATED: Duration = Duration::from_secs(1);
 
-/// Follows all kinds until it is dropped.
-pub(crate) fn all(client: &Client, run: &Arc<Run>) -> JoinSet<()> {
-    let mut watches = JoinSet::new();
-    watches.spawn(one::<kinds::Service>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::Slice>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::Address>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::Cidr>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::NodePort>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::PortRange>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::Pool>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<LoadBalancerPool>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<IPAddressPool>(client.clone(), Arc::clone(run)));
-    watches.spawn(one::<kinds::Node>(client.clone(), Arc::clone(run)));
-    watches
+/// Follows all kinds until it is dropped. A panic in a watch stops only the web UI, whose tables then show the failure.
+pub(crate) async fn all(client: &Client, run: &Arc<Run>) {
+    let mut watches = WatchSet::new(client.clone(), Arc::default(), CancellationToken::new());
+    start::<kinds::Service>(&mut watches, run);
+    start::<kinds::Slice>(&mut watches, run);
+    start::<kinds::Address>(&mut watches, run);
+    start::<kinds::Cidr>(&mut watches, run);
+    start::<kinds::NodePort>(&mut watches, run);
+    start::<kinds::PortRange>(&mut watches, run);
+    start::<kinds::Pool>(&mut watches, run);
+    start::<LoadBalancerPool>(&mut watches, run);
+    start::<IPAddressPool>(&mut watches, run);
+    start::<kinds::Node>(&mut watches, run);
+    let error = watches.panicked().await;
+    drop(watches);
+    tracing::error!(%error, "a watch of the web UI panicked (this is a bug); its tables are no longer updated");
+    for kind in Kind::ALL {
+        run.change(|tables| {
+            tables.set_state(kind, State::Failing("a watch panicked; see the log".to_owned()))
+        });
+    }
+    std::future::pending::<()>().await;
 }
 
-async fn one<S: Shown>(client: Client, run: Arc<Run>) {
+fn start<S: Shown>(watches: &mut WatchSet, run: &Arc<Run>) {
+    let run = Arc::clone(run);
     let observer = Arc::new(TableState { run: Arc::clone(&run), kind: S::KIND });
     let guard = Guard::new(Object::<S>::KIND, observer, None);
-    let take = |event| run.change(|tables| apply::<S>(tables, event));
-    follow(&client, &guard, &Outage::default(), take).await;
+    watches.start(guard, move |event| run.change(|tables| apply::<S>(tables, event)));
 }
 
 fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
@@ -58,8 +66,7 @@ fn apply<S: Shown>(tables: &mut Tables, event: WatchEvent<Lenient<Object<S>>>) {
         WatchEvent::Gone(object) => tables.remove(S::KIND, &object.identity().key()),
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(object) => tables.set(S::KIND, key_of(object.0.meta()), object.0.row()),
-            Read::Unreadable(unreadable) => unreadable.0.log_undecodable(Object::<S>::KIND, &unreadable.1),
-            Read::Partial(_) => {}
+            Read::Unreadable(_) | Read::Partial(_) => {}
         },
     }
 }

@@ -82,11 +82,12 @@ impl Live {
 
     async fn work(self: Arc<Self>, run: Arc<Run>) {
         tracing::debug!("web UI opened; starting its watches");
-        let watches = follow::all(&self.client, &run);
+        let mut watches = std::pin::pin!(follow::all(&self.client, &run));
         loop {
             let end = self.end().unwrap_or_else(|| Instant::now() + self.linger);
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
+                () = &mut watches => break,
                 () = sleep_until(end) => if self.ends() {
                     break;
                 },
@@ -96,7 +97,6 @@ impl Live {
                 }
             }
         }
-        drop(watches);
         tracing::debug!("web UI has no viewers; stopping its watches");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use service_controllers::controller::{Controller, ControllerId};
+use service_controllers_runtime::controller::{Controller, ControllerId};
 
 /// The caller of a failed request logs it with more context than the client and TLS libraries do.
 /// kube-runtime's span around each reconcile would repeat the object's name in front of every line.

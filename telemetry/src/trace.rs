@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use service_controllers::controller::{Controller, ControllerId};
+use service_controllers_runtime::controller::{Controller, ControllerId};
 use service_page::Reconciles;
 use tracing_subscriber::{
     EnvFilter, Layer as _, Registry,

@@ -322,6 +322,52 @@ fn only_the_client_crate_starts_watches() {
     assert_eq!(CRATES.iter().copied().filter(watches).collect::<Vec<_>>(), ["client"]);
 }
 
+#[test]
+fn every_watch_is_supervised() {
+    let mut found = BTreeSet::new();
+    for name in CRATES.iter().filter(|name| **name != "client") {
+        for Reference { from, to } in Reader::read(&root(name)) {
+            let path: Vec<&str> = to.iter().map(|part| part.trim_start_matches(':')).collect();
+            let is_compat = from.first().is_some_and(|module| module == "compat");
+            if !is_compat && matches!(path[..], [.., "stream", "follow" | "follow_with" | "events"]) {
+                found.insert(*name);
+            }
+        }
+    }
+    // The proxy's event loop polls its watches itself, so they have no tasks.
+    assert_eq!(found, BTreeSet::from(["nodeproxy"]), "start a watch in a `WatchSet`");
+}
+
+/// The modules in a folder and below it that their parent does not declare.
+fn undeclared_modules(folder: &Path, found: &mut Vec<PathBuf>) {
+    const PARENTS: [&str; 3] = ["lib.rs", "main.rs", "mod.rs"];
+    let parents: String =
+        PARENTS.iter().filter_map(|name| fs::read_to_string(folder.join(name)).ok()).collect();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.join("mod.rs").exists() {
+            undeclared_modules(&path, found);
+        } else if path.extension().is_none_or(|extension| extension != "rs")
+            || PARENTS.iter().any(|name| path.ends_with(name))
+        {
+            continue;
+        }
+        let name = path.file_stem().unwrap().display();
+        if !parents.contains(&format!("mod {name};")) && !parents.contains(&format!("path = \"{name}.rs\"")) {
+            found.push(path);
+        }
+    }
+}
+
+#[test]
+fn every_source_file_is_a_module() {
+    let mut found = Vec::new();
+    for name in CRATES {
+        undeclared_modules(&root(name).join("src"), &mut found);
+    }
+    assert!(found.is_empty(), "no `mod` declares these, so they are not compiled: {found:#?}");
+}
+
 /// The files that the Rust sources under a folder embed, or load with `#[path]`.
 fn included_files(folder: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).unwrap() {

@@ -65,6 +65,13 @@ impl Guard {
         self.state.lock().phase = Phase::Invalid(WatchError::Expired(message.to_owned()));
     }
 
+    /// Closes the open watch because it has missed a change, and causes a list.
+    #[deprecated(note = "use `request_list`")]
+    pub fn relist(&self) {
+        let why = "the watch has not delivered a change that a list shows".to_owned();
+        self.leave_watch(Phase::Invalid(WatchError::Expired(why)));
+    }
+
     /// The versions before and after a restore that was just detected.
     #[deprecated(note = "use `watch::stream::follow`")]
     #[must_use]

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::Resource as _;
 
 use super::stream::WatchEvent;
 use crate::objects::{IdentityWire, Lenient, Read, Watched};
@@ -64,7 +63,7 @@ impl<V> std::ops::Deref for Cache<V> {
 impl<V: PartialEq> Cache<V> {
     /// Applies an event. `keep` returns what to cache of an object, or `None` to treat it as absent.
     ///
-    /// Returns the objects whose value changed, each with its previous value. An object that cannot be decoded is logged, and
+    /// Returns the objects whose value changed, each with its previous value. An object that cannot be decoded
     /// stays as it was.
     pub fn apply<K: Watched>(
         &mut self,
@@ -87,11 +86,7 @@ impl<V: PartialEq> Cache<V> {
                 self.unlisted.remove(&name);
                 match object.read {
                     Read::Whole(object) => vec![(name, keep(*object))],
-                    Read::Partial(_) => Vec::new(),
-                    Read::Unreadable(unreadable) => {
-                        unreadable.0.log_skipped(&Lenient::<K>::plural(&()), &unreadable.1);
-                        Vec::new()
-                    }
+                    Read::Partial(_) | Read::Unreadable(_) => Vec::new(),
                 }
             }
         };

@@ -16,22 +16,23 @@ use tokio::time::Instant;
 
 use super::guard::{Guard, Observer};
 use crate::api::{RequestError, WatchError};
-use crate::objects::ObjectKind;
+use crate::objects::{CustomKind, ObjectKind, Watched};
 
-/// The state of all watches that were created with [`guard`](Self::guard). Clones share it.
+/// The state of all watches that were created with [`guard_of`](Self::guard_of), by resource name. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct WatchHealth(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     watches: Vec<Watch>,
-    not_served: BTreeSet<ObjectKind>,
+    not_served: BTreeSet<&'static str>,
     missing_is_expected: bool,
 }
 
 #[derive(Debug)]
 struct Watch {
     kind: ObjectKind,
+    resource: &'static str,
     guard: Weak<Guard>,
     has_data: bool,
     failure: Option<(Instant, WatchError)>,
@@ -39,11 +40,13 @@ struct Watch {
 
 /// A watch that failed and has not recovered.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot list or watch {}: {error}", kind.resource())]
+#[error("cannot list or watch {resource}: {error}")]
 #[non_exhaustive]
 pub struct WatchFailure {
-    /// The kind.
+    /// The kind. Several custom resources share one.
     pub kind: ObjectKind,
+    /// The resource, as paths, roles and metrics name it.
+    pub resource: &'static str,
     /// The latest error.
     pub error: WatchError,
     /// Time since the first error.
@@ -53,6 +56,12 @@ pub struct WatchFailure {
 }
 
 impl WatchHealth {
+    /// The guard for a tracked watch of `K`.
+    #[must_use]
+    pub fn guard_of<K: Watched>(&self, observer: Arc<dyn Observer>) -> Arc<Guard> {
+        self.track(K::KIND, K::CUSTOM, observer, None)
+    }
+
     /// Like [`Guard::new`], and tracks the watch.
     #[must_use]
     pub fn guard(
@@ -61,10 +70,32 @@ impl WatchHealth {
         observer: Arc<dyn Observer>,
         partial: Option<Arc<AtomicBool>>,
     ) -> Arc<Guard> {
+        self.track(kind, None, observer, partial)
+    }
+
+    fn track(
+        &self,
+        kind: ObjectKind,
+        custom: Option<CustomKind>,
+        observer: Arc<dyn Observer>,
+        partial: Option<Arc<AtomicBool>>,
+    ) -> Arc<Guard> {
+        let names = custom.unwrap_or(CustomKind {
+            group: kind.group(),
+            version: kind.version(),
+            kind: kind.name(),
+            plural: kind.resource(),
+        });
         let mut state = self.0.lock();
-        let tracker = Tracker { health: self.clone(), index: state.watches.len(), observer };
+        let tracker = Tracker { health: self.clone(), index: state.watches.len(), names, observer };
         let guard = Guard::new(kind, Arc::new(tracker), partial);
-        state.watches.push(Watch { kind, guard: Arc::downgrade(&guard), has_data: false, failure: None });
+        state.watches.push(Watch {
+            kind,
+            resource: names.plural,
+            guard: Arc::downgrade(&guard),
+            has_data: false,
+            failure: None,
+        });
         guard
     }
 
@@ -78,7 +109,13 @@ impl WatchHealth {
     pub fn failures(&self) -> Vec<WatchFailure> {
         let failure = |watch: &Watch| {
             let (since, error) = watch.failure.clone()?;
-            Some(WatchFailure { kind: watch.kind, error, duration: since.elapsed(), stale: watch.has_data })
+            Some(WatchFailure {
+                kind: watch.kind,
+                resource: watch.resource,
+                error,
+                duration: since.elapsed(),
+                stale: watch.has_data,
+            })
         };
         self.0
             .lock()
@@ -108,13 +145,18 @@ impl WatchHealth {
 
     /// Reopens every watch at its last version, without a list.
     pub fn reopen_all(&self) {
-        for guard in self.guards() {
+        for (_, guard) in self.guards() {
             guard.reopen();
         }
     }
 
-    fn guards(&self) -> Vec<Arc<Guard>> {
-        self.0.lock().watches.iter().filter_map(|watch| watch.guard.upgrade()).collect()
+    fn guards(&self) -> Vec<(&'static str, Arc<Guard>)> {
+        self.0
+            .lock()
+            .watches
+            .iter()
+            .filter_map(|watch| Some((watch.resource, watch.guard.upgrade()?)))
+            .collect()
     }
 }
 
@@ -122,11 +164,11 @@ impl Collector for WatchHealth {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (mut stale, mut served) = (BTreeMap::new(), BTreeMap::new());
         let state = self.0.lock();
-        for Watch { kind, failure, .. } in &state.watches {
+        for Watch { resource, failure, .. } in &state.watches {
             let seconds = failure.as_ref().map_or(0.0, |(since, _)| since.elapsed().as_secs_f64());
-            let longest = stale.entry(*kind).or_insert(0.0);
+            let longest = stale.entry(*resource).or_insert(0.0);
             *longest = seconds.max(*longest);
-            served.insert(*kind, f64::from(!state.not_served.contains(kind)));
+            served.insert(*resource, f64::from(!state.not_served.contains(resource)));
         }
         for (name, help, values) in [
             (
@@ -137,16 +179,16 @@ impl Collector for WatchHealth {
             ("service_controller_kind_served", "Whether the API server serves a watched kind", served),
         ] {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            for (kind, value) in values {
-                family.encode_family(&[("kind", kind.resource())])?.encode_gauge(&value)?;
+            for (resource, value) in values {
+                family.encode_family(&[("kind", resource)])?.encode_gauge(&value)?;
             }
         }
         drop(state);
         // Of several watches of one kind, the one that is furthest behind counts.
         let mut versions = BTreeMap::new();
-        for guard in self.guards() {
+        for (resource, guard) in self.guards() {
             let version = guard.resource_version().unwrap_or_default();
-            let lowest = versions.entry(guard.kind()).or_insert(version);
+            let lowest = versions.entry(resource).or_insert(version);
             *lowest = version.min(*lowest);
         }
         let mut family = encoder.encode_descriptor(
@@ -155,9 +197,9 @@ impl Collector for WatchHealth {
             None,
             MetricType::Gauge,
         )?;
-        for (kind, version) in versions {
+        for (resource, version) in versions {
             let version = i64::try_from(version).unwrap_or(i64::MAX);
-            family.encode_family(&[("resource", kind.resource())])?.encode_gauge(&version)?;
+            family.encode_family(&[("resource", resource)])?.encode_gauge(&version)?;
         }
         Ok(())
     }
@@ -167,15 +209,31 @@ impl Collector for WatchHealth {
 struct Tracker {
     health: WatchHealth,
     index: usize,
+    names: CustomKind,
     observer: Arc<dyn Observer>,
+}
+
+impl Tracker {
+    fn log_not_served(&self, kind: ObjectKind, is_expected: bool) {
+        let CustomKind { group, version, kind: name, plural: watch } = self.names;
+        let missing = format!("the API server does not serve {name} ({group}/{version})");
+        match kind.if_not_served().filter(|_| watch == kind.resource()) {
+            Some((effect, remedy)) if is_expected => {
+                tracing::info!(watch, "{missing}, so {effect}; {remedy}")
+            }
+            Some((effect, remedy)) => tracing::warn!(watch, "{missing}, so {effect}; {remedy}"),
+            // A load balancer needs only one kind of pool.
+            None => tracing::info!(watch, "{missing}; continuing without it"),
+        }
+    }
 }
 
 impl Observer for Tracker {
     fn answered(&self, kind: ObjectKind) {
         let mut state = self.health.0.lock();
         state.watches[self.index].has_data = true;
-        if state.not_served.remove(&kind) {
-            tracing::info!(watch = kind.resource(), "the API server now serves {}", kind.name());
+        if state.not_served.remove(self.names.plural) {
+            tracing::info!(watch = self.names.plural, "the API server now serves {}", self.names.kind);
         }
         drop(state);
         self.observer.answered(kind);
@@ -183,6 +241,10 @@ impl Observer for Tracker {
 
     fn listed(&self, kind: ObjectKind) {
         self.observer.listed(kind);
+    }
+
+    fn undecodable(&self, kind: ObjectKind) {
+        self.observer.undecodable(kind);
     }
 
     fn works(&self, kind: ObjectKind) {
@@ -194,18 +256,10 @@ impl Observer for Tracker {
         let mut state = self.health.0.lock();
         let watch = &mut state.watches[self.index];
         let since = watch.failure.take().map_or_else(Instant::now, |(since, _)| since);
-        if let Some((effect, remedy)) = kind.if_not_served().filter(|_| error.is_not_served(kind)) {
+        if error.is_not_served(kind) {
             watch.has_data = false;
-            if state.not_served.insert(kind) {
-                let (name, group, version) = (kind.name(), kind.group(), kind.version());
-                let message = format!(
-                    "the API server does not serve {name} ({group}/{version}), so {effect}; {remedy}"
-                );
-                if state.missing_is_expected {
-                    tracing::info!(watch = kind.resource(), "{message}");
-                } else {
-                    tracing::warn!(watch = kind.resource(), "{message}");
-                }
+            if state.not_served.insert(self.names.plural) {
+                self.log_not_served(kind, state.missing_is_expected);
             }
         } else {
             watch.failure = Some((since, error.clone()));

@@ -4,6 +4,7 @@
 //! API server -> guard -> kube's watcher -> stream -> consumer
 //! ```
 //!
+//! A component starts its watches in a [`set`], which supervises their tasks.
 //! [`stream`] drives kube's watcher and retries after its errors. [`guard`] is a layer under that watcher, and handles
 //! what the watcher overlooks. [`health`] records which caches are stale and which kinds are not served. [`outage`] ends
 //! backoffs early when the server returns.
@@ -18,5 +19,7 @@ pub mod object;
 pub mod outage;
 #[cfg(test)]
 mod protobuf_tests;
+mod relist;
 mod request;
+pub mod set;
 pub mod stream;

@@ -4,8 +4,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use kube::core::{ClusterResourceScope, Status};
 use kube::runtime::watcher::{self, Event};
 use kube::{Api, runtime};
@@ -16,10 +17,11 @@ use super::backoffs::{Backoffs, RELIST};
 use super::bypass::{Batch, Item};
 use super::guard::{Guard, WATCH, state::Phase};
 use super::outage::{Outage, SERVER_START};
+use super::relist;
 use super::request::unreadable;
 use crate::api::{RequestError, WatchError};
 use crate::error::{in_a_line, with_causes};
-use crate::objects::{Lenient, Watched};
+use crate::objects::{IdentityWire, Lenient, Read, Watched};
 use crate::status::request_error_of;
 
 /// What a watch yields.
@@ -57,6 +59,11 @@ pub trait Followed:
 {
     /// Decodes its protobuf form. Without a decoder, lists and watches request JSON.
     const FROM_PROTOBUF: Option<FromProtobuf<Self>> = None;
+
+    /// Its name and the error, if it stands for an object that could not be decoded. The watch logs and counts those.
+    fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
+        None
+    }
 }
 
 /// Decodes an object that has no envelope. `partial` is true for a `PartialObjectMetadata`.
@@ -67,6 +74,11 @@ pub type FromProtobuf<O> = fn(raw: &[u8], partial: bool) -> Option<O>;
 impl<K: Watched> Followed for Lenient<K> {
     const FROM_PROTOBUF: Option<FromProtobuf<Self>> =
         if K::PROTOBUF.is_some() { Some(Self::of_protobuf_text) } else { None };
+
+    fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
+        let Read::Unreadable(unreadable) = &self.read else { return None };
+        Some((unreadable.0.clone(), &unreadable.1))
+    }
 }
 
 /// Lists and watches all objects of a kind, passing every event to `take`. Never returns.
@@ -122,6 +134,8 @@ struct Follower<O> {
     selectors: Selectors,
     /// `None` starts a new watcher, which lists.
     watcher: Option<Watcher<O>>,
+    /// Completes when a requested list is due. `None` after a list has begun.
+    relist: Option<BoxFuture<'static, ()>>,
     backoffs: Backoffs,
     /// An event that waits behind [`WatchEvent::Restored`].
     held: Option<Event<O>>,
@@ -139,6 +153,7 @@ impl<O: Followed> Follower<O> {
             guard,
             selectors,
             watcher: None,
+            relist: None,
             backoffs: Backoffs::default(),
             held: None,
             delivered: None,
@@ -153,11 +168,36 @@ impl<O: Followed> Follower<O> {
         if let Some(event) = self.held.take() {
             return self.deliver(event);
         }
+        let mut relist = self.relist.take().unwrap_or_else(|| {
+            let (path, fields) = (O::url_path(&(), None), self.selectors.fields.clone());
+            relist::due(self.client.clone(), Arc::clone(&self.guard), path, fields).boxed()
+        });
+        let event = tokio::select! {
+            biased;
+            () = &mut relist => {
+                self.watcher = None;
+                self.backoffs.progress(self.guard.take_progress());
+                self.receive(outage).await
+            }
+            event = self.receive(outage) => event,
+        };
+        if matches!(event, Event::Init) {
+            // This list serves all requests so far, whatever caused it.
+            drop(relist);
+            self.guard.list_requested.notified().now_or_never();
+        } else {
+            self.relist = Some(relist);
+        }
+        self.deliver(event)
+    }
+
+    /// The watcher's next event. That of a new watcher is always [`Event::Init`].
+    async fn receive(&mut self, outage: &Outage) -> Event<O> {
         loop {
             let watcher =
                 self.watcher.get_or_insert_with(|| start(&self.client, &self.guard, &self.selectors));
             match watcher.next().await {
-                Some(Ok(event)) => return self.deliver(event),
+                Some(Ok(event)) => return event,
                 Some(Err(Failure::Watcher(error))) => self.back_off(error, outage).await,
                 Some(Err(Failure::NeedsJson)) => self.switch_to_json().await,
                 None => self.watcher = None,
@@ -184,7 +224,13 @@ impl<O: Followed> Follower<O> {
                 self.guard.state.lock().list_completed();
                 WatchEvent::ListEnds
             }
-            Event::InitApply(object) | Event::Apply(object) => WatchEvent::Seen(object),
+            Event::InitApply(object) | Event::Apply(object) => {
+                if let Some((identity, error)) = object.decoding_error() {
+                    identity.log_skipped(&O::plural(&()), error);
+                    self.guard.observer().undecodable(self.guard.kind());
+                }
+                WatchEvent::Seen(object)
+            }
             Event::Delete(object) => WatchEvent::Gone(object),
         }
     }

@@ -12,8 +12,10 @@ use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::timeout;
 
-use crate::confirm::{OPTIONAL_READ, named, of_service};
 use crate::context::Context;
+
+/// How long a repair waits for the name of the other writer.
+const OPTIONAL_READ: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Managed {
@@ -69,13 +71,12 @@ impl Context {
 
     async fn report_other_writer(&self, attempt: &Attempt) {
         let key = attempt.key();
-        let (kind, query, objects) = match key.controller {
-            Controller::Endpoints => (ObjectKind::Endpoints, named(&key.name), "Endpoints object"),
-            _ => (ObjectKind::Slices, of_service(&key.name), "EndpointSlices"),
+        let (kind, objects) = match key.controller {
+            Controller::Endpoints => (ObjectKind::Endpoints, "Endpoints object"),
+            _ => (ObjectKind::Slices, "EndpointSlices"),
         };
-        let found =
-            timeout(OPTIONAL_READ, self.list::<Managed>(attempt, kind, Some(&key.namespace), &query)).await;
-        let found = found.ok().and_then(Result::ok).map(|page| page.items).unwrap_or_default();
+        let found = timeout(OPTIONAL_READ, self.list::<Managed>(attempt, kind)).await;
+        let found = found.ok().and_then(Result::ok).unwrap_or_default();
         // A client that only deletes objects or removes fields leaves no entry.
         let writer = last_other_manager(found).map_or_else(
             || "Another client".to_owned(),

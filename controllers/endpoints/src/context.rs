@@ -4,15 +4,17 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use service_client::api::{Answer, ApiServer, RequestError, Write};
-use service_client::objects::MetaWire;
+use service_client::objects::{MetaWire, ObjectKind, list};
 use service_client::protobuf::ContentType;
 use service_controllers_runtime::client::KubeApi;
 use service_controllers_runtime::index::endpoints::EndpointsObject;
-use service_controllers_runtime::reconcile::{Attempt, WorkItem};
+use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::reconcile::{Attempt, Error, WorkItem};
 
 use crate::state::State;
-use crate::takeover::Takeover;
 
 /// Encodes a write.
 pub(crate) type Encode<'a> = &'a (dyn Fn(ContentType) -> Result<Write, serde_json::Error> + Sync);
@@ -52,7 +54,6 @@ pub(crate) struct Context {
     pub(crate) api: std::sync::Arc<dyn Server>,
     /// Passes a work item to the queue of its controller.
     pub(crate) enqueue: Box<dyn Fn(WorkItem) + Send + Sync>,
-    pub(crate) takeover: Takeover,
     /// `--max-endpoints-per-slice`
     pub(crate) max_per_slice: usize,
     /// `--mirroring-max-endpoints-per-subset`
@@ -63,10 +64,41 @@ impl Context {
     /// Changes the state, and then enqueues the work that the change requested.
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
-        let (result, work) = (change(&mut state), std::mem::take(&mut state.work));
+        let (result, work) = (change(&mut state), state.take_work());
         drop(state);
         work.into_iter().for_each(&self.enqueue);
         result
+    }
+
+    /// Postpones a reconcile that was enqueued before a relist began, or that has just read objects that are newer than its pods.
+    pub(crate) fn require_usable_caches(&self, attempt: &Attempt) -> Result<(), Error> {
+        // It may be a removal, so it waits no longer than one.
+        self.state.lock().blocker(attempt.key(), Urgency::Out).map_or(Ok(()), |_| Err(Error::Postponed))
+    }
+
+    /// Lists the reconciled Service, its Endpoints object or its slices. The controllers' role does not allow `get` on Services.
+    pub(crate) async fn list<T: DeserializeOwned>(
+        &self,
+        attempt: &Attempt,
+        kind: ObjectKind,
+    ) -> Answer<Vec<T>> {
+        #[derive(Deserialize)]
+        #[serde(bound = "T: Deserialize<'de>")]
+        struct List<T> {
+            #[serde(default, deserialize_with = "list")]
+            items: Vec<T>,
+        }
+        let (key, resource) = (attempt.key(), kind.resource());
+        let selector = match kind {
+            ObjectKind::Slices => "labelSelector=kubernetes.io%2Fservice-name",
+            _ => "fieldSelector=metadata.name",
+        };
+        let collection = format!("namespaces/{}/{resource}?{selector}%3D{}", key.namespace, key.name);
+        let path = format!("{}{collection}", kind.path().trim_end_matches(resource));
+        let body = attempt.read("list", resource, self.api.get(path)).await?;
+        let found: List<T> = serde_json::from_slice(&body)
+            .map_err(|error| RequestError::Unknown(format!("invalid response: {error}")))?;
+        Ok(found.items)
     }
 
     /// Reads the Endpoints object of the reconciled Service from the API server, with its addresses.

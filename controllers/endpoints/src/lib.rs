@@ -1,6 +1,6 @@
 //! The EndpointSlice, Endpoints and EndpointSlice mirroring controllers.
 //!
-//! A pod event reaches its write through three files:
+//! `docs/ARCHITECTURE.md` follows a pod event to its write. The main steps in this crate are:
 //!
 //! 1. `watches.rs` updates the cache and enqueues the Services that select the pod.
 //! 2. `reconcilers/endpointslice.rs` reconciles such a Service, when the runtime gives it a permit.
@@ -13,7 +13,6 @@
 #![cfg_attr(doc, doc(hidden))]
 
 mod compat;
-mod confirm;
 mod contested;
 mod context;
 pub mod differences;
@@ -22,13 +21,13 @@ pub mod endpointslice;
 pub mod mirroring;
 mod overlay;
 mod reconcilers;
+mod relists;
 mod repairs;
 pub mod requests;
 mod slices;
 mod stale_nodes;
 mod start;
 mod state;
-mod takeover;
 pub mod target_ports;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Adds the three controllers and their watches to a runtime.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
@@ -18,7 +19,9 @@ use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::stale_nodes;
 use crate::state::State;
-use crate::takeover::Takeover;
+
+/// How often the work that waits for a relist is checked against its time limits.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The EndpointSlice, Endpoints and mirroring controllers, which share one cache.
 pub struct EndpointControllers {
@@ -40,10 +43,11 @@ impl EndpointControllers {
                     queue.enqueue(item);
                 }
             }),
-            takeover: Takeover::default(),
             max_per_slice,
             max_per_subset,
         });
+        context.state.lock().metrics = runtime.metrics().watches().clone();
+        runtime.spawn(release_held_work(Arc::clone(&context)));
 
         let mut this = Self { context, watches: Vec::new() };
         if slices || endpoints || mirrors {
@@ -89,63 +93,68 @@ impl EndpointControllers {
     /// Starts the watch of a kind. `apply` returns whether the object shows that the API server was restored.
     fn watch<K: Watched>(&mut self, runtime: &mut Runtime, apply: fn(&mut State, K) -> bool) {
         let context = Arc::clone(&self.context);
-        let metrics = runtime.metrics().watches().clone();
         let kind = K::KIND;
         let watch = runtime.watch(kind);
         // Pods are listed last, so that they are at least as recent as the slices that were planned from them, and so
         // that those of deleted Nodes are not published before the Nodes are known.
         let after = if kind == Pods { self.watches_of(&[Slices, Endpoints, Nodes]) } else { Vec::new() };
-        context.takeover.add_watch(watch.clone());
+        context.state.lock().relists.watches.push(watch.clone());
         let mut has_listed = false;
-        let mut awaits_page = false;
+        let mut is_listing = false;
+        let mut awaits_relist = false;
         let mut is_restored = false;
         runtime.follow(watch.clone(), &after, move |event: WatchEvent<Lenient<K>>| {
-            if !matches!(event, WatchEvent::ListBegins) && std::mem::take(&mut awaits_page) {
-                context.takeover.list_arrived(kind, has_listed);
-            }
             context.update(|state| {
+                if is_listing && !matches!(event, WatchEvent::ListBegins) {
+                    if std::mem::take(&mut awaits_relist) {
+                        state.relists.relist_arrived(kind, matches!(event, WatchEvent::Restored));
+                    }
+                    state.relists.list_continues(kind);
+                }
                 match event {
                     WatchEvent::ListBegins => {
+                        (is_listing, awaits_relist) = (true, has_listed);
                         state.index.list_begins(kind);
-                        context.takeover.list_requested(kind);
-                        awaits_page = true;
+                        state.relists.list_begins(kind);
                     }
-                    WatchEvent::Seen(object) => match object.read {
-                        Read::Whole(object) => is_restored |= apply(state, *object),
-                        Read::Partial(meta) => {
-                            state.index.mark_undecodable(kind, &meta.namespace, &meta.name);
-                        }
-                        Read::Unreadable(unreadable) => {
-                            let (object, error) = *unreadable;
-                            metrics.unreadable(kind);
-                            object.log_undecodable(kind, &error);
-                            state.index.mark_undecodable(kind, &object.namespace, &object.name);
-                        }
-                    },
+                    WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
+                        is_restored |= apply(state, *object)
+                    }
+                    WatchEvent::Seen(object) => {
+                        let object = object.identity();
+                        state.index.mark_undecodable(kind, &object.namespace, &object.name);
+                    }
                     WatchEvent::Gone(object) => state.delete(kind, &object.identity()),
                     // The runtime reports it, and a list follows.
                     WatchEvent::Restored => {}
                     WatchEvent::ListEnds => {
-                        has_listed = true;
-                        context.takeover.listed(kind);
+                        (is_listing, has_listed) = (false, true);
                         state.list_ends(kind);
                         if kind == Endpoints {
                             state.enqueue_leftover_endpoints();
                         }
                         if std::mem::take(&mut is_restored) {
-                            metrics.restored(kind);
+                            state.metrics.restored(kind);
                         }
+                        state.relists.list_ends(kind);
+                        state.release_work();
                     }
                 }
-                context.takeover.watch_event(kind, &state.work);
             });
         });
         self.watches.push(watch);
     }
 
-    /// Declares that another replica may have written since the caches were filled.
+    /// Whether the cached slices or Endpoints are newer than the cached pods, so that they may have been planned from newer pods.
+    #[must_use]
+    pub fn pods_may_be_behind(&self) -> bool {
+        let written = self.watches_of(&[Slices, Endpoints]).iter().filter_map(Watch::resource_version).max();
+        self.watches_of(&[Pods]).iter().filter_map(Watch::resource_version).any(|pods| Some(pods) < written)
+    }
+
+    /// Relists every kind, because another replica may have written since the caches were filled.
     pub fn take_over(&self) {
-        self.context.takeover.begin();
+        self.context.state.lock().relists.request(|_| true);
     }
 
     /// The sizes of the caches.
@@ -164,6 +173,17 @@ impl EndpointControllers {
             self.context.state.lock().index.count_oddities(&namespace, &mut found);
         }
         found
+    }
+}
+
+/// Releases the work whose wait for a relist has reached its limit. Never returns.
+async fn release_held_work(context: Arc<Context>) {
+    let begun = Arc::clone(&context.state.lock().relists.begun);
+    loop {
+        begun.notified().await;
+        while context.update(State::release_work) {
+            tokio::time::sleep(RELEASE_INTERVAL).await;
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the three controllers know: the cache, and what each remembers about each Service. It does no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -12,11 +12,13 @@ use service_controllers_runtime::index::pods::PodIndex;
 use service_controllers_runtime::index::{Index, Namespace};
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
+use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
 use crate::endpointslice::events::ServiceEvents;
 use crate::overlay::{Observed, Overlay};
+use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
 use crate::trigger_times::{TriggerTimes, sooner};
 
@@ -34,6 +36,10 @@ pub(crate) struct State {
     pub(crate) nodes_are_stale: bool,
     /// Reconciles to request when the lock is released.
     pub(crate) work: Vec<WorkItem>,
+    pub(crate) relists: Relists,
+    /// The work that waits for a relist. One item for each urgency is enough, because a reconcile covers all changes.
+    held: BTreeMap<(Key, Urgency), WorkItem>,
+    pub(crate) metrics: WatchMetrics,
 }
 
 /// What one controller remembers about one Service.
@@ -50,7 +56,7 @@ pub(crate) struct KeyState {
     pub(crate) endpoints: Overlay<EndpointsObject>,
     /// Whether the Endpoints object has outlived its Service. Other Endpoints without a Service belong to their author.
     pub(crate) is_orphaned: bool,
-    /// Whether only a relist says so. The Service may then be missing from a cache that has yet to be relisted.
+    /// Whether the Service may only be missing from a cache that has yet to be relisted.
     pub(crate) is_orphaned_unconfirmed: bool,
     pub(crate) repairs: Repairs,
     /// When to merge slices.
@@ -65,12 +71,7 @@ impl State {
         self.keys.entry(key.clone()).or_default()
     }
 
-    /// Whether a Node exists, or might. The Endpoints controller runs even if Nodes cannot be listed.
-    pub(crate) fn may_have_node(&self, name: &Text) -> bool {
-        self.may_lack_nodes() || self.index.nodes.contains_key(name)
-    }
-
-    /// Whether a Node that is not in the cache might exist.
+    /// Whether a Node that is not in the cache might exist. The Endpoints controller runs even if Nodes cannot be listed.
     pub(crate) fn may_lack_nodes(&self) -> bool {
         self.lacks_nodes || self.nodes_are_stale
     }
@@ -91,6 +92,39 @@ impl State {
         }
     }
 
+    /// The cache for whose relist a key has to wait.
+    pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
+        self.relists.blocker(key.controller, urgency == Urgency::Out, || match key.controller {
+            Controller::Endpoints => self.endpoints(key).map(|object| object.version),
+            _ => self.slices(key).iter().map(|slice| slice.version).max(),
+        })
+    }
+
+    /// Returns the requested work, except what has to wait for a relist.
+    pub(crate) fn take_work(&mut self) -> Vec<WorkItem> {
+        let mut runnable = Vec::new();
+        for item in std::mem::take(&mut self.work) {
+            if let Some(awaited) = self.blocker(&item.key, item.urgency) {
+                self.metrics.lagged(awaited.watch.kind(), awaited.is_overdue());
+                self.held.entry((item.key.clone(), item.urgency)).or_insert(item);
+            } else {
+                runnable.push(item);
+            }
+        }
+        runnable
+    }
+
+    /// Requests the held work that no longer has to wait. Returns whether a relist is still awaited.
+    pub(crate) fn release_work(&mut self) -> bool {
+        self.relists.expire();
+        let mut held = std::mem::take(&mut self.held);
+        let released = held.extract_if(.., |(key, urgency), _| self.blocker(key, *urgency).is_none());
+        let released: Vec<WorkItem> = released.map(|(_, item)| item).collect();
+        self.work.splice(..0, released);
+        self.held = held;
+        !self.relists.is_empty()
+    }
+
     /// Starts a controller, and enqueues the names that `select` returns for each namespace.
     pub(crate) fn start(&mut self, controller: Controller, select: impl Fn(&Namespace) -> Vec<&Text>) {
         self.running.insert(controller);
@@ -101,7 +135,9 @@ impl State {
             })
             .collect();
         for key in keys {
-            self.of(&key).is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
+            let is_orphaned = self.index.service(&key.namespace, &key.name).is_none();
+            self.of(&key).is_orphaned = is_orphaned;
+            self.of(&key).is_orphaned_unconfirmed = is_orphaned && !self.relists.is_empty();
             self.enqueue(WorkItem::new(key, Urgency::Now, Event::Start));
         }
     }

@@ -120,20 +120,53 @@ impl Controller {
     }
 }
 
-/// Any controller. [`Controller`] is exhaustive and released, so newer controllers are listed here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
-pub enum ControllerId {
-    /// A controller of the first release.
-    Original(Controller),
+/// Defines [`ControllerId`], its list and its names from one table.
+macro_rules! controller_ids {
+    ($($(#[$doc:meta])* $variant:ident { flag: $flag:literal, metrics: $metrics:literal, target: $target:literal })*) => {
+        /// Any controller. [`Controller`] is exhaustive and released, so newer controllers are listed here.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum ControllerId {
+            /// A controller of the first release.
+            Original(Controller),
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl ControllerId {
+            /// Every controller.
+            pub fn all() -> impl Iterator<Item = Self> + Clone {
+                let original = Controller::ALL.into_iter().chain(Controller::OF_THE_LEDGER);
+                original.map(Self::Original).chain([$(Self::$variant),*])
+            }
+
+            /// Its names.
+            #[must_use]
+            pub const fn names(self) -> Names {
+                match self {
+                    Self::Original(controller) => controller.names(),
+                    $(Self::$variant => Names {
+                        flag: $flag,
+                        metrics: $metrics,
+                        component: $flag,
+                        target: concat!("service_controllers::", $target),
+                    },)*
+                }
+            }
+        }
+    };
+}
+
+controller_ids! {
     /// load-balancer-controller
-    LoadBalancer,
+    LoadBalancer { flag: "load-balancer-controller", metrics: "load_balancer_controller", target: "load_balancer" }
     /// The part of load-balancer-controller that writes the status of pools.
-    LoadBalancerPool,
+    LoadBalancerPool {
+        flag: "load-balancer-pool-controller", metrics: "load_balancer_pool_controller", target: "load_balancer_pool"
+    }
     /// endpoint-health-controller
-    EndpointHealth,
+    EndpointHealth { flag: "endpoint-health-controller", metrics: "endpoint_health_controller", target: "endpoint_health" }
     /// The part of `announce` that writes the conditions of Services.
-    Announcer,
+    Announcer { flag: "load-balancer-announcer", metrics: "load_balancer_announcer", target: "announcer" }
 }
 
 impl From<Controller> for ControllerId {
@@ -143,37 +176,6 @@ impl From<Controller> for ControllerId {
 }
 
 impl ControllerId {
-    /// Every controller.
-    pub fn all() -> impl Iterator<Item = Self> + Clone {
-        let original = Controller::ALL.into_iter().chain(Controller::OF_THE_LEDGER).map(Self::Original);
-        original.chain([Self::LoadBalancer, Self::LoadBalancerPool, Self::EndpointHealth, Self::Announcer])
-    }
-
-    /// Its names.
-    #[must_use]
-    pub const fn names(self) -> Names {
-        let (flag, metrics, target) = match self {
-            Self::Original(controller) => return controller.names(),
-            Self::LoadBalancer => {
-                ("load-balancer-controller", "load_balancer_controller", "service_controllers::load_balancer")
-            }
-            Self::LoadBalancerPool => (
-                "load-balancer-pool-controller",
-                "load_balancer_pool_controller",
-                "service_controllers::load_balancer_pool",
-            ),
-            Self::EndpointHealth => (
-                "endpoint-health-controller",
-                "endpoint_health_controller",
-                "service_controllers::endpoint_health",
-            ),
-            Self::Announcer => {
-                ("load-balancer-announcer", "load_balancer_announcer", "service_controllers::announcer")
-            }
-        };
-        Names { flag, metrics, component: flag, target }
-    }
-
     /// The name in the log and in the metrics of its work queue.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -215,5 +217,22 @@ impl Key {
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}/{}", self.controller.name(), self.namespace, self.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_controller_logs_to_its_own_target() {
+        macro_rules! target {
+            (target: $target:expr,) => {
+                $target
+            };
+        }
+        for id in ControllerId::all() {
+            assert_eq!(crate::for_target!(id, target!, ()), id.names().target, "add {id:?} to `for_target`");
+        }
     }
 }

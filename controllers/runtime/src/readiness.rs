@@ -16,14 +16,9 @@ pub(crate) const LEASE_CHECK: &str = "lease";
 /// The checks. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Readiness {
-    checks: Arc<Mutex<BTreeMap<String, State>>>,
+    /// How many checks of each name are pending.
+    checks: Arc<Mutex<BTreeMap<String, usize>>>,
     watches: Arc<Mutex<WatchHealth>>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
-    Pending,
-    Done,
 }
 
 /// A check that fails until this is dropped.
@@ -35,10 +30,10 @@ pub struct Pending {
 }
 
 impl Readiness {
-    /// Adds a failing check. If several have one name, it passes when the first is dropped.
+    /// Adds a failing check. If several have one name, it passes when all are dropped.
     pub fn wait_for(&self, name: impl Into<String>) -> Pending {
         let name = name.into();
-        self.checks.lock().insert(name.clone(), State::Pending);
+        *self.checks.lock().entry(name.clone()).or_default() += 1;
         Pending { name, readiness: self.clone() }
     }
 
@@ -51,7 +46,7 @@ impl Readiness {
     fn stale(&self) -> Option<String> {
         let failures = self.watches.lock().failures();
         let stale = failures.iter().filter(|failure| failure.stale && failure.duration >= STALE_AFTER);
-        let kinds: BTreeSet<&str> = stale.map(|failure| failure.kind.resource()).collect();
+        let kinds: BTreeSet<&str> = stale.map(|failure| failure.resource).collect();
         (!kinds.is_empty()).then(|| kinds.into_iter().collect::<Vec<_>>().join(", "))
     }
 
@@ -60,7 +55,7 @@ impl Readiness {
         let checks = self.checks.lock();
         checks
             .iter()
-            .filter(|(_, state)| **state == State::Pending)
+            .filter(|(_, pending)| **pending > 0)
             .map(|(name, _)| name.clone())
             .chain(self.stale().map(|_| "watches".to_owned()))
             .collect()
@@ -70,12 +65,12 @@ impl Readiness {
     #[must_use]
     pub fn verbose(&self) -> String {
         let checks = self.checks.lock();
-        let line = |(name, state): (&String, &State)| match state {
-            State::Done => format!("[+]{name} ok\n"),
-            State::Pending if name == LEASE_CHECK => {
+        let line = |(name, pending): (&String, &usize)| match pending {
+            0 => format!("[+]{name} ok\n"),
+            _ if name == LEASE_CHECK => {
                 format!("[-]{name} failed: the Lease cannot be used; see the log\n")
             }
-            State::Pending => format!("[-]{name} failed: its first list is not complete\n"),
+            _ => format!("[-]{name} failed: its first list is not complete\n"),
         };
         let stale = self.stale().map(|kinds| format!("[-]watches failed: stale caches of {kinds}\n"));
         checks.iter().map(line).chain(stale).collect()
@@ -84,13 +79,27 @@ impl Readiness {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        self.readiness.checks.lock().insert(std::mem::take(&mut self.name), State::Done);
+        self.readiness
+            .checks
+            .lock()
+            .entry(std::mem::take(&mut self.name))
+            .and_modify(|pending| *pending -= 1);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn two_watches_of_one_resource_are_both_awaited() {
+        let readiness = Readiness::default();
+        let [first, second] = ["pods"; 2].map(|name| readiness.wait_for(name));
+        drop(first);
+        assert_eq!(readiness.pending(), ["pods"]);
+        drop(second);
+        assert!(readiness.pending().is_empty());
+    }
 
     #[test]
     fn ready_when_nothing_is_pending() {

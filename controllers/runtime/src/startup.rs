@@ -1,6 +1,6 @@
 //! Starts and stops a set of controllers: their watches, their work queues and the sender of their Events.
 //!
-//! The watches run on every replica, so a standby's caches are warm. The controllers run only on the leader, and each starts when
+//! The watches run on every replica, so a standby knows that it could lead. The controllers run only on the leader, and each starts when
 //! the kinds that it reads have been listed.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,8 @@ use service_client::objects::{Lenient, ObjectKind, Watched};
 use service_client::status::request_error_of;
 use service_client::watch::guard::{Guard, Observer};
 use service_client::watch::outage::Outage;
-use service_client::watch::stream::{Followed, Selectors, WatchEvent, follow_with};
+use service_client::watch::set::WatchSet;
+use service_client::watch::stream::{Followed, Selectors, WatchEvent};
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -45,7 +46,7 @@ pub struct Runtime {
     shared: Arc<Shared>,
     readiness: Readiness,
     shutdown: CancellationToken,
-    tasks: JoinSet<()>,
+    tasks: WatchSet,
     queues: BTreeMap<ControllerId, Arc<WorkQueue>>,
     watches: Vec<Watch>,
     /// Each controller, and the watches that it reads.
@@ -56,7 +57,7 @@ pub struct Runtime {
 #[derive(Debug)]
 struct Shared {
     reports: Reports,
-    outage: Outage,
+    outage: Arc<Outage>,
     queues: Mutex<Vec<Arc<WorkQueue>>>,
 }
 
@@ -75,6 +76,7 @@ struct WatchStatus {
     listed: CancellationToken,
     readiness: Mutex<Option<Pending>>,
     has_objects: AtomicBool,
+    is_failing: AtomicBool,
     report: WatchReport,
 }
 
@@ -98,7 +100,7 @@ impl Runtime {
             failures: Arc::clone(failures),
             events,
         };
-        let shared = Arc::new(Shared { reports, outage: Outage::default(), queues: Mutex::default() });
+        let shared = Arc::new(Shared { reports, outage: Arc::default(), queues: Mutex::default() });
         let mut runtime = Self::empty(&shared, readiness, shutdown);
         runtime.spawn(send_events);
         runtime.spawn(shared.probe_during_outages());
@@ -116,7 +118,11 @@ impl Runtime {
             shared: Arc::clone(shared),
             readiness: readiness.clone(),
             shutdown: shutdown.clone(),
-            tasks: JoinSet::new(),
+            tasks: WatchSet::new(
+                shared.reports.api.client().clone(),
+                Arc::clone(&shared.outage),
+                shutdown.clone(),
+            ),
             queues: BTreeMap::new(),
             watches: Vec::new(),
             controllers: Vec::new(),
@@ -138,6 +144,11 @@ impl Runtime {
     /// Runs a task for as long as the set exists.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);
+    }
+
+    /// Waits until a watch or another task has panicked. The owner awaits this until it calls [`run`](Self::run), which does so too.
+    pub async fn panicked(&mut self) -> JoinError {
+        self.tasks.panicked().await
     }
 
     /// Ends the backoffs that rejected credentials caused whenever `renewed` is notified.
@@ -235,6 +246,7 @@ impl Runtime {
             report: WatchReport::new(resource, self.metrics().watches(), &self.shared.reports.failures),
             readiness: Mutex::new(Some(self.readiness.wait_for(resource))),
             has_objects: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
         })
     }
 
@@ -246,15 +258,9 @@ impl Runtime {
         state: &Arc<Mutex<S>>,
         handle: fn(&mut S, WatchEvent<Lenient<K>>),
     ) {
-        let watch = match K::CUSTOM {
-            None => self.watch(K::KIND),
-            Some(custom) => {
-                let status = self.watch_status(custom.plural);
-                let watch = Watch { guard: Guard::new(K::KIND, status.clone(), None), status };
-                self.watches.push(watch.clone());
-                watch
-            }
-        };
+        let status = self.watch_status(K::CUSTOM.map_or(K::KIND.resource(), |custom| custom.plural));
+        let watch = Watch { guard: self.metrics().watches().health().guard_of::<K>(status.clone()), status };
+        self.watches.push(watch.clone());
         let state = Arc::clone(state);
         self.follow_selected(watch, &[], selectors, move |event| handle(&mut state.lock(), event));
     }
@@ -276,33 +282,22 @@ impl Runtime {
         selectors: Selectors,
         mut handle: impl FnMut(WatchEvent<O>) + Send + 'static,
     ) {
-        let earlier_lists = all_listed(after.to_vec());
-        let shutdown = self.shutdown.clone();
-        self.spawn(async move {
-            let _ = tokio::time::timeout(LIST_ORDER, earlier_lists).await;
-            let Watch { guard, status } = &watch;
-            let Shared { reports, outage, .. } = &*status.shared;
-            let handle = |event| match event {
-                WatchEvent::ListEnds => {
-                    if guard.listed_in_protobuf() {
-                        reports.api.expect_protobuf();
-                    }
-                    status.has_objects.store(true, Ordering::Relaxed);
-                    handle(event);
-                    status.finish_first_list();
+        let earlier_lists = tokio::time::timeout(LIST_ORDER, all_listed(after.to_vec())).map(drop);
+        let Watch { guard, status } = watch;
+        self.tasks.start_after(earlier_lists, Arc::clone(&guard), selectors, move |event| match event {
+            WatchEvent::ListEnds => {
+                if guard.listed_in_protobuf() {
+                    status.shared.reports.api.expect_protobuf();
                 }
-                WatchEvent::Restored if status.resource == guard.kind().resource() => {
-                    reports.metrics.watches().restored(guard.kind());
-                    handle(event);
-                }
-                _ => handle(event),
-            };
-            // The lab stops together with its controllers and closes their watches, which deserves no warning.
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => {}
-                () = follow_with(reports.api.client(), guard, outage, &selectors, handle) => {}
+                status.has_objects.store(true, Ordering::Relaxed);
+                handle(event);
+                status.finish_first_list();
             }
+            WatchEvent::Restored if status.resource == guard.kind().resource() => {
+                status.shared.reports.metrics.watches().restored(guard.kind());
+                handle(event);
+            }
+            _ => handle(event),
         });
     }
 
@@ -326,7 +321,7 @@ impl Runtime {
     /// Runs the controllers until `stop`. Each starts when the kinds that it reads have been listed.
     ///
     /// # Errors
-    /// If a controller panics.
+    /// If a controller, a watch or another task panics.
     pub async fn run(&mut self, stop: &CancellationToken) -> Result<(), JoinError> {
         let mut running = JoinSet::new();
         for (start, watches) in self.controllers.drain(..) {
@@ -346,6 +341,7 @@ impl Runtime {
         };
         tokio::select! {
             result = stopped => result,
+            panic = self.panicked() => Err(panic),
             () = stop.cancelled().then(|()| tokio::time::sleep(SHUTDOWN_GRACE)) => {
                 tracing::warn!("shutting down with requests still in flight");
                 Ok(())
@@ -403,9 +399,15 @@ impl Watch {
         self.guard.is_steady()
     }
 
-    /// Replaces the cache with a list, because the open watch has missed a change.
+    /// Whether a list or the watch has failed, and the watch has not recovered since.
+    #[must_use]
+    pub fn is_failing(&self) -> bool {
+        self.status.is_failing.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the cache with a new list, as soon as the server serves one.
     pub fn relist(&self) {
-        self.guard.relist();
+        self.guard.request_list();
     }
 
     /// Whether the kind has been listed and is still served. Otherwise its objects are unknown, which differs from none.
@@ -437,11 +439,17 @@ impl Observer for WatchStatus {
         self.report.listed(kind);
     }
 
+    fn undecodable(&self, kind: ObjectKind) {
+        self.report.undecodable(kind);
+    }
+
     fn works(&self, kind: ObjectKind) {
+        self.is_failing.store(false, Ordering::Relaxed);
         self.report.works(kind);
     }
 
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration) {
+        self.is_failing.store(true, Ordering::Relaxed);
         self.report.failed(kind, error, again);
         if error.is_not_served(kind) {
             self.answered(kind);

@@ -54,7 +54,7 @@ impl ControllerSet {
     /// Runs the controllers until `shutdown`, as the leader if the settings ask for an election.
     ///
     /// # Errors
-    /// If the Lease was lost, or a controller panicked.
+    /// If the Lease was lost, or a controller or a watch panicked.
     pub async fn run(self, client: kube::Client, shutdown: CancellationToken) -> Result<(), Error> {
         let Self { settings, ledger, load_balancer, health } = self;
         settings.readiness.require_fresh(settings.metrics.watches().health().clone());
@@ -73,15 +73,18 @@ impl ControllerSet {
         };
         let can_lead =
             settings.ready.run_until_cancelled(groups.one_can_run().then(|()| sleep(OTHER_CACHES)));
-        if shutdown.run_until_cancelled(can_lead).await.is_none() {
-            return Ok(());
-        }
-        let joined = Instant::now();
-        if !election.win(&shutdown).await {
-            return Ok(());
-        }
-        // If the first attempt won the Lease, no other replica has written since the lists.
-        if joined.elapsed() >= candidate.retry_period {
+        let stand_by = async {
+            shutdown.run_until_cancelled(can_lead).await?;
+            let joined = Instant::now();
+            election.win(&shutdown).await.then(|| joined.elapsed())
+        };
+        let waited = tokio::select! {
+            waited = stand_by => waited,
+            panic = groups.panicked() => return Err(panic.into()),
+        };
+        let Some(waited) = waited else { return Ok(()) };
+        // A replica whose first attempt wins the Lease has only just listed everything.
+        if waited >= candidate.retry_period || caches.endpoints.pods_may_be_behind() {
             caches.endpoints.take_over();
         }
         groups.add_optional(load_balancer, health);
@@ -112,6 +115,18 @@ impl Groups {
         let mut groups: Vec<_> = runtimes.map(|runtime| runtime.can_run().boxed()).collect();
         groups.extend(self.ledger.as_ref().map(|ledger| ledger.cache_filled().boxed()));
         select_all(groups).map(drop).boxed()
+    }
+
+    /// Waits until a watch or another task of any group has panicked.
+    async fn panicked(&mut self) -> JoinError {
+        let mut groups = vec![self.endpoints.panicked().boxed()];
+        for runtime in &mut self.runtimes {
+            groups.push(runtime.panicked().boxed());
+        }
+        if let Some(ledger) = &mut self.ledger {
+            groups.push(ledger.panicked().boxed());
+        }
+        select_all(groups).await.0
     }
 
     /// These start their watches only on the leader, so their first lists contain every write of the previous leader.

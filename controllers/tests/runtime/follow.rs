@@ -449,3 +449,29 @@ async fn a_server_that_was_put_back_is_listed_anew() {
     let failed = "failed: resource version went back from 5 to 4";
     assert_eq!(heard, ["list", "end", "seen 4", failed, "list", "end"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn watches_have_different_timeouts_and_resume_without_a_list() {
+    let timeouts = Arc::new(Mutex::new(Vec::new()));
+    let requested = Arc::clone(&timeouts);
+    let server = service_fn(move |request: Request<Body>| {
+        let mut parameters = request.uri().query().unwrap().split('&');
+        let is_watch = parameters.clone().any(|pair| pair == "watch=true");
+        let timeout = parameters.find_map(|pair| pair.strip_prefix("timeoutSeconds=")?.parse::<u64>().ok());
+        let timeout = timeout.filter(|_| is_watch);
+        requested.lock().push(timeout);
+        let body = futures::stream::once(async move {
+            tokio::time::sleep(Duration::from_secs(timeout.unwrap_or(0))).await;
+            Ok::<_, Infallible>(http_body::Frame::data(bytes::Bytes::from(if is_watch { "" } else { EMPTY })))
+        });
+        async { Ok::<_, Infallible>(Response::new(http_body_util::StreamBody::new(body))) }
+    });
+    let (client, outage) = (kube::Client::new(server, "default"), Outage::default());
+    let guard = Guard::new(ObjectKind::Pods, Arc::new(()), None);
+    let following = follow::<Lenient<PodWire>>(&client, &guard, &outage, drop);
+    tokio::time::timeout(Duration::from_hours(1), following).await.unwrap_err();
+
+    let watches = timeouts.lock().split_off(1);
+    assert!(watches.iter().all(|timeout| matches!(timeout, Some(145..=290))), "{watches:?}");
+    assert!(watches.iter().any(|timeout| *timeout != watches[0]), "{watches:?}");
+}

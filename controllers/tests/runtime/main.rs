@@ -16,6 +16,7 @@ mod recorded;
 mod renewal;
 mod shadow_cidrs;
 mod standby;
+mod supervision;
 mod undecodable;
 
 use tracing::subscriber::{DefaultGuard, NoSubscriber, Subscriber};

@@ -1,116 +1,205 @@
-//! A standby keeps its caches warm: it takes over without a list and without a write when all is right.
+//! A standby that takes over lists every kind again, and still removes endpoints if a kind cannot be listed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::{StreamExt as _, stream};
 use http::{Method, Request, Response};
+use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{Full, StreamBody};
+use http_body_util::{BodyExt as _, Full, StreamBody};
 use kube::client::Body;
 use parking_lot::Mutex;
+use rstest::rstest;
+use serde_json::{Value, json};
 use service_controllers::controller::Controller;
 use service_controllers::lease::Candidate;
 use service_controllers::runtime::{Settings, start};
-use tokio::sync::Notify;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tower::service_fn;
 
-const SERVICE: &str = r#"{"metadata":{"name":"web","namespace":"n","uid":"u","resourceVersion":"3"},"spec":{"type":"ClusterIP","clusterIP":"10.96.0.9","ipFamilies":["IPv4"],"selector":{"app":"web"},"ports":[{"port":80}]}}"#;
-/// What the Service's slices should be while it has no pods.
-const SLICE: &str = r#"{"metadata":{"name":"web-1","namespace":"n","uid":"s","resourceVersion":"4","generation":1,"labels":{"endpointslice.kubernetes.io/managed-by":"endpointslice-controller.k8s.io","kubernetes.io/service-name":"web"},"ownerReferences":[{"apiVersion":"v1","kind":"Service","name":"web","uid":"u","controller":true,"blockOwnerDeletion":true}]},"addressType":"IPv4","endpoints":[],"ports":[]}"#;
-
-/// A server whose lease another replica holds until it lets go of it.
-#[derive(Default)]
-struct Server {
-    slices: &'static str,
-    released: Mutex<bool>,
-    taken: Notify,
-    lists: Mutex<usize>,
-    writes: Mutex<Vec<String>>,
-}
-
-impl Server {
-    fn answer(&self, request: &Request<Body>) -> Option<String> {
-        let path = request.uri().path().to_owned();
-        if path.contains("/leases") {
-            let holder = if *self.released.lock() { "" } else { "other" };
-            if request.method() != Method::GET {
-                self.taken.notify_one();
-            }
-            return Some(format!(
-                r#"{{"metadata":{{"name":"lock","namespace":"k","resourceVersion":"7"}},"spec":{{"holderIdentity":"{holder}","leaseDurationSeconds":3600}}}}"#
-            ));
-        }
-        if request.method() != Method::GET {
-            self.writes.lock().push(format!("{} {path}", request.method()));
-            return Some(SLICE.to_owned());
-        }
-        if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
-            return None;
-        }
-        *self.lists.lock() += 1;
-        let items = match path.rsplit('/').next() {
-            Some("services") => SERVICE,
-            Some("endpointslices") => self.slices,
-            _ => "",
-        };
-        Some(format!(r#"{{"metadata":{{"resourceVersion":"5"}},"items":[{items}]}}"#))
-    }
-}
-
-/// What a standby writes and lists when it takes over from another replica.
-async fn take_over(slices: &'static str) -> (Vec<String>, usize) {
-    let server = Arc::new(Server { slices, ..Server::default() });
-    let asked = Arc::clone(&server);
-    let service = service_fn(move |request: Request<Body>| {
-        let server = Arc::clone(&asked);
-        async move {
-            match server.answer(&request) {
-                Some(body) => Ok::<_, Infallible>(Response::new(UnsyncBoxBody::<Bytes, Infallible>::new(
-                    Full::from(body),
-                ))),
-                None => Ok(Response::new(UnsyncBoxBody::new(StreamBody::new(futures::stream::pending())))),
-            }
-        }
-    });
-    let candidate = Candidate {
+pub(super) fn candidate() -> Candidate {
+    Candidate {
         namespace: "k".into(),
         name: "lock".into(),
         identity: "me".into(),
         duration: Duration::from_secs(15),
         renew_deadline: Duration::from_secs(10),
         retry_period: Duration::from_secs(2),
-    };
-    let settings = Settings {
-        controllers: [Controller::Slices].into(),
-        leader_election: Some(candidate),
-        ..Settings::default()
-    };
-    let (filled, shutdown) = (settings.ready.clone(), CancellationToken::new());
-    let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
-    filled.cancelled().await;
-    // As long as the other one leads, nothing is written.
-    tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(*server.writes.lock(), Vec::<String>::new());
-    let lists = *server.lists.lock();
-    *server.released.lock() = true;
-    server.taken.notified().await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    shutdown.cancel();
-    set.await.unwrap().unwrap();
-    let (writes, more) = (server.writes.lock().clone(), *server.lists.lock() - lists);
-    (writes, more)
+    }
+}
+
+fn service() -> Value {
+    json!({"metadata": {"name": "web", "namespace": "n", "uid": "u", "resourceVersion": "2"},
+        "spec": {"type": "ClusterIP", "clusterIP": "10.96.0.9", "ipFamilies": ["IPv4"], "selector": {"app": "web"},
+            "ports": [{"port": 80, "targetPort": 80, "protocol": "TCP"}]}})
+}
+
+fn pod(ready: bool) -> Value {
+    let (version, status) = if ready { ("3", "True") } else { ("6", "False") };
+    json!({"metadata": {"name": "web", "namespace": "n", "uid": "p", "resourceVersion": version, "labels": {"app": "web"}},
+        "spec": {"nodeName": "node"},
+        "status": {"phase": "Running", "podIP": "10.1.0.1", "podIPs": [{"ip": "10.1.0.1"}],
+            "conditions": [{"type": "Ready", "status": status}]}})
+}
+
+/// The slice that publishes [`pod`].
+fn slice(ready: bool) -> Value {
+    json!({"metadata": {"name": "web-1", "namespace": "n", "uid": "s", "resourceVersion": if ready { "4" } else { "7" },
+            "labels": {"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+                "kubernetes.io/service-name": "web"},
+            "ownerReferences": [{"apiVersion": "v1", "kind": "Service", "name": "web", "uid": "u", "controller": true,
+                "blockOwnerDeletion": true}]},
+        "addressType": "IPv4", "ports": [{"name": "", "port": 80, "protocol": "TCP"}],
+        "endpoints": [{"addresses": ["10.1.0.1"], "nodeName": "node",
+            "conditions": {"ready": ready, "serving": ready, "terminating": false},
+            "targetRef": {"kind": "Pod", "namespace": "n", "name": "web", "uid": "p"}}]})
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    ListsAreThrottled,
+    ListsHang,
+    ReadsFail,
+}
+
+/// A server whose Lease another replica holds. When that replica leaves, the pod has become unready.
+#[derive(Default)]
+struct Server {
+    /// Whether the other replica has published the change.
+    is_published: bool,
+    /// Whether the watch of pods does not deliver it.
+    lags: bool,
+    /// Affects one resource once the other replica has left.
+    fault: Option<(&'static str, Fault)>,
+    has_left: AtomicBool,
+    taken: CancellationToken,
+    /// The resources that were listed in full since then.
+    lists: Mutex<Vec<String>>,
+    /// The readiness in each write of the slice.
+    writes: Mutex<Vec<Value>>,
+}
+
+impl Server {
+    async fn respond(&self, request: Request<Body>) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
+        let reply = |code: u16, body: Value| {
+            Response::builder().status(code).body(UnsyncBoxBody::new(Full::from(body.to_string()))).unwrap()
+        };
+        let (request, body) = request.into_parts();
+        let has_left = self.has_left.load(Relaxed);
+        let resource = request.uri.path().rsplit('/').next().unwrap();
+        if request.method != Method::GET {
+            let written: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap();
+            match resource {
+                "lock" => self.taken.cancel(),
+                "events" => {}
+                _ => self.writes.lock().push(written["endpoints"][0]["conditions"]["ready"].clone()),
+            }
+            return reply(200, if resource == "web-1" { slice(false) } else { written });
+        }
+        if resource == "lock" {
+            let spec =
+                json!({"holderIdentity": if has_left { "" } else { "other" }, "leaseDurationSeconds": 3600});
+            return reply(
+                200,
+                json!({"metadata": {"name": "lock", "namespace": "k", "resourceVersion": "1"}, "spec": spec}),
+            );
+        }
+
+        let query = request.uri.query().unwrap_or_default();
+        let is_watch = query.contains("watch=true");
+        match self.fault.filter(|(affected, _)| has_left && *affected == resource) {
+            Some((_, Fault::ReadsFail)) => return reply(500, json!({})),
+            Some((_, Fault::ListsAreThrottled)) if !is_watch => return reply(429, json!({})),
+            Some((_, Fault::ListsHang)) if !is_watch => std::future::pending().await,
+            _ => {}
+        }
+        if is_watch {
+            let delivers = !self.lags && resource == "pods" && query.ends_with("resourceVersion=5");
+            let event = format!("{}\n", json!({"type": "MODIFIED", "object": pod(false)}));
+            let taken = self.taken.clone();
+            let after_takeover = async move {
+                taken.cancelled().await;
+                sleep(Duration::from_millis(100)).await;
+                Ok(Frame::data(Bytes::from(event)))
+            };
+            let events = stream::once(after_takeover).take(delivers.into());
+            return Response::new(UnsyncBoxBody::new(StreamBody::new(events.chain(stream::pending()))));
+        }
+        if has_left && query != "limit=1" {
+            self.lists.lock().push(resource.to_owned());
+        }
+        let item = match resource {
+            "services" => service(),
+            "pods" => pod(!has_left),
+            "endpointslices" => slice(!(has_left && self.is_published)),
+            _ => json!({"metadata": {"name": "node", "resourceVersion": "1"}}),
+        };
+        reply(
+            200,
+            json!({"metadata": {"resourceVersion": if has_left { "8" } else { "5" }}, "items": [item]}),
+        )
+    }
+
+    /// Starts a standby, and returns its lists and its writes once it has led for `seconds` of paused time.
+    async fn take_over(self, seconds: u64) -> (Vec<String>, Vec<Value>) {
+        let server = Arc::new(self);
+        let shared = Arc::clone(&server);
+        let service = service_fn(move |request| {
+            let server = Arc::clone(&shared);
+            async move { Ok::<_, Infallible>(server.respond(request).await) }
+        });
+        let settings = Settings {
+            controllers: [Controller::Slices].into(),
+            leader_election: Some(candidate()),
+            ..Settings::default()
+        };
+        let shutdown = CancellationToken::new();
+        let set = tokio::spawn(start(kube::Client::new(service, "default"), settings, shutdown.clone()));
+        sleep(Duration::from_secs(20)).await;
+        assert!(server.writes.lock().is_empty(), "a standby wrote");
+        server.has_left.store(true, Relaxed);
+        server.taken.cancelled().await;
+        sleep(Duration::from_secs(seconds)).await;
+        shutdown.cancel();
+        set.await.unwrap().unwrap();
+        server.lists.lock().sort();
+        (server.lists.lock().clone(), server.writes.lock().clone())
+    }
+}
+
+#[rstest]
+#[case::unpublished(false, &[false])]
+#[case::published(true, &[])]
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_lists_each_kind_once_and_writes_only_what_is_missing(
+    #[case] is_published: bool,
+    #[case] expected: &[bool],
+    #[values(1, 60)] seconds: u64,
+) {
+    let (lists, writes) = Server { is_published, lags: true, ..Server::default() }.take_over(seconds).await;
+    assert_eq!(lists, ["endpointslices", "nodes", "pods", "services"]);
+    assert_eq!(writes, expected);
+}
+
+#[rstest]
+#[tokio::test(start_paused = true)]
+async fn a_kind_that_cannot_be_listed_does_not_hold_back_a_removal(
+    #[values("services", "nodes", "endpointslices", "pods")] resource: &'static str,
+    #[values(Fault::ListsAreThrottled, Fault::ListsHang)] fault: Fault,
+) {
+    let (_, writes) = Server { fault: Some((resource, fault)), ..Server::default() }.take_over(2).await;
+    assert_eq!(writes, [false]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_reads_only_to_confirm_a_write() {
-    assert_eq!(take_over(SLICE).await, (Vec::new(), 0), "all is right");
-    let (writes, lists) = take_over("").await;
-    assert_eq!(
-        (writes.as_slice(), lists),
-        (["POST /apis/discovery.k8s.io/v1/namespaces/n/endpointslices".to_owned()].as_slice(), 3),
-        "one list each confirms the Service, its pods and its slices"
-    );
+async fn a_new_leader_that_cannot_read_pods_does_not_publish_its_old_ones() {
+    let server = Server { is_published: true, fault: Some(("pods", Fault::ReadsFail)), ..Server::default() };
+    let (lists, writes) = server.take_over(120).await;
+    assert_eq!(lists, ["endpointslices", "nodes", "services"]);
+    assert!(writes.is_empty(), "{writes:?}");
 }

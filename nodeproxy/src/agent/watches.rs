@@ -1,4 +1,4 @@
-//! The watches, as one stream.
+//! The watches, as one stream. The event loop polls it, so a panic in a watch ends the proxy.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -135,7 +135,7 @@ impl Monitor {
         selectors: Selectors,
         wrap: fn(Seen<K>) -> Input,
     ) -> BoxStream<'static, Input> {
-        let guard = self.health.guard(K::KIND, self.clone(), None);
+        let guard = self.health.guard_of::<K>(self.clone());
         events::<Lenient<K>>(client.clone(), guard, selectors)
             .filter_map(move |event| ready(convert(event).map(wrap)))
             .boxed()
@@ -194,11 +194,7 @@ fn convert<K: Watched + Resource + Default>(event: WatchEvent<Lenient<K>>) -> Op
         WatchEvent::Restored => None,
         WatchEvent::Seen(object) => match object.read {
             Read::Whole(whole) => Some(Seen::Object(*whole)),
-            Read::Partial(_) => None,
-            Read::Unreadable(unreadable) => {
-                unreadable.0.log_undecodable(K::KIND, &unreadable.1);
-                None
-            }
+            Read::Partial(_) | Read::Unreadable(_) => None,
         },
         WatchEvent::Gone(Lenient { read: Read::Whole(whole), .. }) => Some(Seen::Gone(*whole)),
         WatchEvent::Gone(object) => {

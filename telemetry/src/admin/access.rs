@@ -12,7 +12,7 @@ use k8s_openapi::api::{
 };
 use kube::{Api, Client, api::PostParams};
 use parking_lot::Mutex;
-use service_controllers::error::{in_a_line, with_causes};
+use service_client::error::{in_a_line, with_causes};
 use tokio::{
     sync::Semaphore,
     time::{Instant, timeout},

@@ -13,7 +13,7 @@ use axum::{
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
-use service_controllers::{
+use service_controllers_runtime::{
     readiness::Readiness,
     report::metrics::{CONTENT_TYPE, exposition},
 };
@@ -140,7 +140,7 @@ async fn no_own_level(State(shown): State<Shown>, Path(name): Path<String>) -> R
 }
 
 fn set_own(shown: &Shown, name: &str, level: Option<u8>) -> Result<(), Said> {
-    let controller = find(service_controllers::controller::ControllerId::all(), name)
+    let controller = find(service_controllers_runtime::controller::ControllerId::all(), name)
         .map_err(|error| (StatusCode::NOT_FOUND, format!("{error}\n")))?;
     shown.verbosity.set_level(controller, level).map_err(failed)?;
     tracing::info!(level, controller = controller.name(), "verbosity changed");

@@ -5,7 +5,7 @@ use http::{Request, Response};
 use kube::client::Body;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use service_controllers::readiness::Readiness;
+use service_controllers_runtime::readiness::Readiness;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tower::service_fn;

@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 use opentelemetry::trace::{SpanContext, SpanId, SpanKind, Status, TraceFlags, TraceId, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
-use service_controllers::report::look::{LookId, Times, WRITES};
-use service_controllers::report::reconcile::{Listener, Reconcile, Report, Written};
+use service_controllers_runtime::report::look::{LookId, Times, WRITES};
+use service_controllers_runtime::report::reconcile::{Listener, Reconcile, Report, Written};
 
 use super::{Spans, TracingConfig};
 
@@ -153,10 +153,10 @@ fn about_write(reconcile: &Report<'_>, written: &Written) -> Vec<KeyValue> {
 
 #[cfg(test)]
 mod tests {
-    use service_controllers::api::{Resource, Verb};
-    use service_controllers::controller::{Controller, Key};
-    use service_controllers::report::reconcile::{Decision, Told};
-    use service_controllers::report::trigger::{Event, Trigger};
+    use service_client::api::{Resource, Verb};
+    use service_controllers_runtime::controller::{Controller, Key};
+    use service_controllers_runtime::report::reconcile::{Decision, Told};
+    use service_controllers_runtime::report::trigger::{Event, Trigger};
 
     use super::*;
 

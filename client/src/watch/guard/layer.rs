@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, Response, header};
@@ -12,7 +13,7 @@ use tower::{BoxError, service_fn};
 
 use super::body::{self, WatcherBody};
 use super::state::Phase;
-use super::{Guard, json};
+use super::{Guard, WATCH, json};
 use crate::api::{RequestError, WatchError};
 use crate::backoff::Backoff;
 use crate::protobuf::{ContentType, accept_both};
@@ -123,7 +124,11 @@ impl Guard {
         }
         let metadata_only = self.metadata_only.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
         let accept = self.accept(if metadata_only { METADATA } else { get.accept });
-        let response = request::open(get.client, &get.uri(), &accept).await.inspect_err(|error| {
+        // As in client-go, each watch has another timeout, so that processes that connected together drift apart.
+        let seconds = rand::random_range(WATCH.as_secs() / 2..=WATCH.as_secs());
+        let timeout = |seconds| format!("timeoutSeconds={seconds}");
+        let uri = get.uri().replacen(&timeout(WATCH.as_secs()), &timeout(seconds), 1);
+        let response = request::open(get.client, &uri, &accept).await.inspect_err(|error| {
             let mut state = self.state.lock();
             state.phase = Phase::Interrupted;
             state.failed_to_open = true;
@@ -138,7 +143,7 @@ impl Guard {
             self.check_restore(get, version).await?;
         }
         self.responded();
-        self.state.lock().open_watch(version);
+        self.state.lock().open_watch(version, Duration::from_secs(seconds));
         Ok(body::events(response, Arc::clone(self)))
     }
 

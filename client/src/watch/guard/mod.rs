@@ -18,7 +18,7 @@ use self::state::{HEALTHY_AFTER, Phase, State};
 use crate::api::WatchError;
 use crate::objects::ObjectKind;
 
-/// The server closes a watch after this long, and the next one resumes where it ended.
+/// The server closes a watch after this long at most, and the next one resumes where it ended.
 pub const WATCH: Duration = Duration::from_secs(290);
 
 /// Receives the health of a watch.
@@ -31,6 +31,8 @@ pub trait Observer: Send + Sync {
     fn works(&self, kind: ObjectKind);
     /// The list or watch failed, and is retried after `again`.
     fn failed(&self, kind: ObjectKind, error: &WatchError, again: Duration);
+    /// An object could not be decoded.
+    fn undecodable(&self, _kind: ObjectKind) {}
 }
 
 /// Ignores everything.
@@ -50,6 +52,8 @@ pub struct Guard {
     pub(crate) state: Mutex<State>,
     /// Wakes the body of the open watch, so that it notices a change of phase.
     phase_changed: Notify,
+    /// Notified by [`request_list`](Self::request_list).
+    pub(super) list_requested: Notify,
 }
 
 impl std::fmt::Debug for Guard {
@@ -62,8 +66,8 @@ impl Guard {
     /// A guard for one watch. Watches that open while `partial` is true deliver only metadata; lists never do.
     #[must_use]
     pub fn new(kind: ObjectKind, observer: Arc<dyn Observer>, partial: Option<Arc<AtomicBool>>) -> Arc<Self> {
-        let (state, phase_changed) = Default::default();
-        Arc::new(Self { kind, observer, metadata_only: partial, state, phase_changed })
+        let (state, phase_changed, list_requested) = Default::default();
+        Arc::new(Self { kind, observer, metadata_only: partial, state, phase_changed, list_requested })
     }
 
     /// The kind that is watched.
@@ -119,13 +123,12 @@ impl Guard {
         self.leave_watch(Phase::Idle);
     }
 
-    /// Closes the open watch because it has missed a change, and causes a list.
-    pub fn relist(&self) {
-        let why = "the watch has not delivered a change that a list shows".to_owned();
-        self.leave_watch(Phase::Invalid(WatchError::Expired(why)));
+    /// Causes a new list, in any phase. The watch continues for as long as the server does not serve lists.
+    pub fn request_list(&self) {
+        self.list_requested.notify_one();
     }
 
-    fn leave_watch(&self, next: Phase) {
+    pub(crate) fn leave_watch(&self, next: Phase) {
         let mut state = self.state.lock();
         if matches!(state.phase, Phase::Watching { .. }) {
             state.phase = next;

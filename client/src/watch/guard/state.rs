@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::WATCH;
 use crate::api::WatchError;
 use crate::watch::bypass::Batch;
 
@@ -26,7 +25,7 @@ pub(crate) enum Phase {
     /// The next watch can open.
     Idle,
     /// A watch is open. Its body ends as soon as the phase changes.
-    Watching { opened: Instant, from: String },
+    Watching { opened: Instant, from: String, timeout: Duration },
     /// A watch failed or closed early. The server may have been restored meanwhile, so its version is checked first.
     Interrupted,
     /// No watch can resume, for this reason; a list is needed.
@@ -85,10 +84,10 @@ impl State {
     /// Ends the previous watch before one that resumes at `version`. Fails if that one must not open yet, or at all.
     pub(super) fn close_watch(&mut self, version: &str) -> Result<(), WatchError> {
         match &self.phase {
-            Phase::Watching { opened, from } => {
+            Phase::Watching { opened, from, timeout } => {
                 let lasted = opened.elapsed();
                 let was_useless = lasted <= HEALTHY_AFTER && from == version;
-                self.phase = if lasted + HEALTHY_AFTER < WATCH { Phase::Interrupted } else { Phase::Idle };
+                self.phase = if lasted + HEALTHY_AFTER < *timeout { Phase::Interrupted } else { Phase::Idle };
                 if was_useless {
                     return Err(WatchError::Broken("the watch closed immediately".to_owned()));
                 }
@@ -99,9 +98,9 @@ impl State {
         }
     }
 
-    pub(super) fn open_watch(&mut self, version: &str) {
+    pub(super) fn open_watch(&mut self, version: &str, timeout: Duration) {
         version.clone_into(&mut self.version);
-        self.phase = Phase::Watching { opened: Instant::now(), from: version.to_owned() };
+        self.phase = Phase::Watching { opened: Instant::now(), from: version.to_owned(), timeout };
     }
 
     /// Fails and requires a list if the server is at a version before `ours`.

@@ -68,9 +68,14 @@ pub async fn start(client: Client, settings: Settings, shutdown: CancellationTok
     let leadership = settings.leadership.clone();
     let api = KubeApi::new(client, settings.kube_api_qps, settings.kube_api_burst, leadership.clone());
     let runtime = Runtime::new(api, metrics, told, failures, readiness, &shutdown);
-    let controllers = LedgerControllers::watch(runtime, settings, &shutdown);
-    if shutdown.run_until_cancelled(leadership.gained()).await.is_some()
-        && let Err(error) = controllers.run(&shutdown).await
+    let mut controllers = LedgerControllers::watch(runtime, settings, &shutdown);
+    let result = tokio::select! {
+        biased;
+        () = shutdown.cancelled() => Ok(()),
+        panic = controllers.panicked() => Err(panic),
+        () = leadership.gained() => controllers.run(&shutdown).await,
+    };
+    if let Err(error) = result
         && let Ok(panic) = error.try_into_panic()
     {
         std::panic::resume_unwind(panic);
@@ -125,13 +130,21 @@ impl LedgerControllers {
         self.filled.clone().cancelled_owned()
     }
 
+    /// Waits until a watch has panicked. The owner awaits this until it calls [`run`](Self::run).
+    pub async fn panicked(&mut self) -> JoinError {
+        self.runtime.panicked().await
+    }
+
     /// Runs the controllers from the first lists until `stop`.
     ///
     /// # Errors
-    /// If a controller panics.
+    /// If a controller or a watch panics.
     pub async fn run(mut self, stop: &CancellationToken) -> Result<(), JoinError> {
-        if stop.run_until_cancelled(self.cache_filled()).await.is_none() {
-            return Ok(());
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return Ok(()),
+            () = self.cache_filled() => {}
+            panic = self.panicked() => return Err(panic),
         }
         add_controllers(&mut self.runtime, &self.settings, &self.ledger, &self.queues);
         self.ledger.unmute();

@@ -8,14 +8,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, ResourceExt as _};
 use service_allocators::ServiceKey;
 use service_api::crds::{NodePort, NodePortRange};
-use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use super::Ledger;
@@ -30,10 +28,14 @@ use crate::report::metrics::WatchMetrics;
 use crate::report::watch::WatchReport;
 use crate::watch::guard::{Guard, Observer};
 use crate::watch::outage::Outage;
-use crate::watch::stream::{WatchEvent, follow};
+use crate::watch::set::WatchSet;
+use crate::watch::stream::WatchEvent;
 
 /// The namespace and name of an object. The namespace of a cluster-scoped object is empty.
 type Name = (String, String);
+
+/// Starts one watch.
+type Start = Box<dyn FnOnce(&mut WatchSet) + Send>;
 
 /// How the objects of a kind are cached.
 struct Handlers<K> {
@@ -72,7 +74,8 @@ pub struct Wanted {
     pub pools: bool,
 }
 
-/// Keeps `ledger` up to date until `shutdown`. The caller must poll the returned future, which runs the watches.
+/// Keeps `ledger` up to date until `shutdown`. The caller must poll the returned future, which runs the watches and
+/// propagates their panics.
 ///
 /// Lists, failures and objects that cannot be decoded are counted in `metrics`, and failures are logged through `failures`.
 pub fn feed(
@@ -85,13 +88,11 @@ pub fn feed(
 ) -> (Fed, impl Future<Output = ()> + use<>) {
     let complete = CancellationToken::new();
     let source = Arc::new(Source {
-        // This client needs no timeout, because the guard of each watch has its own.
-        client: client.clone(),
         ledger: ledger.clone(),
         complete: complete.clone(),
         failures,
         metrics,
-        outage: Outage::default(),
+        outage: Arc::default(),
     });
     let mut all = vec![
         source.follow(services()),
@@ -103,26 +104,16 @@ pub fn feed(
     if wanted.pools {
         all.extend([source.follow(namespaces()), source.follow(pools())]);
     }
+    let mut watches = WatchSet::new(client.clone(), Arc::clone(&source.outage), shutdown.clone());
     let work = async move {
-        // Each watch has its own task, which is aborted when this future is dropped.
-        let mut watches: JoinSet<()> = all.into_iter().collect();
-        // The lab stops together with its controllers and closes their watches, which deserves no warning.
-        tokio::select! {
-            biased;
-            () = shutdown.cancelled() => {}
-            ended = watches.join_next() => propagate_panic(ended),
+        for start in all {
+            start(&mut watches);
+        }
+        if let Some(error) = shutdown.run_until_cancelled(watches.panicked()).await {
+            std::panic::resume_unwind(error.into_panic());
         }
     };
     (Fed { complete }, work)
-}
-
-/// Propagates the panic of a watch, which is the only way in which its task can finish.
-fn propagate_panic(ended: Option<Result<(), JoinError>>) {
-    if let Some(Err(error)) = ended
-        && let Ok(panic) = error.try_into_panic()
-    {
-        std::panic::resume_unwind(panic);
-    }
 }
 
 fn now() -> i64 {
@@ -213,27 +204,26 @@ fn pools() -> Handlers<WatchedPool> {
 
 /// The state that the watches share.
 struct Source {
-    client: Client,
     ledger: Ledger,
     complete: CancellationToken,
     failures: Arc<FailureLog>,
     metrics: WatchMetrics,
-    outage: Outage,
+    outage: Arc<Outage>,
 }
 
 impl Source {
-    /// Runs the watch of one kind.
-    fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> BoxFuture<'static, ()> {
+    /// Declares the watch of one kind. The ledger is incomplete until that kind is listed.
+    fn follow<K: Watched>(self: &Arc<Self>, handlers: Handlers<K>) -> Start {
         self.ledger.with(|known| known.awaits(K::KIND.resource()));
         let source = Arc::clone(self);
-        Box::pin(async move {
+        Box::new(move |watches| {
             let report = WatchReport::new(K::KIND.resource(), &source.metrics, &source.failures);
             report.add_reader("the ledger");
             let observer = Arc::new(LedgerWatch { source: Arc::clone(&source), report });
-            let guard = source.metrics.health().guard(K::KIND, observer, None);
+            let guard = source.metrics.health().guard_of::<K>(observer);
             let mut list = None;
-            let handle = |event| source.handle(&handlers, event, &mut list, &guard);
-            follow(&source.client, &guard, &source.outage, handle).await;
+            watches
+                .start(Arc::clone(&guard), move |event| source.handle(&handlers, event, &mut list, &guard));
         })
     }
 
@@ -275,11 +265,8 @@ impl Source {
                     list.older += usize::from(list.before.get(&name).is_some_and(|cached| version < *cached));
                     list.listed.insert(name);
                 }
-                match object.read {
-                    Read::Whole(whole) => self.ledger.with(|known| (handlers.set)(known, *whole)),
-                    Read::Unreadable(unreadable) => self.skip(K::KIND, &unreadable.0, &unreadable.1),
-                    // The ledger never requests only metadata.
-                    Read::Partial(_) => {}
+                if let Read::Whole(whole) = object.read {
+                    self.ledger.with(|known| (handlers.set)(known, *whole));
                 }
             }
             WatchEvent::Gone(object) => {
@@ -288,12 +275,6 @@ impl Source {
                 self.ledger.with(|known| (handlers.remove)(known, &name, Some(version)));
             }
         }
-    }
-
-    /// Counts and logs an object that cannot be decoded. Its cached state is kept.
-    fn skip(&self, kind: ObjectKind, identity: &IdentityWire, error: &str) {
-        self.metrics.unreadable(kind);
-        identity.log_undecodable(kind, error);
     }
 
     /// Records that a kind is listed or is not served, and reports when that holds for every kind.
@@ -332,6 +313,10 @@ impl Observer for LedgerWatch {
 
     fn listed(&self, kind: ObjectKind) {
         self.report.listed(kind);
+    }
+
+    fn undecodable(&self, kind: ObjectKind) {
+        self.report.undecodable(kind);
     }
 
     fn works(&self, kind: ObjectKind) {

@@ -11,7 +11,7 @@ use kube::runtime::finalizer::{self, finalizer};
 use parking_lot::Mutex;
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use service_client::keys;
-use service_client::objects::{IdentityWire, IpAddressWire, Lenient, ObjectKind, Read};
+use service_client::objects::{IpAddressWire, Lenient, ObjectKind, Read};
 use service_client::status::request_error_of;
 use service_client::text::{Text, Uid};
 use service_client::watch::stream::WatchEvent;
@@ -21,7 +21,6 @@ use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{
     Attempt, Error, Outcome, Patcher, Reconciler, WorkItem, WorkQueue, WriteTarget,
 };
-use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_controllers_runtime::report::note::Note;
 use service_controllers_runtime::report::trigger::Event;
 use service_controllers_runtime::startup::{Runtime, Watch};
@@ -42,7 +41,6 @@ pub fn add_to(runtime: &mut Runtime, grace: Duration) {
         cache: Mutex::default(),
         addresses: addresses.clone(),
         queue,
-        metrics: runtime.metrics().watches().clone(),
         grace,
     });
     let (of_addresses, of_cidrs) = (Arc::clone(&controller), Arc::clone(&controller));
@@ -58,7 +56,6 @@ struct CidrController {
     cache: Mutex<Cache>,
     addresses: Watch,
     queue: Arc<WorkQueue>,
-    metrics: WatchMetrics,
     grace: Duration,
 }
 
@@ -113,10 +110,6 @@ impl CidrController {
             WatchEvent::Restored => return,
             WatchEvent::Seen(cidr) => {
                 let name = cidr.name();
-                if let Some(error) = &cidr.unreadable {
-                    self.metrics.unreadable(ObjectKind::Cidrs);
-                    IdentityWire::from(&cidr.metadata).log_undecodable(ObjectKind::Cidrs, error);
-                }
                 cache.unlisted.remove(&name);
                 cache.outdated.remove(&name);
                 cache.released.remove(&name);
@@ -143,11 +136,7 @@ impl CidrController {
             WatchEvent::Seen(address) => match &address.read {
                 Read::Whole(address) => _ = cache.index.apply_address(address),
                 Read::Partial(_) => {}
-                Read::Unreadable(unreadable) => {
-                    self.metrics.unreadable(kind);
-                    unreadable.0.log_undecodable(kind, &unreadable.1);
-                    cache.index.is_there(kind, "", &unreadable.0.name);
-                }
+                Read::Unreadable(unreadable) => cache.index.is_there(kind, "", &unreadable.0.name),
             },
             WatchEvent::Gone(address) => _ = cache.index.delete_address(&address.identity().name),
             WatchEvent::ListEnds => {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cache::{Seconds, rfc3339};
 use crate::keys;
-use crate::objects::{ObjectKind, stored};
+use crate::objects::{IdentityWire, ObjectKind, stored};
 use crate::text::Text;
 use crate::watch::stream::Followed;
 
@@ -57,7 +57,11 @@ impl<'de> Deserialize<'de> for ServiceCidr {
     }
 }
 
-impl Followed for ServiceCidr {}
+impl Followed for ServiceCidr {
+    fn decoding_error(&self) -> Option<(IdentityWire, &str)> {
+        self.unreadable.as_deref().map(|error| (IdentityWire::from(&self.metadata), error))
+    }
+}
 
 impl kube::Resource for ServiceCidr {
     type DynamicType = ();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::IgnoredAny;
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use service_client::objects::{MetaWire, ObjectKind};
 use service_controllers_runtime::cache;
@@ -57,12 +58,8 @@ impl Reconciler for EndpointsController {
         let Self(context) = self;
         self.refresh(attempt).await?;
         self.confirm_orphan(attempt).await?;
-        let mut job = self.plan(attempt);
-        if job.is_some() && context.is_unconfirmed(attempt.key()) {
-            context.confirm_inputs(attempt).await?;
-            job = self.plan(attempt);
-        }
-        if let Some(job) = job {
+        context.require_usable_caches(attempt)?;
+        if let Some(job) = self.plan(attempt) {
             if let Some(delay) = context.delay_of_repair(attempt, || job.changes_traffic()).await {
                 return Ok(Some(delay));
             }
@@ -100,7 +97,8 @@ impl EndpointsController {
     async fn confirm_orphan(&self, attempt: &Attempt) -> Result<(), Error> {
         let (Self(context), key) = (self, attempt.key());
         if context.state.lock().of(key).is_orphaned_unconfirmed {
-            if !context.service_is_current(attempt).await? {
+            let is_missing = context.state.lock().index.service(&key.namespace, &key.name).is_none();
+            if is_missing && !context.list::<IgnoredAny>(attempt, ObjectKind::Services).await?.is_empty() {
                 return Err(Error::Postponed);
             }
             context.state.lock().of(key).is_orphaned_unconfirmed = false;

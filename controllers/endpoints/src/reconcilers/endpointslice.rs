@@ -53,11 +53,8 @@ impl Reconciler for SliceController {
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
         let Self(context) = self;
         context.refresh_slices(attempt).await?;
-        let mut job = self.plan(attempt);
-        if !job.writes.is_empty() && context.is_unconfirmed(attempt.key()) {
-            context.confirm_inputs(attempt).await?;
-            job = self.plan(attempt);
-        }
+        context.require_usable_caches(attempt)?;
+        let job = self.plan(attempt);
         if !job.writes.is_empty()
             && let Some(delay) = context.delay_of_repair(attempt, || changes_traffic(&job.writes)).await
         {

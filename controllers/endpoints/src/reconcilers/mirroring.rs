@@ -42,13 +42,9 @@ impl Reconciler for MirrorController {
     async fn reconcile(&self, attempt: &Attempt) -> Outcome {
         let Self(context) = self;
         context.refresh_slices(attempt).await?;
-        let mut source = self.source(attempt).await?;
-        let mut plan = self.plan(attempt, &source);
-        if !plan.writes.is_empty() && context.is_unconfirmed(attempt.key()) {
-            context.confirm_inputs(attempt).await?;
-            source = self.source(attempt).await?;
-            plan = self.plan(attempt, &source);
-        }
+        context.require_usable_caches(attempt)?;
+        let source = self.source(attempt).await?;
+        let plan = self.plan(attempt, &source);
         if !plan.writes.is_empty()
             && let Some(delay) = context.delay_of_repair(attempt, || changes_traffic(&plan.writes)).await
         {

@@ -24,7 +24,6 @@ use crate::reconcilers::endpoints::EndpointsController;
 use crate::reconcilers::endpointslice::SliceController;
 use crate::reconcilers::mirroring::MirrorController;
 use crate::repairs::Repairs;
-use crate::takeover::Takeover;
 
 /// What a controller process has sent and enqueued.
 #[derive(Debug, Default)]
@@ -52,8 +51,8 @@ impl Outbox {
         self.work.lock().clear();
         let outbox = Arc::clone(self);
         let enqueue = Box::new(move |item| outbox.work.lock().push(item));
-        let (state, takeover) = (Mutex::default(), Takeover::default());
-        Arc::new(Context { state, api: self.clone(), enqueue, takeover, max_per_slice, max_per_subset })
+        let state = Mutex::default();
+        Arc::new(Context { state, api: self.clone(), enqueue, max_per_slice, max_per_subset })
     }
 }
 
@@ -63,7 +62,7 @@ impl Server for Outbox {
     }
 
     fn get(&self, path: String) -> BoxFuture<'_, Answer<Bytes>> {
-        panic!("only a takeover reads {path}")
+        panic!("only a relist or a rival writer causes a read of {path}")
     }
 }
 

@@ -52,6 +52,10 @@ impl Observer for WatchReport {
         self.metrics.count_list(self.resource);
     }
 
+    fn undecodable(&self, _: ObjectKind) {
+        self.metrics.count_undecodable(self.resource);
+    }
+
     fn works(&self, _: ObjectKind) {
         self.failures.record_success(&self.origin());
     }

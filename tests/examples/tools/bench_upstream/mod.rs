@@ -6,6 +6,7 @@
 //! what a change of leader costs.
 
 mod backlog;
+mod large_takeover;
 mod relay;
 mod scenario;
 mod takeover;
@@ -49,6 +50,7 @@ async fn run() -> Outcome<()> {
     let assets = std::env::var_os(ASSETS)
         .ok_or(format!("set {ASSETS} to a directory with etcd and kube-apiserver"))?;
     match crate::command_line().nth(1).as_deref() {
+        Some("large-takeover") => return large_takeover::compare(assets.as_ref()).await,
         Some("backlog") => return backlog::compare(assets.as_ref()).await,
         Some("takeover") => return takeover::compare(assets.as_ref()).await,
         _ => {}

@@ -22,12 +22,13 @@ use super::{Outcome, parse, print_medians};
 const CHANGED: usize = 200;
 /// The other pods of the namespace, which a list of the changed pod has to pass.
 const OTHERS: Crowd = Crowd { name: "others", services: 1, pods: 1000, namespaces: 1 };
-const NAMESPACE: &str = "crowd-0";
-const ELECTION: &str = "--leader-elect-resource-namespace=default --leader-elect-resource-name=takeover";
-const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/takeover";
+pub(super) const NAMESPACE: &str = "crowd-0";
+pub(super) const ELECTION: &str =
+    "--leader-elect-resource-namespace=default --leader-elect-resource-name=takeover";
+pub(super) const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases/takeover";
 /// The default of `--leader-elect-retry-period` in both programs.
-const RETRY_PERIOD: Duration = Duration::from_secs(2);
-const PATIENCE: Duration = Duration::from_mins(5);
+pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_mins(5);
 
 struct Takeover<'a> {
     server: &'a RealServer,

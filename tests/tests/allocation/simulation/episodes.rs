@@ -61,12 +61,12 @@ impl Cluster {
         self.run.wait_until_calm().await;
         self.assert_requests("a throttled crowd", before, 2 * CROWD + 25 * seconds);
 
-        // The budget leaves room for the lists of the restarted process, and for some confirmations.
+        // The budget leaves room for the lists of the restarted process and of the new leader.
         let before = self.run.server.state().requests;
         self.run.kill(self.run.leader());
         self.toggle_readiness(&pod);
         self.run.wait_until_calm().await;
-        self.assert_requests("a takeover", before, 2 * CROWD + 70);
+        self.assert_requests("a takeover", before, 2 * CROWD + 55);
 
         for number in 0..CROWD {
             let path = format!("{SERVICES}/crowd-{number:02}");

@@ -111,9 +111,9 @@ async fn a_takeover_does_not_read_for_each_write() {
     for name in &names {
         until_both_ready(&both, name, &[]).await;
     }
-    // Each concurrent reconcile may read its own objects once, before a first write brings the watches up to date.
+    // The new leader lists each of its five kinds in a few requests.
     let lists = proxy.lists() - before;
-    assert!(lists <= SERVICES / 2, "{lists} lists for {} writes", 2 * SERVICES);
+    assert!((5..=SERVICES / 4).contains(&lists), "{lists} lists for {} writes", 2 * SERVICES);
 }
 
 #[tokio::test]

@@ -210,18 +210,10 @@ impl Context {
         }
     }
 
-    /// Counts and names a range that cannot be read.
+    /// Counts a range that cannot be decoded. The watch logs it.
     pub(super) fn tell_unreadable(&self, cidr: &ServiceCidr) {
-        if let Some(error) = &cidr.unreadable {
-            let kind = ObjectKind::Cidrs;
-            self.metrics.watches().unreadable(kind);
-            let object = &*cidr.name();
-            tracing::error!(
-                kind = kind.resource(),
-                object,
-                error,
-                "skipping an object that cannot be decoded"
-            );
+        if cidr.unreadable.is_some() {
+            self.metrics.watches().unreadable(ObjectKind::Cidrs);
         }
     }
 

@@ -108,20 +108,23 @@ impl WatchMetrics {
         }
     }
 
-    /// A reconcile was postponed because the cache of a kind was behind. Logs it if it `lasts`.
+    /// A reconcile was postponed because the cache of a kind awaits a relist. Logs it if it `lasts`.
     pub fn lagged(&self, kind: ObjectKind, lasts: bool) {
         self.lags.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
         if lasts && self.lag_logged.is_due(LAG_REMINDER) {
             tracing::warn!(
                 watch = kind.resource(),
-                "the API server's watch lags behind its storage; the affected Services keep their endpoints until it \
-                 catches up. If this lasts, restart that API server"
+                "changes are waiting for a relist; the affected Services keep their endpoints until it is complete"
             );
         }
     }
 
     /// An object of a kind could not be read.
     pub fn unreadable(&self, kind: ObjectKind) {
-        self.unreadable.get_or_create(&WatchLabel { kind: Word(kind.resource()) }).inc();
+        self.count_undecodable(kind.resource());
+    }
+
+    pub(crate) fn count_undecodable(&self, resource: &'static str) {
+        self.unreadable.get_or_create(&WatchLabel { kind: Word(resource) }).inc();
     }
 }

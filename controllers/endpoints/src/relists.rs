@@ -1,0 +1,144 @@
+//! Holds work back while a cache awaits a relist, so that a controller does not overwrite slices with older data.
+//!
+//! A standby's API server may have lagged, so a new leader relists every kind. After a restore of etcd, the kinds are relisted
+//! one by one. `docs/decisions/0028-an-unwell-api-server.md` has the rules and their reasons.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use service_client::objects::ObjectKind::{self, Endpoints, Nodes, Pods, Services, Slices};
+use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::startup::Watch;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// How long a removal waits for a list, and how long any work waits for a list that fails.
+const GRACE: Duration = Duration::from_millis(500);
+/// How long other work waits, if the cache is usable without the list.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The watches, and which of their caches await a list.
+#[derive(Debug, Default)]
+pub(crate) struct Relists {
+    pub(crate) watches: Vec<Watch>,
+    awaited: BTreeMap<ObjectKind, Awaited>,
+    /// Notified when a cache begins to await a list.
+    pub(crate) begun: Arc<Notify>,
+}
+
+/// A cache that may be out of date.
+#[derive(Debug)]
+pub(crate) struct Awaited {
+    pub(crate) watch: Watch,
+    stage: Stage,
+    since: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Its watch was interrupted when another kind was relisted. After a restore, it will be relisted too.
+    Suspected,
+    /// A list has been requested, and has not begun.
+    Requested,
+    /// The list in progress brings the cache up to date.
+    Listing,
+}
+
+impl Awaited {
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.since.elapsed() >= PATIENCE
+    }
+}
+
+impl Relists {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    /// Relists the kinds that `select` accepts.
+    pub(crate) fn request(&mut self, select: impl Fn(ObjectKind) -> bool) {
+        for watch in self.watches.iter().filter(|watch| select(watch.kind())) {
+            let awaited = Awaited { watch: watch.clone(), stage: Stage::Requested, since: Instant::now() };
+            self.awaited.insert(watch.kind(), awaited);
+            watch.relist();
+        }
+        self.begun.notify_one();
+    }
+
+    /// A list is about to be sent.
+    pub(crate) fn list_begins(&mut self, kind: ObjectKind) {
+        self.advance(kind, Stage::Requested);
+    }
+
+    /// The first page of a relist has arrived. A list that fails raises no suspicion, because it shows nothing new.
+    pub(crate) fn relist_arrived(&mut self, kind: ObjectKind, shows_restore: bool) {
+        match self.awaited.get(&kind).map(|awaited| awaited.stage) {
+            // The other watches may have resumed at resource versions that the server has used again.
+            None | Some(Stage::Suspected) if shows_restore => self.request(|other| other != kind),
+            None => self.suspect_others(kind),
+            Some(_) => {}
+        }
+    }
+
+    /// A restore closes every watch, so one that has been open for a while is not affected.
+    fn suspect_others(&mut self, kind: ObjectKind) {
+        for watch in &self.watches {
+            if watch.kind() != kind && watch.has_objects() && !watch.is_steady() {
+                let awaited =
+                    Awaited { watch: watch.clone(), stage: Stage::Suspected, since: Instant::now() };
+                self.awaited.entry(watch.kind()).or_insert(awaited);
+            }
+        }
+        self.begun.notify_one();
+    }
+
+    /// A list has delivered an object.
+    pub(crate) fn list_continues(&mut self, kind: ObjectKind) {
+        self.advance(kind, Stage::Suspected);
+    }
+
+    fn advance(&mut self, kind: ObjectKind, from: Stage) {
+        if let Some(awaited) = self.awaited.get_mut(&kind).filter(|awaited| awaited.stage == from) {
+            awaited.stage = Stage::Listing;
+        }
+    }
+
+    /// A list is complete. It does not count if it began before the request.
+    pub(crate) fn list_ends(&mut self, kind: ObjectKind) {
+        self.awaited.retain(|other, awaited| *other != kind || awaited.stage == Stage::Requested);
+    }
+
+    /// Stops waiting for the lists that are not needed, or that are overdue while the cache is still usable.
+    pub(crate) fn expire(&mut self) {
+        self.awaited.retain(|_, awaited| match awaited.stage {
+            Stage::Suspected => !(awaited.watch.is_steady() || awaited.is_overdue()),
+            Stage::Requested => !(awaited.watch.is_steady() && awaited.is_overdue()),
+            Stage::Listing => true,
+        });
+    }
+
+    /// The cache for which a reconcile has to wait. `stored` returns the highest resource version of the objects that it manages.
+    pub(crate) fn blocker(
+        &self,
+        controller: Controller,
+        is_removal: bool,
+        stored: impl Fn() -> Option<u64>,
+    ) -> Option<&Awaited> {
+        let (source, others): (_, &[_]) = match controller {
+            Controller::Slices => (Pods, &[Services, Nodes, Slices]),
+            Controller::Endpoints => (Pods, &[Services, Nodes, Endpoints]),
+            _ => (Endpoints, &[Services, Slices]),
+        };
+        let has_waited = |awaited: &Awaited| {
+            let limit = if is_removal || awaited.watch.is_failing() { GRACE } else { PATIENCE };
+            awaited.since.elapsed() >= limit
+        };
+        // Endpoints that come from a cache that is newer than the stored objects cannot go back in time.
+        let is_usable = |watch: &Watch| {
+            watch.kind() != source || (watch.is_steady() && watch.resource_version() > stored())
+        };
+        let mut awaited = std::iter::once(&source).chain(others).filter_map(|kind| self.awaited.get(kind));
+        awaited.find(|awaited| !(has_waited(awaited) && is_usable(&awaited.watch)))
+    }
+}

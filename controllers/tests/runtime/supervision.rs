@@ -1,0 +1,191 @@
+//! No watch fails silently: each fault of each resource, in each group of controllers.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream;
+use http::{Request, Response};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{Full, StreamBody};
+use kube::client::Body;
+use prometheus_client::registry::Registry;
+use rstest::rstest;
+use serde_json::json;
+use service_allocators::PortSharing;
+use service_controllers::controller::Controller;
+use service_controllers::error::Error;
+use service_controllers::report::metrics::{Metrics, exposition};
+use service_controllers::runtime::{ControllerSet, Settings};
+use service_controllers::{allocation, health, load_balancer};
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use self::Group::{Health, Ledger, LoadBalancer, Upstream};
+
+#[derive(Clone, Copy, Debug)]
+enum Group {
+    Upstream,
+    Ledger,
+    LoadBalancer,
+    Health,
+}
+
+impl Group {
+    const fn resources(self) -> &'static [&'static str] {
+        match self {
+            Upstream => {
+                &["services", "pods", "nodes", "endpoints", "endpointslices", "servicecidrs", "ipaddresses"]
+            }
+            Ledger => &[
+                "services",
+                "ipaddresses",
+                "servicecidrs",
+                "nodeports",
+                "nodeportranges",
+                "namespaces",
+                "servicepools",
+            ],
+            LoadBalancer => {
+                &["services", "namespaces", "nodes", "servicecidrs", "loadbalancerpools", "ipaddresspools"]
+            }
+            Health => &["services", "endpointslices", "nodes", "pods", "servicecidrs"],
+        }
+    }
+
+    fn set(self, settings: &Settings) -> ControllerSet {
+        let mut set = ControllerSet::new(settings.clone());
+        set.settings.controllers.clear();
+        match self {
+            Upstream => set.settings.controllers = Controller::ALL.into(),
+            Ledger => set.ledger = Some(ledger(settings)),
+            LoadBalancer => {
+                let balancer = set.load_balancer.insert(load_balancer::Settings::default());
+                balancer.metallb_namespace = Some("metallb-system".to_owned());
+            }
+            Health => set.health = Some(health::Settings::default()),
+        }
+        set
+    }
+}
+
+fn ledger(shared: &Settings) -> allocation::Settings {
+    allocation::Settings {
+        controllers: [Controller::Addresses].into(),
+        node_ports: "30000-32767".parse().unwrap(),
+        sharing: PortSharing::default(),
+        leadership: shared.leadership.clone(),
+        kube_api_qps: shared.kube_api_qps,
+        kube_api_burst: shared.kube_api_burst,
+        metrics: shared.metrics.clone(),
+        readiness: shared.readiness.clone(),
+        repair: allocation::Repair::default(),
+        protect: false,
+        gauges: allocation::Gauges::default(),
+        told: shared.told.clone(),
+        failures: Arc::clone(&shared.failures),
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    WatchIsDenied,
+    ObjectIsUndecodable,
+    ListPanics,
+    WatchPanics,
+}
+
+fn respond(
+    request: &Request<Body>,
+    resource: &str,
+    fault: Fault,
+) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
+    let whole = |body: serde_json::Value| UnsyncBoxBody::new(Full::from(body.to_string()));
+    let list = |items| whole(json!({"metadata": {"resourceVersion": "5"}, "items": items}));
+    let path = request.uri().path();
+    if path.contains("/leases/") {
+        let spec = json!({"holderIdentity": "other", "leaseDurationSeconds": 3600});
+        return Response::new(whole(
+            json!({"metadata": {"name": "lock", "resourceVersion": "7"}, "spec": spec}),
+        ));
+    }
+    let is_watch = request.uri().query().is_some_and(|query| query.contains("watch=true"));
+    let fault = (path.rsplit('/').next() == Some(resource)).then_some(fault);
+    Response::new(match (fault, is_watch) {
+        (Some(Fault::WatchIsDenied), true) => {
+            return Response::builder().status(403).body(whole(json!({"message": "denied"}))).unwrap();
+        }
+        (Some(Fault::ObjectIsUndecodable), false) => list(json!([{"metadata": 7}])),
+        // The task of the watch polls this body, so that is the task that panics.
+        (Some(Fault::ListPanics), false) | (Some(Fault::WatchPanics), true) => {
+            UnsyncBoxBody::new(StreamBody::new(stream::poll_fn(|_| -> Poll<_> { panic!("on purpose") })))
+        }
+        (_, true) => UnsyncBoxBody::new(StreamBody::new(stream::pending())),
+        (_, false) => list(json!([])),
+    })
+}
+
+fn start(set: ControllerSet, resource: &'static str, fault: Fault) -> JoinHandle<Result<(), Error>> {
+    let server = tower::service_fn(move |request| {
+        std::future::ready(Ok::<_, Infallible>(respond(&request, resource, fault)))
+    });
+    tokio::spawn(set.run(kube::Client::new(server, "default"), CancellationToken::new()))
+}
+
+/// The value of a resource's series, and the text of `/readyz`, once a fault has lasted.
+async fn observe(group: Group, resource: &'static str, fault: Fault, series: &str) -> (Option<f64>, String) {
+    let mut registry = Registry::default();
+    let settings = Settings { metrics: Metrics::register(&mut registry), ..Settings::default() };
+    let running = start(group.set(&settings), resource, fault);
+    sleep(Duration::from_secs(10)).await;
+    let prefix = format!("service_controller_{series}{{kind=\"{resource}\"}} ");
+    let value =
+        exposition(&registry).unwrap().lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok());
+    let checks = settings.readiness.verbose();
+    running.abort();
+    (value, checks)
+}
+
+#[rstest]
+#[tokio::test(start_paused = true)]
+async fn a_denied_watch_is_stale_and_unready(#[values(Upstream, Ledger, LoadBalancer, Health)] group: Group) {
+    for resource in group.resources() {
+        let (stale, checks) = observe(group, resource, Fault::WatchIsDenied, "watch_stale_seconds").await;
+        assert!(stale > Some(0.0), "{resource}: {stale:?}");
+        assert!(checks.contains(&format!("stale caches of {resource}\n")), "{checks}");
+    }
+}
+
+#[rstest]
+#[tokio::test(start_paused = true)]
+async fn an_undecodable_object_is_counted(#[values(Upstream, Ledger, LoadBalancer, Health)] group: Group) {
+    for resource in group.resources() {
+        let (count, _) =
+            observe(group, resource, Fault::ObjectIsUndecodable, "unreadable_objects_total").await;
+        assert_eq!(count, Some(1.0), "{resource}");
+    }
+}
+
+#[rstest]
+#[case::upstream(Upstream, false)]
+#[case::upstream_on_standby(Upstream, true)]
+#[case::ledger(Ledger, false)]
+#[case::ledger_on_standby(Ledger, true)]
+#[case::load_balancer(LoadBalancer, false)]
+#[case::health(Health, false)]
+#[tokio::test(start_paused = true)]
+async fn a_panic_stops_the_controllers(
+    #[case] group: Group,
+    #[case] is_standby: bool,
+    #[values(Fault::ListPanics, Fault::WatchPanics)] fault: Fault,
+) {
+    for resource in group.resources() {
+        let settings =
+            Settings { leader_election: is_standby.then(crate::standby::candidate), ..Settings::default() };
+        let ended = timeout(Duration::from_secs(10), start(group.set(&settings), resource, fault)).await;
+        assert!(matches!(ended, Ok(Ok(Err(Error::Task(_))))), "{resource}: {ended:?}");
+    }
+}

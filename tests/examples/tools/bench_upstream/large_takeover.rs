@@ -1,0 +1,187 @@
+//! A planned change of leader with one large Service, next to a cold start of the same program.
+//!
+//! In both, a pod has become unready while no replica led, and the time runs until its EndpointSlice says so.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+use service_tests::api_server::ranges;
+use service_tests::crowd::{self, Crowd};
+use service_tests::http::Client;
+use service_tests::launch::kubeconfig_text;
+use service_tests::load::fire_all;
+use service_tests::process::Process;
+use service_tests::published::Published;
+use service_tests::real_server::RealServer;
+use service_tests::usage;
+use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
+
+use super::scenario::{CONNECTIONS, QUIET, spawn_with};
+use super::takeover::{ELECTION, LEASE, NAMESPACE, PATIENCE, RETRY_PERIOD};
+use super::{Outcome, median, parse};
+
+const MEASURES: [&str; 7] = [
+    "Cold start: until the write, s",
+    "Takeover: from the Lease until the write, s",
+    "Takeover against cold start: time",
+    "Cold start: peak memory, MiB",
+    "Takeover: peak memory, MiB",
+    "Takeover against cold start: memory",
+    "From SIGTERM until the write, s",
+];
+
+type Turn = [f64; MEASURES.len()];
+
+struct Cluster<'a> {
+    server: &'a RealServer,
+    client: Client,
+    crowd: Crowd,
+    slices: Published,
+    /// How many pods have been made unready.
+    unready: usize,
+}
+
+pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
+    let pods = std::env::var("PODS").map_or(Ok(5000), |pods| pods.parse())?;
+    let crowd = Crowd { name: "large", services: 1, pods, namespaces: 1 };
+    let server = RealServer::start(assets, &ranges()).await?;
+    for shots in crowd.setup() {
+        fire_all(&server.target, shots, CONNECTIONS).await?;
+    }
+    let [slices, _] = Published::follow_both(&server.target, NAMESPACE).await?;
+    let mut cluster =
+        Cluster { server: &server, client: Client::new(server.target.clone()), crowd, slices, unready: 0 };
+    let mut results: Vec<(String, Vec<Turn>)> = Vec::new();
+    for line in std::io::stdin().lines() {
+        let line = line?;
+        let (name, command) = parse(&line)?;
+        let stuck = |_| format!("`{command}` is stuck");
+        if results.is_empty() {
+            timeout(PATIENCE, cluster.publish(command)).await.map_err(stuck)??;
+        }
+        let turn = timeout(PATIENCE, cluster.turn(command)).await.map_err(stuck)??;
+        eprintln!("{name}: {turn:.2?}");
+        match results.iter_mut().find(|(known, _)| known == name) {
+            Some((_, turns)) => turns.push(turn),
+            None => results.push((name.to_owned(), vec![turn])),
+        }
+    }
+    print_table(pods, &results);
+    // An open watch would delay the shutdown.
+    drop(cluster);
+    Ok(server.stop().await?)
+}
+
+fn print_table(pods: usize, results: &[(String, Vec<Turn>)]) {
+    let names: Vec<&str> = results.iter().map(|(name, _)| name.as_str()).collect();
+    println!(
+        "\n| A Service with {pods} pods | {} |\n|{}",
+        names.join(" | "),
+        " --- |".repeat(names.len() + 1)
+    );
+    for (row, measure) in MEASURES.iter().enumerate() {
+        print!("| {measure} |");
+        for (_, turns) in results {
+            print!(" {:.2} |", median(turns.iter().map(|turn| turn[row])));
+        }
+        println!();
+    }
+}
+
+impl Cluster<'_> {
+    /// Creates the slices, so that every cold start finds them.
+    async fn publish(&self, command: &str) -> Outcome<()> {
+        let (process, _dir) = self.spawn(command)?;
+        for pod in (0..self.crowd.pods).step_by(50) {
+            self.slices.until_ready_in(&self.address(pod).await?, 1).await?;
+        }
+        sleep(QUIET).await;
+        Ok(process.kill().await?)
+    }
+
+    async fn turn(&mut self, command: &str) -> Outcome<Turn> {
+        // Otherwise the first process would wait for the Lease of the previous turn to expire.
+        self.client.call("DELETE", LEASE, &Value::Null).await?;
+        let address = self.make_a_pod_unready().await?;
+        self.collect_garbage().await?;
+        let started = Instant::now();
+        let (leader, _leader_dir) = self.spawn(command)?;
+        let cold_start = self.slices.until_ready_in(&address, 0).await? - started;
+
+        let (standby, _standby_dir) = self.spawn(command)?;
+        sleep(cold_start + QUIET).await;
+        let cold_memory = peak_memory(&leader)?;
+        self.collect_garbage().await?;
+        // Otherwise the signal would always fall on the same moment between two polls of the standby.
+        sleep(RETRY_PERIOD.mul_f64(rand::random())).await;
+        let first_holder = self.holder().await?;
+        let signalled = Instant::now();
+        leader.terminate().await?;
+        let address = self.make_a_pod_unready().await?;
+        // The measurement starts at the last poll that found no new holder, so that it misses no work.
+        let mut elected = signalled;
+        loop {
+            let polled = Instant::now();
+            let holder = self.holder().await?;
+            if !holder.is_empty() && holder != first_holder {
+                break;
+            }
+            elected = polled;
+            sleep(Duration::from_millis(10)).await;
+        }
+        let written = self.slices.until_ready_in(&address, 0).await?;
+        sleep(QUIET).await;
+        let memory = peak_memory(&standby)?;
+        standby.kill().await?;
+
+        let [cold_start, takeover, from_signal] =
+            [cold_start, written - elected, written - signalled].map(|time| time.as_secs_f64());
+        Ok([
+            cold_start,
+            takeover,
+            takeover / cold_start,
+            cold_memory,
+            memory,
+            memory / cold_memory,
+            from_signal,
+        ])
+    }
+
+    fn spawn(&self, command: &str) -> Outcome<(Process, TempDir)> {
+        let dir = tempfile::tempdir()?;
+        std::fs::write(dir.path().join("kubeconfig"), kubeconfig_text(&self.server.target.url()))?;
+        Ok((spawn_with(command, ELECTION, dir.path())?, dir))
+    }
+
+    /// Returns the pod's address, which is still published as ready.
+    async fn make_a_pod_unready(&mut self) -> Outcome<String> {
+        let address = self.address(self.unready).await?;
+        self.slices.until_ready_in(&address, 1).await?;
+        fire_all(&self.server.target, vec![self.crowd.status(self.unready, false)], 1).await?;
+        self.unready += 1;
+        Ok(address)
+    }
+
+    async fn address(&self, pod: usize) -> Outcome<String> {
+        let (_, pod) =
+            self.client.get(&format!("/api/v1/namespaces/{NAMESPACE}/pods/{}", crowd::name(pod))).await?;
+        Ok(pod["status"]["podIP"].as_str().ok_or("PODS is too small for this many turns")?.to_owned())
+    }
+
+    async fn holder(&self) -> Outcome<String> {
+        Ok(self.client.get(LEASE).await?.1["spec"]["holderIdentity"].as_str().unwrap_or_default().to_owned())
+    }
+
+    /// Otherwise a cycle of the server's garbage collector could fall into one of the measurements.
+    async fn collect_garbage(&self) -> Outcome<()> {
+        self.client.get("/debug/pprof/heap?gc=1").await?;
+        Ok(())
+    }
+}
+
+/// In MiB.
+fn peak_memory(process: &Process) -> Outcome<f64> {
+    Ok(usage::memory(process.id().ok_or("the process has exited")?)?.peak as f64 / f64::from(1 << 20))
+}
