@@ -53,8 +53,9 @@ pub(crate) fn passes_with_the_webhook_allocating(cluster: &Cluster, meanwhile: i
 /// Needs the chart with every component enabled.
 pub(crate) fn passes_with_all_components(cluster: &Cluster, meanwhile: impl FnOnce()) {
     cluster.sh("kubectl label nodes --all topology.kubernetes.io/zone=a");
+    cluster.sh(CREATE_POOL);
     let report = Report::of_run(cluster, "--image busybox:local --pools", meanwhile);
-    cluster.sh("kubectl label nodes --all topology.kubernetes.io/zone-");
+    cluster.sh("kubectl label nodes --all topology.kubernetes.io/zone-; kubectl delete servicepool scratch");
     report.assert_skips(&[]);
     for name in [
         "controller-manager",
@@ -68,7 +69,7 @@ pub(crate) fn passes_with_all_components(cluster: &Cluster, meanwhile: impl FnOn
         report.assert_detail("components", &format!("kube-system/service-{name}:"));
     }
     report.assert_detail("pool", "the webhook filled");
-    report.assert_detail("conditions", "service-controller-manager followed");
+    report.assert_actors("the webhook", "service-controller-manager");
 }
 
 /// The JSON output of a run that exited with status 0.
