@@ -36,7 +36,7 @@ webhooks:
       service: {namespace: kube-system, name: service-webhook, path: /validate}
     failurePolicy: Ignore
     matchPolicy: Equivalent
-    sideEffects: None
+    sideEffects: NoneOnDryRun
     timeoutSeconds: 2
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [CREATE, UPDATE], scope: Namespaced}
@@ -54,7 +54,7 @@ webhooks:
       service: {namespace: kube-system, name: service-webhook, path: /validate}
     failurePolicy: Ignore
     matchPolicy: Equivalent
-    sideEffects: None
+    sideEffects: NoneOnDryRun
     timeoutSeconds: 1
     rules:
       - {apiGroups: [""], apiVersions: [v1], resources: [services], operations: [UPDATE], scope: Namespaced}

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use service_allocators::ServiceKey;
 use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, values_of};
 use tokio::time::Instant;
 
-use super::claim::{Claim, LONGEST_WRITE, Millis};
+use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use super::claims::Claims;
 use super::decide::{Decision, Doubt, Input};
 use super::review::{Change, Stage};
@@ -20,6 +21,8 @@ const WATCH_LAG: Duration = Duration::from_millis(250);
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
 /// When a claim expires, the requests of other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
+/// How many updates of one Service in a row may each leave new values of a pool under suspicion of a leak.
+const MAX_OVERTAKEN: usize = 2;
 
 pub(super) type Labels = BTreeMap<String, String>;
 
@@ -40,14 +43,17 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn new(stage: Stage, change: Arc<Change>, deadline: Instant) -> Self {
-        let (arrived, checked_version) = (Instant::now(), change.base().unwrap_or(0));
-        Self { stage, change, arrived, deadline, namespace: None, checked_version, is_superseded: false }
+        let arrived = Instant::now();
+        Self { stage, change, arrived, deadline, namespace: None, checked_version: 0, is_superseded: false }
     }
 
-    /// The cached version of the Service, if that suggests that another write has superseded the request.
+    /// The cached version of the Service, if that suggests that a create comes too late.
     pub(super) fn unchecked_version(&self, known: &Known) -> Option<u64> {
         let version = known.service(&self.change.key)?.version;
-        (self.stage == Stage::Mutate && !self.is_superseded && version > self.checked_version)
+        (self.stage == Stage::Mutate
+            && self.change.old.is_none()
+            && !self.is_superseded
+            && version > self.checked_version)
             .then_some(version)
     }
 
@@ -81,7 +87,7 @@ impl Job {
             return current[0].values.clone();
         }
         // Ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
-        let held = expired.into_iter().filter(|claim| claim.base.is_some() && !claim.is_failing);
+        let held = expired.into_iter().filter(|claim| claim.is_valid_update());
         let held = held.filter(|claim| claim.age(now) < LONGEST_WRITE);
         held.flat_map(|claim| claim.values.iter().copied())
             .filter(|value| value.kind() != Kind::Port)
@@ -150,16 +156,35 @@ impl Attempt {
     ) -> Self {
         let (change, at) = (&*job.change, time.as_millisecond());
         let earlier = job.earlier_claims(claims, known, at);
-        hints.preferred = [change.withdrawn.values.clone(), job.inherited(&earlier, at)].concat();
+        let overtaken = claims.overtaken(&change.key, known, at);
+        let mut rolled_back = claims.rolled_back(&change.key, known, at);
+        rolled_back.retain(|value| !hints.leaked.contains(value));
+        let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
+        let retried = retried_values(&change.key, &overtaken, claims, known, at);
+        hints.preferred =
+            [change.withdrawn.values.clone(), job.inherited(&earlier, at), rolled_back, retried].concat();
         hints.disposable = job.is_superseded;
+        let is_rejected = job.is_superseded && change.old.is_some();
         let namespace =
             job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
         let input = Input { known, change, namespace: &namespace, hints: &hints, now: time.as_second() };
-        let mut decision = input.decide(job.stage, share, &mut rand::rng());
+        let mut decision = if is_rejected {
+            input.reject_superseded(job.stage)
+        } else {
+            input.decide(job.stage, share, &mut rand::rng())
+        };
+
+        // An update that waited before each fallback could be overtaken again and again.
+        if !overtaken.is_empty() && !decision.rejects() {
+            decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
+        }
+        if awaits_rollback && !decision.chosen.is_empty() {
+            decision.doubt = decision.doubt.max(Some(Doubt::Cache));
+        }
 
         // Requests for one Service take turns. Only one of them can be stored, so the others would leak or withhold values.
         let is_in_flight = |claim: &Claim| claim.age(at) <= claim.lifetime() + HEAD_START;
-        if !decision.chosen.is_empty() && earlier.iter().any(is_in_flight) {
+        if !decision.chosen.is_empty() && !change.dry_run && earlier.iter().any(is_in_flight) {
             decision.doubt = Some(Doubt::Claims);
         }
         if !decision.chosen.is_empty() && change.withdrawn.values.is_empty() && !job.is_superseded {
@@ -172,8 +197,13 @@ impl Attempt {
             service: change.key.clone(),
             values: decision.claim.clone(),
             base: change.base(),
-            is_failing: input.is_expected_to_fail(),
-            has_conflicted: false,
+            outcome: if is_rejected {
+                Outcome::Rejected
+            } else if input.is_expected_to_fail() {
+                Outcome::Failing
+            } else {
+                Outcome::Unknown
+            },
         });
         Self { namespace, decision, claim, waits, at, hints, earlier }
     }
@@ -196,9 +226,7 @@ impl Attempt {
             return true;
         }
         let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
-        if !self.decision.exhausted.is_empty()
-            && self.hints.leaked.iter().any(|value| !leaked.contains(value))
-        {
+        if self.hints.leaked.iter().any(|value| !leaked.contains(value)) {
             return true;
         }
         let (key, pools) = (&job.change.key, known.pool_state());
@@ -213,10 +241,35 @@ impl Attempt {
     }
 }
 
+/// The values that a Service has to try again, although they may have leaked.
+///
+/// An update that a quota or another webhook denies looks like a leak if another write follows. A controller can repeat that pair
+/// of writes without end, and with new values each time it would put its whole pool under suspicion.
+fn retried_values(
+    service: &ServiceKey,
+    overtaken: &BTreeMap<u64, Vec<Value>>,
+    claims: &Claims,
+    known: &Known,
+    now: Millis,
+) -> Vec<Value> {
+    let pools = known.pool_state();
+    let is_in_pool = |value: &Value| pools.pool_of(*value).is_some();
+    if overtaken.values().filter(|values| values.iter().any(is_in_pool)).count() < MAX_OVERTAKEN {
+        return Vec::new();
+    }
+    let rivals = claims.all().filter(|claim| !claim.is_for(service));
+    let held: Vec<Value> = rivals.flat_map(|claim| claim.held(known, now)).collect();
+    let mut values: Vec<Value> = overtaken.values().flatten().copied().collect();
+    values.retain(|value| is_in_pool(value) && !held.contains(value));
+    values.sort_by_key(|value| (pools.last_owner(*value) != Some(service), *value));
+    values
+}
+
 /// No API shows the server's range of node ports, so a wrong flag shows only in valid requests that fail.
 fn wrong_range_warning(change: &Change, known: &Known, claims: &Claims) -> Option<String> {
-    let is_retried =
-        |claim: &&Claim| claim.is_for(&change.key) && claim.base == change.base() && !claim.is_failing;
+    let is_retried = |claim: &&Claim| {
+        claim.is_for(&change.key) && claim.base == change.base() && claim.outcome == Outcome::Unknown
+    };
     let mut lost = claims.all().filter(is_retried).flat_map(|claim| claim.never_stored(known));
     let port =
         lost.find(|value| value.kind() == Kind::Port && known.pool_state().pool_of(*value).is_none())?;

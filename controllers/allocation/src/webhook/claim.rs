@@ -29,8 +29,20 @@ const MAX_CLOCK_SKEW: Millis = 20_000;
 
 // These fields follow the values, where releases before 0.4.0 ignore them.
 const BASE_FIELD: &str = "base=";
-const FAILING_FIELD: &str = "failing";
-const CONFLICT_FIELD: &str = "conflicted";
+const OUTCOME_FIELDS: [(Outcome, &str); 3] =
+    [(Outcome::Failing, "failing"), (Outcome::Conflicted, "conflicted"), (Outcome::Rejected, "rejected")];
+
+/// What a replica knows about the end of a request, and others cannot learn from their watches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Unknown,
+    /// The API server is expected to reject the request, and so to free the values.
+    Failing,
+    /// Another write overtook the update after it was admitted.
+    Conflicted,
+    /// The validating stage rejected the update, so the API server frees the values.
+    Rejected,
+}
 
 /// The values of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,10 +54,7 @@ pub(super) struct Claim {
     pub(super) values: Vec<Value>,
     /// For an update, the resource version of the Service that it changes.
     pub(super) base: Option<u64>,
-    /// Whether the API server is expected to reject the request, and so to free the values.
-    pub(super) is_failing: bool,
-    /// Whether a replica saw another write overtake the update. A replica that starts later cannot find that out.
-    pub(super) has_conflicted: bool,
+    pub(super) outcome: Outcome,
 }
 
 impl fmt::Display for Claim {
@@ -58,11 +67,8 @@ impl fmt::Display for Claim {
         if let Some(base) = self.base {
             write!(f, " {BASE_FIELD}{base}")?;
         }
-        if self.is_failing {
-            write!(f, " {FAILING_FIELD}")?;
-        }
-        if self.has_conflicted {
-            write!(f, " {CONFLICT_FIELD}")?;
+        if let Some((_, field)) = OUTCOME_FIELDS.iter().find(|(outcome, _)| *outcome == self.outcome) {
+            write!(f, " {field}")?;
         }
         Ok(())
     }
@@ -75,14 +81,14 @@ impl Claim {
         let cursor =
             Cursor { services: fields.next()?.parse().ok()?, addresses: fields.next()?.parse().ok()? };
         let (namespace, name) = fields.next()?.split_once('/')?;
+        let outcome = OUTCOME_FIELDS.iter().find(|(_, name)| fields.clone().any(|field| field == *name));
         Some(Self {
             at,
             cursor,
             service: ServiceKey::new(namespace, name),
             values: fields.clone().filter_map(Value::parse).collect(),
-            base: fields.clone().find_map(|field| field.strip_prefix(BASE_FIELD)?.parse().ok()),
-            has_conflicted: fields.clone().any(|field| field == CONFLICT_FIELD),
-            is_failing: fields.any(|field| field == FAILING_FIELD),
+            base: fields.find_map(|field| field.strip_prefix(BASE_FIELD)?.parse().ok()),
+            outcome: outcome.map_or(Outcome::Unknown, |(outcome, _)| *outcome),
         })
     }
 
@@ -93,8 +99,8 @@ impl Claim {
         Duration::from_millis(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0))
     }
 
-    pub(super) const fn lifetime(&self) -> Duration {
-        if self.is_failing { SHORT_LIFETIME } else { LIFETIME }
+    pub(super) fn lifetime(&self) -> Duration {
+        if self.outcome == Outcome::Failing { SHORT_LIFETIME } else { LIFETIME }
     }
 
     pub(super) fn is_current(&self, now: Millis) -> bool {
@@ -112,16 +118,25 @@ impl Claim {
         let is_retry = self.base == earlier.base && self.is_for(&earlier.service) && earlier.at < self.at;
         let holds_addresses = earlier.is_valid_update() && earlier.age(self.at) < LONGEST_WRITE;
         let stays_safe = |value: &Value| {
-            matches!(value, Value::Port(_)) || (!self.is_failing && self.values.contains(value))
+            matches!(value, Value::Port(_)) || (self.is_valid_update() && self.values.contains(value))
         };
         is_retry
+            && ![self.outcome, earlier.outcome].contains(&Outcome::Rejected)
             && !earlier.is_current(self.at)
             && (!holds_addresses || earlier.values.iter().all(stays_safe))
     }
 
+    /// Whether this records the rejection of the update for which the mutating stage made `claim`.
+    pub(super) fn cancels(&self, claim: &Self) -> bool {
+        self.outcome == Outcome::Rejected
+            && claim.is_valid_update()
+            && self.base == claim.base
+            && claim.values.iter().any(|value| self.values.contains(value))
+    }
+
     /// Whether the request may still be stored.
     pub(super) fn is_open(&self, known: &Known) -> bool {
-        self.ended(known).is_none() && !self.is_superseded(known)
+        self.outcome != Outcome::Rejected && self.ended(known).is_none() && !self.is_superseded(known)
     }
 
     /// The values that the claim keeps from other requests.
@@ -161,12 +176,13 @@ impl Claim {
     pub(super) fn matters(&self, known: &Known, now: Millis) -> bool {
         self.is_current(now)
             || self.is_overdue(known, now)
+            || (self.outcome == Outcome::Rejected && self.age(now) < UNSETTLED)
             || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(known))
             || self.leaked(known, now).next().is_some()
     }
 
-    const fn is_valid_update(&self) -> bool {
-        self.base.is_some() && !self.is_failing
+    pub(super) const fn is_valid_update(&self) -> bool {
+        self.base.is_some() && matches!(self.outcome, Outcome::Unknown | Outcome::Conflicted)
     }
 
     fn may_have_conflicted(&self, known: &Known, now: Millis) -> bool {
@@ -175,7 +191,8 @@ impl Claim {
             return false;
         }
         let superseded = self.base.and_then(|base| known.releases.superseded_ago(base));
-        superseded.map_or(self.has_conflicted, |ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
+        superseded
+            .map_or(self.outcome == Outcome::Conflicted, |ago| age.saturating_sub(ago) < CONFLICT_WINDOW)
     }
 
     /// Whether the Service has been written since the request read it, by this request or by another.

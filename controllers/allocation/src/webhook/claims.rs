@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use super::claim::{Claim, Millis};
+use super::claim::{Claim, Millis, Outcome};
 use crate::ledger::{Known, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
@@ -53,13 +53,16 @@ impl Claims {
         let mut own = self.own.clone();
         own.retain(|claim| {
             let is_needed = || claim.matters(known, now) || self.overrides_another(claim, known, now);
-            claim.is_current(now) || (is_needed() && !self.is_replaced(claim))
+            (claim.is_current(now) || (is_needed() && !self.is_replaced(claim))) && !self.is_cancelled(claim)
         });
         // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
         for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
-            let marked = Claim { has_conflicted: true, ..claim.clone() };
+            let marked = Claim { outcome: Outcome::Conflicted, ..claim.clone() };
             if own.contains(claim) || !claim.is_current(now) {
-                own.retain(|own| own != claim && *own != marked);
+                let is_repeated = |own: &Claim| {
+                    own.outcome == Outcome::Conflicted && own.at <= claim.at && own.values == claim.values
+                };
+                own.retain(|own| own != claim && !is_repeated(own));
                 own.push(marked);
             }
         }
@@ -74,15 +77,20 @@ impl Claims {
         self.all().any(|later| later.replaces(claim))
     }
 
+    fn is_cancelled(&self, claim: &Claim) -> bool {
+        claim.is_valid_update() && self.all().any(|rejection| rejection.cancels(claim))
+    }
+
     /// All known claims, including those that have ended.
     pub(super) fn all(&self) -> impl Iterator<Item = &Claim> {
         self.own.iter().chain(&self.others)
     }
 
-    /// The claims that matter and have not been replaced.
+    /// The claims that matter and have been neither replaced nor cancelled.
     fn effective(&self, known: &Known, now: Millis) -> impl Iterator<Item = &Claim> {
         self.all().filter(move |claim| {
-            claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim))
+            (claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim)))
+                && !self.is_cancelled(claim)
         })
     }
 
@@ -111,6 +119,30 @@ impl Claims {
         own.filter(|claim| claim.is_open(known)).cloned().collect()
     }
 
+    /// The values that the API server frees because an update of this Service has just been rejected.
+    pub(super) fn rolled_back(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Value> {
+        self.all()
+            .filter(|claim| {
+                claim.outcome == Outcome::Rejected && claim.is_for(service) && claim.is_current(now)
+            })
+            .flat_map(|claim| claim.never_stored(known))
+            .collect()
+    }
+
+    /// The values of each update of this Service that was overtaken since its values last changed, by the update's base.
+    pub(super) fn overtaken(
+        &self,
+        service: &ServiceKey,
+        known: &Known,
+        now: Millis,
+    ) -> BTreeMap<u64, Vec<Value>> {
+        self.all()
+            .filter(|claim| claim.is_for(service) && !self.is_cancelled(claim) && !self.is_replaced(claim))
+            .filter_map(|claim| Some((claim.base?, claim.leaked(known, now).collect::<Vec<_>>())))
+            .filter(|(base, values)| !values.is_empty() && known.releases.kept_values_since(service, *base))
+            .collect()
+    }
+
     /// Whether another replica holds the value for another Service.
     pub(super) fn is_contested(
         &self,
@@ -119,9 +151,11 @@ impl Claims {
         known: &Known,
         now: Millis,
     ) -> bool {
-        let mut rivals =
-            self.others.iter().filter(|claim| claim.values.contains(&value) && !claim.is_for(service));
-        rivals.any(|claim| claim.held(known, now).any(|held| held == value) && !self.is_replaced(claim))
+        self.others
+            .iter()
+            .filter(|claim| claim.values.contains(&value) && !claim.is_for(service))
+            .filter(|claim| !self.is_replaced(claim) && !self.is_cancelled(claim))
+            .any(|claim| claim.held(known, now).any(|held| held == value))
     }
 
     /// The annotations to merge into the Lease; `None` removes one.
@@ -187,15 +221,7 @@ mod tests {
 
     fn create(values: &[Value]) -> Claim {
         let (cursor, service) = (Cursor { services: 7, addresses: 9 }, ServiceKey::new("shop", "web"));
-        Claim {
-            at: NOW,
-            cursor,
-            service,
-            values: values.to_vec(),
-            base: None,
-            is_failing: false,
-            has_conflicted: false,
-        }
+        Claim { at: NOW, cursor, service, values: values.to_vec(), base: None, outcome: Outcome::Unknown }
     }
 
     fn update(values: &[Value]) -> Claim {
@@ -266,7 +292,7 @@ mod tests {
     #[test]
     fn only_a_valid_update_that_another_write_overtook_leaks() {
         let valid = reading(update(&[PORT]), NOW);
-        let invalid = reading(Claim { is_failing: true, ..update(&[PORT]) }, NOW);
+        let invalid = reading(Claim { outcome: Outcome::Failing, ..update(&[PORT]) }, NOW);
         ledger().with(|known| {
             store(known, 7, 30000);
             assert_eq!(valid.leaked(known, NOW), [], "it may still be stored");
@@ -294,6 +320,20 @@ mod tests {
     }
 
     #[test]
+    fn an_update_that_another_replica_rejected_has_not_leaked() {
+        let mut second = reading(Claim { outcome: Outcome::Rejected, ..update(&[PORT]) }, NOW);
+        second.add(update(&[PORT]));
+        ledger().with(|known| {
+            store(known, 7, 30000);
+            store(known, 8, 30000);
+            assert_eq!((second.leaked(known, NOW), second.pending(known, NOW)), (vec![], vec![PORT]));
+            assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), known, NOW), [PORT]);
+            second.expire(known, NOW);
+            assert_eq!(second.own, []);
+        });
+    }
+
+    #[test]
     fn an_old_claim_does_not_replace_a_new_one() {
         let mut second = reading(create(&[PORT]), NOW);
         second.add(Claim { at: NOW - 100_000, ..create(&[Value::Port(30002)]) });
@@ -309,7 +349,7 @@ mod tests {
     fn a_retry_does_not_end_the_hold_on_an_address() {
         let address = Value::parse("10.96.0.5").unwrap();
         let mut second = reading(update(&[address]), NOW);
-        second.add(Claim { at: EXPIRED, is_failing: true, ..update(&[address]) });
+        second.add(Claim { at: EXPIRED, outcome: Outcome::Failing, ..update(&[address]) });
         ledger().with(|known| {
             store(known, 7, 30000);
             assert_eq!(second.pending(known, NOW + 20_000), [address]);
@@ -328,7 +368,7 @@ mod tests {
     fn a_leak_outlives_the_annotation_of_a_dead_replica() {
         let now = NOW + 5 * EPOCH;
         let (mut second, mut third) =
-            (reading(Claim { has_conflicted: true, ..update(&[PORT]) }, now), Claims::new(3));
+            (reading(Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) }, now), Claims::new(3));
         ledger().with(|known| {
             store(known, 8, 30000);
             second.expire(known, now);

@@ -22,6 +22,7 @@ pub(super) fn decision(stage: Stage, change: &Change, decision: &Decision) {
         Verdict::Set(_) => ("chose values for a Service", decision.warnings.first()),
         Verdict::LeaveAlone => ("admitted a Service with a warning", decision.warnings.first()),
         Verdict::Refuse(why) => ("rejected a Service", Some(why)),
+        Verdict::Superseded => ("asked for a retry of an update that another write overtook", None),
         Verdict::Exists(_) => ("rejected a Service", None),
     };
     tracing::info!(

@@ -65,7 +65,7 @@ impl WebhookMetrics {
 
     pub(super) fn count(&self, webhook: Stage, verdict: &Verdict, took: Duration) {
         let outcome = match verdict {
-            Verdict::LeaveAlone | Verdict::Exists(_) => AnswerKind::LeftAlone,
+            Verdict::LeaveAlone | Verdict::Exists(_) | Verdict::Superseded => AnswerKind::LeftAlone,
             Verdict::Set(_) => AnswerKind::Steered,
             Verdict::Refuse(_) => AnswerKind::Refused,
         };

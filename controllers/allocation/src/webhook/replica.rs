@@ -149,10 +149,16 @@ impl Replica {
         deadline: Instant,
     ) -> Result<Decision, ReviewError> {
         self.caches_filled(deadline).await?;
+        let mut job = Job::new(stage, Arc::clone(change), deadline);
+        if stage == Stage::Validate
+            && self.could_leak_from_a_pool(change)
+            && let Some(superseded) = self.decide_if_superseded(&job).await?
+        {
+            return Ok(superseded);
+        }
         if self.webhook.is_trivial(stage, change) {
             return Ok(Decision::default());
         }
-        let mut job = Job::new(stage, Arc::clone(change), deadline);
         let mut decision = self.decide_job(&mut job).await?;
         if decision.rejects() && !decision.exhausted.is_empty() {
             let confirmation = self.confirmer.confirm(&decision.exhausted, job.arrived);
@@ -169,7 +175,17 @@ impl Replica {
         Ok(decision)
     }
 
-    /// Decides from the cache, but reads the Service whenever the cache has a newer one than the request.
+    /// Whether the request is an update that adds a value of a pool.
+    fn could_leak_from_a_pool(&self, change: &Change) -> bool {
+        let is_in_pool =
+            |value| self.webhook.ledger.with(|known| known.pool_state().pool_of(value).is_some());
+        change.old.is_some()
+            && !change.dry_run
+            && !is_system_service(&change.key)
+            && change.added(&change.new).into_iter().any(is_in_pool)
+    }
+
+    /// Decides from the cache, but reads the Service if the request would create one that the cache has.
     async fn decide_job(&self, job: &mut Job) -> Result<Decision, ReviewError> {
         loop {
             if let Some(version) = self.webhook.ledger.with(|known| job.unchecked_version(known)) {
@@ -192,8 +208,8 @@ impl Replica {
 
     /// Reads the Service, and decides the request if another write has superseded it.
     ///
-    /// The API server allocates for such a request, fails to store it, and repeats it on the new Service. A rejection would
-    /// prevent that. So the request gets values that the pools will not miss when they leak.
+    /// The API server would allocate for such an update, fail to store it, and leak the values. It frees them if the update is
+    /// rejected instead.
     async fn decide_if_superseded(&self, job: &Job) -> Result<Option<Decision>, ReviewError> {
         let (key, ledger) = (&job.change.key, &self.webhook.ledger);
         if !dns_label(key.name()).is_empty() {
@@ -214,7 +230,7 @@ impl Replica {
     }
 
     async fn decide_superseded(&self, job: &Job) -> Result<Decision, ReviewError> {
-        if job.stage == Stage::Validate {
+        if job.stage == Stage::Validate && job.change.old.is_none() {
             return Ok(Decision::default());
         }
         Ok(self.submit(Job { is_superseded: true, ..job.clone() }).await?.unwrap_or_default())

@@ -85,6 +85,8 @@ pub(super) enum Verdict {
     Refuse(String),
     /// A Service of this name exists: the 409 that the API server would return.
     Exists(String),
+    /// The update is based on an outdated Service. The API server repeats a first attempt, and client-go retries a later one.
+    Superseded,
 }
 
 /// What a review is about.
@@ -198,7 +200,7 @@ pub(super) fn read(stage: Stage, body: &[u8]) -> Result<(String, Subject), Malfo
 /// Encodes the response. kube's type is not used because it writes `patch` as an array of numbers instead of base64.
 pub(super) fn respond(uid: &str, verdict: &Verdict, warnings: &[String]) -> Vec<u8> {
     let mut response =
-        json!({"uid": uid, "allowed": !matches!(verdict, Verdict::Refuse(_) | Verdict::Exists(_))});
+        json!({"uid": uid, "allowed": matches!(verdict, Verdict::LeaveAlone | Verdict::Set(_))});
     if !warnings.is_empty() {
         response["warnings"] = warnings.into();
     }
@@ -213,6 +215,12 @@ pub(super) fn respond(uid: &str, verdict: &Verdict, warnings: &[String]) -> Vec<
             response["status"] = json!({
                 "status": "Failure", "message": format!("services \"{name}\" already exists"), "reason": "AlreadyExists",
                 "details": {"name": name, "kind": "services"}, "code": 409,
+            });
+        }
+        Verdict::Superseded => {
+            response["status"] = json!({
+                "status": "Failure", "message": "another client changed the Service during this update; please try again",
+                "reason": "TooManyRequests", "details": {"retryAfterSeconds": 1}, "code": 429,
             });
         }
         Verdict::Refuse(message) => {

@@ -255,15 +255,25 @@ fn address_of(spec: &Value) -> &str {
 }
 
 /// Like [`Client::call`], with the response's headers. A PATCH with a `fieldManager` is a server-side apply.
+///
+/// As client-go does, it retries up to ten times if the server asks for that.
 async fn send(client: &Client, method: &str, path: &str, body: &Value) -> Answer {
     let content_type = match method {
         "PATCH" if path.contains("fieldManager") => "application/apply-patch+yaml",
         "PATCH" => "application/merge-patch+json",
         _ => "application/json",
     };
-    let mut request = request(method, path, body.to_string().into()).unwrap();
-    request.headers_mut().insert("content-type", content_type.parse().unwrap());
-    client.send(request).await.unwrap()
+    let mut retries = 0..10;
+    loop {
+        let mut request = request(method, path, body.to_string().into()).unwrap();
+        request.headers_mut().insert("content-type", content_type.parse().unwrap());
+        let answer = client.send(request).await.unwrap();
+        let pause =
+            answer.headers.get("retry-after").filter(|_| answer.code == 429 && retries.next().is_some());
+        let Some(seconds) = pause else { return answer };
+        println!("{method} {path} is retried after a 429");
+        tokio::time::sleep(std::time::Duration::from_secs(seconds.to_str().unwrap().parse().unwrap())).await;
+    }
 }
 
 async fn succeed(client: &Client, method: &str, path: &str, body: &Value) -> Value {

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
 use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS};
 
-use super::other_webhooks::{EARLIER, OtherWebhooks, VALIDATING, instructing};
+use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
 use super::*;
 
 #[tokio::test]
@@ -18,22 +18,26 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     let others = OtherWebhooks::install(&cluster).await;
     // A request must not succeed merely because the webhook timed out.
     cluster.configure(&json!({"failurePolicy": "Fail", "timeoutSeconds": 8})).await;
-    let reserved = [("early", 31110), ("late", 31111)]
+    let reserved = [("early", 31110), ("late", 31111), ("middle", 31112)]
         .map(|(name, port)| json!({"namespace": "reserved", "name": name, "nodePort": port}));
     for (name, spec) in [
-        ("reserved", json!({"nodePorts": [span(31110, 31111)], "reservations": reserved})),
+        ("reserved", json!({"nodePorts": [span(31110, 31112)], "reservations": reserved})),
         ("leak", json!({"nodePorts": [span(31200, 31203)], "fallback": "Allowed"})),
         ("cool", json!({"nodePorts": [span(31300, 31301)], "coolDownSeconds": 600})),
         ("invalid", json!({"nodePorts": [span(31400, 31405)]})),
         ("denied", json!({"nodePorts": [span(31500, 31505)]})),
         ("twins", json!({"nodePorts": [span(31600, 31601)]})),
+        ("loop", json!({"nodePorts": [span(31700, 31703)], "fallback": "Allowed"})),
+        ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
     }
     cluster.synced().await;
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
-    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 6] = [
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 8] = [
+        ("loop", denials_between_other_writes_do_not_fill_the_pool(&cluster).boxed_local()),
+        ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
         ("reserved", a_conflict_spares_a_reserved_port_or_is_explained(&cluster, &others).boxed_local()),
         ("leak", a_leaked_port_is_skipped(&cluster, &others).boxed_local()),
         ("cool", a_leaked_previous_port_is_skipped(&cluster, &others).boxed_local()),
@@ -82,6 +86,11 @@ async fn conflicting_update(
     let update = held(webhook, &json!({"type": "NodePort"}));
     let annotation = json!({"metadata": {"annotations": {"owner": "another client"}}});
     let [update, annotate] = [&update, &annotation].map(|body| patch(cluster, namespace, name, body));
+    let annotate = async {
+        // Validating webhooks run concurrently. Ours would see a write that came before its timeout, and prevent the leak.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        annotate.await
+    };
     let (update, annotate) = others.holding(name, update, annotate).await;
     assert_eq!(annotate.code, 200, "{}", annotate.json());
     update
@@ -92,11 +101,39 @@ async fn a_conflict_spares_a_reserved_port_or_is_explained(cluster: &Cluster, ot
     let early = conflicting_update(cluster, others, EARLIER, ("reserved", "early")).await.json();
     assert_eq!(early["spec"]["ports"][0]["nodePort"], 31110, "{early}");
 
+    cluster.create("reserved", "middle", &json!({})).await;
+    let middle = conflicting_update(cluster, others, LATER, ("reserved", "middle")).await.json();
+    assert_eq!(middle["spec"]["ports"][0]["nodePort"], 31112, "{middle}");
+
     // Here the server has already allocated the port when the other write arrives, and nothing but its repair loop can free it.
     cluster.create("reserved", "late", &json!({})).await;
     let late = conflicting_update(cluster, others, VALIDATING, ("reserved", "late")).await;
     assert_eq!(late.code, 422);
     assert!(late.warnings().concat().contains("31111 may still be allocated to an update"), "{late:?}");
+}
+
+async fn an_overtaken_update_gets_the_last_port(cluster: &Cluster, others: &OtherWebhooks) {
+    cluster.create("undone", "overtaken", &json!({})).await;
+    let updated = conflicting_update(cluster, others, LATER, ("undone", "overtaken")).await;
+    assert_eq!((port_of(&updated.json()["spec"]), updated.warnings().len()), (31800, 0), "{updated:?}");
+}
+
+/// A controller's update is denied, and it records each failure in the Service.
+async fn denials_between_other_writes_do_not_fill_the_pool(cluster: &Cluster) {
+    cluster.create("loop", "looping", &json!({})).await;
+    let update = json!({"spec": {"type": "NodePort"}});
+    let denied = instructing(update.clone(), VALIDATING, &json!({"deny": true}));
+    for failures in 1..=6 {
+        assert_eq!(patch(cluster, "loop", "looping", &denied).await.code, 400);
+        let note = json!({"metadata": {"annotations": {"failures": failures.to_string()}}});
+        assert_eq!(patch(cluster, "loop", "looping", &note).await.code, 200);
+    }
+    let mut ports = BTreeSet::new();
+    for name in ["first", "second"] {
+        ports.insert(port_of(&cluster.create("loop", name, &node_port(0)).await));
+    }
+    ports.insert(port_of(&patch(cluster, "loop", "looping", &update).await.json()["spec"]));
+    assert_eq!(ports.range(31700..=31703).count(), 3, "{ports:?}");
 }
 
 async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {

@@ -5,6 +5,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 use service_client::objects::ObjectKind;
 use tokio::time::Instant;
@@ -49,6 +50,8 @@ pub(crate) struct Releases {
     last_used: HashMap<Value, Instant>,
     /// When each resource version of a Service was replaced or deleted.
     superseded: HashMap<u64, Instant>,
+    /// The last version of each Service before its values changed, and when that was seen.
+    changed: HashMap<ServiceKey, (u64, Instant)>,
     /// The node ports that were released last, oldest first.
     ports: VecDeque<(Value, Instant)>,
 }
@@ -73,6 +76,7 @@ impl Releases {
         if is_restored {
             self.recent.clear();
             self.superseded.clear();
+            self.changed.clear();
         }
     }
 
@@ -94,6 +98,18 @@ impl Releases {
     pub(super) fn supersede(&mut self, version: u64) {
         make_room(&mut self.superseded, |at| *at);
         self.superseded.insert(version, Instant::now());
+    }
+
+    /// Records that the write after this version changed the values of the Service, or deleted it.
+    pub(super) fn change_values(&mut self, service: &ServiceKey, version: u64) {
+        make_room(&mut self.changed, |(_, at)| *at);
+        self.changed.insert(service.clone(), (version, Instant::now()));
+    }
+
+    /// Whether the Service was seen to be written after this version, and no such write changed its values.
+    pub(crate) fn kept_values_since(&self, service: &ServiceKey, version: u64) -> bool {
+        self.superseded.contains_key(&version)
+            && self.changed.get(service).is_none_or(|(last, _)| *last < version)
     }
 
     /// How long ago a Service ceased to have this resource version, if that was seen.

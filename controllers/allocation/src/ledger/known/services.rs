@@ -128,6 +128,9 @@ impl Known {
         }
         if let Some(old) = old.filter(|_| self.mode == Mode::Admit) {
             self.releases.supersede(old.version);
+            if new.is_none_or(|new| new.values().ne(old.values())) {
+                self.releases.change_values(key, old.version);
+            }
             for value in old.values().filter(|value| !is_kept(*value)) {
                 self.releases.record(value).services = old.version;
             }

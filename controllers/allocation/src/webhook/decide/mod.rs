@@ -111,6 +111,20 @@ impl Input<'_> {
         }
     }
 
+    /// Rejects an update that another write has superseded. By the validating stage, the API server has allocated its values.
+    pub(super) fn reject_superseded(&self, stage: Stage) -> Decision {
+        Decision {
+            verdict: Verdict::Superseded,
+            claim: if stage == Stage::Validate && !self.change.dry_run {
+                self.requested()
+            } else {
+                Vec::new()
+            },
+            reasons: vec![Reason { value: None, pool: None, rule: "Superseded" }],
+            ..Decision::default()
+        }
+    }
+
     fn mutate(&self, share: Share, rng: &mut impl Rng) -> Decision {
         let checked = self.check(&self.requested());
         if checked.rejects() {

@@ -38,11 +38,6 @@ impl Record<'_> {
         self.code < 300
     }
 
-    /// Whether the response names a value. kube-apiserver has no field for the value that it could not allocate.
-    pub(super) fn names(&self, value: &impl fmt::Display) -> bool {
-        self.message.contains(&format!(" {value}: "))
-    }
-
     pub(super) fn is_for(&self, sequence: &Sequence) -> bool {
         std::ptr::eq(self.sequence, sequence)
     }

@@ -150,10 +150,7 @@ impl Run<'_> {
         let pairs = self.records.iter().zip(&bare.records);
         pairs
             .filter(|(ours, bare)| {
-                ours.code != bare.code
-                    && !self.is_forbidden(ours)
-                    && !self.met_slow_release(ours)
-                    && !self.met_unclaimed_value(ours)
+                ours.code != bare.code && !self.is_forbidden(ours) && !self.met_slow_release(ours)
             })
             .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
             .collect()
@@ -182,19 +179,6 @@ impl Run<'_> {
         matches!(request.code, 422 | 500)
             && self.is_short(request, Kind::Port)
             && self.records.iter().any(is_slow_release)
-    }
-
-    /// A documented limit: during an outage, kube-apiserver can take a value of the pool for another Service, and leak it unseen.
-    fn met_unclaimed_value(&self, request: &Record<'_>) -> bool {
-        let is_stranger = |other: &Record<'_>| {
-            other.script.namespace != request.script.namespace || !other.sequence.is_member
-        };
-        self.records
-            .iter()
-            .filter(|other| is_stranger(other) && self.met_outage(other))
-            .flat_map(|other| &other.testimony.attempts)
-            .flat_map(|attempt| &attempt.allocated)
-            .any(|value| request.script.pool.contains(*value) && request.names(value))
     }
 
     /// A Service whose reserved value is taken is rejected rather than given another.
