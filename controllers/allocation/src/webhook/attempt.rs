@@ -10,7 +10,7 @@ use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, values_of};
 use tokio::time::Instant;
 
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
-use super::claims::Claims;
+use super::claims::{Claims, MAX_OVERTAKEN};
 use super::decide::{Decision, Doubt, Input};
 use super::review::{Change, Stage};
 use crate::ledger::{Known, LONGEST_REQUEST, SLOW_RELEASE};
@@ -19,10 +19,10 @@ use crate::ledger::{Known, LONGEST_REQUEST, SLOW_RELEASE};
 const WATCH_LAG: Duration = Duration::from_millis(250);
 /// How long a request waits for the API server to respond, or for a leftover IPAddress to be deleted.
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
+/// The time that the API server gets even when a request has reached its deadline.
+pub(super) const LAST_CALL: Duration = Duration::from_millis(500);
 /// When a claim expires, the requests of other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
-/// How many updates of one Service in a row may each leave new values of a pool under suspicion of a leak.
-const MAX_OVERTAKEN: usize = 2;
 
 pub(super) type Labels = BTreeMap<String, String>;
 
@@ -134,6 +134,8 @@ pub(super) fn attempt<'a>(
 
     let decide_and_claim = |job| {
         let attempt = Attempt::new(job, known, claims, hints.clone(), share, time);
+        // A dry run claims nothing, but it fails if another request takes its values meanwhile.
+        known.releases.mark_used(attempt.decision.chosen.iter().copied());
         if let Some(claim) = &attempt.claim {
             for value in &claim.values {
                 known.live.pools.hold(*value, Seconds::MAX);
@@ -158,6 +160,7 @@ impl Attempt {
         let earlier = job.earlier_claims(claims, known, at);
         let overtaken = claims.overtaken(&change.key, known, at);
         let mut rolled_back = claims.rolled_back(&change.key, known, at);
+        let is_repeated = !overtaken.is_empty() || !rolled_back.is_empty();
         rolled_back.retain(|value| !hints.leaked.contains(value));
         let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
         let retried = retried_values(&change.key, &overtaken, claims, known, at);
@@ -168,14 +171,18 @@ impl Attempt {
         let namespace =
             job.namespace.as_ref().unwrap_or_else(|| known.labels(change.key.namespace())).clone();
         let input = Input { known, change, namespace: &namespace, hints: &hints, now: time.as_second() };
-        let mut decision = if is_rejected {
-            input.reject_superseded(job.stage)
-        } else {
-            input.decide(job.stage, share, &mut rand::rng())
-        };
+        let mut decision =
+            if is_rejected && job.stage == Stage::Validate && Instant::now() + LAST_CALL > job.deadline {
+                // The API server may ignore so late a rejection. Its values would then leak, although the Lease calls them free.
+                Decision::default()
+            } else if is_rejected {
+                input.reject_superseded(job.stage)
+            } else {
+                input.decide(job.stage, share, &mut rand::rng())
+            };
 
         // An update that waited before each fallback could be overtaken again and again.
-        if !overtaken.is_empty() && !decision.rejects() {
+        if is_repeated && !decision.rejects() {
             decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
         }
         if awaits_rollback && !decision.chosen.is_empty() {
@@ -241,10 +248,7 @@ impl Attempt {
     }
 }
 
-/// The values that a Service has to try again, although they may have leaked.
-///
-/// An update that a quota or another webhook denies looks like a leak if another write follows. A controller can repeat that pair
-/// of writes without end, and with new values each time it would put its whole pool under suspicion.
+/// The values to choose again for a Service whose updates keep being denied. With new ones each time, its claims would fill a pool.
 fn retried_values(
     service: &ServiceKey,
     overtaken: &BTreeMap<u64, Vec<Value>>,
@@ -252,25 +256,22 @@ fn retried_values(
     known: &Known,
     now: Millis,
 ) -> Vec<Value> {
-    let pools = known.pool_state();
-    let is_in_pool = |value: &Value| pools.pool_of(*value).is_some();
-    if overtaken.values().filter(|values| values.iter().any(is_in_pool)).count() < MAX_OVERTAKEN {
+    if overtaken.len() < MAX_OVERTAKEN {
         return Vec::new();
     }
+    let pools = known.pool_state();
     let rivals = claims.all().filter(|claim| !claim.is_for(service));
     let held: Vec<Value> = rivals.flat_map(|claim| claim.held(known, now)).collect();
     let mut values: Vec<Value> = overtaken.values().flatten().copied().collect();
-    values.retain(|value| is_in_pool(value) && !held.contains(value));
+    values.retain(|value| pools.pool_of(*value).is_some() && !held.contains(value));
     values.sort_by_key(|value| (pools.last_owner(*value) != Some(service), *value));
     values
 }
 
 /// No API shows the server's range of node ports, so a wrong flag shows only in valid requests that fail.
 fn wrong_range_warning(change: &Change, known: &Known, claims: &Claims) -> Option<String> {
-    let is_retried = |claim: &&Claim| {
-        claim.is_for(&change.key) && claim.base == change.base() && claim.outcome == Outcome::Unknown
-    };
-    let mut lost = claims.all().filter(is_retried).flat_map(|claim| claim.never_stored(known));
+    let is_retried = |claim: &&Claim| claim.base == change.base() && claim.outcome == Outcome::Unknown;
+    let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(known));
     let port =
         lost.find(|value| value.kind() == Kind::Port && known.pool_state().pool_of(*value).is_none())?;
     Some(format!(

@@ -17,7 +17,7 @@ use service_client::error::with_causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::attempt::{API_WAIT, Attempt, Job, Labels, attempt};
+use super::attempt::{API_WAIT, Attempt, Job, LAST_CALL, Labels, attempt};
 use super::claims::Claims;
 use super::decide::Decision;
 use super::metrics::WebhookMetrics;
@@ -30,8 +30,6 @@ use crate::objects::Stored;
 pub(super) const BATCH: usize = 64;
 /// How often a waiting request is decided again.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
-/// The time that the API server gets even when a request has reached its deadline.
-const LAST_CALL: Duration = Duration::from_millis(500);
 const MANAGER: &str = "service-webhook";
 
 /// A job and where its decision goes. There is none if another write may have superseded the request.
@@ -86,7 +84,7 @@ impl Batcher {
         let unread = jobs.iter().filter(|job| by_namespace && job.namespace.is_none());
         let unread = unread.map(|job| job.change.key.namespace().to_owned()).collect();
         let exchanges = attempts.iter().any(Attempt::needs_exchange);
-        let namespaces = self.namespaces.clone();
+        let (namespaces, was_isolated) = (self.namespaces.clone(), self.isolated);
         let (labels, ()) = tokio::join!(read_labels(&namespaces, unread, deadline), async {
             if exchanges {
                 self.exchange(deadline).await;
@@ -101,6 +99,9 @@ impl Batcher {
                 .namespace
                 .get_or_insert_with(|| labels.get(key.namespace()).unwrap_or(&attempt.namespace).clone());
             let is_relabelled = *current != attempt.namespace;
+            // One slow write of the Lease is no reason to risk a collision, if the request has time for another.
+            let is_unchecked =
+                self.isolated && !was_isolated && attempt.claim.is_some() && Instant::now() < job.deadline;
             // The decision is checked against all claims but its own.
             if let Some(claim) = &attempt.claim {
                 self.claims.lock().withdraw(claim);
@@ -114,7 +115,7 @@ impl Batcher {
             // A reply fails if the API server has given up.
             if may_be_superseded {
                 let _ = reply.send(None);
-            } else if is_relabelled || is_contested {
+            } else if is_relabelled || is_contested || is_unchecked {
                 pause = Duration::ZERO;
                 again.push((job, reply));
             } else if attempt.waits {

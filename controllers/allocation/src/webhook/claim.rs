@@ -152,9 +152,10 @@ impl Claim {
     /// Whether the claim has expired although its request may still be in flight.
     pub(super) fn is_overdue(&self, known: &Known, now: Millis) -> bool {
         // The end of a claim that is older than the last list may have been missed.
-        let watched = known.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
+        let watched = || known.releases.listed.map_or(Duration::MAX, |at| at.elapsed());
         !self.is_current(now)
-            && self.age(now) < watched.min(LONGEST_REQUEST)
+            && self.age(now) < LONGEST_REQUEST
+            && self.age(now) < watched()
             && self.ended(known).is_none()
             && !self.values.iter().all(|value| known.is_stored(*value))
     }
@@ -176,7 +177,6 @@ impl Claim {
     pub(super) fn matters(&self, known: &Known, now: Millis) -> bool {
         self.is_current(now)
             || self.is_overdue(known, now)
-            || (self.outcome == Outcome::Rejected && self.age(now) < UNSETTLED)
             || (self.age(now) < LONGEST_WRITE && self.is_valid_update() && self.is_open(known))
             || self.leaked(known, now).next().is_some()
     }

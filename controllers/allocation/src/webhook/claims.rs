@@ -3,33 +3,61 @@
 //! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas'
 //! claims as of that write, so of two replicas that claim one value, the second finds out before it responds.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use foldhash::HashMap;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
-use super::claim::{Claim, Millis, Outcome};
+use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use crate::ledger::{Known, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
 /// The size at which an annotation omits older claims. All annotations of an object are limited to 256 KiB.
 const MAX_BYTES: usize = 16 * 1024;
+/// An update that a quota or another webhook denies looks like a leak if another write follows. After a real conflict, the
+/// repetition succeeds. So this many overtaken updates of one Service in a row count as denied.
+pub(super) const MAX_OVERTAKEN: usize = 2;
 const PREFIX: &str = "claims.service-control-plane.io/";
+
+/// Claims by Service. Only the claims of one Service affect each other.
+#[derive(Debug, Default)]
+struct ByService(HashMap<ServiceKey, Vec<Claim>>);
+
+impl ByService {
+    fn of(&self, service: &ServiceKey) -> &[Claim] {
+        self.0.get(service).map_or(&[], Vec::as_slice)
+    }
+
+    fn of_mut(&mut self, service: &ServiceKey) -> &mut Vec<Claim> {
+        self.0.entry(service.clone()).or_default()
+    }
+
+    fn push(&mut self, claim: Claim) {
+        self.of_mut(&claim.service).push(claim);
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Claim> {
+        self.0.values().flatten()
+    }
+}
 
 /// The claims of all replicas, as one replica knows them.
 #[derive(Debug)]
 pub(super) struct Claims {
     replica: String,
-    /// Those that this replica publishes. If they do not all fit, the first are omitted.
-    own: Vec<Claim>,
-    others: Vec<Claim>,
+    /// Those that this replica publishes. If they do not all fit, the oldest are omitted.
+    own: ByService,
+    others: ByService,
     obsolete: Vec<String>,
 }
 
 impl Claims {
     pub(super) fn new(replica: u64) -> Self {
-        Self { replica: format!("{replica:016x}"), own: Vec::new(), others: Vec::new(), obsolete: Vec::new() }
+        let (own, others) = (ByService::default(), ByService::default());
+        Self { replica: format!("{replica:016x}"), own, others, obsolete: Vec::new() }
     }
 
     pub(super) fn add(&mut self, claim: Claim) {
@@ -37,94 +65,121 @@ impl Claims {
     }
 
     pub(super) fn withdraw(&mut self, claim: &Claim) {
-        self.own.retain(|own| own != claim);
+        self.own.of_mut(&claim.service).retain(|own| own != claim);
     }
 
     /// Gives up values that a reinvocation no longer chose.
     pub(super) fn release(&mut self, service: &ServiceKey, is_unused: impl Fn(&Value) -> bool) {
-        for claim in self.own.iter_mut().filter(|claim| claim.service == *service) {
+        for claim in self.own.of_mut(service) {
             claim.values.retain(|value| !is_unused(value));
         }
     }
 
-    /// Forgets the claims that no longer matter. A retry is kept for as long as another replica publishes the claim that it
-    /// replaces, because that one would otherwise look like a leak.
+    /// Forgets the claims that no longer matter. A retry or a rejection is kept for as long as another replica publishes the claim
+    /// that it overrides, because that one would otherwise look like a leak.
     pub(super) fn expire(&mut self, known: &Known, now: Millis) {
-        let mut own = self.own.clone();
-        own.retain(|claim| {
+        let mut kept = ByService::default();
+        for claim in self.own.iter().filter(|claim| !self.is_cancelled(claim)) {
             let is_needed = || claim.matters(known, now) || self.overrides_another(claim, known, now);
-            (claim.is_current(now) || (is_needed() && !self.is_replaced(claim))) && !self.is_cancelled(claim)
-        });
-        // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
-        for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
-            let marked = Claim { outcome: Outcome::Conflicted, ..claim.clone() };
-            if own.contains(claim) || !claim.is_current(now) {
-                let is_repeated = |own: &Claim| {
-                    own.outcome == Outcome::Conflicted && own.at <= claim.at && own.values == claim.values
-                };
-                own.retain(|own| own != claim && !is_repeated(own));
-                own.push(marked);
+            if claim.is_current(now) || (is_needed() && !self.is_replaced(claim)) {
+                kept.push(claim.clone());
             }
         }
-        self.own = own;
+        // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
+        for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
+            let own = kept.of_mut(&claim.service);
+            if own.contains(claim) || !claim.is_current(now) {
+                let is_same_leak =
+                    |own: &Claim| own.outcome == Outcome::Conflicted && own.values == claim.values;
+                own.retain(|own| own != claim && !(is_same_leak(own) && own.at <= claim.at));
+                if !own.iter().any(is_same_leak) {
+                    own.push(Claim { outcome: Outcome::Conflicted, ..claim.clone() });
+                }
+            }
+        }
+        self.own = kept;
     }
 
     fn overrides_another(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
-        self.others.iter().any(|other| claim.replaces(other) && other.matters(known, now))
+        let mut others = self.others.of(&claim.service).iter();
+        others.any(|other| (claim.replaces(other) || claim.cancels(other)) && other.matters(known, now))
     }
 
     fn is_replaced(&self, claim: &Claim) -> bool {
-        self.all().any(|later| later.replaces(claim))
+        self.of(&claim.service).any(|later| later.replaces(claim))
     }
 
     fn is_cancelled(&self, claim: &Claim) -> bool {
-        claim.is_valid_update() && self.all().any(|rejection| rejection.cancels(claim))
+        claim.is_valid_update() && self.of(&claim.service).any(|rejection| rejection.cancels(claim))
     }
 
     /// All known claims, including those that have ended.
     pub(super) fn all(&self) -> impl Iterator<Item = &Claim> {
-        self.own.iter().chain(&self.others)
+        self.own.iter().chain(self.others.iter())
     }
 
-    /// The claims that matter and have been neither replaced nor cancelled.
+    /// Those of one Service. A Service whose name is yet to be generated has none.
+    pub(super) fn of(&self, service: &ServiceKey) -> impl Iterator<Item = &Claim> {
+        let claims = self.own.of(service).iter().chain(self.others.of(service));
+        claims.take_while(move |claim| claim.is_for(service))
+    }
+
+    /// Whether a claim matters, and has been neither replaced nor cancelled.
+    fn is_effective(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
+        (claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim)))
+            && !self.is_cancelled(claim)
+    }
+
     fn effective(&self, known: &Known, now: Millis) -> impl Iterator<Item = &Claim> {
-        self.all().filter(move |claim| {
-            (claim.is_current(now) || (claim.matters(known, now) && !self.is_replaced(claim)))
-                && !self.is_cancelled(claim)
-        })
+        self.all().filter(move |claim| self.is_effective(claim, known, now))
     }
 
     /// The values that automatic choice must not use.
     pub(super) fn pending(&self, known: &Known, now: Millis) -> Vec<Value> {
-        let held = self.effective(known, now).flat_map(|claim| claim.held(known, now));
+        let recent = self.all().filter(|claim| claim.age(now) < LONGEST_WRITE);
+        let held = recent
+            .filter(|claim| self.is_effective(claim, known, now))
+            .flat_map(|claim| claim.held(known, now));
         held.chain(known.releases.ports_released_within(RELEASE_DELAY)).collect()
     }
 
     /// The values of expired claims whose requests may still be in flight.
     pub(super) fn overdue(&self, known: &Known, now: Millis) -> Vec<Value> {
-        let overdue = self.effective(known, now).filter(|claim| claim.is_overdue(known, now));
+        let overdue =
+            self.all().filter(|claim| claim.is_overdue(known, now) && self.is_effective(claim, known, now));
         overdue.flat_map(|claim| claim.values.iter().copied()).collect()
     }
 
     /// The values that the API server may have leaked, in ascending order.
     pub(super) fn leaked(&self, known: &Known, now: Millis) -> Vec<Value> {
-        let leaked: BTreeSet<Value> =
-            self.effective(known, now).flat_map(|claim| claim.leaked(known, now)).collect();
+        let mut leaked = BTreeSet::new();
+        for claim in self.all().filter(|claim| claim.is_valid_update()) {
+            let values: Vec<Value> = claim.leaked(known, now).collect();
+            if !values.is_empty()
+                && self.is_effective(claim, known, now)
+                && !self.was_denied(claim, known, now)
+            {
+                leaked.extend(values);
+            }
+        }
         leaked.into_iter().collect()
+    }
+
+    fn was_denied(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
+        claim.base.is_some_and(|base| known.releases.kept_values_since(&claim.service, base))
+            && self.overtaken(&claim.service, known, now).len() >= MAX_OVERTAKEN
     }
 
     /// The claims of the requests for this Service that may still be stored.
     pub(super) fn open(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Claim> {
-        let own = self.effective(known, now).filter(|claim| claim.is_for(service));
+        let own = self.of(service).filter(|claim| self.is_effective(claim, known, now));
         own.filter(|claim| claim.is_open(known)).cloned().collect()
     }
 
     /// The values that the API server frees because an update of this Service has just been rejected.
     pub(super) fn rolled_back(&self, service: &ServiceKey, known: &Known, now: Millis) -> Vec<Value> {
-        self.all()
-            .filter(|claim| {
-                claim.outcome == Outcome::Rejected && claim.is_for(service) && claim.is_current(now)
-            })
+        self.of(service)
+            .filter(|claim| claim.outcome == Outcome::Rejected && claim.is_current(now))
             .flat_map(|claim| claim.never_stored(known))
             .collect()
     }
@@ -136,8 +191,8 @@ impl Claims {
         known: &Known,
         now: Millis,
     ) -> BTreeMap<u64, Vec<Value>> {
-        self.all()
-            .filter(|claim| claim.is_for(service) && !self.is_cancelled(claim) && !self.is_replaced(claim))
+        self.of(service)
+            .filter(|claim| self.is_effective(claim, known, now))
             .filter_map(|claim| Some((claim.base?, claim.leaked(known, now).collect::<Vec<_>>())))
             .filter(|(base, values)| !values.is_empty() && known.releases.kept_values_since(service, *base))
             .collect()
@@ -161,7 +216,9 @@ impl Claims {
     /// The annotations to merge into the Lease; `None` removes one.
     pub(super) fn encode(&self, now: Millis) -> BTreeMap<String, Option<String>> {
         let mut text = String::new();
-        for claim in self.own.iter().rev() {
+        let mut own: Vec<&Claim> = self.own.iter().collect();
+        own.sort_by_key(|claim| (Reverse(claim.at), &claim.values));
+        for claim in own {
             if text.len() >= MAX_BYTES {
                 break;
             }
@@ -174,7 +231,7 @@ impl Claims {
     /// Reads the annotations of the Lease. The next patch removes those of idle or dead replicas, so this replica adopts their
     /// claims. That way the knowledge of a leak outlives the replica that admitted the update.
     pub(super) fn decode(&mut self, annotations: &BTreeMap<String, String>, now: Millis) {
-        self.others.clear();
+        self.others = ByService::default();
         self.obsolete.clear();
         for (key, text) in annotations {
             let Some((replica, epoch)) = key.strip_prefix(PREFIX).and_then(|name| name.split_once('-'))
@@ -190,10 +247,13 @@ impl Claims {
                 continue;
             }
             for claim in text.lines().filter_map(Claim::parse) {
-                if is_obsolete && !self.own.contains(&claim) {
-                    self.own.insert(0, claim.clone());
+                if is_obsolete && !self.own.of(&claim.service).contains(&claim) {
+                    self.own.push(claim.clone());
                 }
-                self.others.push(claim);
+                // Every replica repeats the conflicts that it knows of.
+                if claim.outcome != Outcome::Conflicted || !self.others.of(&claim.service).contains(&claim) {
+                    self.others.push(claim);
+                }
             }
         }
     }
@@ -329,7 +389,7 @@ mod tests {
             assert_eq!((second.leaked(known, NOW), second.pending(known, NOW)), (vec![], vec![PORT]));
             assert_eq!(second.rolled_back(&ServiceKey::new("shop", "web"), known, NOW), [PORT]);
             second.expire(known, NOW);
-            assert_eq!(second.own, []);
+            assert_eq!(second.own.iter().next(), None);
         });
     }
 
@@ -376,7 +436,7 @@ mod tests {
             third.decode(&lease(&second, now), now);
             assert_eq!((third.pending(known, now), third.leaked(known, now)), (vec![], vec![PORT]));
             second.expire(known, NOW + 600_000);
-            assert_eq!(second.own, []);
+            assert_eq!(second.own.iter().next(), None);
         });
     }
 

@@ -151,7 +151,7 @@ impl Replica {
         self.caches_filled(deadline).await?;
         let mut job = Job::new(stage, Arc::clone(change), deadline);
         if stage == Stage::Validate
-            && self.could_leak_from_a_pool(change)
+            && self.could_leak(change)
             && let Some(superseded) = self.decide_if_superseded(&job).await?
         {
             return Ok(superseded);
@@ -175,14 +175,13 @@ impl Replica {
         Ok(decision)
     }
 
-    /// Whether the request is an update that adds a value of a pool.
-    fn could_leak_from_a_pool(&self, change: &Change) -> bool {
-        let is_in_pool =
-            |value| self.webhook.ledger.with(|known| known.pool_state().pool_of(value).is_some());
+    /// Whether the request is an update that adds a value, which the webhook may have taken time to choose.
+    fn could_leak(&self, change: &Change) -> bool {
         change.old.is_some()
             && !change.dry_run
             && !is_system_service(&change.key)
-            && change.added(&change.new).into_iter().any(is_in_pool)
+            && !change.added(&change.new).is_empty()
+            && self.webhook.ledger.with(|known| known.has_rules())
     }
 
     /// Decides from the cache, but reads the Service if the request would create one that the cache has.

@@ -129,11 +129,11 @@ async fn denials_between_other_writes_do_not_fill_the_pool(cluster: &Cluster) {
         assert_eq!(patch(cluster, "loop", "looping", &note).await.code, 200);
     }
     let mut ports = BTreeSet::new();
-    for name in ["first", "second"] {
+    for name in ["first", "second", "third"] {
         ports.insert(port_of(&cluster.create("loop", name, &node_port(0)).await));
     }
     ports.insert(port_of(&patch(cluster, "loop", "looping", &update).await.json()["spec"]));
-    assert_eq!(ports.range(31700..=31703).count(), 3, "{ports:?}");
+    assert_eq!(ports.range(31700..=31703).count(), 4, "{ports:?}");
 }
 
 async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
