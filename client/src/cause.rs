@@ -153,7 +153,7 @@ impl Cause {
                 "the API server accepts the credentials again",
             ),
             Self::Denied(_) => (
-                "missing RBAC permission; grant it by applying this component's rbac.yaml from manifests/",
+                "missing RBAC permission; apply this component's rbac.yaml from manifests/, and bind its roles to the user that the error names",
                 "the RBAC permission was granted",
             ),
             Self::Unwell(_) => {

@@ -23,6 +23,8 @@ pub const PROTOBUF_METADATA: &str = "application/vnd.kubernetes.protobuf;as=Part
 
 /// The longest `Retry-After` that is honoured.
 const LONGEST_WAIT: Duration = Duration::from_mins(5);
+/// A wait within a request delays the report of its error, and must end before the time limit for opening a watch.
+const LONGEST_WAIT_IN_REQUEST: Duration = Duration::from_secs(20);
 
 /// The part of a `Status` that says what went wrong.
 #[derive(Default, Deserialize)]
@@ -49,6 +51,15 @@ struct StatusCause {
 /// The value of `Retry-After`, if it is a number of seconds.
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     headers.get(header::RETRY_AFTER)?.to_str().ok()?.parse().ok().map(Duration::from_secs)
+}
+
+/// Waits for the `Retry-After` of a server error other than 503, as client-go does within the request.
+///
+/// Such a request may have been carried out, so it cannot become [`RequestError::Busy`], the only error that has a delay.
+pub async fn wait_after_server_error(code: StatusCode, after: Option<Duration>) {
+    if let Some(after) = after.filter(|_| code.is_server_error() && code != StatusCode::SERVICE_UNAVAILABLE) {
+        tokio::time::sleep(after.min(LONGEST_WAIT_IN_REQUEST)).await;
+    }
 }
 
 /// Moves the `Retry-After` of a 429 or a 503 into a JSON `Status`. kube's errors have no headers, and API Priority and Fairness

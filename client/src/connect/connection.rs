@@ -1,9 +1,8 @@
-//! The outermost layer of a client: sets the user agent, counts requests, and reloads credentials and CA certificates
-//! when authentication or TLS fails.
+//! The outermost layer of a client: sets the user agent, counts requests, logs warnings, and reloads credentials and CA
+//! certificates when authentication or TLS fails.
 
 use std::{
-    error::Error,
-    fmt, io,
+    fmt,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -16,7 +15,7 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use kube::client::{AuthError, Body, DynBody};
+use kube::client::{Body, DynBody};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -24,11 +23,11 @@ use tokio::{
 };
 use tower::{BoxError, Service};
 
-use super::{ClusterError, Watched, token_file::TokenFile, transport::Transport};
+use super::{ClusterError, Watched, tls, token_file::TokenFile, transport::Transport, warnings::Warnings};
 use crate::metrics::RequestMetrics;
 
 pub(super) const USER_AGENT: &str = concat!("service-controller-manager/", env!("CARGO_PKG_VERSION"));
-/// How often credentials are asked for at most: whoever gives refused ones gives them again.
+/// The minimum time between two reloads, which are likely to return the same credentials.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 const RELOADED: &str = "reloaded the credentials and CA certificates after an authentication failure";
@@ -43,42 +42,42 @@ pub(super) struct Session {
     pub(super) token: Option<TokenFile>,
 }
 
-/// Reads the credentials again while the server refuses them, and keeps the session that comes of it until it is taken.
+/// Reloads the credentials while the server rejects them, and keeps the new session until it is taken.
 struct Renewal {
     make: Mutex<Make>,
     state: Mutex<State>,
-    /// Told when there is a session to take.
+    /// Notified when there is a session to take.
     renewed: Arc<Notify>,
-    /// Whether they were accepted since the log last told of a refusal: told once, not with every attempt.
+    /// Whether credentials were accepted since the last reload, so that a lasting rejection is logged once.
     accepted: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
-    asked: Option<Instant>,
-    under_way: bool,
+    started: Option<Instant>,
+    in_flight: bool,
     made: Option<Session>,
 }
 
 impl Renewal {
-    /// Has credentials read, now or as soon as they may be again.
-    fn ask(self: &Arc<Self>) {
+    /// Starts a reload as soon as one is allowed.
+    fn start(self: &Arc<Self>) {
         let wait = {
             let mut state = self.state.lock();
-            if std::mem::replace(&mut state.under_way, true) {
+            if std::mem::replace(&mut state.in_flight, true) {
                 return;
             }
-            state.asked.map_or(Duration::ZERO, |asked| AGAIN_AFTER.saturating_sub(asked.elapsed()))
+            state.started.map_or(Duration::ZERO, |started| AGAIN_AFTER.saturating_sub(started.elapsed()))
         };
         let renewal = Arc::clone(self);
         tokio::spawn(async move {
             sleep(wait).await;
-            renewal.state.lock().asked = Some(Instant::now());
+            renewal.state.lock().started = Some(Instant::now());
             let made = (renewal.make.lock())();
             let made = made.await;
-            renewal.tell(made.as_ref().err());
+            renewal.log(made.as_ref().err());
             let mut state = renewal.state.lock();
-            state.under_way = false;
+            state.in_flight = false;
             if let Ok(session) = made {
                 state.made = Some(session);
                 drop(state);
@@ -87,7 +86,7 @@ impl Renewal {
         });
     }
 
-    fn tell(&self, failure: Option<&ClusterError>) {
+    fn log(&self, failure: Option<&ClusterError>) {
         let first = self.accepted.swap(false, Relaxed);
         match failure {
             None if first => tracing::info!("{RELOADED}"),
@@ -98,10 +97,11 @@ impl Renewal {
     }
 }
 
-/// The session of the moment.
+/// The current session.
 pub(super) struct Connection {
     session: Session,
     renewal: Arc<Renewal>,
+    warnings: Arc<Warnings>,
     requests: RequestMetrics,
 }
 
@@ -115,7 +115,7 @@ impl Connection {
             renewed,
             accepted: AtomicBool::new(true),
         };
-        Self { session, renewal: Arc::new(renewal), requests }
+        Self { session, renewal: Arc::new(renewal), warnings: Arc::default(), requests }
     }
 }
 
@@ -138,7 +138,7 @@ impl Service<Request<Body>> for Connection {
         self.session.transport.poll_ready(context)
     }
 
-    /// A request that says whose it is keeps its word: a header of kube's configuration would be there twice.
+    /// A request keeps its own user agent. One in kube's configuration would be sent in addition.
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let headers = request.headers_mut();
         headers.entry(header::USER_AGENT).or_insert(HeaderValue::from_static(USER_AGENT));
@@ -146,23 +146,26 @@ impl Service<Request<Body>> for Connection {
             headers.insert(header::AUTHORIZATION, token.authorization(std::time::Instant::now()));
         }
         let counted = Counted::begin(self.requests.clone(), &request);
-        let answer = self.session.transport.call(request);
+        let url = request.uri().clone();
+        let warnings = Arc::clone(&self.warnings);
+        let response = self.session.transport.call(request);
         let renewal = Arc::clone(&self.renewal);
         Box::pin(async move {
-            let answer = answer.await;
-            counted.answered(answer.as_ref().ok().map(Response::status));
-            // What comes of other errors says nothing about credentials.
-            let answer = answer.inspect_err(|error| {
-                if is_stuck(error) || is_tls_failure(error) {
-                    renewal.ask();
+            let response = response.await;
+            counted.answered(response.as_ref().ok().map(Response::status));
+            // Other errors show nothing about credentials.
+            let response = response.inspect_err(|error| {
+                if is_tls_failure(error) {
+                    renewal.start();
                 }
             })?;
-            if answer.status() == StatusCode::UNAUTHORIZED {
-                renewal.ask();
+            warnings.log(&url, response.headers());
+            if response.status() == StatusCode::UNAUTHORIZED {
+                renewal.start();
             } else {
                 renewal.accepted.store(true, Relaxed);
             }
-            Ok(counted.body(answer))
+            Ok(counted.body(response))
         })
     }
 }
@@ -188,13 +191,13 @@ impl Counted {
         self.requests.answered(&self.method, code, self.begun.elapsed());
     }
 
-    /// The answer, whose body counts its bytes until it is dropped. That of a watch has no size.
-    fn body(self, answer: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
+    /// The response, whose body counts its bytes until it is dropped. That of a watch has no size.
+    fn body(self, response: Response<Box<DynBody>>) -> Response<Box<DynBody>> {
         if self.watches {
-            return answer;
+            return response;
         }
         let mut received = Received { counted: self, size: 0 };
-        answer.map(|body| -> Box<DynBody> {
+        response.map(|body| -> Box<DynBody> {
             Box::new(body.map_frame(move |frame| {
                 received.add(frame.data_ref().map_or(0, bytes_of));
                 frame
@@ -225,27 +228,17 @@ impl Drop for Received {
     }
 }
 
-/// Whether a command whose credentials expired gave some without an expiry, which kube takes at the start only.
-fn is_stuck(error: &BoxError) -> bool {
-    matches!(error.downcast_ref(), Some(AuthError::UnrefreshableTokenResponse))
-}
-
 /// Whether either side rejected the other's certificate.
 fn is_tls_failure(error: &BoxError) -> bool {
-    let first: &(dyn Error + 'static) = &**error;
-    // `io::Error::source` skips the error that it wraps.
-    let causes = std::iter::successors(Some(first), |&error| match error.downcast_ref::<io::Error>() {
-        Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-        None => error.source(),
-    });
-    causes
-        .filter_map(|error| error.downcast_ref::<rustls::Error>())
-        .any(|error| matches!(error, rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)))
+    matches!(
+        tls::cause(&**error),
+        Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicU16;
+    use std::{io, sync::atomic::AtomicU16};
 
     use tower::{ServiceExt as _, service_fn, util::BoxService};
 
@@ -272,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn credentials_that_stay_refused_are_told_once() {
+    async fn credentials_that_stay_rejected_are_logged_once() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let log = tracing_subscriber::fmt().with_writer(Arc::new(file.reopen().unwrap())).finish();
         let _log = tracing::subscriber::set_default(log);
@@ -284,14 +277,14 @@ mod tests {
             Box::pin(async move { Ok(session) })
         });
         let mut connection = Connection::new(session(Arc::clone(&status)), again, Watched::default());
-        for told in [1, 2] {
+        for lines in [1, 2] {
             for _ in 0..30 {
                 let ready = connection.ready().await.unwrap();
                 ready.call(Request::new(Body::empty())).await.unwrap();
                 tokio::time::sleep(Duration::from_secs(2)).await;
             }
             let text = std::fs::read_to_string(file.path()).unwrap();
-            assert_eq!(text.lines().count(), told, "{text}");
+            assert_eq!(text.lines().count(), lines, "{text}");
             status.store(200, Relaxed);
             connection.ready().await.unwrap().call(Request::new(Body::empty())).await.unwrap();
             status.store(401, Relaxed);

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use kube::config::{InClusterError, KubeconfigError};
 
-use super::{kubeconfig::FileError, token_file::TokenFileError};
+use super::{kubeconfig::FileError, tls, token_file::TokenFileError};
 use crate::error::{in_a_line, with_causes};
 
 /// How long to wait for the API server at start-up.
@@ -138,7 +138,7 @@ fn invalid_server(server: &str) -> String {
 fn describe(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => format!("HTTP {}: {}", status.code, in_a_line(&status.message)),
-        error => with_causes(error),
+        error => with_causes(error) + tls::limit(error),
     }
 }
 

@@ -8,6 +8,8 @@ use kube::{
     Config,
     config::{Cluster, KubeConfigOptions, Kubeconfig, KubeconfigError},
 };
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
 
 use super::proxy::{Environment, ProxyError};
 
@@ -94,6 +96,8 @@ async fn from(
     if let Some(context) = context {
         kubeconfig.current_context = Some(context.to_owned());
     }
+    kubeconfig.clusters.iter_mut().for_each(|named| normalize(&mut named.cluster));
+    kubeconfig.auth_infos.iter_mut().for_each(|named| normalize(&mut named.auth_info));
     let cluster = meant(&kubeconfig)?;
     let ca_file =
         cluster.certificate_authority.clone().filter(|_| cluster.certificate_authority_data.is_none());
@@ -109,7 +113,33 @@ async fn from(
     if config.accept_invalid_certs {
         tracing::warn!("insecure-skip-tls-verify is set; the API server's certificate is not verified");
     }
+    if config.auth_info.auth_provider.as_ref().is_some_and(|provider| provider.name == "oidc") {
+        tracing::warn!(
+            "the id-token of auth-provider oidc is not refreshed; when it expires, run kubectl, or use an exec plugin"
+        );
+    }
     Ok(Read { config, context })
+}
+
+/// Reads the fields of a cluster or a user as kubectl does: an empty string is unset, and base64 may have line breaks.
+fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
+    let Value::Object(mut fields) = json!(section) else { return };
+    fields.retain(|name, value| {
+        let Value::String(text) = value else { return true };
+        if name.ends_with("-data") {
+            text.retain(|character| !matches!(character, '\r' | '\n'));
+        }
+        // kube has resolved an empty path to the directory of the kubeconfig.
+        let is_path = matches!(
+            name.as_str(),
+            "certificate-authority" | "client-certificate" | "client-key" | "tokenFile"
+        );
+        let is_unset = text.is_empty() || (is_path && text.ends_with('/'));
+        !is_unset
+    });
+    if let Ok(normalized) = serde_json::from_value(fields.into()) {
+        *section = normalized;
+    }
 }
 
 /// The cluster that the current context means.

@@ -5,10 +5,13 @@
 mod connection;
 mod error;
 mod kubeconfig;
+mod plugin;
 mod proxy;
 mod superseded;
+mod tls;
 mod token_file;
 mod transport;
+mod warnings;
 
 pub use error::ClusterError;
 pub use kubeconfig::FileError;
@@ -23,13 +26,9 @@ use std::{
 
 use futures::future::BoxFuture;
 use http::{Request, Uri};
-use kube::{
-    Client, Config,
-    client::{AuthError, Body},
-    config::{AuthInfo, ExecConfig},
-};
+use kube::{Client, Config, client::Body, config::AuthInfo};
 use tokio::{
-    sync::Notify,
+    sync::{Notify, watch},
     time::{Instant, sleep, timeout_at},
 };
 use tower::ServiceExt as _;
@@ -42,6 +41,7 @@ use crate::{
 use connection::{Connection, Session};
 use error::{PLACEHOLDER, REACHABLE_WITHIN};
 use kubeconfig::Read;
+use plugin::PluginToken;
 use token_file::TokenFile;
 
 const RETRY: Duration = Duration::from_millis(500);
@@ -154,7 +154,7 @@ impl Place {
 /// Connects a long-running component: by the given file, `KUBECONFIG`, or the pod's service account.
 ///
 /// `~/.kube/config` is read only when a context is named, so that a component never writes to a cluster by accident.
-/// An unreachable server is only logged, and the component's watches wait for it.
+/// A server that is unreachable or still starting is only logged, and the component's watches wait for it.
 /// The client does not retry: a create that is sent twice may be applied twice.
 pub async fn connect(place: impl Into<Place>, watched: Watched) -> Result<Client, ClusterError> {
     connect_with(place, watched, ContentType::default()).await
@@ -209,7 +209,7 @@ fn is_unsupported(version: &str) -> bool {
     numbers.next().zip(numbers.next()).is_some_and(|release| ((1, 0)..OLDEST_SUPPORTED).contains(&release))
 }
 
-/// What to do while nothing listens at the API server's address.
+/// What to do while nothing listens at the API server's address, or it denies requests because it is starting.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Patience {
     WaitForStart,
@@ -223,18 +223,19 @@ fn is_refused(error: &kube::Error) -> bool {
     of_socket.any(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-/// Waits until the API server answers.
+/// Waits until the API server responds.
 async fn reach(client: &Client, url: &str) -> Result<(), ClusterError> {
     reach_with(client, url, Patience::WaitForStart).await
 }
 
 async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<(), ClusterError> {
-    let deadline = Instant::now() + REACHABLE_WITHIN;
+    let mut deadline = Instant::now() + REACHABLE_WITHIN;
+    let mut first_denied = None;
     loop {
-        let Ok(answer) = timeout_at(deadline, client.apiserver_version()).await else {
+        let Ok(response) = timeout_at(deadline, client.apiserver_version()).await else {
             return Err(ClusterError::Silent { url: url.to_owned() });
         };
-        match answer {
+        match response {
             Ok(version) => {
                 tracing::info!(url, version = version.git_version, "connected to the API server");
                 if is_unsupported(&version.git_version) {
@@ -247,16 +248,26 @@ async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<()
                 return Ok(());
             }
             Err(kube::Error::Api(status)) if matches!(status.code, 401 | 403) => {
-                return Err(ClusterError::Refused { url: url.to_owned(), message: status.message.clone() });
+                // kube-apiserver listens before it has loaded the RBAC rules.
+                let denied_for = first_denied.get_or_insert_with(Instant::now).elapsed();
+                deadline = Instant::now() + REACHABLE_WITHIN;
+                if patience == Patience::FailIfRefused || denied_for >= REACHABLE_WITHIN {
+                    return match status.code {
+                        401 => Err(ClusterError::Refused { url: url.to_owned(), message: status.message }),
+                        // Nothing depends on the version.
+                        _ => Ok(()),
+                    };
+                }
             }
-            // It is there, and whoever ends, starts again and lists all anew makes it no less busy.
+            // A restart would only add to its load.
             Err(kube::Error::Api(status)) if status.code == 429 => {
                 tracing::info!(url, "API server is busy");
                 return Ok(());
             }
             Err(source)
                 if Instant::now() + RETRY >= deadline
-                    || (patience == Patience::FailIfRefused && is_refused(&source)) =>
+                    || (patience == Patience::FailIfRefused
+                        && (is_refused(&source) || tls::cause(&source).is_some())) =>
             {
                 return Err(ClusterError::Unreachable { url: url.to_owned(), source: Box::new(source) });
             }
@@ -266,14 +277,16 @@ async fn reach_with(client: &Client, url: &str, patience: Patience) -> Result<()
     }
 }
 
-/// A client that reads its credentials again where the server refuses them.
+/// A client that reloads its credentials when the server rejects them.
 async fn client(config: Config, source: Source, watched: Watched) -> Result<Client, ClusterError> {
     let (namespace, content_type) = (config.default_namespace.clone(), source.content_type);
-    let again = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
-        let mut source = source.clone();
-        Box::pin(async move { session(source.read().await?).await })
+    let trusted = watch::Sender::new(0);
+    let first = session(config, trusted.clone()).await?;
+    let reload = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
+        let (mut source, trusted) = (source.clone(), trusted.clone());
+        Box::pin(async move { session(source.read().await?, trusted).await })
     };
-    let connection = Connection::new(session(config).await?, Box::new(again), watched);
+    let connection = Connection::new(first, Box::new(reload), watched);
     let connection = connection.map_request(move |mut request: Request<Body>| {
         if content_type == ContentType::Json {
             accept_json_only(request.headers_mut());
@@ -283,29 +296,46 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     Ok(Client::new(connection, namespace))
 }
 
-/// A way to the server, with the credentials that are there now. A command that gives them may take its time, in which the
-/// process can be told to end.
-async fn session(config: Config) -> Result<Session, ClusterError> {
+/// A transport with the current credentials. It is built on another thread, so that a slow plugin cannot delay a shutdown.
+async fn session(config: Config, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
     let url = config.cluster_url.to_string();
-    let session = tokio::task::spawn_blocking(move || session_now(config)).await;
+    let session = tokio::task::spawn_blocking(move || session_now(config, trusted)).await;
     session.unwrap_or_else(|_| Err(ClusterError::Unsendable(url)))
 }
 
-fn session_now(mut config: Config) -> Result<Session, ClusterError> {
+fn session_now(mut config: Config, trusted: watch::Sender<u64>) -> Result<Session, ClusterError> {
     let url = config.cluster_url.to_string();
-    let token = token_file(&mut config.auth_info)
-        .map_err(|source| ClusterError::Token { url: url.clone(), source })?;
+    let unusable = |error| ClusterError::Client { url: url.clone(), source: Box::new(error) };
+    let invalid = |error: tls::IdentityError| unusable(kube::Error::Service(error.into()));
+    let user = &mut config.auth_info;
+    let token = token_file(user).map_err(|source| ClusterError::Token { url: url.clone(), source })?;
+    let mut identity = tls::take_identity(user).map_err(invalid)?;
+
+    // As in client-go, all other credentials take precedence over a plugin.
+    let has_credentials =
+        token.is_some() || identity.is_some() || user.token.is_some() || user.username.is_some();
+    let mut plugin = None;
+    if let Some(exec) = user.exec.take().filter(|_| !has_credentials) {
+        let credentials = plugin::run(&exec).map_err(|error| ClusterError::Plugin {
+            url: url.clone(),
+            command: exec.command.clone().unwrap_or_default(),
+            reason: error.to_string(),
+        })?;
+        if let Some((certificate, key)) = credentials.certificate() {
+            identity = Some(tls::identity(certificate.as_bytes(), key.as_bytes()).map_err(invalid)?);
+        }
+        plugin = PluginToken::new(exec, credentials);
+    }
     if config.accept_invalid_certs {
         // Otherwise the system's CAs are loaded, only to be ignored.
         config.root_cert.get_or_insert_default();
     }
-    let exec = config.auth_info.exec.clone();
-    let transport = transport::build(&config).map_err(|error| no_client(error, url, exec.as_ref()))?;
+    let transport = transport::build(&config, identity, plugin, trusted).map_err(unusable)?;
     Ok(Session { transport, token })
 }
 
-/// Takes the token file out of the credentials: kube sends what is in it as it is, with the line end, which no server takes.
-/// As with client-go a token beside it counts only if the file has none.
+/// Removes the token file from the credentials, because kube would send its line ending too. As in client-go, an inline token
+/// is used only if the file has none.
 fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFileError> {
     let Some(path) = credentials.token_file.take() else { return Ok(None) };
     match TokenFile::open(path, std::time::Instant::now()) {
@@ -318,31 +348,6 @@ fn token_file(credentials: &mut AuthInfo) -> Result<Option<TokenFile>, TokenFile
             Ok(None)
         }
         Err(error) => Err(error),
-    }
-}
-
-/// Why there is no client, with the program's name and words where a program gets the credentials.
-fn no_client(error: kube::Error, url: String, exec: Option<&ExecConfig>) -> ClusterError {
-    let reason = match (&error, exec) {
-        (kube::Error::Auth(AuthError::AuthExecStart(source)), Some(exec)) => {
-            let hint = exec.install_hint.iter().flat_map(|hint| hint.lines()).map(str::trim);
-            let hint: Vec<&str> = hint.filter(|line| !line.is_empty()).collect();
-            Some(format!("cannot be started: {source} {}", hint.join(" ")))
-        }
-        (kube::Error::Auth(AuthError::AuthExecRun { out, .. }), Some(_)) => {
-            let said = String::from_utf8_lossy(&out.stderr);
-            let said: Vec<&str> = said.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-            Some(format!("failed ({}): {}", out.status, said.join(" ")))
-        }
-        _ => None,
-    };
-    match reason {
-        Some(reason) => ClusterError::Plugin {
-            url,
-            command: exec.and_then(|exec| exec.command.clone()).unwrap_or_default(),
-            reason: reason.trim_end_matches([' ', ':']).to_owned(),
-        },
-        None => ClusterError::Client { url, source: Box::new(error) },
     }
 }
 

@@ -1,4 +1,4 @@
-//! Ends silent watches on the connections of a pool that was replaced because a request hung.
+//! Ends silent watches on the connections of a pool that was replaced.
 //!
 //! An API server that has lost etcd still answers pings, and its watches look like those of a quiet cluster. Once other requests
 //! go to another server, nothing would reveal the fault: a leader would renew its Lease there and publish nothing.
@@ -11,7 +11,7 @@ use kube::client::DynBody;
 use tokio::sync::watch;
 
 /// How long a watch may be silent once a newer pool works. The consumer then resumes it at its last version.
-const SILENCE: Duration = Duration::from_secs(10);
+const SILENCE: Duration = Duration::from_secs(2);
 
 /// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the oldest pool whose watches may stay silent.
 pub(super) fn end_when_silent(

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use kube::config::InClusterError;
+use kube::config::{ExecConfig, InClusterError};
 use rstest::rstest;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -48,16 +48,24 @@ async fn a_request_has_one_user_agent(#[case] own: Option<&str>, #[case] expecte
 }
 
 #[rstest]
-#[case::busy(
-    "HTTP/1.1 429 Too Many Requests\r\nretry-after: 1\r\ncontent-length: 17\r\n\r\nToo many requests",
-    true
-)]
-#[case::unwilling("HTTP/1.1 401 Unauthorized\r\ncontent-length: 12\r\n\r\nUnauthorized", false)]
-#[tokio::test]
-async fn a_busy_server_has_been_reached(#[case] answer: &'static str, #[case] reached: bool) {
-    let (client, _) = serve(answer, AuthInfo::default()).await;
-    // There is no second answer.
-    assert_eq!(reach(&client, "url").await.is_ok(), reached);
+#[case::busy(429, usize::MAX, true)]
+#[case::rbac_is_not_loaded(403, 5, true)]
+#[case::the_version_is_forbidden(403, usize::MAX, true)]
+#[case::authentication_is_not_ready(401, 5, true)]
+#[case::wrong_credentials(401, usize::MAX, false)]
+#[tokio::test(start_paused = true)]
+async fn only_a_lasting_401_prevents_the_start(
+    #[case] code: u16,
+    #[case] times: usize,
+    #[case] starts: bool,
+) {
+    let mut codes = std::iter::repeat_n(code, times);
+    let server = tower::service_fn(move |_: Request<Body>| {
+        let version = serde_json::to_vec(&k8s_openapi::apimachinery::pkg::version::Info::default()).unwrap();
+        let (code, body) = codes.next().map_or((200, version), |code| (code, b"no".to_vec()));
+        std::future::ready(http::Response::builder().status(code).body(Body::from(body)))
+    });
+    assert_eq!(reach(&Client::new(server, "default"), "url").await.is_ok(), starts);
 }
 
 #[rstest]
@@ -263,29 +271,27 @@ async fn a_token_that_no_request_can_carry_is_an_error() {
     assert!(error.contains("http://127.0.0.1:1/") && error.contains("line end"), "{error}");
 }
 
-/// A command whose credentials expire at once, and which later gives some that do not expire.
+#[rstest]
+#[case::in_its_last_minute(59, 1)]
+#[case::expired(-1, 2)]
 #[tokio::test]
-async fn credentials_that_do_not_expire_any_more_are_taken() {
+async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_left: i64, #[case] runs: usize) {
     let dir = tempfile::tempdir().unwrap();
-    let (wanted, file, later) =
-        (dir.path().join("wanted"), dir.path().join("kubeconfig"), dir.path().join("later"));
-    std::fs::write(&wanted, "one").unwrap();
-    let url = guarded(wanted).await;
-    let expires = r#", "expirationTimestamp": "2020-01-01T00:00:00Z""#;
-    let says = r#"{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential", "status": {"token": "one""#;
+    let at = |name| dir.path().join(name);
+    std::fs::write(at("wanted"), "one").unwrap();
+    let url = guarded(at("wanted")).await;
+    let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds_left);
+    // Later tokens have no expiry.
     let script = format!(
-        "#!/bin/sh\n[ -e {} ] || more='{expires}'\nprintf '%s' '{says}' \"$more\" '}}}}'\n",
-        later.display()
+        r#"[ -e "$RUNS" ] || more=', "expirationTimestamp": "{expiry}"'; echo >> "$RUNS"; printf '{{"status": {{"token": "one"%s}}}}' "$more""#
     );
-    let user = user(dir.path(), true, "one");
-    std::fs::write(dir.path().join("login"), script).unwrap();
-    write_kubeconfig(&file, &url, &user, "c");
-    let client = connect(Some(file.as_path()), Watched::default()).await.unwrap();
-    assert!(let_in(&client).await);
-    std::fs::write(&later, "").unwrap();
-    assert!(!let_in(&client).await, "kube does not take them");
-    let again = async { while !let_in(&client).await {} };
-    tokio::time::timeout(Duration::from_mins(1), again).await.unwrap();
+    let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script], "env": [{"name": "RUNS", "value": at("runs")}]}});
+    write_kubeconfig(&at("kubeconfig"), &url, &user.to_string(), "c");
+    let client = connect(Some(at("kubeconfig").as_path()), Watched::default()).await.unwrap();
+    for _ in 0..5 {
+        assert!(let_in(&client).await);
+    }
+    assert_eq!(std::fs::read_to_string(at("runs")).unwrap().lines().count(), runs);
 }
 
 #[tokio::test]

@@ -1,12 +1,12 @@
 //! The HTTP stack under every request: TCP, proxies, TLS and the detection of dead connections.
 //!
-//! Reads, watches and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
+//! Reads, watches, Leases and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
 //! use a pool of HTTP/1.1 connections. All have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
 
 use std::{sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use http::{HeaderValue, Method, Request, Response, Uri, header};
+use http::{HeaderValue, Method, Request, Response, Uri, Version, header};
 use http_body_util::BodyExt as _;
 use hyper::rt::{Read, Write};
 use hyper_rustls::{DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName};
@@ -26,14 +26,18 @@ use kube::{
     client::{Body, ConfigExt as _, DynBody, RustlsTlsError},
 };
 use parking_lot::Mutex;
-use rustls::pki_types::ServerName;
+use rustls::{
+    ClientConfig,
+    pki_types::ServerName,
+    sign::{CertifiedKey, SingleCertAndKey},
+};
 use tokio::{
     sync::{Semaphore, watch},
     time::{Instant, timeout},
 };
 use tower::{BoxError, Service, ServiceBuilder, service_fn, util::BoxService};
 
-use super::superseded::end_when_silent;
+use super::{plugin::PluginToken, superseded::end_when_silent};
 use crate::{error::with_causes, protobuf::ContentType};
 
 /// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next one.
@@ -62,25 +66,38 @@ const MULTIPLEXED_WRITES: usize = 32;
 /// Sends requests to one server, adding its base URL and credentials.
 pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
 
-/// Builds the transport for `config`. Blocks while a credential plugin runs.
-pub(super) fn build(config: &Config) -> Result<Transport, kube::Error> {
+/// Builds the transport for `config`. The transports of one client share `trusted`, so that its watches move to the newest.
+pub(super) fn build(
+    config: &Config,
+    identity: Option<CertifiedKey>,
+    plugin: Option<PluginToken>,
+    trusted: watch::Sender<u64>,
+) -> Result<Transport, kube::Error> {
     let auth = config.auth_layer()?;
+    let mut tls = config.rustls_client_config()?;
+    if let Some(identity) = identity {
+        tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
+    }
+    let name = server_name(config)?;
     let new_pool = match config.proxy_url.as_ref().map(|url| (url, url.scheme_str())) {
-        None => pools(config, tcp())?,
-        Some((url, Some("socks5"))) => pools(config, SocksV5::new(url.clone(), tcp()))?,
+        None => pools(tls, &name, tcp()),
+        Some((url, Some("socks5"))) => pools(tls, &name, socks(url)),
         Some((url, Some("http" | "https"))) => {
-            pools(config, tunnel(url, config.rustls_https_connector_with_connector(tcp())?))?
+            let proxy = HttpsConnector::new(tcp(), tls.clone(), false, Arc::clone(&name));
+            pools(tls, &name, tunnel(url, proxy))
         }
         Some((url, _)) => {
             return Err(kube::Error::ProxyProtocolUnsupported { proxy_url: Box::new(url.clone()) });
         }
     };
-    let state = Mutex::new(State { pool: new_pool(), generation: 0, first_trusted: 0, warned: None });
+    let generation = *trusted.borrow() + 1;
+    let state = Mutex::new(State { pool: new_pool(), generation, first_trusted: 0, warned: None });
     let connections = Arc::new(Connections {
         new_pool,
         state,
         streams: Semaphore::new(MULTIPLEXED_WRITES),
-        trusted: watch::Sender::new(0),
+        trusted,
+        plugin,
     });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
@@ -112,11 +129,39 @@ fn tunnel<C>(proxy: &Uri, connector: C) -> Tunnel<C> {
     }
 }
 
-/// Basic credentials from the `user:password@` part of a proxy URL.
+fn socks(proxy: &Uri) -> SocksV5<HttpConnector> {
+    let socks = SocksV5::new(proxy.clone(), tcp());
+    match proxy_credentials(proxy) {
+        Some([user, password]) => socks.with_auth(user, password),
+        None => socks,
+    }
+}
+
 fn proxy_authorization(proxy: &Uri) -> Option<HeaderValue> {
-    let (credentials, _) = proxy.authority()?.as_str().rsplit_once('@')?;
-    let credentials: Vec<u8> = percent_encoding::percent_decode_str(credentials).collect();
+    let credentials = proxy_credentials(proxy)?.join(":");
     HeaderValue::try_from(format!("Basic {}", STANDARD.encode(credentials))).ok()
+}
+
+/// The user and the password in a proxy's URL.
+fn proxy_credentials(proxy: &Uri) -> Option<[String; 2]> {
+    let (credentials, _) = proxy.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    Some(
+        [user, password]
+            .map(|part| percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned()),
+    )
+}
+
+/// Chooses the name that a server's certificate must have.
+type NameResolver = Arc<dyn ResolveServerName + Send + Sync>;
+
+fn server_name(config: &Config) -> Result<NameResolver, kube::Error> {
+    let Some(name) = config.tls_server_name.clone() else {
+        return Ok(Arc::new(DefaultServerNameResolver::default()));
+    };
+    let name = ServerName::try_from(name)
+        .map_err(|error| kube::Error::RustlsTls(RustlsTlsError::InvalidServerName(error)))?;
+    Ok(Arc::new(FixedServerNameResolver::new(name)))
 }
 
 /// Sends a request on a pooled connection; the flag selects HTTP/2.
@@ -124,21 +169,13 @@ type Pool = Box<dyn Fn(Request<Body>, bool) -> ResponseFuture + Send>;
 /// Creates an empty pool.
 type NewPool = Box<dyn Fn() -> Pool + Send + Sync>;
 
-fn pools<C>(config: &Config, connector: C) -> Result<NewPool, kube::Error>
+fn pools<C>(http1: ClientConfig, name: &NameResolver, connector: C) -> NewPool
 where
     C: Service<Uri> + Clone + Send + Sync + 'static,
     C::Response: Connection + Read + Write + Send + Unpin + 'static,
     C::Future: Send + 'static,
     C::Error: Into<BoxError>,
 {
-    let name: Arc<dyn ResolveServerName + Send + Sync> = match config.tls_server_name.clone() {
-        Some(name) => Arc::new(FixedServerNameResolver::new(
-            ServerName::try_from(name)
-                .map_err(|error| kube::Error::RustlsTls(RustlsTlsError::InvalidServerName(error)))?,
-        )),
-        None => Arc::new(DefaultServerNameResolver::default()),
-    };
-    let http1 = config.rustls_client_config()?;
     let mut http2 = http1.clone();
     // client-go honours the same variable.
     if std::env::var_os("DISABLE_HTTP2").is_none_or(|value| value.is_empty()) {
@@ -146,11 +183,11 @@ where
     }
     let [reads, writes] = [(connector.clone(), http2), (connector, http1)].map(|(connector, tls)| {
         let mut connector =
-            TimeoutConnector::new(HttpsConnector::new(connector, tls, false, Arc::clone(&name)));
+            TimeoutConnector::new(HttpsConnector::new(connector, tls, false, Arc::clone(name)));
         connector.set_connect_timeout(Some(CONNECT));
         connector
     });
-    Ok(Box::new(move || -> Pool {
+    Box::new(move || -> Pool {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
@@ -167,7 +204,7 @@ where
                 if multiplexed { reads.request(request) } else { writes.request(request) }
             },
         )
-    }))
+    })
 }
 
 /// The connection pool. It is replaced when one connection fails, because its idle ones lead to the same peer.
@@ -175,7 +212,8 @@ struct Connections {
     new_pool: NewPool,
     state: Mutex<State>,
     streams: Semaphore,
-    /// The value of [`State::first_trusted`] when a pool that new last had a successful response.
+    plugin: Option<PluginToken>,
+    /// The oldest generation whose watches may stay open. It advances only after a successful response.
     trusted: watch::Sender<u64>,
 }
 
@@ -189,14 +227,20 @@ struct State {
 }
 
 impl Connections {
-    async fn send(self: Arc<Self>, request: Request<Body>) -> Result<Response<Box<DynBody>>, BoxError> {
+    async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Box<DynBody>>, BoxError> {
+        if let Some(plugin) = self.plugin.clone() {
+            let authorization = plugin.authorization().await?;
+            request.headers_mut().insert(header::AUTHORIZATION, authorization);
+        }
         tracing::trace!(method = %request.method(), url = %request.uri(), "sending request");
         let is_protobuf = request
             .headers()
             .get(header::CONTENT_TYPE)
             .is_some_and(|media| media == ContentType::Protobuf.as_str());
         let stream = is_protobuf.then(|| self.streams.try_acquire().ok()).flatten();
-        let multiplexed = stream.is_some() || request.method() == Method::GET;
+        // A renewal of the Lease is what shows that the watches' server still works.
+        let is_lease = request.uri().path().contains("/apis/coordination.k8s.io/");
+        let multiplexed = stream.is_some() || is_lease || request.method() == Method::GET;
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
         let (response, generation, first_trusted) = {
@@ -210,6 +254,8 @@ impl Connections {
         waiting.since = None;
         drop((waiting, stream));
         let response = response.inspect_err(|_| self.replace_pool(generation))?;
+        // Whatever caused a new HTTP/2 connection, the Lease uses it from now on, so the watches follow.
+        let first_trusted = if response.version() == Version::HTTP_2 { generation } else { first_trusted };
         if response.status().is_success() && *self.trusted.borrow() < first_trusted {
             self.trusted.send_modify(|oldest| *oldest = first_trusted.max(*oldest));
         }

@@ -13,7 +13,7 @@ use crate::error::{in_a_line, with_causes};
 use crate::keys;
 use crate::objects::{IdentityWire, partial};
 use crate::protobuf::ContentType;
-use crate::status::{request_error, retry_after};
+use crate::status::{request_error, retry_after, wait_after_server_error};
 
 pub(super) const JSON: &str = "application/json";
 /// Limit for one page of a list. kube-apiserver has the same.
@@ -80,6 +80,7 @@ async fn get(client: &kube::Client, uri: &str, accept: &str) -> Result<Response<
     let response =
         client.send(request).await.map_err(|error| RequestError::Unreachable(with_causes(&error)))?;
     let (status, after) = (response.status(), retry_after(response.headers()));
+    wait_after_server_error(status, after).await;
     if status.is_success() {
         return Ok(response);
     }
