@@ -164,7 +164,7 @@ install_group() {
                 once "$cache/runtime" unpack "$cache/runtime" containerd runc containernetworking-plugins busybox-static
             print_export CONTAINER_RUNTIME_ROOT "${CONTAINER_RUNTIME_ROOT:-$cache/runtime}"
             ;;
-        network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq xxd:xxd ;;
+        network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq openssl:openssl xxd:xxd ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
         keepalived) apt_install keepalived:keepalived ;;
         promtool)

@@ -19,6 +19,11 @@ extended=(
     tcp_keepalive_detects_dropped_packets::case_1_json
     pings_detect_a_dead_server_behind_a_load_balancer::case_1_json
     a_power_cut_shows_as_staleness_until_the_server_returns::case_1_json
+    # Smaller tests cover the same code: with Kubernetes 1.32, with 900 differences, and with the Lease on the watches' connection.
+    diff_reports_only_what_upstream_has_not_published::case_1
+    diff_reports_only_what_upstream_has_not_published::case_3
+    diff_reports_all_of_14000_differences
+    a_change_is_published_when_the_watches_server_loses_etcd
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This tests our expectations, not our proxy.

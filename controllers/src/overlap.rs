@@ -1,7 +1,7 @@
 //! Warns when kube-controller-manager still runs an endpoint controller that this process also runs.
 //!
-//! Its command line is visible where it runs as a pod, as with kubeadm. Elsewhere the evidence is a new write in the
-//! `managedFields` of a sample of objects. Both checks are best effort; the watches report failing requests.
+//! Its command line is visible where it runs as a pod, as with kubeadm, and is read once. After that, the evidence is a new write
+//! in the `managedFields` of a sample of objects. Both checks are best effort; the watches report failing requests.
 
 use std::{fmt::Debug, time::Duration};
 
@@ -41,12 +41,16 @@ pub async fn warn_once(client: Client, enabled: impl Fn(Controller) -> bool, in_
     if !in_cluster {
         sleep(PERIOD).await;
     }
-    let evidence = loop {
-        if let Ok(Some(evidence)) = timeout(PERIOD, find_evidence(&client, &ours, started)).await {
+    let mut evidence = loop {
+        if let Ok(Ok(evidence)) = timeout(PERIOD, find_command_line(&client, &ours)).await {
             break evidence;
         }
         sleep(PERIOD).await;
     };
+    while evidence.is_none() {
+        sleep(PERIOD).await;
+        evidence = timeout(PERIOD, find_write(&client, &ours, started)).await.ok().flatten();
+    }
     let disabled: Vec<String> = ours.iter().map(|controller| format!("-{}", controller.name())).collect();
     tracing::warn!(
         evidence,
@@ -56,16 +60,18 @@ pub async fn warn_once(client: Client, enabled: impl Fn(Controller) -> bool, in_
     );
 }
 
-async fn find_evidence(client: &Client, ours: &[Controller], since: Timestamp) -> Option<String> {
-    let parameters = ListParams::default().labels(&format!("component={UPSTREAM}")).limit(SAMPLE);
-    let pods = Api::<Pod>::namespaced(client.clone(), "kube-system").list(&parameters).await.ok()?;
-    let lists: Vec<_> = pods.iter().filter_map(|pod| Some((pod, controllers_flag(pod)?))).collect();
-    if !lists.is_empty() {
-        return lists.iter().find_map(|(pod, list)| {
-            let shared = ours.iter().find(|controller| enables(list, **controller))?;
-            Some(format!("pod kube-system/{} enables {}", pod.name_any(), shared.name()))
-        });
-    }
+async fn find_command_line(client: &Client, ours: &[Controller]) -> kube::Result<Option<String>> {
+    // The server's cache is recent enough. etcd would have to return every pod of the namespace.
+    let parameters = ListParams::default().labels(&format!("component={UPSTREAM}")).match_any();
+    let pods = Api::<Pod>::namespaced(client.clone(), "kube-system").list(&parameters).await?;
+    Ok(pods.iter().find_map(|pod| {
+        let entries = controllers_flag(pod)?;
+        let shared = ours.iter().find(|controller| enables(&entries, **controller))?;
+        Some(format!("pod kube-system/{} enables {}", pod.name_any(), shared.name()))
+    }))
+}
+
+async fn find_write(client: &Client, ours: &[Controller], since: Timestamp) -> Option<String> {
     let slices = sample::<EndpointSlice>(client).await;
     let slices = slices.iter().filter_map(|slice| Some(("EndpointSlice", slice, slice_controller(slice)?)));
     let endpoints = sample::<Endpoints>(client).await;
@@ -124,6 +130,19 @@ mod tests {
     use serde_json::{from_value, json};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn pods_are_listed_once_and_from_the_cache() {
+        let (sender, requests) = std::sync::mpsc::channel();
+        let server = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            sender.send(request.uri().to_string()).unwrap();
+            let list = br#"{"metadata": {}, "items": []}"#.to_vec();
+            std::future::ready(http::Response::builder().body(kube::client::Body::from(list)))
+        });
+        timeout(10 * PERIOD, warn_once(Client::new(server, "default"), |_| true, true)).await.unwrap_err();
+        let lists: Vec<String> = requests.try_iter().filter(|url| url.contains("/pods")).collect();
+        assert!(lists.len() == 1 && lists[0].contains("resourceVersion=0"), "{lists:?}");
+    }
 
     #[rstest]
     #[case("kube-controller-manager", Some(true))]

@@ -63,6 +63,7 @@ impl Setup {
         server.arg(self.options.service_cidrs.join(","));
         server.args(["--service-node-port-range", &self.options.node_port_range]);
         server.arg("--token-auth-file").arg(at("tokens.csv"));
+        server.arg("--client-ca-file").arg(at("ca.crt"));
         server.arg("--service-account-key-file").arg(at("ca.crt"));
         server.arg("--service-account-signing-key-file").arg(at("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
@@ -118,6 +119,11 @@ impl RealServer {
 
     fn setup(&self) -> Result<Setup, LaunchError> {
         Ok(self.setup.clone().ok_or_else(|| std::io::Error::other("a cluster's etcd is out of reach"))?)
+    }
+
+    /// The directory with `ca.crt` and `ca.key`, which sign client certificates, and with the server's own `certs`.
+    pub fn directory(&self) -> Result<PathBuf, LaunchError> {
+        Ok(self.setup()?.dir)
     }
 
     /// The host and port of its etcd.

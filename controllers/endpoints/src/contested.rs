@@ -52,7 +52,7 @@ impl Context {
         let needs_report = {
             let mut state = self.state.lock();
             let repairs = &mut state.of(key).repairs;
-            if !is_repair || !repairs.is_pending() {
+            if !is_repair || !repairs.is_pending() || self.api.is_shadow() {
                 return None;
             }
             if let Some(delay) = repairs.delay(changes_traffic(), attempt.started()) {

@@ -1,15 +1,9 @@
-//! Which differences from upstream's controllers are known and meant, by their rows in `docs/differences.md`: pure.
+//! Recognises the intended differences from upstream's controllers, by their rows in `docs/differences.md`. Pure.
 //!
-//! ```text
-//!   a write that upstream's controllers did not make, the object as it is --> name --> a row, or none,
-//!                                                              ^                 or what has to be read first
-//!                                                              +------ objects --------+
-//! ```
-//!
-//! Owns how a row is recognised from what is there. A difference that a row explains in part is not known: what is left
-//! of it would be hidden behind the row. It reads nothing itself.
+//! A row is named only if it explains the whole difference, because it would otherwise hide the rest. The caller reads the objects
+//! that [`name`] requests. Lists cover a namespace, so that its differences can share them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -78,11 +72,13 @@ pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
     let named = match words[..] {
         [.., "namespaces", namespace, "endpointslices"]
         | [.., "namespaces", namespace, "endpointslices", _] => {
-            Look { difference, around, namespace }.slice()
+            Evidence { difference, around, namespace }.slice()
         }
-        [.., "namespaces", namespace, "endpoints"] => Look { difference, around, namespace }.endpoints(""),
+        [.., "namespaces", namespace, "endpoints"] => {
+            Evidence { difference, around, namespace }.endpoints("")
+        }
         [.., "namespaces", namespace, "endpoints", name] => {
-            Look { difference, around, namespace }.endpoints(name)
+            Evidence { difference, around, namespace }.endpoints(name)
         }
         [.., "servicecidrs", _, "status"] => Ok(says_more(difference).then_some(HELD_RANGE)),
         _ => Ok(None),
@@ -97,13 +93,13 @@ pub fn name(difference: &Difference<'_>, around: &Around) -> Named {
 /// A path that has to be read.
 type Missing = String;
 
-struct Look<'a> {
+struct Evidence<'a> {
     difference: &'a Difference<'a>,
     around: &'a Around,
     namespace: &'a str,
 }
 
-impl<'a> Look<'a> {
+impl<'a> Evidence<'a> {
     fn read(&self, path: String) -> Result<Option<&'a Value>, Missing> {
         self.around.get(&path).map(Option::as_ref).ok_or(path)
     }
@@ -131,12 +127,12 @@ impl<'a> Look<'a> {
         match (method, live) {
             ("DELETE", _) => self.of_service(service),
             ("POST", _) => {
-                let query = format!("{path}?labelSelector={}%3D{service}", keys::SERVICE_NAME);
-                Ok(items(self.read(query)?).find_map(out_of_reach))
+                let slices = items(self.read(path.to_owned())?);
+                Ok(slices.filter(|slice| label(slice) == Some(service)).find_map(out_of_reach))
             }
-            (_, Some(live)) => {
-                let (before, after) = (endpoints_of(live), endpoints_of(body));
-                self.explain(&before, &after)
+            // A slice that loses its last endpoint also loses its ports.
+            (_, Some(live)) if ports_of(live) == ports_of(body) || endpoints_of(body).is_empty() => {
+                self.explain(&endpoints_of(live), &endpoints_of(body))
             }
             _ => Ok(None),
         }
@@ -159,16 +155,19 @@ impl<'a> Look<'a> {
         Ok(foreign.then_some(EDITED))
     }
 
-    /// Why a Service has no `Endpoints` object: the API server refused upstream's, for a pod without a node.
+    /// Why a Service has no `Endpoints` object: the API server rejected upstream's, for a pod without a node.
     fn never_made(&self) -> Result<Option<&'static str>, Missing> {
         let name = self.difference.body["metadata"]["name"].as_str().unwrap_or_default();
-        let Some(service) = self.of_namespace("services", name)? else { return Ok(None) };
-        let selector = service["spec"]["selector"].as_object().into_iter().flatten();
-        let pairs: Vec<String> =
-            selector.map(|(key, value)| format!("{key}%3D{}", value.as_str().unwrap_or_default())).collect();
-        let path = format!("/api/v1/namespaces/{}/pods?labelSelector={}", self.namespace, pairs.join("%2C"));
-        let unbound = |pod: &Value| pod["status"]["podIP"].is_string() && pod["spec"]["nodeName"].is_null();
-        Ok(items(self.read(path)?).any(unbound).then_some(NO_NODE))
+        let path = format!("/api/v1/namespaces/{}/pods?fieldSelector=spec.nodeName%3D", self.namespace);
+        let unbound = |pod: &&Value| pod["status"]["podIP"].is_string() && pod["spec"]["nodeName"].is_null();
+        for pod in items(self.read(path)?).filter(unbound) {
+            let Some(service) = self.of_namespace("services", name)? else { break };
+            let mut selector = service["spec"]["selector"].as_object().into_iter().flatten();
+            if selector.all(|(key, value)| pod["metadata"]["labels"][key] == *value) {
+                return Ok(Some(NO_NODE));
+            }
+        }
+        Ok(None)
     }
 
     /// The row that explains each endpoint that goes or changes; none when there is one that none explains, or one comes.
@@ -237,6 +236,10 @@ fn endpoints_of(slice: &Value) -> Endpoints<'_> {
     all.map(|endpoint| keyed(endpoint, &endpoint["addresses"][0])).collect()
 }
 
+fn ports_of(slice: &Value) -> BTreeSet<Option<u64>> {
+    slice["ports"].as_array().into_iter().flatten().map(|port| port["port"].as_u64()).collect()
+}
+
 fn addresses_of(endpoints: &Value) -> Endpoints<'_> {
     let subsets = endpoints["subsets"].as_array().into_iter().flatten();
     let lists = subsets.flat_map(|subset| [&subset["addresses"], &subset["notReadyAddresses"]]);
@@ -259,7 +262,7 @@ fn moved(old: &Value, new: &Value) -> Option<&'static str> {
     if old["nodeName"].is_null() && new["nodeName"].is_string() {
         return Some(NODE_LATER);
     }
-    let zone_came = old["zone"] != new["zone"] || old["hints"] != new["hints"];
+    let zone_came = old["zone"] != new["zone"] || old["hints"].is_null();
     (old["nodeName"] == new["nodeName"] && zone_came).then_some(ZONE_LATER)
 }
 
@@ -289,6 +292,14 @@ mod tests {
         for row in ROWS {
             assert!(page.contains(&format!("| {row}")), "{row}");
         }
+    }
+
+    #[test]
+    fn other_hints_in_the_same_zone_are_not_intended() {
+        let hinted = |zone: &str| json!({"zone": "a", "hints": {"forZones": [{"name": zone}]}});
+        assert_eq!(moved(&json!({"zone": "a"}), &hinted("a")), Some(ZONE_LATER));
+        assert_eq!(moved(&hinted("b"), &hinted("a")), None);
+        assert_eq!(moved(&hinted("a"), &json!({"zone": "a"})), None);
     }
 
     #[test]

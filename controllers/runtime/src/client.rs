@@ -1,12 +1,12 @@
 //! The controllers' client for the API server. It chooses the encoding, and sends everything through the request layer.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{HeaderValue, Method, Request, header};
+use http::{Extensions, HeaderValue, Method, Request, header};
 use kube::client::Body;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -34,13 +34,11 @@ pub struct WritesWithheld;
 
 /// An API server reached through kube's client.
 pub struct KubeApi {
-    requests: RequestLayer,
+    pub(crate) requests: RequestLayer,
     /// Whether the server has responded in protobuf.
     offers_protobuf: AtomicBool,
     /// Whether the server or a gateway has rejected a protobuf body all the same.
     rejects_protobuf: AtomicBool,
-    /// Whether a response had the extension [`WritesWithheld`]. The first lists set this before any write.
-    withheld: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for KubeApi {
@@ -54,14 +52,9 @@ impl KubeApi {
     /// It sends writes only while `leadership` permits them.
     #[must_use]
     pub fn new(client: kube::Client, qps: f64, burst: u32, leadership: Leadership) -> Self {
-        let withheld = Arc::<AtomicBool>::default();
-        let client = noticing_shadow_mode(client, Arc::clone(&withheld));
-        Self {
-            requests: RequestLayer::new(client, qps, burst, leadership),
-            offers_protobuf: false.into(),
-            rejects_protobuf: false.into(),
-            withheld,
-        }
+        let mut requests = RequestLayer::new(client, qps, burst, leadership);
+        requests.client = noticing_shadow_mode(requests.client, Arc::clone(&requests.shadow));
+        Self { requests, offers_protobuf: false.into(), rejects_protobuf: false.into() }
     }
 
     /// Records the waits for the rate limit in `metrics`.
@@ -96,7 +89,7 @@ impl KubeApi {
     /// Whether the process runs in shadow mode.
     #[must_use]
     pub fn writes_are_withheld(&self) -> bool {
-        self.withheld.load(Relaxed)
+        self.requests.shadow.get().is_some()
     }
 
     /// Sends the write that `encode` returns, and returns the stored metadata, which includes what admission added.
@@ -188,14 +181,16 @@ impl KubeApi {
     }
 }
 
-/// Wraps a client so that it sets `withheld` when a response comes from shadow mode.
-fn noticing_shadow_mode(client: kube::Client, withheld: Arc<AtomicBool>) -> kube::Client {
+/// Wraps a client so that it sets `shadow` when a response comes from shadow mode.
+fn noticing_shadow_mode(client: kube::Client, shadow: Arc<OnceLock<Extensions>>) -> kube::Client {
     let namespace = client.default_namespace().to_owned();
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, withheld) = (client.clone(), Arc::clone(&withheld));
+        let (client, shadow) = (client.clone(), Arc::clone(&shadow));
         async move {
             let response = client.send(request).await?;
-            withheld.fetch_or(response.extensions().get::<WritesWithheld>().is_some(), Relaxed);
+            if response.extensions().get::<WritesWithheld>().is_some() {
+                shadow.get_or_init(|| response.extensions().clone());
+            }
             Ok::<_, kube::Error>(response)
         }
     });

@@ -3,16 +3,17 @@
 //! Watches and the Lease do not pass through it. It retries nothing, because a create could be applied twice.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode};
+use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode};
 use kube::client::Body;
 use parking_lot::Mutex;
 use service_client::bounded::{REQUEST, exchange};
 use service_client::deadline::Deadlines;
 use service_client::error::with_causes;
+use service_client::status::{retry_after, wait_after_server_error};
 use tokio::time::Instant;
 
 use crate::api::{Answer, RequestError};
@@ -32,6 +33,8 @@ const REMINDER: Duration = Duration::from_mins(5);
 pub(crate) struct RequestLayer {
     pub(crate) client: kube::Client,
     pub(crate) metrics: RequestMetrics,
+    /// The extensions of the first response, if it came through shadow mode. The first lists set this before any write.
+    pub(crate) shadow: Arc<OnceLock<Extensions>>,
     limit: Option<Arc<RateLimit>>,
     deadlines: Deadlines,
     leadership: Leadership,
@@ -44,6 +47,7 @@ impl RequestLayer {
         Self {
             client,
             metrics: RequestMetrics::default(),
+            shadow: Arc::default(),
             limit,
             deadlines: Deadlines::default(),
             leadership,
@@ -52,13 +56,14 @@ impl RequestLayer {
 
     /// Sends a request, and returns its complete response, even if that is an error.
     pub(crate) async fn send(&self, mut request: Request<Body>) -> Answer<Response<Bytes>> {
-        if let Some(limit) = &self.limit {
+        let is_write = request.method() != Method::GET;
+        let is_withheld = is_write && self.shadow.get().is_some();
+        if !is_withheld && let Some(limit) = &self.limit {
             self.metrics.limited(request.method(), limit.wait().await);
         }
         if let Some(parent) = look::traceparent().and_then(|parent| HeaderValue::try_from(parent).ok()) {
             request.headers_mut().insert(TRACEPARENT, parent);
         }
-        let is_write = request.method() != Method::GET;
         // Pinned here, because each future that took it by value would copy its several kilobytes.
         let exchange = pin!(exchange(&self.client, request));
         let response = tokio::select! {
@@ -74,6 +79,7 @@ impl RequestLayer {
         if is_write && response.status() == StatusCode::GONE {
             return Err(RequestError::Rejected { code: 410, message: "Gone".to_owned() });
         }
+        wait_after_server_error(response.status(), retry_after(response.headers())).await;
         Ok(response)
     }
 }
@@ -122,6 +128,24 @@ impl RateLimit {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[rstest::rstest]
+    #[case(500, 3)]
+    #[case(504, 3)]
+    #[case::the_schedule_waits(503, 0)]
+    #[tokio::test(start_paused = true)]
+    async fn a_server_error_waits_for_retry_after(#[case] code: u16, #[case] virtual_seconds: u64) {
+        let server = tower::service_fn(move |_: Request<Body>| {
+            std::future::ready(
+                Response::builder().status(code).header("retry-after", "3").body(Body::empty()),
+            )
+        });
+        let layer =
+            RequestLayer::new(kube::Client::new(server, "default"), 0.0, 0, Leadership::without_election());
+        let start = Instant::now();
+        assert_eq!(layer.send(Request::new(Body::empty())).await.unwrap().status(), code);
+        assert_eq!(start.elapsed().as_secs(), virtual_seconds);
+    }
 
     #[test]
     fn a_burst_passes_and_later_requests_wait() {

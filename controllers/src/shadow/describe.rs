@@ -1,15 +1,16 @@
-//! A difference in words: what would be written, against what is there. Pure.
+//! Describes a withheld write by the fields that it would change. Pure.
 
 use std::fmt::Write as _;
 
 use http::Method;
 use serde_json::Value;
+use service_client::keys;
 
-use super::Withheld;
+use super::write::Withheld;
 
-/// So many fields of one object are shown.
+/// The most fields that are shown for one object.
 const FIELDS: usize = 20;
-/// What an API server writes, which differs always.
+/// The metadata that the API server sets.
 const OF_THE_SERVER: [&str; 6] =
     ["managedFields", "resourceVersion", "uid", "creationTimestamp", "generation", "selfLink"];
 
@@ -42,7 +43,18 @@ pub(super) fn changed_fields(write: &Withheld, live: Option<&Value>) -> Vec<Stri
     let mut fields = Vec::new();
     match (&write.method, live) {
         (&Method::DELETE, _) => {}
-        (&Method::PUT, Some(live)) => compare("", live, &write.body, false, &mut fields),
+        (&Method::PUT, Some(live)) => {
+            let (mut old, mut new) = (live.clone(), write.body.clone());
+            // Neither this label nor this annotation is ever the reason for an update.
+            if old["metadata"]["labels"][keys::ENDPOINTS_MANAGED_BY].is_null() {
+                remove_metadata(&mut new, "labels", keys::ENDPOINTS_MANAGED_BY);
+            }
+            for object in [&mut old, &mut new] {
+                remove_metadata(object, "annotations", keys::TRIGGER_TIME);
+                sort_lists(object);
+            }
+            compare("", &old, &new, false, &mut fields);
+        }
         (&Method::PATCH, live) if write.body.is_array() => {
             operations(live.unwrap_or(&Value::Null), &write.body, &mut fields);
         }
@@ -50,6 +62,32 @@ pub(super) fn changed_fields(write: &Withheld, live: Option<&Value>) -> Vec<Stri
         _ => compare("", &Value::Null, &write.body, true, &mut fields),
     }
     fields
+}
+
+/// Removes a label or an annotation, and the `map` itself if it is then empty.
+fn remove_metadata(object: &mut Value, map: &str, key: &str) {
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata")
+        && let Some(Value::Object(entries)) = metadata.get_mut(map)
+    {
+        entries.remove(key);
+        if entries.is_empty() {
+            metadata.remove(map);
+        }
+    }
+}
+
+/// Sorts the lists whose order has no meaning, and which upstream orders by a hash.
+fn sort_lists(object: &mut Value) {
+    let port = |port: &Value| format!("{} {}", port["name"], port["port"]);
+    for list in ["subsets", "ports", "addresses", "notReadyAddresses"] {
+        let Some(Value::Array(items)) = object.get_mut(list) else { continue };
+        items.iter_mut().for_each(sort_lists);
+        items.sort_by_cached_key(|item| match list {
+            "subsets" => item["ports"].as_array().into_iter().flatten().map(port).collect(),
+            "ports" => port(item),
+            _ => item["ip"].to_string(),
+        });
+    }
 }
 
 /// The fields that a JSON patch (RFC 6902) changes; one that it only tests is none.
@@ -84,6 +122,17 @@ fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec
         (Value::Array(before), Value::Array(after)) if before.len() == after.len() => {
             for (i, (before, after)) in before.iter().zip(after).enumerate() {
                 compare(&format!("{path}[{i}]"), before, after, partial, fields);
+            }
+        }
+        (Value::Array(before), Value::Array(after)) => {
+            let known = fields.len();
+            let removed = before.iter().filter(|item| !after.contains(item));
+            fields.extend(removed.map(|item| format!("{path}[]: {item} -> nothing")));
+            let added = after.iter().filter(|item| !before.contains(item));
+            fields.extend(added.map(|item| format!("{path}[]: {item}")));
+            // The lists differ only in duplicates.
+            if fields.len() == known {
+                fields.push(format!("{path}: {} items -> {} items", before.len(), after.len()));
             }
         }
         (old, new) if old == new => {}
@@ -143,6 +192,20 @@ mod tests {
         let owned_by = |uid| json!({"metadata": {"uid": uid, "ownerReferences": [{"uid": uid}]}});
         let write = Withheld { method: Method::PUT, path: "/s".into(), body: owned_by(2) };
         assert_eq!(changed_fields(&write, Some(&owned_by(1))), [".metadata.ownerReferences[0].uid: 1 -> 2"]);
+    }
+
+    #[test]
+    fn order_and_the_label_of_newer_versions_are_not_changes() {
+        let (tcp, udp) = (json!({"name": "a", "protocol": "TCP"}), json!({"name": "b", "protocol": "UDP"}));
+        let live = json!({"metadata": {"name": "s"}, "subsets": [{"ports": [udp]},
+            {"ports": [udp, tcp], "addresses": [{"ip": "10.0.0.2"}, {"ip": "10.0.0.1"}]}]});
+        let body = json!({"metadata": {"name": "s", "labels": {keys::ENDPOINTS_MANAGED_BY: "endpoint-controller"}},
+            "subsets": [{"ports": [tcp, udp], "addresses": [{"ip": "10.0.0.1"}]}, {"ports": [udp]}]});
+        let write = Withheld { method: Method::PUT, path: "/s".into(), body };
+        assert_eq!(
+            changed_fields(&write, Some(&live)),
+            [r#".subsets[0].addresses[]: {"ip":"10.0.0.2"} -> nothing"#]
+        );
     }
 
     #[test]

@@ -161,6 +161,7 @@ pub(crate) struct AddedFlags {
     pub(crate) explain: ExplainFlags,
     pub(crate) simulate: SimulateFlags,
     pub(crate) connection: super::ConnectionFlags,
+    pub(crate) upstream: super::UpstreamFlags,
     pub(crate) optional: super::OptionalFlags,
     pub(crate) webhook: super::WebhookFlags,
     pub(crate) output: Option<ExplainFormat>,
@@ -173,7 +174,10 @@ impl AddedFlags {
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),
-            "run" => super::OptionalFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
+            "run" => {
+                let connected = super::ConnectionFlags::augment_args(subcommand);
+                super::OptionalFlags::augment_args(super::UpstreamFlags::augment_args(connected))
+            }
             "lab" => super::OptionalFlags::augment_args(subcommand),
             "webhook" => super::WebhookFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
             "diff" => super::OptionalFlags::augment_args(output::add_flag(subcommand)),
@@ -200,6 +204,9 @@ impl AddedFlags {
         if let Some((_, matches)) = matches.subcommand() {
             flags.levels =
                 matches.try_get_many("vmodule").ok().flatten().into_iter().flatten().copied().collect();
+        }
+        if let Some(matches) = matches.subcommand_matches("run") {
+            flags.upstream = super::UpstreamFlags::from_arg_matches(matches)?;
         }
         if let Some(matches) = matches.subcommand_matches("webhook") {
             flags.webhook = super::WebhookFlags::read(matches)?;

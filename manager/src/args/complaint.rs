@@ -11,25 +11,7 @@ use clap::{
     error::{ContextKind, ErrorKind},
 };
 
-/// The flags of kube-controller-manager that `run` does not have. `*` stands for any ending.
-const INAPPLICABLE: &str = "
-    allocate-node-cidrs allow-metric-* attach-detach-reconcile-sync-period authentication-*
-    authorization-kubeconfig authorization-webhook-* cert-dir cidr-allocator-type client-ca-file cloud-*
-    cluster-* concurrent-cron-job-syncs concurrent-daemonset-syncs concurrent-deployment-syncs
-    concurrent-ephemeralvolume-syncs concurrent-gc-syncs concurrent-horizontal-pod-autoscaler-syncs
-    concurrent-job-syncs concurrent-namespace-syncs concurrent-rc-syncs concurrent-replicaset-syncs
-    concurrent-resource-quota-syncs concurrent-service-syncs concurrent-serviceaccount-token-syncs
-    concurrent-statefulset-syncs concurrent-ttl-after-finished-syncs
-    concurrent-validating-admission-policy-status-syncs configure-cloud-routes contention-profiling
-    controller-start-interval disable-* disabled-metrics emulated-version enable-*
-    external-cloud-volume-plugin feature-gates flex-volume-plugin-dir horizontal-pod-*
-    http2-max-streams-per-connection large-cluster-size-threshold leader-elect-resource-lock
-    leader-migration-config legacy-service-account-token-clean-up-period log-flush-frequency log-json-*
-    log-text-* master min-resync-period namespace-sync-period node-* permit-* profiling pv-recycler-*
-    pvclaimbinder-sync-period requestheader-* resource-quota-sync-period root-ca-file
-    route-reconciliation-period secondary-node-eviction-rate service-account-private-key-file
-    service-cluster-ip-range show-hidden-metrics-for-version terminated-pod-gc-threshold tls-cipher-suites
-    tls-min-version tls-sni-cert-key unhealthy-zone-threshold use-service-account-credentials";
+use super::upstream;
 
 /// The cause of a clap error and its suggestions; the usage text is left to `--help`.
 pub fn one_line(error: &clap::Error) -> String {
@@ -45,6 +27,9 @@ pub fn one_line(error: &clap::Error) -> String {
 
 /// [`one_line`] with a next step: a correction that clap does not offer, or else the command's help.
 pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsString]) -> String {
+    if let Some(correction) = upstream::correction(root, arguments) {
+        return correction;
+    }
     let line = one_line(error);
     if let Some(cause) = error.source() {
         let start = line.strip_suffix(&cause.to_string());
@@ -52,29 +37,11 @@ pub(crate) fn usage_error(error: &clap::Error, root: &Command, arguments: &[OsSt
     }
     let words: Vec<&str> = arguments.iter().skip(1).filter_map(|word| word.to_str()).collect();
     let subcommand = words.first().and_then(|word| root.find_subcommand(word));
-    if let Some(flag) = subcommand.and_then(|command| inapplicable_flag(error, command)) {
-        return format!(
-            "'{flag}' is a flag of kube-controller-manager that does not apply to this program; remove it"
-        );
-    }
     let next = correction(error, subcommand.unwrap_or(root), &words).unwrap_or_else(|| {
         let name = subcommand.map(|command| format!(" {}", command.get_name())).unwrap_or_default();
         format!("see '{}{name} --help'", root.get_bin_name().unwrap_or(root.get_name()))
     });
     format!("{line}; {next}")
-}
-
-/// The flag of kube-controller-manager that `run` rejected. Command lines are often copied from there.
-fn inapplicable_flag(error: &clap::Error, command: &Command) -> Option<String> {
-    if command.get_name() != "run" || error.kind() != ErrorKind::UnknownArgument {
-        return None;
-    }
-    let flag = error.get(ContextKind::InvalidArg)?.to_string();
-    let name = flag.strip_prefix("--")?;
-    let mut patterns = INAPPLICABLE.split_whitespace();
-    patterns
-        .any(|pattern| pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix)))
-        .then_some(flag)
 }
 
 /// Rewords the errors of integer parsers, which speak of Rust's types and ranges.

@@ -21,6 +21,7 @@ mod run;
 mod shell;
 mod simulate;
 mod survey;
+mod upstream;
 mod verify;
 mod webhook;
 
@@ -50,6 +51,7 @@ pub use service_telemetry::args::{LogFormat, LoggingArgs, OpenPath, OpenPathErro
 pub use shell::{CompletionArgs, ManArgs};
 pub use simulate::SimulateArgs;
 pub use survey::{OutputFormat, RangesArgs};
+pub(crate) use upstream::UpstreamFlags;
 pub(crate) use verify::{VerifyArgs, VerifyFormat};
 pub(crate) use webhook::WebhookFlags;
 pub use webhook::{ServiceName, ServiceNameError, WebhookArgs};
@@ -76,7 +78,7 @@ pub enum Command {
     #[command(after_help = examples::RUN)]
     Run(RunArgs),
     /// Print what the controllers would write to a cluster. Exits with status 1 if there are differences, and 2 if the
-    /// comparison failed.
+    /// comparison is incomplete.
     #[command(after_help = examples::DIFF)]
     Diff(DiffArgs),
     /// Explain why a Service works or fails, or who uses a cluster IP or node port.

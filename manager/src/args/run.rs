@@ -200,8 +200,8 @@ pub enum RepairMode {
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(next_help_heading = "Requests")]
 pub struct RateArgs {
-    /// Sustained requests per second to the API server; 0 leaves throttling to API Priority and Fairness.
-    #[arg(long, env = "SCM_KUBE_API_QPS", value_name = "N", default_value = "1000", value_parser = rate)]
+    /// Sustained requests per second to the API server; 0 or less leaves throttling to API Priority and Fairness.
+    #[arg(long, env = "SCM_KUBE_API_QPS", value_name = "N", default_value = "1000", value_parser = rate, allow_negative_numbers = true)]
     pub kube_api_qps: f64,
     /// Requests allowed in a burst above --kube-api-qps.
     #[arg(long, env = "SCM_KUBE_API_BURST", value_name = "N", default_value_t = 2000)]
@@ -221,9 +221,7 @@ fn host_name(text: &str) -> Result<String, String> {
 
 fn rate(text: &str) -> Result<f64, String> {
     let number: Option<f64> = text.parse().ok();
-    number
-        .filter(|number| number.is_finite() && *number >= 0.0)
-        .ok_or_else(|| "expected a non-negative number".to_owned())
+    number.filter(|number| number.is_finite()).ok_or_else(|| "expected a number".to_owned())
 }
 
 /// How replicas agree which of them works.
@@ -237,7 +235,7 @@ pub struct LeaseArgs {
     /// How long standbys wait after the last renewal before taking over; rounded up to whole seconds.
     #[arg(long, env = "SCM_LEADER_ELECT_LEASE_DURATION", value_name = "DURATION", default_value = "15s")]
     pub leader_elect_lease_duration: GoDuration,
-    /// How long the leader tries to renew the Lease before it exits.
+    /// How long the leader writes after its last renewal. It exits one retry period later unless it can renew the Lease.
     #[arg(long, env = "SCM_LEADER_ELECT_RENEW_DEADLINE", value_name = "DURATION", default_value = "10s")]
     pub leader_elect_renew_deadline: GoDuration,
     /// Interval between attempts to acquire or renew the Lease.

@@ -119,8 +119,8 @@ pub enum CommandError {
     /// No manual pages.
     #[error(transparent)]
     Man(#[from] shell::ManError),
-    /// `diff` was told to end before it had compared.
-    #[error("interrupted before the comparison finished")]
+    /// `diff` could not compare everything, and has logged why.
+    #[error("the comparison is incomplete")]
     NotCompared,
     /// `diff` found some.
     #[error("{} between plan and cluster", if *.0 == 1 { "1 difference".to_owned() } else { format!("{} differences", .0) })]
@@ -155,7 +155,7 @@ pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), 
         Command::Run(args) => {
             let reconciles = args.page.then(Reconciles::default);
             let verbosity = trace::start_with(&args.logging, &flags.levels, false, reconciles.as_ref())?;
-            run::run(args, flags.connection, &flags.optional, verbosity, reconciles).await
+            run::run(args, flags.connection, flags.upstream, &flags.optional, verbosity, reconciles).await
         }
         Command::Webhook(args) => {
             let verbosity = trace::start(&args.logging, false, None)?;

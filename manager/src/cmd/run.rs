@@ -32,6 +32,7 @@ use crate::{
 pub(super) async fn run(
     args: RunArgs,
     connection: crate::args::ConnectionFlags,
+    upstream: crate::args::UpstreamFlags,
     optional: &crate::args::OptionalFlags,
     verbosity: Verbosity,
     reconciles: Option<Reconciles>,
@@ -44,7 +45,8 @@ pub(super) async fn run(
     let (traces, sending) = traces.unzip();
     let certificate = certificate(&args.serving)?;
     let ServingArgs { bind_address, secure_port, .. } = args.serving;
-    let admin = admin::bind(bind_address, secure_port, certificate.server_config()?).await?;
+    let tls = certificate.server_config_with(|suite| upstream.allows_in_tls12(suite))?;
+    let admin = admin::bind(bind_address, secure_port, tls).await?;
     tracing::info!(address = %admin.address(), "metrics and readiness");
     let mut registry = Registry::default();
     registry.register_collector(Box::new(ProcessMetrics));
@@ -56,7 +58,8 @@ pub(super) async fn run(
     let gauges = Gauges::register(&mut registry);
     let watched =
         Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
-    let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server: None };
+    let server = upstream.master.filter(|address| !address.is_empty());
+    let place = cluster::Place { file: args.kubeconfig.clone(), context: connection.context, server };
     let client = tokio::select! {
         client = cluster::connect_with(place, watched, connection.kube_api_content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
@@ -78,7 +81,7 @@ pub(super) async fn run(
     of_ledger.gauges = gauges;
     let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
     let set = controllers::set(settings.clone(), of_ledger, is_named, optional, &mut registry);
-    let shadow = args.shadow.then(|| Differences::register(&mut registry));
+    let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let page = reconciles.map(|reconciles| {
         let settings = service_page::Settings {
@@ -122,7 +125,8 @@ pub(super) async fn run(
         Some(differences) => {
             tracing::info!("shadow mode: nothing is written");
             let grace = args.shadow_grace.0;
-            tokio::spawn(shadow::tell(Arc::clone(&differences), client.clone(), grace, shutdown.clone()));
+            let log = shadow::log_differences(Arc::clone(&differences), client.clone(), grace);
+            tokio::spawn(shutdown.clone().run_until_cancelled_owned(log));
             differences.withhold(&client)
         }
         None => client,

@@ -1,100 +1,53 @@
-//! `run --shadow` and `diff`: what the controllers would write, and do not.
+//! `run --shadow` and `diff`: reports the writes that the controllers would send.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    io::{self, Write as _},
+    sync::Arc,
+    time::Duration,
+};
 
-use http::Request;
 use kube::Client;
-use prometheus_client::registry::Registry;
-use serde_json::Value;
+use prometheus_client::{encoding::text::encode, registry::Registry};
+use serde_json::json;
 use service_allocators::PortSharing;
-use service_controllers::differences;
-use tokio::time::{Instant, interval, sleep};
+use service_client::source::printable;
+use service_controllers::{
+    controller::ControllerId,
+    report::metrics::Metrics,
+    runtime::{ControllerSet, Settings},
+    words::counted,
+};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::{CommandError, controllers};
 use crate::{
-    args::{DiffArgs, ExplainFormat, OptionalFlags},
+    args::{DiffArgs, ExplainFormat, LogFormat, OptionalFlags},
     cluster::{self, Watched},
     output::{printed, to_stdout},
     progress::Progress,
-    shadow::{Differences, OVER, Withheld, describe},
+    shadow::{Differences, Withheld, explain},
     shutdown,
 };
 
 /// How often lasting differences are logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for the first plans, in addition to the grace period.
-const FIRST_PLANS: Duration = Duration::from_secs(3);
-/// How often `diff` checks its progress.
-const LISTED: Duration = Duration::from_millis(100);
-/// The largest number of reads that it takes to recognize a row of `docs/differences.md`.
-const MOST_READS: usize = 16;
+/// How often `diff` checks its lists.
+const POLL: Duration = Duration::from_millis(100);
+/// How long a watch or a reconcile may keep failing before `diff` gives up.
+const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Logs each difference that has lasted, once, until `shutdown`.
-pub(super) async fn tell(
-    differences: Arc<Differences>,
-    client: Client,
-    grace: Duration,
-    shutdown: CancellationToken,
-) {
-    let mut ticks = interval(REPORT_INTERVAL);
+/// Logs each lasting difference once. Never returns.
+pub(super) async fn log_differences(differences: Arc<Differences>, client: Client, grace: Duration) {
     loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = ticks.tick() => {}
-        }
+        sleep(REPORT_INTERVAL).await;
         differences.verify(&client, grace).await;
-        for write in differences.lasting(grace, Instant::now()) {
-            tracing::warn!("{}", in_words(&client, &write).await);
-        }
+        let lasting = differences.lasting(grace, Instant::now());
+        explain(&client, &lasting, |_, description| tracing::warn!("{description}")).await;
     }
 }
 
-/// A difference in words, with the row of `docs/differences.md` that explains it.
-async fn in_words(client: &Client, write: &Withheld) -> String {
-    let live = write.live(client).await;
-    let row = row(client, write, live.as_ref()).await;
-    describe(write, live.as_ref(), row)
-}
-
-async fn row(client: &Client, write: &Withheld, live: Option<&Value>) -> Option<&'static str> {
-    let Withheld { method, path, body } = write;
-    let difference = differences::Difference { method: method.as_str(), path, body, live };
-    let mut around = differences::Around::new();
-    for _ in 0..=MOST_READS {
-        let path = match differences::name(&difference, &around) {
-            differences::Named::Known(row) => return Some(row),
-            differences::Named::New => return None,
-            differences::Named::Read(path) => path,
-        };
-        let read = client.request(Request::get(&path).body(Vec::new()).ok()?).await;
-        let found = match read {
-            Ok(found) => Some(found),
-            Err(kube::Error::Api(status)) if status.code == 404 => None,
-            // What cannot be read explains nothing.
-            Err(_) => return None,
-        };
-        around.insert(path, found);
-    }
-    None
-}
-
-/// Waits until the differences in the first plans have either ended or outlasted `grace`.
-async fn observe(differences: &Differences, client: &Client, grace: Duration) {
-    let progress = Progress::new("possible differences; waiting for the grace period");
-    let (start, enough) = (Instant::now(), grace.saturating_add(FIRST_PLANS));
-    while start.elapsed() < enough
-        || (start.elapsed() < enough.saturating_add(OVER) && differences.any_undecided(grace, Instant::now()))
-    {
-        // Nothing is reported yet, so only changed plans need a comparison.
-        differences.verify(client, Duration::MAX).await;
-        progress.set(differences.count() as u64);
-        sleep(LISTED).await;
-    }
-    differences.verify(client, grace).await;
-}
-
-/// Prints what the controllers would write to a cluster; any difference is an error.
+/// Prints what the controllers would write to a cluster. Succeeds only if everything was planned and nothing differs.
 pub(super) async fn diff(
     args: DiffArgs,
     optional: &OptionalFlags,
@@ -103,72 +56,167 @@ pub(super) async fn diff(
     controllers::warn_of_others(&args.controllers.selection);
     controllers::warn_of_lab_only(&args.controllers.selection);
     let shutdown = shutdown::on_signal().map_err(CommandError::Signals)?;
-    let mut settings = controllers::settings(&args.sync, &args.controllers.selection);
-    let watched =
-        Watched { requests: settings.metrics.requests().clone(), renewed: Arc::clone(&settings.renewed) };
+    let result = shutdown.run_until_cancelled(Box::pin(compare_and_print(&args, optional, format))).await;
+    result.unwrap_or_else(|| Err(incomplete("interrupted by a signal")))
+}
+
+async fn compare_and_print(
+    args: &DiffArgs,
+    optional: &OptionalFlags,
+    format: ExplainFormat,
+) -> Result<(), CommandError> {
+    let mut registry = Registry::default();
+    let set = controller_set(args, optional, &mut registry);
+    let Settings { metrics, renewed, .. } = &set.settings;
+    let watched = Watched { requests: metrics.requests().clone(), renewed: Arc::clone(renewed) };
     let client = cluster::connect_as_kubectl(&args.place, watched).await?;
-    let differences = Differences::register(&mut Registry::default());
-    let shadow = differences.withhold(&client);
-    settings.leader_election = None;
-    let of_ledger = controllers::ledger_settings(
-        &args.controllers.selection,
+    let differences = Differences::new(&mut registry, args.shadow_grace.0);
+    compare(set, &differences, &client).await?;
+
+    let mut lasting = differences.lasting(args.shadow_grace.0, Instant::now());
+    if let Some(namespace) = &args.namespace {
+        lasting.retain(|write| write.is_in(namespace));
+    }
+    let services = differences.services(args.namespace.as_deref());
+    print(&client, &lasting, services, format).await?;
+    let undecodable = undecodable_resources(&registry);
+    if !undecodable.is_empty() {
+        return Err(incomplete(&format!("some {} cannot be decoded", undecodable.join(" and "))));
+    }
+    if args.logging.log_format == LogFormat::Text {
+        let compared = services.map_or_else(
+            || "the objects of the selected controllers".to_owned(),
+            |count| counted(count, "Service"),
+        );
+        // A closed pipe does not change the result.
+        let _ = writeln!(io::stderr(), "compared {compared}: {}", counted(lasting.len(), "difference"));
+    }
+    if lasting.is_empty() { Ok(()) } else { Err(CommandError::Differences(lasting.len())) }
+}
+
+fn controller_set(args: &DiffArgs, optional: &OptionalFlags, registry: &mut Registry) -> ControllerSet {
+    let selection = &args.controllers.selection;
+    let mut settings = controllers::settings(&args.sync, selection);
+    settings.metrics = Metrics::register(registry);
+    let ledger = controllers::ledger_settings(
+        selection,
         args.service_node_port_range,
         PortSharing::default(),
         &settings,
     );
-    let ready = settings.ready.clone();
-    let listed = settings.readiness.clone();
-    let grace = args.shadow_grace.0;
-    let watches = settings.metrics.watches().health().clone();
-    let work = shutdown.child_token();
-    let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
-    let set = controllers::set(settings, of_ledger, is_named, optional, &mut Registry::default());
-    let running = tokio::spawn(set.run(shadow, work.clone()));
-    let compared = async {
+    let is_named = |controller| selection.mention(controller) == Some(true);
+    controllers::set(settings, ledger, is_named, optional, registry)
+}
+
+fn enabled(set: &ControllerSet) -> Vec<ControllerId> {
+    let of_ledger = set.ledger.iter().flat_map(|ledger| &ledger.controllers);
+    let mut enabled: Vec<ControllerId> =
+        set.settings.controllers.iter().chain(of_ledger).copied().map(Into::into).collect();
+    if set.load_balancer.is_some() {
+        enabled.extend([ControllerId::LoadBalancer, ControllerId::LoadBalancerPool]);
+    }
+    if set.health.is_some() {
+        enabled.push(ControllerId::EndpointHealth);
+    }
+    enabled
+}
+
+/// Runs the controllers until they have planned everything, and each difference has ended or outlasted the grace period.
+async fn compare(
+    set: ControllerSet,
+    differences: &Arc<Differences>,
+    client: &Client,
+) -> Result<(), CommandError> {
+    let enabled = enabled(&set);
+    if enabled.is_empty() {
+        return Err(incomplete("--controllers selects no controller of this program"));
+    }
+    let Settings { ready, readiness, metrics, .. } = set.settings.clone();
+    let watches = metrics.watches().health();
+    let comparison = async {
         let progress = Progress::new("resource types left to list");
-        ready.cancelled().await;
-        loop {
-            let pending = listed.pending().len();
-            progress.set(pending as u64);
-            if pending == 0 {
-                break;
-            }
-            sleep(LISTED).await;
+        while !ready.is_cancelled() || !readiness.pending().is_empty() {
+            progress.set(readiness.pending().len() as u64);
+            sleep(POLL).await;
         }
         drop(progress);
-        observe(&differences, &client, grace).await;
+        let progress = Progress::new("plans left");
+        differences.all_planned(&enabled, move |left| progress.set(left as u64)).await;
+        let progress = Progress::new("possible differences; waiting for the grace period");
+        differences.all_decided(client, move |left| progress.set(left as u64)).await;
+        // Without its watch, a cache cannot show that a difference has ended.
+        while !watches.failures().is_empty() {
+            sleep(POLL).await;
+        }
     };
-    tokio::pin!(running);
     tokio::select! {
-        () = compared => {}
-        () = shutdown.cancelled() => return Err(CommandError::NotCompared),
-        failure = watches.gives_up(std::time::Duration::from_secs(30)) => {
-            let source = Box::new(kube::Error::Service(failure.into()));
-            return Err(cluster::ClusterError::Client { url: "the API server".to_owned(), source }.into());
-        }
-        ended = &mut running => {
-            ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+        () = comparison => Ok(()),
+        failure = watches.gives_up(PATIENCE) => Err(incomplete(&failure.to_string())),
+        failure = differences.gives_up(PATIENCE) => Err(incomplete(&failure)),
+        stopped = Box::pin(set.run(differences.withhold(client), CancellationToken::new())) => {
+            stopped?;
+            Err(incomplete("the controllers stopped"))
         }
     }
-    let mut lasting = differences.lasting(grace, Instant::now());
-    if let Some(namespace) = &args.namespace {
-        lasting.retain(|write| write.is_in(namespace));
-    }
-    work.cancel();
+}
+
+fn incomplete(reason: &str) -> CommandError {
+    tracing::error!("{reason}");
+    CommandError::NotCompared
+}
+
+/// The resources of which a watch has skipped an object. A metric's labels can be listed only by encoding it.
+fn undecodable_resources(registry: &Registry) -> Vec<String> {
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = encode(&mut text, registry);
+    let series =
+        text.lines().filter_map(|line| line.strip_prefix("service_controller_unreadable_objects_total{"));
+    series
+        .filter(|line| !line.ends_with(" 0"))
+        .filter_map(|line| line.split('"').nth(1))
+        .map(str::to_owned)
+        .collect()
+}
+
+async fn print(
+    client: &Client,
+    writes: &[Withheld],
+    services: Option<usize>,
+    format: ExplainFormat,
+) -> Result<(), CommandError> {
     let progress = Progress::new("differences described");
-    let (mut text, mut described) = (String::new(), Vec::new());
-    for write in &lasting {
-        let description = in_words(&client, write).await;
-        text.extend(
-            description.lines().map(|line| service_client::source::printable(line).into_owned() + "\n"),
-        );
-        described.push(serde_json::json!({
-            "method": write.method.as_str(), "path": write.path, "body": write.body, "description": description,
-        }));
+    let mut text = String::new();
+    let mut described = Vec::new();
+    explain(client, writes, |write, description| {
+        if format == ExplainFormat::Text {
+            text.extend(description.lines().map(|line| printable(line).into_owned() + "\n"));
+        } else {
+            described.push(json!({
+                "method": write.method.as_str(), "path": write.path, "body": write.body, "description": description,
+            }));
+        }
         progress.add(1);
-    }
+    })
+    .await;
     drop(progress);
-    let report = serde_json::json!({"differences": described});
-    to_stdout(&printed(format, &report, || text)).map_err(CommandError::Output)?;
-    if lasting.is_empty() { Ok(()) } else { Err(CommandError::Differences(lasting.len())) }
+    let mut report = json!({"comparedServices": services});
+    report["differences"] = described.into();
+    to_stdout(&printed(format, &report, || text)).map_err(CommandError::Output)
+}
+
+#[cfg(test)]
+mod tests {
+    use service_client::objects::ObjectKind;
+
+    use super::*;
+
+    #[test]
+    fn a_skipped_object_is_noticed() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry);
+        assert!(undecodable_resources(&registry).is_empty());
+        metrics.watches().unreadable(ObjectKind::Pods);
+        assert_eq!(undecodable_resources(&registry), ["pods"]);
+    }
 }

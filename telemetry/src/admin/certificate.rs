@@ -86,7 +86,19 @@ impl Certificate {
 
     /// What a server needs to show it; ALPN offers HTTP/2 first.
     pub fn server_config(self: &Arc<Self>) -> Result<Arc<ServerConfig>, CertificateError> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        self.server_config_with(|_| true)
+    }
+
+    /// Like [`server_config`](Self::server_config), with only those cipher suites of TLS 1.2 whose IANA names are allowed.
+    pub fn server_config_with(
+        self: &Arc<Self>,
+        allows: impl Fn(&str) -> bool,
+    ) -> Result<Arc<ServerConfig>, CertificateError> {
+        let mut provider = ring::default_provider();
+        provider
+            .cipher_suites
+            .retain(|suite| suite.tls13().is_some() || suite.suite().as_str().is_some_and(&allows));
+        let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::<Self>::clone(self));

@@ -68,6 +68,17 @@ async fn diff_runs_an_optional_controller() {
     let output = command.env("KUBECONFIG", kubeconfig.path()).output().await.unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains("services/web/status"), "{output:?}");
+
+    let others = "--controllers=service-allocation,ip-address-audit,node-port-audit,node-port-range,service-pool,endpoint-health";
+    for (controllers, code, message) in
+        [(others, 0, ": 0 differences"), ("--controllers=none", 2, "selects no controller")]
+    {
+        let mut command = Command::new(BINARY);
+        command.args(["diff", controllers, "--shadow-grace=0s", "--namespace=other"]);
+        let output = command.env("KUBECONFIG", kubeconfig.path()).output().await.unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+    }
     server.stop().await.unwrap();
 }
 

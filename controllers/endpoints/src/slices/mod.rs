@@ -92,7 +92,7 @@ impl Context {
                     Err(error) => result = result.and(Err(error)),
                 }
             }
-            if result.is_err() {
+            if result.is_err() && !self.api.is_shadow() {
                 break;
             }
         }

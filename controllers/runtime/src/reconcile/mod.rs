@@ -19,7 +19,7 @@ mod tests;
 pub use attempt::{Attempt, WriteTarget};
 pub use patch::Patcher;
 pub use queue::WorkQueue;
-pub use run::{Error, Outcome, Reconciler};
+pub use run::{Error, Outcome, Reconciler, Shadow};
 pub(crate) use run::{Reports, run};
 pub use schedule::WorkItem;
 

@@ -66,6 +66,12 @@ impl WorkQueue {
         (schedule.depth(Instant::now()), schedule.added)
     }
 
+    /// The keys that still wait for a reconcile that was requested by `time`.
+    #[must_use]
+    pub fn waiting(&self, time: Instant) -> Vec<ObjectName> {
+        self.state.lock().0.waiting(time)
+    }
+
     /// Ends the backoffs that wait for the API server.
     pub(crate) fn server_returned(&self) {
         self.update(Schedule::server_returned);

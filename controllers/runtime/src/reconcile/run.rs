@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, future, stream};
 use kube::runtime::controller::{Action, Controller};
 use service_client::api::RequestError;
@@ -13,7 +14,7 @@ use super::attempt::Attempt;
 use super::queue::{StoredKey, WorkQueue, name_of};
 use super::schedule::{Pause, Turn, Waits, Work};
 use crate::client::KubeApi;
-use crate::controller::{Key, ObjectName};
+use crate::controller::{ControllerId, Key, ObjectName};
 use crate::report::events::{REPEAT_WARNINGS, Reporter};
 use crate::report::failures::Origin;
 use crate::report::log::FailureLog;
@@ -66,6 +67,19 @@ pub enum Error {
     Postponed,
 }
 
+/// Shadow mode, which attaches itself to every response as the extension `Arc<dyn Shadow>`.
+pub trait Shadow: Send + Sync {
+    /// A controller has enqueued all of its keys.
+    fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>);
+
+    /// Runs a reconcile, and keeps its withheld writes as the plan of the key.
+    fn plan<'a>(&'a self, key: String, reconcile: BoxFuture<'a, Outcome>) -> BoxFuture<'a, Outcome>;
+}
+
+fn shadow(api: &KubeApi) -> Option<&Arc<dyn Shadow>> {
+    api.requests.shadow.get()?.get()
+}
+
 /// Where reconciles are reported.
 #[derive(Clone, Debug)]
 pub(crate) struct Reports {
@@ -94,6 +108,9 @@ pub(crate) async fn run<K: Send + Sync + 'static>(
 ) {
     let (store, triggers) = queue.open();
     reconciler.enqueue_all();
+    if let Some(shadow) = shadow(&reports.api) {
+        shadow.started(queue.controller, &queue);
+    }
     let context =
         Arc::new(Context { key_of: Box::new(key_of), queue, reconciler, reports, stop: stop.clone() });
     let reconciles = Controller::for_stream(stream::empty(), store)
@@ -138,7 +155,13 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         let running = metrics.reconcile_began(controller, Some(work.waited.queued));
         let attempt =
             Attempt::begin((self.key_of)(key), controller, key.clone(), metrics, listeners).after(&work);
-        let outcome = self.reconciler.reconcile(&attempt).await;
+        let outcome = match shadow(api) {
+            Some(shadow) => {
+                let key = format!("{}/{} ({})", key.namespace, key.name, controller.name());
+                shadow.plan(key, Box::pin(self.reconciler.reconcile(&attempt))).await
+            }
+            None => self.reconciler.reconcile(&attempt).await,
+        };
         drop(running);
         attempt.report(events);
 
@@ -156,10 +179,6 @@ impl<R: Reconciler<K>, K> Context<R, K> {
         });
         let subject = Origin::Key(controller, key.clone());
         let result = match &outcome {
-            // Shadow mode reports the write as a difference, and needs to see it again.
-            Err(Error::Request(RequestError::Busy { .. })) if api.writes_are_withheld() => {
-                SyncResult::Success
-            }
             Err(Error::Request(error)) => {
                 attempt.report_failure(error, backoff, failures, events);
                 metrics.reconcile_failed(controller, matches!(error, RequestError::Rejected { .. }));

@@ -324,6 +324,13 @@ impl Schedule {
         }
     }
 
+    pub(super) fn waiting(&self, time: Instant) -> Vec<ObjectName> {
+        let waits = |entry: &Entry| {
+            entry.events.map(|events| events.first).into_iter().chain(entry.retry_at).any(|at| at <= time)
+        };
+        self.entries.iter().filter(|(_, entry)| waits(entry)).map(|(key, _)| key.clone()).collect()
+    }
+
     /// The number of keys that are due and not running.
     pub(super) fn depth(&self, now: Instant) -> usize {
         self.entries

@@ -1,8 +1,10 @@
 //! Faults of a real control plane, against the `run` command with the shipped roles.
 
 mod admission;
+mod connection;
 mod etcd;
 mod server;
+mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

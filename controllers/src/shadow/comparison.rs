@@ -1,0 +1,124 @@
+//! Finds out when a comparison is complete: every controller has planned every key, and every difference is decided.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::Client;
+use parking_lot::Mutex;
+use service_controllers_runtime::controller::{Controller, ControllerId, ObjectName};
+use service_controllers_runtime::reconcile::{Outcome, WorkQueue};
+use tokio::sync::RwLock;
+use tokio::time::{Instant, sleep};
+
+use super::Differences;
+
+const POLL: Duration = Duration::from_millis(200);
+/// The audits plan a repair only after a finding has lasted for two seconds.
+const AUDIT_DELAY: Duration = Duration::from_secs(3);
+
+/// Which keys have been planned.
+#[derive(Debug, Default)]
+pub(super) struct Coverage {
+    controllers: Mutex<BTreeMap<ControllerId, Started>>,
+    /// The keys whose latest reconcile failed, with the time of the first failure and its error.
+    failures: Mutex<BTreeMap<String, (Instant, String)>>,
+    /// Every reconcile holds a read lock.
+    pub(super) running: RwLock<()>,
+}
+
+#[derive(Debug)]
+struct Started {
+    queue: Arc<WorkQueue>,
+    first_keys: Vec<ObjectName>,
+}
+
+impl Coverage {
+    pub(super) fn started(&self, controller: ControllerId, queue: &Arc<WorkQueue>) {
+        let started = Started { queue: Arc::clone(queue), first_keys: queue.waiting(Instant::now()) };
+        self.controllers.lock().insert(controller, started);
+    }
+
+    pub(super) fn reconciled(&self, key: &str, outcome: &Outcome) {
+        let mut failures = self.failures.lock();
+        if let Err(error) = outcome {
+            failures.entry(key.to_owned()).or_insert_with(|| (Instant::now(), error.to_string()));
+        } else {
+            failures.remove(key);
+        }
+    }
+
+    /// Waits until every reconcile that has been requested so far has succeeded. Later events cannot prolong the wait.
+    async fn catch_up(&self, progress: &impl Fn(usize)) {
+        let now = Instant::now();
+        let waiting =
+            || self.controllers.lock().values().map(|started| started.queue.waiting(now).len()).sum();
+        count_down(waiting, progress).await;
+        drop(self.running.write().await);
+        count_down(|| self.failures.lock().len(), progress).await;
+    }
+}
+
+async fn count_down(left: impl Fn() -> usize, progress: &impl Fn(usize)) {
+    while let left @ 1.. = left() {
+        progress(left);
+        sleep(POLL).await;
+    }
+}
+
+impl Differences {
+    /// Waits until these controllers have planned all of their keys. `progress` gets the number of plans that are left.
+    pub async fn all_planned(&self, controllers: &[ControllerId], progress: impl Fn(usize)) {
+        let has_started = |controller| self.coverage.controllers.lock().contains_key(controller);
+        while !controllers.iter().all(has_started) {
+            sleep(POLL).await;
+        }
+        self.coverage.catch_up(&progress).await;
+        if Controller::OF_THE_LEDGER.iter().any(|controller| controllers.contains(&(*controller).into())) {
+            // The first reconcile of these controllers has only enqueued their keys.
+            self.coverage.catch_up(&progress).await;
+            sleep(AUDIT_DELAY).await;
+            self.coverage.catch_up(&progress).await;
+        }
+    }
+
+    /// Waits until each current difference has ended or outlasted the grace period. `progress` gets the number that are left.
+    pub async fn all_decided(&self, client: &Client, progress: impl Fn(usize)) {
+        let now = Instant::now();
+        while let left @ 1.. = self.undecided(self.grace, now) {
+            progress(left);
+            // Nothing is reported yet, so only changed plans need a comparison.
+            self.verify(client, Duration::MAX).await;
+            sleep(POLL).await;
+        }
+        self.verify(client, self.grace).await;
+    }
+
+    /// Waits until the reconciles of some key have been failing for `patience`, and describes that.
+    pub async fn gives_up(&self, patience: Duration) -> String {
+        loop {
+            sleep(POLL).await;
+            let failures = self.coverage.failures.lock();
+            if let Some((key, (_, error))) =
+                failures.iter().find(|(_, (since, _))| since.elapsed() >= patience)
+            {
+                return format!("cannot plan {} of the objects, such as {key}: {error}", failures.len());
+            }
+        }
+    }
+
+    /// The number of Services that were planned at the start, if a controller runs that plans every Service.
+    pub fn services(&self, namespace: Option<&str>) -> Option<usize> {
+        let controllers = self.coverage.controllers.lock();
+        let started = controllers
+            .get(&Controller::Slices.into())
+            .or_else(|| controllers.get(&Controller::Endpoints.into()))?;
+        Some(
+            started
+                .first_keys
+                .iter()
+                .filter(|key| namespace.is_none_or(|name| *key.namespace == *name))
+                .count(),
+        )
+    }
+}

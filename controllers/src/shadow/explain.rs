@@ -1,0 +1,66 @@
+//! Reads the objects that are needed to describe differences and to recognise the intended ones.
+
+use futures::future::join_all;
+use http::{Request, header};
+use kube::Client;
+use serde_json::Value;
+use service_client::status::METADATA;
+use service_controllers_endpoints::differences::{Around, Difference, Named, name};
+use tokio::time::timeout;
+
+use super::CONCURRENT_READS;
+use super::describe::describe;
+use super::write::{READ, Withheld};
+
+/// The most reads for one difference.
+const MOST_READS: usize = 16;
+/// How many responses are kept for the differences that follow, which are mostly in the same namespace.
+const KEPT_READS: usize = 64;
+
+/// Passes each write to `report`, with its [description](describe()) and the row of `docs/differences.md` that explains it.
+pub async fn explain(client: &Client, writes: &[Withheld], mut report: impl FnMut(&Withheld, String)) {
+    let mut around = Around::new();
+    for batch in writes.chunks(CONCURRENT_READS) {
+        let objects = join_all(batch.iter().map(|write| write.live(client))).await;
+        for (write, live) in batch.iter().zip(objects) {
+            if around.len() > KEPT_READS {
+                around.clear();
+            }
+            let row = row(client, write, live.as_ref(), &mut around).await;
+            report(write, describe(write, live.as_ref(), row));
+        }
+        // Creates need no read, and thousands of them must not block the watches.
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn row(
+    client: &Client,
+    write: &Withheld,
+    live: Option<&Value>,
+    around: &mut Around,
+) -> Option<&'static str> {
+    let difference = Difference { method: write.method.as_str(), path: &write.path, body: &write.body, live };
+    for _ in 0..=MOST_READS {
+        let path = match name(&difference, around) {
+            Named::Known(row) => return Some(row),
+            Named::New => return None,
+            Named::Read(path) => path,
+        };
+        // The collection of a create can be large, and only its metadata matters.
+        let accept = if path == write.path {
+            METADATA.replace("Metadata;", "MetadataList;")
+        } else {
+            "application/json".to_owned()
+        };
+        let request = Request::get(&path).header(header::ACCEPT, accept).body(Vec::new()).ok()?;
+        let found = match timeout(READ, client.request(request)).await.ok()? {
+            Ok(found) => Some(found),
+            Err(kube::Error::Api(status)) if status.code == 404 => None,
+            // An object that cannot be read explains nothing.
+            Err(_) => return None,
+        };
+        around.insert(path, found);
+    }
+    None
+}

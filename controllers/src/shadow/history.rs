@@ -1,0 +1,124 @@
+//! The latest plan of one key, and how long each of its writes has been planned. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use http::Method;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::describe::changed_fields;
+use super::write::Withheld;
+
+/// How often a key with differences is planned without an event, because some plans depend on the time.
+const RESYNC: Duration = Duration::from_secs(30);
+
+/// Identifies a write across plans: its method and path, and its position among the creates in one collection.
+pub(super) type WriteId = (String, usize);
+
+/// The writes of a key's latest reconcile.
+#[derive(Debug, Default)]
+pub(super) struct Plan(pub(super) BTreeMap<WriteId, Difference>);
+
+#[derive(Debug)]
+pub(super) struct Difference {
+    pub(super) write: Withheld,
+    /// The first and the latest of the consecutive plans that had this write.
+    pub(super) first: Instant,
+    last: Instant,
+    pub(super) reported: bool,
+    /// Whether the write has changed since it was last compared with the live object.
+    pub(super) replanned: bool,
+    /// The field changes common to all comparisons since `first`; `None` before the first comparison.
+    fields: Option<BTreeSet<String>>,
+    /// For a create, whether its namespace is terminating; `None` until that is read.
+    pub(super) terminating: Option<bool>,
+}
+
+impl Plan {
+    /// Replaces the writes. Those that the previous plan also had keep their age.
+    pub(super) fn replace(&mut self, writes: Vec<Withheld>, now: Instant) {
+        let mut previous = std::mem::take(&mut self.0);
+        for write in writes {
+            let mut id = (format!("{} {}", write.method, write.path), 0);
+            while self.0.contains_key(&id) {
+                id.1 += 1;
+            }
+            let difference = match previous.remove(&id) {
+                Some(known) => Difference {
+                    replanned: known.replanned || known.write != write,
+                    write,
+                    last: now,
+                    ..known
+                },
+                None => Difference::new(write, now),
+            };
+            self.0.insert(id, difference);
+        }
+    }
+
+    /// The time until the key has to be planned again, which is when the next grace period ends.
+    pub(super) fn next(&self, grace: Duration) -> Option<Duration> {
+        let left = self.0.values().map(|known| grace.saturating_sub(known.age()));
+        left.map(|left| if left.is_zero() { RESYNC } else { left.min(RESYNC) }).min()
+    }
+
+    /// Ends a difference if plan and object agree, and restarts it if they now differ only in other fields.
+    pub(super) fn compare(&mut self, id: &WriteId, mut write: Withheld, live: &Value) {
+        remove_transition_times(&mut write.body);
+        let fields: BTreeSet<String> = changed_fields(&write, Some(live)).into_iter().collect();
+        if fields.is_empty() {
+            self.0.remove(id);
+        } else if let Some(known) = self.0.get_mut(id) {
+            match &mut known.fields {
+                Some(earlier) if earlier.is_disjoint(&fields) => {
+                    *earlier = fields;
+                    (known.first, known.reported) = (known.last, false);
+                }
+                Some(earlier) => earlier.retain(|field| fields.contains(field)),
+                None => known.fields = Some(fields),
+            }
+        }
+    }
+}
+
+impl Difference {
+    fn new(write: Withheld, now: Instant) -> Self {
+        Self {
+            write,
+            first: now,
+            last: now,
+            reported: false,
+            replanned: false,
+            fields: None,
+            terminating: None,
+        }
+    }
+
+    fn age(&self) -> Duration {
+        self.last.duration_since(self.first)
+    }
+
+    /// Whether a plan from after the grace period still had this write.
+    pub(super) fn outlasted(&self, grace: Duration) -> bool {
+        self.age() >= grace
+    }
+
+    pub(super) fn needs_comparison(&self, grace: Duration) -> bool {
+        let is_update = matches!(self.write.method, Method::PUT | Method::PATCH);
+        is_update && (self.replanned || (self.outlasted(grace) && !self.reported))
+    }
+
+    pub(super) fn needs_namespace(&self, grace: Duration) -> bool {
+        self.write.method == Method::POST
+            && (self.terminating.is_none() || (self.outlasted(grace) && !self.reported))
+    }
+}
+
+/// Each plan gives a new condition the current time, which would make it look like another difference.
+fn remove_transition_times(body: &mut Value) {
+    let conditions = body.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for condition in conditions.into_iter().flatten().filter_map(Value::as_object_mut) {
+        condition.remove("lastTransitionTime");
+    }
+}

@@ -1,0 +1,178 @@
+//! Which plans become differences, and when a comparison is complete.
+
+use http::{Method, Request, Response};
+use kube::client::Body;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+use tower::service_fn;
+
+use super::*;
+use crate::controller::Controller;
+use crate::runtime::{Settings, start};
+
+fn write(path: &str) -> Withheld {
+    Withheld { method: Method::PUT, path: path.to_owned(), body: json!({}) }
+}
+
+#[test]
+fn a_difference_lasts_until_a_plan_replaces_it() {
+    let differences = Differences::register(&mut Registry::default());
+    let start = Instant::now();
+    assert_eq!(differences.replace("web", vec![write("/lasts"), write("/passes")], start), Some(OVER));
+    let much_later = start + 100 * OVER;
+    assert_eq!(differences.lasting(OVER, much_later), []);
+    assert!(differences.any_undecided(OVER, much_later));
+
+    differences.replace("web", vec![write("/lasts")], much_later);
+    assert_eq!(differences.lasting(OVER, much_later), [write("/lasts")]);
+    assert_eq!(differences.lasting(OVER, much_later), []);
+    assert_eq!((differences.now.get(), differences.seen.get()), (1, 1));
+
+    assert_eq!(differences.replace("web", Vec::new(), much_later), None);
+    assert_eq!(differences.lasting(OVER, much_later), []);
+    assert_eq!(differences.now.get(), 0);
+}
+
+/// Runs the controllers at one request a second. The server has these `lists`, by resource, and denies all other reads.
+fn shadow(lists: Value) -> (Arc<Differences>, Client) {
+    let server = service_fn(move |request: Request<Body>| {
+        let items =
+            lists[request.uri().path().rsplit('/').next().unwrap()].as_array().cloned().unwrap_or_default();
+        let code = if request.uri().path().contains("/namespaces/") { 403 } else { 200 };
+        let is_watch = request.uri().to_string().contains("watch=true");
+        async move {
+            if is_watch {
+                std::future::pending::<()>().await;
+            }
+            let list = json!({"metadata": {"resourceVersion": "1"}, "items": items});
+            Response::builder().status(code).body(Body::from(list.to_string().into_bytes()))
+        }
+    });
+    let client = Client::new(server, "default");
+    let differences = Differences::register(&mut Registry::default());
+    let settings = Settings { kube_api_qps: 1.0, kube_api_burst: 1, ..Settings::default() };
+    tokio::spawn(start(differences.withhold(&client), settings, CancellationToken::new()));
+    (differences, client)
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_write_is_reported_whatever_the_rate_limit() {
+    let service = |number| {
+        json!({"metadata": {"namespace": "shop", "name": format!("web-{number}"), "uid": "u"},
+            "spec": {"selector": {"app": "web"}, "ipFamilies": ["IPv4", "IPv6"], "ports": [{"port": 80}]}})
+    };
+    let (differences, client) = shadow(json!({"services": (0..300).map(service).collect::<Value>()}));
+    let comparison = async {
+        differences.all_planned(&Controller::ALL.map(Into::into), |_| {}).await;
+        differences.all_decided(&client, |_| {}).await;
+    };
+    tokio::time::timeout(2 * OVER, comparison).await.unwrap();
+    assert_eq!(
+        differences.lasting(OVER, Instant::now()).len(),
+        900,
+        "two slices and one Endpoints object each"
+    );
+    assert_eq!([None, Some("other")].map(|namespace| differences.services(namespace)), [Some(300), Some(0)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_cannot_be_planned_is_named() {
+    // The mirroring controller has to read an object with this label.
+    let objects = json!([{"metadata": {"namespace": "shop", "name": "web", "uid": "u",
+        "labels": {"endpoints.kubernetes.io/managed-by": "endpoint-controller"}}, "spec": {}}]);
+    let (differences, _) = shadow(json!({"services": objects, "endpoints": objects}));
+    let controllers = Controller::ALL.map(Into::into);
+    tokio::select! {
+        () = differences.all_planned(&controllers, |_| {}) => panic!("the comparison counts as complete"),
+        missing = differences.gives_up(OVER) => assert!(missing.contains("shop/web") && missing.contains("403"), "{missing}"),
+    }
+}
+
+/// Counts the reports in a minute during which `state` gives each second's planned and live object.
+fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
+    let (differences, grace, start) = (Differences::default(), Duration::from_secs(10), Instant::now());
+    for second in 0..60 {
+        let ((body, live), now) = (state(second), start + Duration::from_secs(second));
+        differences.replace("web", vec![Withheld { body, ..write("/slice") }], now);
+        for (key, id, write) in differences.take_unverified(grace) {
+            differences.plans.lock().get_mut(&key).unwrap().compare(&id, write, &live);
+        }
+        differences.lasting(grace, now);
+    }
+    differences.seen.get()
+}
+
+#[test]
+fn a_series_of_brief_differences_is_not_reported() {
+    assert_eq!(reports(|second| (json!({"pod": second + 1}), json!({"pod": second}))), 0);
+}
+
+#[test]
+fn an_empty_diff_is_not_reported() {
+    assert_eq!(reports(|_| (json!({"pod": 1}), json!({"pod": 1}))), 0);
+}
+
+#[test]
+fn a_persistent_difference_in_a_busy_object_is_reported_once() {
+    assert_eq!(
+        reports(|second| (json!({"pod": second + 1, "port": 1}), json!({"pod": second, "port": 2}))),
+        1
+    );
+}
+
+#[tokio::test]
+async fn a_create_in_a_terminating_namespace_is_not_a_difference() {
+    let server = service_fn(|request: Request<Body>| async move {
+        let deleted = (request.uri().path() == "/api/v1/namespaces/old").then_some("2026-01-01T00:00:00Z");
+        let body = json!({"metadata": {"deletionTimestamp": deleted}}).to_string();
+        Ok::<_, std::convert::Infallible>(Response::new(Body::from(body.into_bytes())))
+    });
+    let create = |namespace| Withheld {
+        method: Method::POST,
+        ..write(&format!("/api/v1/namespaces/{namespace}/endpoints"))
+    };
+    let (differences, now) = (Differences::default(), Instant::now());
+    differences.replace("old", vec![create("old")], now);
+    differences.replace("new", vec![create("new")], now);
+    differences.verify(&Client::new(server, "default"), Duration::ZERO).await;
+    assert_eq!(differences.lasting(Duration::ZERO, now), [create("new")]);
+}
+
+#[test]
+fn the_namespace_is_that_of_the_object() {
+    assert!(write("/api/v1/namespaces/demo/endpoints/hello").is_in("demo"));
+    for path in [
+        "/api/v1/namespaces/other/endpoints/demo",
+        "/apis/networking.k8s.io/v1/servicecidrs/demo",
+        "/api/v1/namespaces/demo2/endpoints",
+    ] {
+        assert!(!write(path).is_in("demo"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn nothing_that_writes_is_sent() {
+    let sent = service_fn(|request: Request<Body>| async move {
+        assert_eq!(request.method(), Method::GET);
+        Ok::<_, std::convert::Infallible>(Response::new(Body::from(b"{}".to_vec())))
+    });
+    let differences = Arc::new(Differences::default());
+    let client = differences.withhold(&Client::new(sent, "default"));
+    for (method, path) in [
+        ("GET", "/a"),
+        ("POST", "/b"),
+        ("PUT", "/b/c"),
+        ("PATCH", "/b/c"),
+        ("DELETE", "/b/d"),
+        ("POST", "/x/events"),
+    ] {
+        let request = Request::builder().method(method).uri(path).body(Body::from(b"{}".to_vec())).unwrap();
+        let code = client.send(request).await.unwrap().status().as_u16();
+        assert_eq!(code, if method == "GET" { 200 } else { 429 }, "{method} {path}");
+    }
+    let all = differences.plans.lock();
+    assert_eq!(
+        all.keys().map(String::as_str).collect::<Vec<_>>(),
+        ["DELETE /b/d", "PATCH /b/c", "POST /b", "PUT /b/c"]
+    );
+}

@@ -1,0 +1,201 @@
+//! Command lines that were copied from kube-controller-manager: the flags that `run` accepts for them, and a correction for the rest.
+
+use std::ffi::OsString;
+
+use clap::{ArgAction, Args, Command, error::ErrorKind};
+
+/// The flags of kube-controller-manager that `run` does not have. `*` stands for any ending.
+const INAPPLICABLE: &str = "
+    allocate-node-cidrs allow-metric-* attach-detach-reconcile-sync-period authentication-*
+    authorization-kubeconfig authorization-webhook-* cert-dir cidr-allocator-type client-ca-file cloud-*
+    cluster-* concurrent-cron-job-syncs concurrent-daemonset-syncs concurrent-deployment-syncs
+    concurrent-ephemeralvolume-syncs concurrent-gc-syncs concurrent-horizontal-pod-autoscaler-syncs
+    concurrent-job-syncs concurrent-namespace-syncs concurrent-rc-syncs concurrent-replicaset-syncs
+    concurrent-resource-quota-syncs concurrent-service-syncs concurrent-serviceaccount-token-syncs
+    concurrent-statefulset-syncs concurrent-ttl-after-finished-syncs
+    concurrent-validating-admission-policy-status-syncs configure-cloud-routes contention-profiling
+    controller-start-interval disable-* disabled-metrics emulated-version enable-*
+    external-cloud-volume-plugin feature-gates flex-volume-plugin-dir horizontal-pod-*
+    http2-max-streams-per-connection large-cluster-size-threshold leader-migration-config
+    legacy-service-account-token-clean-up-period log-flush-frequency log-json-* log-text-* min-resync-period
+    namespace-sync-period node-* permit-* profiling pv-recycler-* pvclaimbinder-sync-period requestheader-*
+    resource-quota-sync-period root-ca-file route-reconciliation-period secondary-node-eviction-rate
+    service-account-private-key-file service-cluster-ip-range show-hidden-metrics-for-version
+    terminated-pod-gc-threshold tls-sni-cert-key unhealthy-zone-threshold use-service-account-credentials";
+
+// A doc comment would replace the command's description.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct UpstreamFlags {
+    /// Address of the API server. It overrides the one in the kubeconfig.
+    #[arg(long, env = "SCM_MASTER", value_name = "URL")]
+    pub(crate) master: Option<String>,
+    /// Oldest TLS version that the secure port accepts. Versions before 1.2 are never accepted.
+    #[arg(long, env = "SCM_TLS_MIN_VERSION", value_name = "VERSION", default_value = "VersionTLS12", help_heading = "Secure port",
+        hide_possible_values = true, value_parser = ["VersionTLS10", "VersionTLS11", "VersionTLS12", "VersionTLS13"])]
+    tls_min_version: String,
+    /// Cipher suites that the secure port may use with TLS 1.2. Only those with ECDHE and either GCM or ChaCha20 have an effect.
+    #[arg(
+        long,
+        env = "SCM_TLS_CIPHER_SUITES",
+        value_name = "NAME[,NAME]",
+        value_delimiter = ',',
+        help_heading = "Secure port"
+    )]
+    tls_cipher_suites: Vec<String>,
+    /// Kind of the lock object.
+    #[arg(long = "leader-elect-resource-lock", env = "SCM_LEADER_ELECT_RESOURCE_LOCK", value_name = "KIND",
+        default_value = "leases", value_parser = ["leases"], help_heading = "Leader election")]
+    _lock: String,
+}
+
+impl UpstreamFlags {
+    /// Whether the secure port may use this cipher suite of TLS 1.2.
+    pub(crate) fn allows_in_tls12(&self, suite: &str) -> bool {
+        // Go also names the ChaCha20 suites without their hash.
+        let is_named = |name: &String| name == suite || suite.strip_suffix("_SHA256") == Some(name.as_str());
+        self.tls_min_version != "VersionTLS13"
+            && (self.tls_cipher_suites.is_empty() || self.tls_cipher_suites.iter().any(is_named))
+    }
+}
+
+/// If the arguments of `run` include a flag that only upstream has, names everything that is wrong and the corrected command.
+pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<String> {
+    let words: Vec<&str> = arguments.iter().map(|word| word.to_str()).collect::<Option<_>>()?;
+    let [program, "run", words @ ..] = &words[..] else { return None };
+    let mut run = root.find_subcommand("run")?.clone();
+    let mut kept = Vec::new();
+    let mut inapplicable = Vec::new();
+    let mut invalid = Vec::new();
+    for flag in join_values(words) {
+        match run.try_get_matches_from_mut(["run", flag.as_str()]).map_err(|error| error.kind()) {
+            Ok(_) | Err(ErrorKind::MissingRequiredArgument) => keep(&mut kept, flag, &run),
+            Err(ErrorKind::UnknownArgument) if is_inapplicable(name(&flag)) => {
+                inapplicable.push(format!("'{}'", name(&flag)))
+            }
+            Err(_) => invalid.push(format!("'{}'", name(&flag))),
+        }
+    }
+
+    let mut parts = vec![match &inapplicable[..] {
+        [] => return None,
+        [flag] => format!("{flag} is a flag of kube-controller-manager that does not apply to this program"),
+        flags => format!(
+            "{} are flags of kube-controller-manager that do not apply to this program",
+            flags.join(", ")
+        ),
+    }];
+    if !invalid.is_empty() {
+        parts.push(format!(
+            "also left out, because the name or the value is not valid here: {}",
+            invalid.join(", ")
+        ));
+    }
+    if words.iter().any(|word| name(word) == "--use-service-account-credentials") {
+        parts.push(
+            "all controllers act as the kubeconfig's user, usually system:kube-controller-manager, so bind the roles of \
+             manifests/rbac.yaml to that user".to_owned(),
+        );
+    }
+    let command = [*program, "run"].into_iter().chain(kept.iter().map(String::as_str));
+    parts.push(format!("use: {}", command.map(shell_word).collect::<Vec<_>>().join(" ")));
+    Some(parts.join("; "))
+}
+
+/// Rewrites `--flag value` as `--flag=value`. A value may begin with one dash, as in `--controllers -ttl`.
+fn join_values(words: &[&str]) -> Vec<String> {
+    let mut flags: Vec<String> = Vec::new();
+    for &word in words {
+        let is_verbosity = word.strip_prefix("-v").is_some_and(|rest| !rest.starts_with(char::is_alphabetic));
+        let is_value = !word.starts_with("--") && !is_verbosity;
+        match flags.last_mut() {
+            Some(flag) if is_value && !flag.contains('=') => flag.extend(["=", word]),
+            _ => flags.push(word.to_owned()),
+        }
+    }
+    flags
+}
+
+fn name(flag: &str) -> &str {
+    if flag.starts_with("-v") { "--v" } else { flag.split_once('=').map_or(flag, |(name, _)| name) }
+}
+
+fn is_inapplicable(flag: &str) -> bool {
+    let name = flag.trim_start_matches('-');
+    INAPPLICABLE
+        .split_whitespace()
+        .any(|pattern| pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix)))
+}
+
+/// Adds a flag. Upstream allows repetitions: lists are joined, and otherwise the last value wins.
+fn keep(kept: &mut Vec<String>, flag: String, run: &Command) {
+    let long = name(&flag).strip_prefix("--");
+    let is_list = long == Some("controllers")
+        || run
+            .get_arguments()
+            .any(|known| known.get_long() == long && matches!(known.get_action(), ArgAction::Append));
+    let Some(earlier) = kept.iter_mut().find(|earlier| name(earlier) == name(&flag)) else {
+        kept.push(flag);
+        return;
+    };
+    match flag.split_once('=') {
+        Some((_, value)) if is_list => earlier.extend([",", value]),
+        _ => *earlier = flag,
+    }
+}
+
+fn shell_word(word: &str) -> String {
+    if word.chars().all(|character| character.is_ascii_alphanumeric() || "/._-+=,:".contains(character)) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory as _, Parser as _};
+
+    use super::*;
+    use crate::args::Program;
+
+    #[rstest::rstest]
+    #[case(
+        "--allocate-node-cidrs --cluster-cidr 10.0.0.0/8 --controllers=*,tokencleaner",
+        "'--controllers=*,tokencleaner'"
+    )]
+    #[case(
+        "--profiling -v 2 --kube-api-qps -1 --master=https://a:1 --v=3",
+        "--v=3 --kube-api-qps=-1 --master=https://a:1"
+    )]
+    #[case("--controllers -route --cert-dir=/a --controllers=endpoint", "--controllers=-route,endpoint")]
+    #[case(
+        "--vmodule=gc*=4 --not-yet-invented=1 --profiling=false --leader-elect-resource-lock=leases",
+        "--leader-elect-resource-lock=leases"
+    )]
+    #[case(
+        "--tls-cert-file=a --client-ca-file=b --tls-private-key-file=c",
+        "--tls-cert-file=a --tls-private-key-file=c"
+    )]
+    fn one_correction_is_enough(#[case] given: &str, #[case] corrected: &str) {
+        let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
+        let message = correction(&Program::command(), &arguments).unwrap();
+        let (_, command) = message.split_once("; use: ").unwrap();
+        assert_eq!(command, format!("scm run {corrected}"));
+        Program::try_parse_from(command.replace('\'', "").split(' ')).unwrap();
+        for flag in given.split(' ').filter(|word| word.starts_with("--")) {
+            assert!(message.contains(name(flag)), "{flag} is dropped silently: {message}");
+        }
+    }
+
+    #[test]
+    fn the_tls_flags_restrict_the_cipher_suites() {
+        let chacha = "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256";
+        let mut flags = UpstreamFlags::default();
+        assert!(flags.allows_in_tls12(chacha));
+        flags.tls_cipher_suites.push("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305".to_owned());
+        assert!(
+            flags.allows_in_tls12(chacha) && !flags.allows_in_tls12("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
+        );
+        flags.tls_min_version = "VersionTLS13".to_owned();
+        assert!(!flags.allows_in_tls12(chacha));
+    }
+}
