@@ -20,6 +20,7 @@ use crate::endpointslice::events::ServiceEvents;
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
+use crate::slices::deferral::Deferral;
 use crate::trigger_times::{TriggerTimes, sooner};
 
 /// Everything behind the controllers' one lock.
@@ -59,6 +60,7 @@ pub(crate) struct KeyState {
     /// Whether the Service may only be missing from a cache that has yet to be relisted.
     pub(crate) is_orphaned_unconfirmed: bool,
     pub(crate) repairs: Repairs,
+    pub(crate) deferral: Deferral,
     /// When to merge slices.
     pub(crate) repack_at: Option<Instant>,
     pub(crate) slice_events: ServiceEvents,
@@ -265,6 +267,17 @@ impl KeyState {
     pub(crate) fn pod_changed(&mut self, name: &Text) {
         if let Some(pods) = &mut self.changed_pods {
             pods.insert(name.clone());
+        }
+    }
+
+    /// Makes the next plan cover the pods whose changes were deferred, and take its trigger time from those that became ready.
+    pub(crate) fn replan_deferred(&mut self, pods: &PodIndex) {
+        let Some(changed) = &mut self.changed_pods else { return };
+        for name in self.deferral.deadlines.keys() {
+            changed.insert(name.clone());
+            if pods.get(name).is_some_and(|(pod, _)| pod.ready) {
+                self.trigger_times.forget(name);
+            }
         }
     }
 

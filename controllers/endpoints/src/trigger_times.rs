@@ -69,6 +69,11 @@ impl TriggerTimes {
         self.observe_service(service, earliest)
     }
 
+    /// Makes the transition time of a pod count as new again.
+    pub(crate) fn forget(&mut self, pod: &Text) {
+        self.pods.remove(pod);
+    }
+
     fn observe_service(&mut self, service: &Service, mut earliest: Option<Seconds>) -> Option<Seconds> {
         if service.created > self.service {
             earliest = Some(sooner(earliest, service.created));

@@ -80,11 +80,14 @@ impl State {
             }
         }
         for (namespace, service) in &change.shares {
-            self.enqueue(WorkItem::new(
-                Key::new(Controller::Slices, namespace, service),
-                Urgency::Now,
-                Event::ZoneShares,
-            ));
+            self.enqueue(
+                WorkItem::new(
+                    Key::new(Controller::Slices, namespace, service),
+                    Urgency::Now,
+                    Event::ZoneShares,
+                )
+                .about(Some(&change.name)),
+            );
         }
     }
 

@@ -30,6 +30,8 @@ pub(crate) struct Caches {
     checked: BTreeSet<ObjectName>,
     /// The Services that have the annotation themselves, where it has no effect.
     annotated_services: Cache<Reference>,
+    /// The slices whose next watch event is the result of our own patch.
+    pub(crate) patched: BTreeSet<ObjectName>,
 }
 
 impl Caches {
@@ -41,6 +43,7 @@ impl Caches {
             slice_names: BTreeMap::new(),
             checked: BTreeSet::new(),
             annotated_services: Cache::default(),
+            patched: BTreeSet::new(),
         }
     }
 
@@ -73,8 +76,10 @@ impl Caches {
             if let Some(new) = &new {
                 self.slice_names.entry(new.service.clone()).or_default().insert(new.name.clone());
             }
-            for slice in old.iter().chain(&new) {
-                self.slice_changed(slice);
+            let is_own_write = self.patched.remove(&name);
+            let departed = old.filter(|old| new.as_ref().is_none_or(|new| new.service != old.service));
+            for slice in departed.iter().chain(&new) {
+                self.slice_changed(slice, is_own_write);
             }
         }
     }
@@ -88,7 +93,7 @@ impl Caches {
     }
 
     /// `slice` is the old or the new state of a slice that has changed.
-    fn slice_changed(&mut self, slice: &Slice) {
+    fn slice_changed(&mut self, slice: &Slice, is_own_write: bool) {
         let service = &slice.service;
         if slice.object.is_none() && !self.checked.contains(service) {
             return;
@@ -98,7 +103,11 @@ impl Caches {
         } else {
             self.checked.remove(service);
         }
-        let item = WorkItem::new(service.clone(), Urgency::Now, Event::SliceChanged);
+        let mut item = WorkItem::new(service.clone(), Urgency::Now, Event::SliceChanged);
+        if is_own_write {
+            item.event = Event::Time;
+            item.detail = Some("after the controller's own write".into());
+        }
         self.queue.enqueue(item.about(Some(&slice.name)));
     }
 

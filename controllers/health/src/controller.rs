@@ -12,7 +12,6 @@ use service_client::objects::PodWire;
 use service_client::watch::stream::Selectors;
 use service_controllers_runtime::controller::{ControllerId, ObjectName};
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
-use service_controllers_runtime::report::note::ObjectEvent;
 use service_controllers_runtime::startup::Runtime;
 
 use crate::caches::Caches;
@@ -103,11 +102,13 @@ impl HealthController {
     async fn write(&self, attempt: &Attempt<ObjectName>, patch: &SlicePatch) -> Answer<()> {
         let slice = &*patch.slice;
         attempt.decided(|| patch.summary.clone());
-        let is_stored =
-            self.patcher.merge(attempt, (Resource::Slices, slice), None, patch.body.clone()).await?;
-        if is_stored && patch.changes_readiness {
-            attempt.event(ObjectEvent::normal(slice, "ReadinessChanged", patch.summary.clone()));
+        let name = ObjectName::of(&slice.metadata);
+        // The watch can deliver the patch before its response arrives.
+        let is_only_patch = self.caches.lock().patched.insert(name.clone());
+        let stored = self.patcher.merge(attempt, (Resource::Slices, slice), None, patch.body.clone()).await;
+        if is_only_patch && stored != Ok(true) {
+            self.caches.lock().patched.remove(&name);
         }
-        Ok(())
+        stored.map(drop)
     }
 }

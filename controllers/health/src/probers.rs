@@ -153,7 +153,9 @@ impl Task {
             // Otherwise the other results of this round could still change the decision.
             let is_certain = matches!(result, ProbeResult::Failed(_)) && self.check.failure_threshold > 1;
             let urgency = if is_certain { Urgency::Out } else { Urgency::Settle };
-            self.queue.enqueue(WorkItem::new(self.service.clone(), urgency, Event::Time));
+            let mut item = WorkItem::new(self.service.clone(), urgency, Event::Time);
+            item.detail = Some("a probe's result changed".into());
+            self.queue.enqueue(item);
         }
     }
 }

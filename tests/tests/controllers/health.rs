@@ -170,7 +170,8 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
         until_event(&run.server, "db", "EndpointUnhealthy").await,
         ["the health check failed: 192.0.2.11:8080 (HTTP status 503)"]
     );
-    run.until_logged(&["wrote endpoint health", "192.0.2.11 is not ready"]).await.unwrap();
+    run.until_logged(&["wrote endpoint health", "192.0.2.11 is not ready; 1 of 2 ready"]).await.unwrap();
+    run.until_logged(&["HTTP status 503", r#"service="db""#]).await.unwrap();
     let metrics = run.ask_controllers("/metrics", None).await.unwrap().1;
     assert!(
         metrics.contains(r#"service="db",address="192.0.2.11",reason="HTTP status 503"} 1"#),
@@ -199,6 +200,7 @@ async fn readiness_follows_the_probes_across_a_reapply_and_a_restart_and_forbidd
     second.respond(200);
     until_event(&run.server, "db", "EndpointsHealthy").await;
     until(&run.server, "db", "++").await;
+    run.until_logged(&["give up the ownership", r#"service="db""#, "scheduled recheck"]).await.unwrap();
     second.respond(500);
     until(&run.server, "db", "+-").await;
 

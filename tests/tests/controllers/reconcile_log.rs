@@ -143,6 +143,54 @@ async fn the_log_says_why_a_pod_left() {
 }
 
 #[tokio::test]
+async fn the_default_log_follows_a_pod_through_a_rollout() {
+    let beside = start(&[SLICES_ALONE]).await;
+    beside.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1""#]).await.unwrap();
+    beside.send("POST", PODS, &pod("web-2", "n")).await.unwrap();
+    let finalizers = |list: Value| json!({"metadata": {"finalizers": list}});
+    beside.send("PATCH", &format!("{PODS}/web-1"), &finalizers(json!(["example.test/hold"]))).await.unwrap();
+    let steps = [
+        ("PATCH", "web-2/status", status("10.1.0.6", false), r#""1 of 2 ready" unready="web-2""#),
+        ("PATCH", "web-2/status", status("10.1.0.6", true), r#""2 of 2 ready" joined="web-2""#),
+        ("DELETE", "web-1?gracePeriodSeconds=0", Value::Null, r#""1 of 2 ready" left="web-1 (terminating)""#),
+        (
+            "PATCH",
+            "web-1/status",
+            status("10.1.0.5", false),
+            r#""1 of 2 ready" left="web-1 (no longer serving)""#,
+        ),
+        ("PATCH", "web-1", finalizers(Value::Null), r#""1 of 1 ready" left="web-1 (deleted)""#),
+        ("PATCH", "web-2/status", status("10.1.0.6", false), r#""0 of 1 ready" left="web-2 (not ready)""#),
+    ];
+    for (method, path, body, expected) in steps {
+        beside.send(method, &format!("{PODS}/{path}"), &body).await.unwrap();
+        beside.until_logged(&[expected]).await.unwrap();
+    }
+    let (shown, _) = logs(&beside.output(), &["--object", "web-2"]);
+    for expected in ["unready=web-2", "joined=web-2", "0 of 1 ready"] {
+        assert!(shown.contains(expected), "{expected}: {shown}");
+    }
+
+    // One reconcile changes more pods than one line names.
+    for number in 10..35 {
+        beside.send("POST", PODS, &pod(&format!("web-{number}"), "n")).await.unwrap();
+        let unready = status(&format!("10.1.0.{number}"), false);
+        beside.send("PATCH", &format!("{PODS}/web-{number}/status"), &unready).await.unwrap();
+    }
+    beside.until_logged(&["0 of 26 ready"]).await.unwrap();
+    for (spec, expected) in [
+        (json!({"publishNotReadyAddresses": true}), ["26 of 26 ready", "and 6 more"]),
+        (json!({"selector": {"app": "other"}}), ["more endpoints changed", "web-34 (not selected)"]),
+    ] {
+        beside.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
+        beside.until_logged(&expected).await.unwrap();
+    }
+    let (shown, _) = logs(&beside.output(), &["--object", "web-34"]);
+    assert!(shown.contains("web-34 (publishNotReadyAddresses)"), "{shown}");
+    beside.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn logs_shows_what_happened_to_an_object() {
     let beside = start(&[SLICES_ALONE, "--log-format", "logfmt"]).await;
     let other = service("other", &json!({"selector": {"app": "other"}, "ports": [{"port": 80}]}));

@@ -42,6 +42,8 @@ struct Job {
     /// The Service, if the writes delete its slices because its selector was removed.
     lost_selector: Option<Arc<Service>>,
     is_repack: bool,
+    /// The time until a deferred write is due.
+    deferred_for: Option<Duration>,
 }
 
 impl Reconciler for SliceController {
@@ -69,7 +71,8 @@ impl Reconciler for SliceController {
             attempt.emit(event);
         }
         observe_latency(attempt, &job.planned, job.trigger_time);
-        Ok(self.finish(attempt, job.is_repack))
+        let repack_in = self.finish(attempt, job.is_repack);
+        Ok(job.deferred_for.or(repack_in))
     }
 
     fn repeat_warnings(&self) {
@@ -110,7 +113,7 @@ impl SliceController {
             Inputs { service, slices: &live, nodes, topology: &index.topology, max_per_slice, trigger };
         // The cache knows which slice holds each pod, but only by its position among the cached slices.
         let is_indexed = state.slices.is_empty() && live.len() == slices.len();
-        let plan = plan_from_pods(&inputs, namespace, changed.as_ref().filter(|_| is_indexed));
+        let mut plan = plan_from_pods(&inputs, namespace, changed.as_ref().filter(|_| is_indexed));
 
         let events = &mut state.slice_events;
         let warnings = [
@@ -136,7 +139,13 @@ impl SliceController {
                 ..Job::new(SlicePlan { writes, ..SlicePlan::default() }, service)
             };
         }
-        Job { trigger_time: trigger, ..Job::new(plan, service) }
+        // Only changes of pods may wait. Automatic hints are balanced across all slices, so those are written together.
+        let mut deferred_for = None;
+        if changed.is_some() && !service.topology_auto && !self.0.api.is_shadow() {
+            deferred_for = state.deferral.defer(&mut plan, &live, attempt.started());
+            state.replan_deferred(&namespace.pods);
+        }
+        Job { trigger_time: trigger, deferred_for, ..Job::new(plan, service) }
     }
 
     /// Succeeds when the mirror of the Service's Endpoints is stored, or none is expected. Returns the Event to emit.

@@ -26,6 +26,17 @@ pub enum SliceWrite {
     Delete(Arc<Slice>),
 }
 
+impl SliceWrite {
+    /// The slice before and after this write.
+    pub(crate) fn before_and_after(&self) -> (Option<&Slice>, Option<&Slice>) {
+        match self {
+            Self::Create(new) => (None, Some(new)),
+            Self::Update { old, new } => (Some(old), Some(new)),
+            Self::Delete(old) => (Some(old), None),
+        }
+    }
+}
+
 /// The request for a write in `namespace`.
 ///
 /// # Errors

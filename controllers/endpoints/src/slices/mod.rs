@@ -1,5 +1,6 @@
 //! Reads and writes slices, for the EndpointSlice and the mirroring controller.
 
+pub(crate) mod deferral;
 mod order;
 mod summary;
 
@@ -98,7 +99,7 @@ impl Context {
         }
         self.update(|state| state.end_requests(key));
         if attempt.is_reported() {
-            summary::report(attempt, &self.state.lock().index, &stored, capacity);
+            summary::report(attempt, &self.state.lock(), &stored, capacity);
         }
         if let Err(error) = &result
             && let Some(service) = self.state.lock().index.service(&key.namespace, &key.name)

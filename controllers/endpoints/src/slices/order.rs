@@ -40,11 +40,7 @@ pub(crate) fn changes_traffic(writes: &[SliceWrite]) -> bool {
     let mut before = HashSet::default();
     let mut after = HashSet::default();
     for write in writes {
-        let (old, new) = match write {
-            SliceWrite::Create(new) => (None, Some(new)),
-            SliceWrite::Update { old, new } => (Some(&**old), Some(new)),
-            SliceWrite::Delete(old) => (Some(&**old), None),
-        };
+        let (old, new) = write.before_and_after();
         for (targets, slice) in [(&mut before, old), (&mut after, new)] {
             let Some(slice) = slice else { continue };
             let endpoints = slice.endpoints.iter();

@@ -1,50 +1,99 @@
-//! Describes stored slice writes for the log: which endpoints joined, left or changed, and what became of their ports.
+//! Describes stored slice writes for the log: which endpoints joined, left or changed, and how many are ready.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use service_client::text::{Address, Text};
-use service_controllers_runtime::cache::{Endpoint, Ports, Slice};
+use service_controllers_runtime::cache::{AddressType, Endpoint, Ports, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::Index;
 use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::Attempt;
 use service_controllers_runtime::report::metrics::Planned;
+use service_controllers_runtime::report::reconcile::EndpointChanges;
 
 use crate::requests::slices::SliceWrite;
-
-/// The line of a reconcile names this many of the pods that left. Each endpoint also has a debug line.
-const NAMED_PODS: usize = 10;
+use crate::state::State;
 
 /// The endpoints of some slices with their ports, by pod and address.
 type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Change {
     Added,
     Removed,
     Ready,
     NotReady,
+    Serving,
+    NotServing,
     Modified,
+    Hinted,
+    NotHinted,
+    HintsMoved,
+}
+
+impl Change {
+    fn between(old: &Endpoint, new: &Endpoint) -> Option<Self> {
+        Some(match (old.is_ready(), new.is_ready()) {
+            (true, false) => Self::NotReady,
+            (false, true) => Self::Ready,
+            (false, false) if is_serving(old) && !is_serving(new) => Self::NotServing,
+            (false, false) if !is_serving(old) && is_serving(new) => Self::Serving,
+            _ if !old.equals_beside_hints(new) => Self::Modified,
+            _ if old.hints == new.hints => return None,
+            _ if old.hints.is_none() => Self::Hinted,
+            _ if new.hints.is_none() => Self::NotHinted,
+            _ => Self::HintsMoved,
+        })
+    }
+
+    const fn words(self) -> &'static str {
+        match self {
+            Self::Added => "added",
+            Self::Removed => "removed",
+            Self::Ready => "now ready",
+            Self::NotReady => "no longer ready",
+            Self::Serving => "serving while terminating",
+            Self::NotServing => "no longer serving",
+            Self::Modified => "modified",
+            Self::Hinted => "gained hints",
+            Self::NotHinted => "lost hints",
+            Self::HintsMoved => "got other hints",
+        }
+    }
+}
+
+fn is_serving(endpoint: &Endpoint) -> bool {
+    endpoint.serving == Some(true)
 }
 
 /// Adds the effect of `writes` to the report of a reconcile. An endpoint that only moved between slices has not changed.
-pub(super) fn report(attempt: &Attempt, index: &Index, writes: &[SliceWrite], capacity: usize) {
+pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], capacity: usize) {
+    let key = attempt.key();
     let (old, new) = before_and_after(writes);
-    let (key, mut counts, mut left) = (attempt.key(), Planned::default(), BTreeSet::new());
+    let mut counts = BTreeMap::new();
+    let mut named = EndpointChanges::default();
     for (endpoint, change) in changes(&old, &new) {
-        let (count, message) = match change {
-            Change::Added => (&mut counts.added, "endpoint added"),
-            Change::Removed => (&mut counts.removed, "endpoint removed"),
-            Change::Ready => (&mut counts.readied, "endpoint now ready"),
-            Change::NotReady => (&mut counts.unready, "endpoint no longer ready"),
-            Change::Modified => (&mut counts.updated, "endpoint modified"),
+        *counts.entry(change).or_default() += 1;
+        let pod = endpoint.pod().map(|pod| &**pod);
+        let address = endpoint.addresses.first().map(Address::to_string);
+        let (list, why) = match change {
+            Change::Added if !endpoint.is_ready() => (Some(&mut named.unready), None),
+            Change::Added | Change::Ready => {
+                let is_early = endpoint.serving == Some(false);
+                (Some(&mut named.joined), is_early.then_some("publishNotReadyAddresses"))
+            }
+            Change::Serving => (Some(&mut named.joined), Some(change.words())),
+            Change::NotReady if endpoint.terminating == Some(true) => {
+                (Some(&mut named.left), Some("terminating"))
+            }
+            Change::NotReady => (Some(&mut named.left), Some("not ready")),
+            Change::NotServing => (Some(&mut named.left), Some(change.words())),
+            Change::Removed => (Some(&mut named.left), pod.and_then(|pod| why_left(&state.index, key, pod))),
+            _ => (None, None),
         };
-        *count += 1;
-        let (pod, address) = (endpoint.pod().map(|pod| &**pod), endpoint.addresses.first());
-        let has_left = matches!(change, Change::Removed | Change::NotReady);
-        let why = pod.filter(|_| has_left).and_then(|pod| why_left(index, key, pod));
-        if has_left && let Some(name) = pod.map(str::to_owned).or_else(|| address.map(Address::to_string)) {
-            left.insert(why.map_or_else(|| name.clone(), |why| format!("{name} ({why})")));
+        if let Some((list, name)) = list.zip(pod.or(address.as_deref())) {
+            list.insert(why.map_or_else(|| name.to_owned(), |why| format!("{name} ({why})")));
         }
         line_of!(
             key.controller,
@@ -53,14 +102,48 @@ pub(super) fn report(attempt: &Attempt, index: &Index, writes: &[SliceWrite], ca
             namespace = &*key.namespace,
             service = &*key.name,
             pod,
-            address = address.map(Address::to_string),
+            address,
             why,
             id = %attempt.id(),
-            "{message}"
+            "endpoint {}",
+            change.words()
         );
     }
-    counts.updated += counts.readied + counts.unready;
-    attempt.wrote_slices(counts, capacity, describe_ports(&old, &new), name_some(&left));
+    // After a selector was added or removed, the other controller has the Service's endpoints.
+    let service = state.index.service(&key.namespace, &key.name);
+    if service.is_some_and(|service| service.has_slices() == (key.controller == Controller::Slices)) {
+        named.readiness = Some(describe_readiness(&state.slices(key)));
+    }
+    attempt.changed_endpoints(named);
+    let counts = counts.into_iter().map(|(change, count)| describe_count(change, count));
+    let parts: Vec<String> = describe_ports(&old, &new).into_iter().chain(counts).collect();
+    attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
+}
+
+fn describe_count(change: Change, count: usize) -> String {
+    let noun = if count == 1 { "endpoint" } else { "endpoints" };
+    match change {
+        Change::Added => format!("+{count} {noun}"),
+        Change::Removed => format!("-{count} {noun}"),
+        _ => format!("{count} {noun} {}", change.words()),
+    }
+}
+
+/// Counts the ready endpoints, as in `9 of 12 ready`. A dual-stack Service has a count for each IP family.
+fn describe_readiness(slices: &[Arc<Slice>]) -> String {
+    let mut families: BTreeMap<AddressType, (usize, usize)> = BTreeMap::new();
+    for slice in slices.iter().filter(|slice| !slice.deleting) {
+        let (ready, all) = families.entry(slice.family).or_default();
+        *ready += slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
+        *all += slice.endpoints.len();
+    }
+    let describe = |(ready, all): (usize, usize)| format!("{ready} of {all} ready");
+    if families.len() <= 1 {
+        return describe(families.into_values().next().unwrap_or_default());
+    }
+    let parts =
+        families.into_iter().map(|(family, counts)| format!("{} in {}", describe(counts), family.name()));
+    parts.collect::<Vec<_>>().join(", ")
 }
 
 /// Why a pod is not a ready endpoint of a Service, according to the cache.
@@ -89,13 +172,9 @@ fn before_and_after<'a>(writes: &'a [SliceWrite]) -> (Endpoints<'a>, Endpoints<'
             .map(move |endpoint| ((endpoint.pod(), endpoint.addresses.first()), (endpoint, &slice.ports)))
     };
     let (mut before, mut after) = (Endpoints::new(), Endpoints::new());
-    for write in writes {
-        if let SliceWrite::Update { old, .. } | SliceWrite::Delete(old) = write {
-            before.extend(endpoints(old));
-        }
-        if let SliceWrite::Update { new, .. } | SliceWrite::Create(new) = write {
-            after.extend(endpoints(new));
-        }
+    for (old, new) in writes.iter().map(SliceWrite::before_and_after) {
+        before.extend(old.into_iter().flat_map(endpoints));
+        after.extend(new.into_iter().flat_map(endpoints));
     }
     (before, after)
 }
@@ -108,10 +187,7 @@ fn changes<'a>(old: &Endpoints<'a>, new: &Endpoints<'a>) -> Vec<(&'a Endpoint, C
     let others = new.iter().filter_map(|(id, (endpoint, _))| {
         let change = match old.get(id) {
             None => Change::Added,
-            Some((old, _)) if old.is_ready() && !endpoint.is_ready() => Change::NotReady,
-            Some((old, _)) if !old.is_ready() && endpoint.is_ready() => Change::Ready,
-            Some((old, _)) if !old.equals_beside_hints(endpoint) => Change::Modified,
-            Some(_) => return None,
+            Some((old, _)) => Change::between(old, endpoint)?,
         };
         Some((*endpoint, change))
     });
@@ -137,11 +213,26 @@ fn describe_ports(old: &Endpoints<'_>, new: &Endpoints<'_>) -> Option<String> {
     })
 }
 
-fn name_some(names: &BTreeSet<String>) -> Option<String> {
-    let named = names.iter().take(NAMED_PODS).map(String::as_str).collect::<Vec<_>>().join(", ");
-    match names.len() {
-        0 => None,
-        1..=NAMED_PODS => Some(named),
-        all => Some(format!("{named} and {} more", all - NAMED_PODS)),
+#[cfg(test)]
+mod tests {
+    use service_client::objects::EndpointWire;
+    use service_controllers_runtime::cache::Hints;
+
+    use super::*;
+
+    #[test]
+    fn a_change_of_hints_is_named() {
+        let hinted = |node: Option<&str>| Endpoint {
+            hints: node.map(|node| Arc::new(Hints::for_node(&node.into()))),
+            ..Endpoint::read(EndpointWire::default(), "default", &mut Index::default().shared)
+        };
+        for (old, new, expected) in [
+            (None, Some("a"), Some("gained hints")),
+            (Some("a"), Some("b"), Some("got other hints")),
+            (Some("a"), None, Some("lost hints")),
+            (Some("a"), Some("a"), None),
+        ] {
+            assert_eq!(Change::between(&hinted(old), &hinted(new)).map(Change::words), expected);
+        }
     }
 }

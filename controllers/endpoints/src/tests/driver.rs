@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -126,8 +127,8 @@ impl Sim {
         }
     }
 
-    /// Reconciles a key, and enqueues it again if that fails.
-    pub(crate) fn reconcile(&mut self, key: &Key) {
+    /// Reconciles a key, and enqueues it again if that fails. Returns the time after which it wants another reconcile.
+    pub(crate) fn reconcile(&mut self, key: &Key) -> Option<Duration> {
         thread_local!(static METRICS: Metrics = Metrics::default());
         let attempt =
             METRICS.with(|metrics| Attempt::new(key.clone(), Trigger::default(), metrics, &Told::default()));
@@ -156,6 +157,7 @@ impl Sim {
         if outcome.is_err() {
             self.outbox.work.lock().push(WorkItem::new(key.clone(), Urgency::Now, Event::Time));
         }
+        outcome.ok().flatten()
     }
 
     fn serve(&mut self, key: &Key, request: Request) {

@@ -13,6 +13,7 @@ mod objects;
 mod order;
 mod packing;
 mod reports;
+mod rollout;
 mod server;
 mod spellings;
 mod triggers;

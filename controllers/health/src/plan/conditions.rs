@@ -16,7 +16,7 @@ use service_controllers_runtime::report::words::few;
 
 use super::coverage::{Check, Coverage};
 use crate::annotation::ORIGINAL_CONDITIONS;
-use crate::slice::{address, annotation, endpoints, is_terminating, owns_endpoints, takes_traffic};
+use crate::slice::{address, annotation, endpoints, is_ready, is_terminating, owns_endpoints, takes_traffic};
 
 /// A merge patch of a slice.
 #[derive(Debug)]
@@ -26,8 +26,6 @@ pub(crate) struct SlicePatch {
     pub(crate) body: Value,
     /// The change in words.
     pub(crate) summary: String,
-    /// False if it changes only metadata.
-    pub(crate) changes_readiness: bool,
 }
 
 /// The conditions that an endpoint should have.
@@ -103,20 +101,17 @@ pub(super) fn patch(coverage: &Coverage<'_>, wanted: impl Fn(IpAddr) -> Wanted) 
     let mut body = json!({"metadata": {"annotations": {ORIGINAL_CONDITIONS: json!(originals).to_string()}}});
     if !changes.is_empty() {
         body["endpoints"] = json!(updated);
-        let summary = few(changes.into_iter());
-        return Some(SlicePatch { slice: Arc::clone(slice), body, summary, changes_readiness: true });
+        let ready = updated.iter().filter(|endpoint| is_ready(endpoint)).count();
+        let summary =
+            format!("{}; {ready} of {} ready in the slice", few(changes.into_iter()), updated.len());
+        return Some(SlicePatch { slice: Arc::clone(slice), body, summary });
     }
     if originals.is_empty() {
         let all_pass = coverage.probed().all(|(_, health)| health.last_passed);
         return (all_pass && (stored.is_some() || owns_endpoints(slice))).then(|| release(slice));
     }
     let summary = "record the original conditions".to_owned();
-    (stored != Some(originals)).then(|| SlicePatch {
-        slice: Arc::clone(slice),
-        body,
-        summary,
-        changes_readiness: false,
-    })
+    (stored != Some(originals)).then(|| SlicePatch { slice: Arc::clone(slice), body, summary })
 }
 
 /// The author's form is kept if it means what is wanted. A terminating endpoint never becomes ready.
@@ -154,5 +149,5 @@ fn release(slice: &Arc<EndpointSlice>) -> SlicePatch {
         body["metadata"]["managedFields"] = if others.is_empty() { json!([{}]) } else { json!(others) };
     }
     let summary = "give up the ownership of the endpoints".to_owned();
-    SlicePatch { slice: Arc::clone(slice), body, summary, changes_readiness: false }
+    SlicePatch { slice: Arc::clone(slice), body, summary }
 }

@@ -45,7 +45,7 @@ impl Cluster {
             });
             let Some(patch) = self.last.patches.first() else { return round };
             merge(&mut self.slices[0], &patch.body);
-            if patch.changes_readiness {
+            if patch.body.get("endpoints").is_some() {
                 self.slices[0]["metadata"]["managedFields"] = managed_by_us();
             }
         }

@@ -16,7 +16,7 @@ use crate::report::log::{About, Failure, FailureLog};
 use crate::report::look::{Look, LookId, Times, WRITES};
 use crate::report::metrics::{Metrics, Planned};
 use crate::report::note::{Note, ObjectEvent};
-use crate::report::reconcile::{Decision, Report, Told, Written};
+use crate::report::reconcile::{Decision, EndpointChanges, Report, Told, Written};
 use crate::report::trigger::{Event, Trigger};
 use crate::report::words;
 
@@ -46,7 +46,7 @@ struct Record {
     decisions: Vec<(usize, String)>,
     /// The decision of an endpoint controller.
     summary: Option<Decision<'static>>,
-    left: Option<String>,
+    endpoints: EndpointChanges,
     writes_sent: usize,
     written: Vec<Written>,
     reads: usize,
@@ -173,7 +173,7 @@ impl<K> Attempt<K> {
         }
     }
 
-    /// Describes the stored slices: their endpoints, their capacity, a remark on their ports, and the pods that left.
+    /// Describes the stored slices: their endpoints, their capacity, a remark such as a change of ports, and the pods that left.
     pub fn wrote_slices(
         &self,
         endpoints: Planned,
@@ -182,7 +182,7 @@ impl<K> Attempt<K> {
         left: Option<String>,
     ) {
         let record = &mut *self.record.lock();
-        record.left = left;
+        record.endpoints.left.extend(left);
         match ports {
             None => record.summary = Some(Decision::Slices(endpoints, capacity)),
             Some(ports) => {
@@ -190,6 +190,11 @@ impl<K> Attempt<K> {
                 record.decisions = vec![(0, format!("{ports}; {slices}"))];
             }
         }
+    }
+
+    /// Names the endpoints that the stored writes changed.
+    pub fn changed_endpoints(&self, changes: EndpointChanges) {
+        self.record.lock().endpoints = changes;
     }
 
     /// Describes a write of an Endpoints object by its ready and unready addresses.
@@ -304,7 +309,7 @@ impl<K> Attempt<K> {
         }
         let record = &mut *self.record.lock();
         for event in record.object_events.drain(..) {
-            events.emit(self.controller, event, Some(self.look.id));
+            events.emit(self.controller, event, Some(self.look.id), Some(&self.object.name));
         }
         let Some(planning) = record.planning else { return };
         let writing = self.look.begun.elapsed().saturating_sub(planning);
@@ -314,7 +319,7 @@ impl<K> Attempt<K> {
             id: self.look.id,
             controller: self.controller,
             object: &self.object,
-            left: record.left.as_deref(),
+            endpoints: &record.endpoints,
             trigger: &record.trigger,
             decision: record.summary.unwrap_or(Decision::Words(&words)),
             written: &record.written,

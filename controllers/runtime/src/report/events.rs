@@ -1,11 +1,14 @@
-//! Sends Events (core/v1, which `kubectl describe` shows). The controllers decide what to emit, and how often.
+//! Sends Events (core/v1, which `kubectl describe` shows). The controllers decide what to emit, within a budget for each object.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use jiff::Timestamp;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 use super::cause::Cause;
 use super::failures::Subject;
@@ -16,6 +19,7 @@ use super::note::{Note, ObjectEvent};
 use crate::api::{ApiServer, RequestError, Resource, Verb, Write};
 use crate::controller::ControllerId;
 use crate::keys;
+use crate::text::Text;
 
 /// How many Events may be queued. More are dropped and counted.
 const WAITING: usize = 1000;
@@ -27,6 +31,61 @@ const ATTEMPTS: u32 = 12;
 const RETRY: Duration = Duration::from_secs(10);
 /// Bytes of an object's name that fit into an Event's name before the timestamp.
 const NAME_PREFIX: usize = 230;
+/// How many Events with one reason an object gets in a [`PERIOD`] before they are combined.
+const BUDGET: u32 = 10;
+const PERIOD: Duration = Duration::from_mins(1);
+
+/// One or more occurrences of an Event, with the message and the reconcile ID of the last.
+#[derive(Debug)]
+struct Series {
+    controller: ControllerId,
+    note: ObjectEvent,
+    look: Option<LookId>,
+    first: Timestamp,
+    last: Timestamp,
+    count: u32,
+}
+
+impl Series {
+    const fn new(controller: ControllerId, note: ObjectEvent, look: Option<LookId>, now: Timestamp) -> Self {
+        Self { controller, note, look, first: now, last: now, count: 1 }
+    }
+}
+
+/// The budgets of the current period, by the namespace, name and UID of the object, and by reason.
+///
+/// Excess Events are combined instead of dropped, because `check` and users take the latest Event for the current state.
+#[derive(Default)]
+struct Budgets(BTreeMap<(Text, Text, String, &'static str), Budget>);
+
+#[derive(Default)]
+struct Budget {
+    spent: u32,
+    excess: Option<Series>,
+}
+
+impl Budgets {
+    /// Returns the Event if it may be sent now.
+    fn admit(&mut self, event: Series) -> Option<Series> {
+        let ObjectEvent { namespace, name, uid, reason, .. } = &event.note;
+        let budget = self.0.entry((namespace.clone(), name.clone(), uid.to_string(), *reason)).or_default();
+        if budget.spent < BUDGET {
+            budget.spent += 1;
+            return Some(event);
+        }
+        budget.excess = Some(match &budget.excess {
+            Some(earlier) => Series { first: earlier.first, count: earlier.count + 1, ..event },
+            None => event,
+        });
+        None
+    }
+
+    /// Returns the combined Events. A budget is renewed only after a period without any excess.
+    fn end_period(&mut self) -> Vec<Series> {
+        self.0.retain(|_, budget| budget.excess.is_some());
+        self.0.values_mut().filter_map(|budget| budget.excess.take()).collect()
+    }
+}
 
 /// Queues Events for the API server.
 #[derive(Clone, Debug)]
@@ -39,11 +98,25 @@ impl Reporter {
     /// A reporter, and the task that sends its Events until all reporters are gone. Transient failures are retried;
     /// `failures` logs all of them.
     pub fn new(api: Arc<dyn ApiServer>, failures: Arc<FailureLog>) -> (Self, impl Future<Output = ()>) {
-        let (notes, mut waiting) = mpsc::channel::<(ControllerId, ObjectEvent, _)>(WAITING);
+        let (notes, mut waiting) = mpsc::channel(WAITING);
         let task = async move {
-            while let Some((controller, note, look)) = waiting.recv().await {
-                let write = request(controller, &note, look, jiff::Timestamp::now());
-                deliver(&*api, &failures, &write, note.reason).await;
+            let mut budgets = Budgets::default();
+            let mut period_end = Instant::now() + PERIOD;
+            loop {
+                let mut due = match timeout_at(period_end, waiting.recv()).await {
+                    Ok(Some((controller, note, look))) => {
+                        Vec::from_iter(budgets.admit(Series::new(controller, note, look, Timestamp::now())))
+                    }
+                    Ok(None) => return,
+                    Err(_) => Vec::new(),
+                };
+                if Instant::now() >= period_end {
+                    period_end = Instant::now() + PERIOD;
+                    due.extend(budgets.end_period());
+                }
+                for event in due {
+                    deliver(&*api, &failures, &request(&event), event.note.reason).await;
+                }
             }
         };
         (Self { notes, dropped: Arc::default() }, task)
@@ -56,11 +129,17 @@ impl Reporter {
 
     /// Like [`tell`](Self::tell), with the ID of the reconcile that caused it.
     pub fn tell_of(&self, note: Note, look: Option<LookId>) {
-        self.emit(note.controller.into(), note.into(), look);
+        self.emit(note.controller.into(), note.into(), look, None);
     }
 
-    /// Sends an Event, and logs it if it is a warning.
-    pub(crate) fn emit(&self, controller: ControllerId, note: ObjectEvent, look: Option<LookId>) {
+    /// Sends an Event, and logs it if it is a warning. For an Event of a slice, the `reconciled` object is its Service.
+    pub(crate) fn emit(
+        &self,
+        controller: ControllerId,
+        note: ObjectEvent,
+        look: Option<LookId>,
+        reconciled: Option<&str>,
+    ) {
         if note.warning {
             let of = |kind: &str| (note.kind == kind).then_some(&*note.name);
             let namespace = Some(&*note.namespace).filter(|namespace| !namespace.is_empty());
@@ -69,7 +148,7 @@ impl Reporter {
                 warn,
                 controller = controller.name(),
                 namespace,
-                service = of("Service").or(of("Endpoints")),
+                service = of("Service").or(of("Endpoints")).or(of("EndpointSlice").and(reconciled)),
                 servicecidr = of("ServiceCIDR"),
                 nodeportrange = of("NodePortRange"),
                 servicepool = of("ServicePool"),
@@ -119,7 +198,7 @@ async fn deliver(api: &dyn ApiServer, failures: &FailureLog, write: &Write, reas
 }
 
 /// A valid DNS subdomain, even if the object is named by an IPv6 address or its name has the maximum length.
-fn event_name(object: &str, now: jiff::Timestamp) -> String {
+fn event_name(object: &str, now: Timestamp) -> String {
     let valid = |c: char| if c.is_ascii_alphanumeric() || c == '.' { c.to_ascii_lowercase() } else { '-' };
     let prefix: String = object.chars().map(valid).take(NAME_PREFIX).collect();
     let time = format!("{:x}", now.as_nanosecond());
@@ -129,19 +208,14 @@ fn event_name(object: &str, now: jiff::Timestamp) -> String {
 
 /// The request that creates an Event at the time `now`.
 #[must_use]
-pub fn event(note: &Note, look: Option<LookId>, now: jiff::Timestamp) -> Write {
-    request(note.controller.into(), &note.clone().into(), look, now)
+pub fn event(note: &Note, look: Option<LookId>, now: Timestamp) -> Write {
+    request(&Series::new(note.controller.into(), note.clone().into(), look, now))
 }
 
-fn request(
-    controller: ControllerId,
-    note: &ObjectEvent,
-    look: Option<LookId>,
-    now: jiff::Timestamp,
-) -> Write {
+fn request(Series { controller, note, look, first, last, count }: &Series) -> Write {
     let component = controller.names().component;
     let namespace = if note.namespace.is_empty() { "default".into() } else { Arc::clone(&note.namespace) };
-    let time = jiff::Timestamp::from_second(now.as_second()).unwrap_or(now).to_string();
+    let time = |at: &Timestamp| Timestamp::from_second(at.as_second()).unwrap_or(*at).to_string();
     let mut involved = json!({
         "apiVersion": note.api_version,
         "kind": note.kind,
@@ -151,7 +225,7 @@ fn request(
     if !note.namespace.is_empty() {
         involved["namespace"] = json!(&*note.namespace);
     }
-    let mut metadata = json!({"name": event_name(&note.name, now), "namespace": &*namespace});
+    let mut metadata = json!({"name": event_name(&note.name, *last), "namespace": &*namespace});
     if let Some(look) = look {
         metadata["annotations"] = json!({keys::RECONCILE_ID: look.to_string()});
     }
@@ -166,9 +240,9 @@ fn request(
         "source": {"component": component},
         "reportingComponent": component,
         "reportingInstance": "",
-        "firstTimestamp": time,
-        "lastTimestamp": time,
-        "count": 1,
+        "firstTimestamp": time(first),
+        "lastTimestamp": time(last),
+        "count": count,
     });
     Write {
         verb: Verb::Create,
@@ -184,13 +258,43 @@ fn request(
 mod tests {
     use super::*;
 
+    fn occurrence(name: &str, reason: &'static str, second: i64) -> Series {
+        let mut service = k8s_openapi::api::core::v1::Service::default();
+        service.metadata.name = Some(name.to_owned());
+        let note = ObjectEvent::warning(&service, reason, format!("at {second}"));
+        Series::new(ControllerId::LoadBalancer, note, None, Timestamp::from_second(second).unwrap())
+    }
+
+    #[test]
+    fn excess_events_are_combined_until_their_object_is_quiet() {
+        let mut budgets = Budgets::default();
+        assert_eq!(
+            (0..60).filter_map(|second| budgets.admit(occurrence("web", "Flaps", second))).count(),
+            10
+        );
+        assert!(budgets.admit(occurrence("web", "Other", 59)).is_some());
+        assert!(budgets.admit(occurrence("api", "Flaps", 59)).is_some());
+
+        let [combined] = <[Series; 1]>::try_from(budgets.end_period()).unwrap();
+        let event: serde_json::Value = serde_json::from_slice(&request(&combined).body).unwrap();
+        assert_eq!(
+            json!([event["count"], event["message"], event["firstTimestamp"], event["lastTimestamp"]]),
+            json!([50, "at 59", "1970-01-01T00:00:10Z", "1970-01-01T00:00:59Z"])
+        );
+
+        assert!(budgets.admit(occurrence("web", "Flaps", 60)).is_none());
+        assert_eq!(budgets.end_period().len(), 1);
+        assert!(budgets.end_period().is_empty() && budgets.0.is_empty());
+        assert!(budgets.admit(occurrence("web", "Flaps", 180)).is_some());
+    }
+
     #[test]
     fn event_names_are_dns_subdomains() {
-        let name = |object: &str| event_name(object, jiff::Timestamp::from_nanosecond(0xab).unwrap());
+        let name = |object: &str| event_name(object, Timestamp::from_nanosecond(0xab).unwrap());
         assert_eq!(
             ["web", "10.96.0.5", "fd00::a", "fd00::", "::"].map(name),
             ["web.ab", "10.96.0.5.ab", "fd00--a.ab", "fd00.ab", "ab"]
         );
-        assert!(event_name(&"a".repeat(253), jiff::Timestamp::MAX).len() <= 253);
+        assert!(event_name(&"a".repeat(253), Timestamp::MAX).len() <= 253);
     }
 }

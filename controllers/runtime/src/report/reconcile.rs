@@ -2,6 +2,7 @@
 //!
 //! The description is built only if it is logged or a listener wants it. Failed writes are logged by `log`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +16,39 @@ use super::trigger::Trigger;
 use super::words;
 pub use super::written::Written;
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
+
+/// How many endpoints one log field names.
+const NAMES_PER_LINE: usize = 20;
+/// How many lines of a reconcile name endpoints. The others appear only at the debug level.
+const LINES_WITH_NAMES: usize = 25;
+
+/// The endpoints that a reconcile changed, by the name of their pod or by their address.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct EndpointChanges {
+    /// How many endpoints of the Service are ready now, in words.
+    pub readiness: Option<String>,
+    /// Those that began to get traffic.
+    pub joined: BTreeSet<String>,
+    /// Those that ceased to get traffic or were removed, each with the reason.
+    pub left: BTreeSet<String>,
+    /// Those that were added, but are not ready.
+    pub unready: BTreeSet<String>,
+}
+
+impl EndpointChanges {
+    /// The fields `joined`, `left` and `unready` of a reconcile's line with this number.
+    fn fields(&self, line: usize) -> [Option<String>; 3] {
+        [&self.joined, &self.left, &self.unready].map(|names| {
+            let mut remaining = names.iter().map(String::as_str).skip(line * NAMES_PER_LINE);
+            let named = remaining.by_ref().take(NAMES_PER_LINE).collect::<Vec<_>>().join(", ");
+            match remaining.len() {
+                0 => (!named.is_empty()).then_some(named),
+                more => Some(format!("{named} and {more} more")),
+            }
+        })
+    }
+}
 
 /// What a reconcile decided.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +96,8 @@ impl Reconcile<'_> {
         let Self { id, key, trigger, decision, ref written, failed, times } = *self;
         let controller = key.controller.into();
         let object = &key.clone().into();
-        receive(&Report { id, controller, object, trigger, decision, left: None, written, failed, times })
+        let endpoints = &EndpointChanges::default();
+        receive(&Report { id, controller, object, trigger, decision, endpoints, written, failed, times })
     }
 
     /// The decision in words, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
@@ -104,8 +139,7 @@ pub struct Report<'a> {
     /// What triggered it.
     pub trigger: &'a Trigger,
     pub(crate) decision: Decision<'a>,
-    /// The pods that left service.
-    pub(crate) left: Option<&'a str>,
+    pub(crate) endpoints: &'a EndpointChanges,
     /// The writes that were stored.
     pub written: &'a [Written],
     /// How many writes failed.
@@ -126,6 +160,7 @@ impl Report<'_> {
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
         let (what, objects_are) = subject_of(controller);
+        let [joined, left, unready] = self.endpoints.fields(0);
         line_of!(
             controller,
             info,
@@ -138,7 +173,10 @@ impl Report<'_> {
             pool = lines::pool(controller, self.object),
             trigger = self.trigger.to_string(),
             decision = self.decision(),
-            left = self.left,
+            endpoints = self.endpoints.readiness.as_deref(),
+            joined,
+            left,
+            unready,
             writes = self.written.len(),
             failed,
             slices = (objects_are == Objects::Slices).then_some(&*objects),
@@ -151,6 +189,21 @@ impl Report<'_> {
             id = %self.id,
             "wrote {what}"
         );
+        let more = (1..LINES_WITH_NAMES).map(|line| self.endpoints.fields(line));
+        for [joined, left, unready] in more.take_while(|fields| fields.iter().any(Option::is_some)) {
+            line_of!(
+                controller,
+                info,
+                controller = controller.name(),
+                namespace = named.namespace,
+                service = named.service,
+                joined,
+                left,
+                unready,
+                id = %self.id,
+                "more endpoints changed"
+            );
+        }
     }
 }
 

@@ -142,7 +142,7 @@ impl Event {
             Self::PodTerminating => ("pod", "terminating"),
             Self::NodeChanged => ("node", "added or changed"),
             Self::NodeDeleted => ("node", "deleted"),
-            Self::ZoneShares => ("", "change of the zones' CPU"),
+            Self::ZoneShares => ("node", "changed the zones' shares of CPU"),
             Self::SliceChanged => ("endpointslice", "changed by another client"),
             Self::SliceDeleted => ("endpointslice", "deleted by another client"),
             Self::EndpointsChanged => ("endpoints", "changed"),

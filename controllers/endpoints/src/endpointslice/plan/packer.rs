@@ -15,18 +15,21 @@ use super::{group_of, labels_differ};
 use crate::cache::{AddressType, Endpoint, Ports, Slice};
 use crate::text::Text;
 
+/// Above this many endpoints, the changes of a rollout rarely fall into the same slice by chance.
+pub(crate) const LARGE_SERVICE: usize = 500;
+
 /// What is to happen to a slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// It stays as it is.
     Keep,
-    /// It is written (made, if it is new).
+    /// It is written (created, if it is new).
     Write,
     /// It is deleted.
     Drop,
 }
 
-/// A slice on the work bench.
+/// A slice that is being planned.
 #[derive(Clone, Debug)]
 pub(crate) struct Work {
     /// The slice as it is; none for a new one.
@@ -39,12 +42,25 @@ pub(crate) struct Work {
     pub fate: Fate,
     /// The group it belongs to and whether the pods in scope may be in it.
     pub group: Option<(usize, Look)>,
-    /// Whether its labels are set anew when it is written: one that is only filled up, or given other
+    /// Whether its labels are replaced when it is written: one that is only filled up, or given other
     /// hints, keeps those it has.
     pub relabel: bool,
 }
 
-/// How closely a slice has to be looked at.
+impl Work {
+    fn new_slice(group: usize, ports: &Ports) -> Self {
+        Self {
+            old: None,
+            ports: ports.clone(),
+            endpoints: Arc::default(),
+            fate: Fate::Write,
+            group: Some((group, Look::Not)),
+            relabel: true,
+        }
+    }
+}
+
+/// Which endpoints of a slice have to be checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
     /// Every endpoint must be wanted.
@@ -70,7 +86,7 @@ pub(crate) struct Counts {
     pub unready: usize,
 }
 
-/// Lays out the slices of a family, each with its group; what nobody wants is dropped at once.
+/// Lays out the slices of a family, each with its group; those without a group or an owner are dropped.
 #[must_use]
 pub(crate) fn works(
     inputs: &Inputs<'_>,
@@ -156,7 +172,7 @@ fn settle(found: &[Endpoint], group: &mut Group, rules: &Rules<'_>) -> Settled {
     Settled { endpoints: Some(out), content_changed, changed, readied, unready }
 }
 
-/// Notes the settled endpoints; gives whether the slice may be filled first.
+/// Stores the settled endpoints. Returns whether the slice may be filled first.
 fn apply(work: &mut Work, settled: Settled, counts: &mut Counts) -> bool {
     let Some(endpoints) = settled.endpoints else { return false };
     counts.removed += work.endpoints.len().saturating_sub(endpoints.len());
@@ -169,7 +185,7 @@ fn apply(work: &mut Work, settled: Settled, counts: &mut Counts) -> bool {
     settled.content_changed
 }
 
-/// What packing has to know beside the slices and the endpoints.
+/// What packing needs in addition to the slices and the endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules<'a> {
     /// At most so many endpoints are put into one slice.
@@ -219,7 +235,7 @@ impl<'a> Rules<'a> {
     }
 }
 
-/// Whether an endpoint has hints for nobody.
+/// Whether an endpoint has hints that name no zone or node.
 fn has_blank_hints(endpoint: &Endpoint) -> bool {
     endpoint.hints.as_ref().is_some_and(|hints| hints.zones.is_empty() && hints.nodes.is_empty())
 }
@@ -246,9 +262,45 @@ pub(crate) fn pack(works: &mut Vec<Work>, index: usize, group: &mut Group, rules
     }
     let mut rest = group.rest();
     counts.added = rest.len();
+    let mut starting = VecDeque::new();
+    if first.iter().chain(&others).map(|position| works[*position].endpoints.len()).sum::<usize>()
+        > LARGE_SERVICE
+    {
+        (starting, rest) = rest.into_iter().partition(is_starting);
+    }
     fill_written(works, first, &mut rest, rules.max);
     fill_others(works, others, &mut rest, index, &group.ports, rules.max);
+    fill_with_starting(works, &mut starting, index, &group.ports, rules.max);
     counts
+}
+
+fn is_starting(endpoint: &Endpoint) -> bool {
+    !endpoint.is_ready() && endpoint.terminating != Some(true)
+}
+
+/// Keeps starting pods together, so that one write covers several that become ready.
+///
+/// The slices of the pods that they replace then shrink, which makes each further removal cheaper. A slice is added only if all
+/// others are at least half full.
+fn fill_with_starting(
+    works: &mut Vec<Work>,
+    starting: &mut VecDeque<Endpoint>,
+    group: usize,
+    ports: &Ports,
+    max: usize,
+) {
+    while !starting.is_empty() {
+        let best = works
+            .iter_mut()
+            .filter(|work| work.fate != Fate::Drop && work.ports == *ports && work.endpoints.len() < max)
+            .map(|work| (work.endpoints.iter().filter(|endpoint| is_starting(endpoint)).count(), work))
+            .filter(|(peers, work)| *peers > 0 || work.endpoints.len() * 2 < max)
+            .max_by_key(|(peers, work)| (*peers, max - work.endpoints.len()));
+        match best {
+            Some((_, work)) => fill(work, starting, max),
+            None => works.push(Work::new_slice(group, ports)),
+        }
+    }
 }
 
 /// Fills the slices that are written anyway, the fullest first.
@@ -278,14 +330,7 @@ fn fill_others(
         let position = if let Some((_, index)) = best {
             others.remove(index)
         } else {
-            works.push(Work {
-                old: None,
-                ports: ports.clone(),
-                endpoints: Arc::default(),
-                fate: Fate::Write,
-                group: Some((group, Look::Not)),
-                relabel: true,
-            });
+            works.push(Work::new_slice(group, ports));
             works.len() - 1
         };
         fill(&mut works[position], rest, max);
