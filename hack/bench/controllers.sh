@@ -5,9 +5,13 @@
 #        hack/bench/controllers.sh large-takeover                    a change of leader and a cold start, with a Service of PODS pods (default 5000)
 #        hack/bench/controllers.sh backlog                           only one of its figures: an unready pod behind 600 Services
 #        hack/bench/controllers.sh takeover                          only those of a change of leader, with 200 changed Services
+#        hack/bench/controllers.sh cost                              only the CPU, memory and bytes with 10,000 pods
+#        hack/bench/controllers.sh rollout                           only the bytes and delays of a large Service's rollout
 #        hack/bench/controllers.sh [--controllers=NAMES] SIZE...     alone, on the lab: medium medium1ns large huge limit
 #
 #   ROUNDS          turns for each program, of which the median counts (default 3)
+#   PODS, REPLACED  the rollout's Service, and how many of its pods each turn replaces (defaults 5000 and 300)
+#   RATE, GRACEFUL  how many it replaces in a second (default 14), and whether they terminate first (default true)
 #   SCM_BINARY      the binary to measure (default: a new dist build)
 #   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new release build)
 set -euo pipefail
@@ -22,7 +26,7 @@ if [[ -z ${BENCH_EXAMPLES:-} ]]; then
     cargo build --release --quiet -p service-tests --features tools --example tools
     BENCH_EXAMPLES=$target/release/examples
 fi
-if (($#)) && [[ $1 != backlog && $1 != *takeover ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
+if (($#)) && [[ ! $1 =~ ^(backlog|takeover|large-takeover|cost|rollout)$ ]]; then exec "$BENCH_EXAMPLES/tools" bench_controllers "$SCM_BINARY" "$@"; fi
 
 exports=$(hack/install-tools.sh kubernetes)
 eval "$exports"
@@ -41,7 +45,14 @@ if [[ ${1:-} == large-takeover ]]; then
     turns | sed '2,${/^upstream:/d;}' | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream large-takeover
     exit
 fi
+# Upstream's default rate limit batches a fast rollout by delaying it, so it runs both with and without that limit.
+rollout_turns() {
+    printf 'upstream, default limit: %q\n' "$KUBE_BIN/kube-controller-manager"
+    ROUNDS=1 turns
+}
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
-[[ ${1:-} == takeover ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
-[[ ${1:-} == backlog ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover
+[[ ${1:-} != cost ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
+[[ ${1:-backlog} != backlog ]] || turns | "$BENCH_EXAMPLES/tools" bench_upstream backlog
+[[ ${1:-takeover} != takeover ]] || turns | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream takeover
+[[ ${1:-rollout} != rollout ]] || rollout_turns | "$BENCH_EXAMPLES/tools" bench_upstream rollout

@@ -3,7 +3,7 @@
 #
 # Usage: hack/bench/figures.sh [GROUP...]    (default: all)
 #
-#   controllers    cost, backlog and change of leader, next to kube-controller-manager
+#   controllers    cost, backlog, change of leader and rollout, next to kube-controller-manager
 #   faults         the fault matrix, next to kube-controller-manager
 #   proxy          5,000 Services, next to kube-proxy
 #   load-balancer  failover, next to keepalived

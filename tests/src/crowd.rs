@@ -92,6 +92,11 @@ impl Crowd {
         Shot { method: Method::DELETE, path: self.path(pod, "?gracePeriodSeconds=0"), body: Bytes::new() }
     }
 
+    /// The graceful deletion of a pod. Without a kubelet, the pod then stays terminating.
+    pub fn termination(&self, pod: usize) -> Shot {
+        Shot { method: Method::DELETE, path: self.path(pod, ""), body: Bytes::new() }
+    }
+
     /// The pod runs, has its address, and is ready or not.
     pub fn status(&self, pod: usize, ready: bool) -> Shot {
         self.patch(pod, &status(pod, ready))

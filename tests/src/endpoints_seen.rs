@@ -76,6 +76,20 @@ impl EndpointsSeen {
         timeout(patience, wait).await.ok()
     }
 
+    /// Waits until the endpoint of a pod is unready or gone, and returns the time.
+    pub async fn until_removed(&self, pod: usize, patience: Duration) -> Option<Instant> {
+        let wait = async {
+            loop {
+                let changed = self.changed.notified();
+                if !self.view.lock().pods.get(&pod).is_some_and(|(ready, _)| *ready) {
+                    return Instant::now();
+                }
+                changed.await;
+            }
+        };
+        timeout(patience, wait).await.ok()
+    }
+
     /// Waits until so many pods have a ready endpoint; gives whether that came.
     pub async fn until_ready(&self, pods: usize, patience: Duration) -> bool {
         let wait = async {

@@ -3,11 +3,12 @@
 //! Each line of standard input is `NAME: COMMAND`, and runs one turn. After the last, a table shows the medians for each
 //! name, and their ratios to those of the first name. Filling the server takes minutes, so keep the input open while tuning.
 //! With the argument `backlog`, it measures instead how long an unready pod waits behind other Services, and with `takeover`,
-//! what a change of leader costs.
+//! what a change of leader costs. `rollout` measures what the rollout of a large Service sends to each node.
 
 mod backlog;
 mod large_takeover;
 mod relay;
+mod rollout;
 mod scenario;
 mod takeover;
 
@@ -53,6 +54,7 @@ async fn run() -> Outcome<()> {
         Some("large-takeover") => return large_takeover::compare(assets.as_ref()).await,
         Some("backlog") => return backlog::compare(assets.as_ref()).await,
         Some("takeover") => return takeover::compare(assets.as_ref()).await,
+        Some("rollout") => return rollout::compare(assets.as_ref()).await,
         _ => {}
     }
     let mut scenario = Scenario::start(assets.as_ref()).await?;
