@@ -111,8 +111,10 @@ pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError>
     if counts.shown == 0 {
         let hint = if args.controller.is_some() && !counts.controllers.is_empty() {
             format!("; controllers in this log: {}", Vec::from_iter(counts.controllers).join(", "))
-        } else if args.object.is_some() && args.namespace.is_none() {
-            "; name a namespaced object as NAMESPACE/NAME, or add -n".to_owned()
+        } else if args.object.as_ref().is_some_and(|object| object.namespace.is_some())
+            && args.namespace.is_none()
+        {
+            "; give the name alone to search all namespaces".to_owned()
         } else {
             String::new()
         };
@@ -123,8 +125,7 @@ pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError>
 
 /// The object that is asked for by its name.
 fn named(args: &LogsArgs) -> Option<ObjectNames> {
-    let mut object = args.object.clone()?;
-    object.namespace = object.namespace.or_else(|| args.namespace.clone());
+    let object = args.object.clone()?;
     // `svc/web` may also be an object in the namespace `svc`, so both readings match.
     let is_kind = object.namespace.as_deref().is_some_and(|prefix| KINDS.contains(&prefix));
     let namespace = Some(args.namespace.as_deref().unwrap_or("default").to_owned());

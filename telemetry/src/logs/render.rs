@@ -101,7 +101,7 @@ fn text(line: &Line, colours: bool) -> String {
         out.push(' ');
     }
     let mut message = line.message.clone();
-    if let Some(decision) = line.field("decision").filter(|_| line.field("writes").is_some()) {
+    if let Some(decision) = line.field("decision") {
         let _ = write!(message, ": {decision}");
     }
     for (name, value) in line.fields.iter().filter(|(name, _)| !PLACED.contains(&name.as_str())) {
@@ -174,6 +174,13 @@ mod tests {
         );
         let coloured = render(&parse(WROTE).unwrap(), Form::Text { colours: true });
         assert!(coloured.contains("\u{1b}[1mdemo/hello\u{1b}[0m"), "{coloured}");
+    }
+
+    #[test]
+    fn a_rejection_shows_its_reason() {
+        let line = r#"2026-11-30T13:59:57Z  INFO rejected a Service namespace="demo" service="web" decision="the pool is full""#;
+        let shown = render(&parse(line).unwrap(), Form::Text { colours: false });
+        assert!(shown.contains("demo/web rejected a Service: the pool is full"), "{shown}");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Which lines somebody wants to see.
+//! Selects log lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -53,7 +53,7 @@ fn asked_of(line: &Line) -> Option<&str> {
     line.field("object").and_then(|object| Some(object.split_once('/')?.1))
 }
 
-/// The names of what is in no namespace that a line is about: what is worked for, and what is written.
+/// The cluster-scoped objects, addresses and ports of a line.
 fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
     let kinds = ["servicecidr", "servicepool", "pool", "nodeportrange", "lease"];
     // With their kinds: `ipaddresses/10.96.0.5, nodeports/30005`.
@@ -67,26 +67,30 @@ fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
         .chain(of_kinds.map(|(_, name)| name))
         .chain(asked)
         .chain(line.field("address"))
-        .chain(decided_addresses(line))
+        .chain(mentioned_addresses(line))
 }
 
-/// The IP addresses in a line's decision. Load balancer addresses have no objects, so they appear only there.
-fn decided_addresses(line: &Line) -> impl Iterator<Item = &str> {
-    let words = line.field("decision").into_iter().flat_map(|decision| decision.split([' ', ',', ';']));
-    words.filter(|word| word.parse::<std::net::IpAddr>().is_ok())
+/// The IP addresses in a line's message and decision. Load balancer and probed addresses have no objects, so they appear only there.
+fn mentioned_addresses(line: &Line) -> impl Iterator<Item = &str> {
+    let texts = line.field("decision").into_iter().chain([line.message.as_str()]);
+    texts.flat_map(|text| text.split([' ', ',', ';', '(', ')', '[', ']', '"'])).filter_map(|word| {
+        let word = word.trim_end_matches('.');
+        let before_port = word.rsplit_once(':').map_or(word, |(address, _)| address);
+        [word, before_port].into_iter().find(|text| text.parse::<std::net::IpAddr>().is_ok())
+    })
 }
 
-/// The names of what is in the namespace of a line that it is about: what is worked for, what called for it, what is written.
+/// The namespaced objects of a line: its Service, its trigger, the written slices and the changed pods.
 fn namespaced(line: &Line) -> impl Iterator<Item = &str> {
     let written = line.field("slices").into_iter().flat_map(|slices| slices.split([',', ' ']));
     let called = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
-    let left = line
-        .field("left")
+    let pods = ["joined", "left", "unready"]
         .into_iter()
+        .filter_map(|field| line.field(field))
         .flat_map(|pods| pods.split(", "))
         .filter_map(|pod| pod.split(' ').next());
     let fields = ["service", "pod"].into_iter().filter_map(|field| line.field(field));
-    written.chain(called).chain(left).chain(fields).chain(asked_of(line))
+    written.chain(called).chain(pods).chain(fields).chain(asked_of(line))
 }
 
 /// A controller's name as the web UI shows it.
@@ -109,10 +113,12 @@ impl FromIterator<ObjectName> for ObjectNames {
 }
 
 impl ObjectNames {
-    /// Whether a line is about one of them: works for it, was called for by it, or wrote it.
+    /// Whether a line is about one of them. A name without a namespace matches in every namespace.
     fn are_in(&self, line: &Line) -> bool {
         let namespace = line.field("namespace").and_then(|own| self.0.get(&Some(own.to_owned())));
-        self.0.get(&None).is_some_and(|own| cluster_wide(line).any(|name| own.contains(name)))
+        self.0
+            .get(&None)
+            .is_some_and(|own| cluster_wide(line).chain(namespaced(line)).any(|name| own.contains(name)))
             || namespace.is_some_and(|own| namespaced(line).any(|name| own.contains(name)))
     }
 }
@@ -128,9 +134,9 @@ pub struct Selection {
     pub controller: Option<String>,
     /// Not older than this.
     pub since: Option<Timestamp>,
-    /// As grave as this, or more.
+    /// At least as severe as this.
     pub level: Option<Level>,
-    /// Of the reconcile with this number.
+    /// Of the reconcile with this ID.
     pub id: Option<String>,
 }
 
@@ -148,7 +154,7 @@ impl Selection {
             wanted.as_deref().is_none_or(|wanted| line.field(field) == Some(wanted))
         };
         self.since.is_none_or(|since| line.time >= since)
-            // The graver one is the lesser one.
+            // A more severe level compares as less.
             && self.level.is_none_or(|level| line.level <= level)
             && self.controller.as_deref().is_none_or(|wanted| line.field("controller").map(short_name) == Some(short_name(wanted)))
             && is(&self.id, "id")
@@ -166,7 +172,7 @@ mod tests {
 
     fn line() -> Line {
         parse(
-            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" left="web-2 (deleted), web-3 (not ready) and 4 more" id=00c0ffee00c0ffee"#,
+            r#"2026-11-30T13:59:57Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" slices="hello-x, hello-y" joined="web-4" unready="web-5" left="web-2 (deleted), web-3 (not ready) and 4 more" id=00c0ffee00c0ffee"#,
         )
         .unwrap()
     }
@@ -196,7 +202,9 @@ mod tests {
     #[case("demo/hell", false)]
     #[case("demo/not", false)]
     #[case("other/hello", false)]
-    #[case("hello", false)]
+    #[case("hello", true)]
+    #[case("web-4", true)]
+    #[case("demo/web-5", true)]
     fn an_object_is_found_by_all_that_names_it(#[case] object: &str, #[case] expected: bool) {
         let selection = about(object);
         assert_eq!(selection.takes(&line()), expected);
@@ -210,7 +218,7 @@ mod tests {
         let given = "2026-11-30T13:59:57Z  INFO wrote addresses and ports namespace=\"demo\" service=\"web\" objects=\"ipaddresses/10.96.0.5, nodeports/30005, services/web\"";
         let given = parse(given).unwrap();
         for (object, expected) in
-            [("demo/web", true), ("10.96.0.5", true), ("30005", true), ("30", false), ("web", false)]
+            [("demo/web", true), ("10.96.0.5", true), ("30005", true), ("30", false), ("web", true)]
         {
             assert_eq!(wants(object).takes(&given), expected, "{object}");
         }
@@ -219,6 +227,21 @@ mod tests {
         assert!(wants("demo/web-1").takes(&endpoint) && wants("10.244.0.7").takes(&endpoint));
         let request = "2026-11-30T13:59:57Z  WARN refused namespace=\"demo\" service=\"hello\" object=\"endpointslices/x-1\"";
         assert!(wants("demo/x-1").takes(&parse(request).unwrap()));
+    }
+
+    #[rstest]
+    #[case("released load balancer address 192.0.2.1", "192.0.2.1", true)]
+    #[case("another Service has 192.0.2.1.", "192.0.2.1", true)]
+    #[case("the health check failed: 192.0.2.1:80 (timeout)", "192.0.2.1", true)]
+    #[case("the health check failed: [fd00::1]:80 (timeout)", "fd00::1", true)]
+    #[case("released load balancer address fd00::1:80", "fd00::1", false)]
+    #[case("released load balancer address 192.0.2.10", "192.0.2.1", false)]
+    fn an_address_is_found_in_a_message(
+        #[case] message: &str,
+        #[case] address: &str,
+        #[case] expected: bool,
+    ) {
+        assert_eq!(about(address).takes(&Line { message: message.to_owned(), ..line() }), expected);
     }
 
     #[test]

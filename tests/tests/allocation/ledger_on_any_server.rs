@@ -74,6 +74,15 @@ async fn entries_follow_services_and_come_back() {
     cluster.until("no NodePort", &entry, is_gone).await.unwrap();
     cluster.send("DELETE", &path, &Value::Null).await.unwrap();
     cluster.until("no IPAddress", &address, is_gone).await.unwrap();
+    let (next_ip, next_port) = node_port(&cluster, "next").await;
+    for (message, trigger) in [
+        (format!("released node port {port}"), "service changed"),
+        (format!("released cluster IP {ip}"), "service deleted"),
+        (format!("allocated cluster IP {next_ip}"), "service added"),
+        (format!("allocated node port {next_port}"), "service added"),
+    ] {
+        cluster.until_logged(&[message.as_str(), trigger]).await.unwrap();
+    }
     cluster.stop().await.unwrap();
 }
 

@@ -152,6 +152,11 @@ async fn cases_1_8_19_a_restart_with_a_full_pool_writes_nothing_and_objects_chan
     let is_served = |list: &Value| each(&list["items"]).all(|service| summary(service).ends_with("Assigned"));
     let after = run.until("an address for everyone", SERVICES, is_served).await.unwrap();
     assert_eq!(each(&after["items"]).map(summary).collect::<std::collections::BTreeSet<_>>().len(), 24);
+    let is_old = |service: &&Value| summary(service).ends_with("Assigned") && *service != holder;
+    let other = each(&before["items"]).find(is_old).unwrap();
+    delete(&run.server, &format!("{SERVICES}/{}", other["metadata"]["name"].as_str().unwrap())).await;
+    let address = other["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().unwrap();
+    run.until_logged(&["released load balancer address", address, "service deleted"]).await.unwrap();
     run.stop().await.unwrap();
 }
 

@@ -26,7 +26,7 @@ use super::ranges::reconcile::RangeController;
 use super::service::controller::AllocationController;
 use super::work::Queues;
 use super::writes::Server;
-use crate::ledger::{Ledger, Mode, Wanted, feed};
+use crate::ledger::{Known, Ledger, Mode, Wanted, feed};
 
 /// How many keys each controller reconciles at a time.
 const CONCURRENCY: usize = 32;
@@ -170,6 +170,9 @@ fn add_controllers(runtime: &mut Runtime, settings: &Settings, ledger: &Ledger, 
         runtime.add_controller(controller, Arc::clone(&audit));
         audit
     });
+    if audits.iter().any(|audit| controllers.contains(&audit.controller)) {
+        ledger.with(Known::log_values);
+    }
     let reporting = audits
         .iter()
         .map(|audit| audit.controller)

@@ -16,6 +16,7 @@ mod feed;
 mod known;
 mod labels;
 mod lean;
+mod log;
 mod pool;
 mod services;
 

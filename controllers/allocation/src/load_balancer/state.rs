@@ -23,7 +23,7 @@ use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::ControllerId;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::reconcile::{WorkItem, WorkQueue};
-use service_controllers_runtime::report::trigger::Event;
+use service_controllers_runtime::report::trigger::{Event, Trigger};
 
 use super::metrics::LoadBalancerMetrics;
 use super::plan::ownership::{Ownership, other_manager};
@@ -109,6 +109,7 @@ impl State {
         let (new, class) = (self.caches.services.get(name).cloned(), self.class.clone());
         let is_served = |service: &Service| is_served(service, class.as_deref());
         let remembered = self.caches.ownership.remove(name);
+        let held = remembered.as_ref().map(|ownership| ownership.addresses.clone()).unwrap_or_default();
         if let Some((new, manager)) = new.as_ref().filter(|(new, _)| is_served(new)) {
             let now = Timestamp::now().as_second();
             let ownership = match old.filter(|old| old.metadata.uid == new.metadata.uid).zip(remembered) {
@@ -135,7 +136,24 @@ impl State {
             (_, None) => Event::ServiceDeleted,
             _ => Event::ServiceChanged,
         };
+        self.log_releases(name, &held, event);
         self.enqueue(name.clone(), event);
+    }
+
+    /// Logs the addresses that a Service `held` and has lost. A deletion causes no write, so no reconcile would report it.
+    fn log_releases(&self, name: &ObjectName, held: &[IpAddr], event: Event) {
+        let kept = self.caches.ownership.get(name).map_or(&[][..], |ownership| &ownership.addresses);
+        for address in held.iter().filter(|address| !kept.contains(address)) {
+            tracing::info!(
+                target: ControllerId::LoadBalancer.names().target,
+                controller = ControllerId::LoadBalancer.name(),
+                namespace = &*name.namespace,
+                service = &*name.name,
+                pool = self.caches.allocator.pool_of(*address).map(|pool| pool.name.as_str()),
+                trigger = Trigger::of(event).to_string(),
+                "released load balancer address {address}"
+            );
+        }
     }
 
     /// Tells the allocator what a Service holds now, and enqueues the Services and pools that depend on that.

@@ -11,6 +11,7 @@ use service_allocators::pools::{Seconds, Value};
 
 use super::{Known, Mode};
 use crate::ledger::entry::version_of;
+use crate::ledger::log;
 use crate::ledger::services::Facts;
 use crate::report::trigger::Event;
 use crate::text::Uid;
@@ -29,6 +30,8 @@ pub(super) struct Services {
     waiting: BTreeSet<ServiceKey>,
     /// The waiting Services are enqueued in turn, and this was the last.
     last_woken: Option<ServiceKey>,
+    /// Whether their allocations and releases are logged.
+    are_logged: bool,
 }
 
 pub(super) fn key_of(service: &Service) -> ServiceKey {
@@ -58,6 +61,11 @@ impl Known {
     /// The Services that lack a value.
     pub fn lacking(&self) -> &BTreeSet<ServiceKey> {
         &self.services.waiting
+    }
+
+    /// Logs the allocations and releases from now on.
+    pub(crate) const fn log_values(&mut self) {
+        self.services.are_logged = true;
     }
 
     /// Records that a list of Services begins.
@@ -122,6 +130,13 @@ impl Known {
 
     /// Updates every index of values for a Service that changes from `old` to `new`.
     fn move_values(&mut self, key: &ServiceKey, old: Option<&Facts>, new: Option<&Facts>, now: Seconds) {
+        // The allocation controller logs the values that it fills in.
+        let is_filled_in = self.mode == Mode::Allocate
+            && old.and_then(Facts::lacking).is_some()
+            && new.is_some_and(|new| new.lacking().is_none());
+        if self.services.are_logged && !is_filled_in {
+            log::changed_values(&self.live.pools, key, old, new);
+        }
         let is_kept = |value| new.is_some_and(|new| new.values().any(|kept| kept == value));
         for value in old.into_iter().flat_map(Facts::values).filter(|value| !is_kept(*value)) {
             self.entries.forget_loss(value);
