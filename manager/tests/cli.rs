@@ -45,6 +45,7 @@ fn call(arguments: &[&str]) -> (Option<i32>, String, String) {
 #[case(&["lab", "demo"], "did you mean '--demo'?")]
 #[case(&["run", "-kubeconfig=x"], "did you mean '--kubeconfig'?")]
 #[case(&["-n", "demo", "explain", "svc/web"], "put flags after 'explain'")]
+#[case(&["check", "-f", "k8s/a.yaml", "k8s/b.yaml"], "pass the folder")]
 #[case(&["check", "web.yaml"], "pass it with -f")]
 #[case(&["probe", "web;id"], "RFC 1123")]
 #[case(&["probe", "svc/a/web", "-n", "b"], "conflicts with --namespace")]

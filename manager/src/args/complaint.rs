@@ -76,6 +76,9 @@ fn correction(error: &clap::Error, command: &Command, words: &[&str]) -> Option<
         Some(format!("put flags after '{}'", misplaced.get_name()))
     } else if command.get_name() == "check" && names_service(word) {
         Some("for one Service, use 'explain service NAME'; to read a file, pass it with -f".to_owned())
+    } else if words.windows(3).any(|run| matches!(run[0], "-f" | "--filename" | "--dump") && run[2] == *word)
+    {
+        Some("-f takes one value: pass the folder, or separate the files with commas".to_owned())
     } else {
         let reads_files = command.get_arguments().any(|flag| flag.get_short() == Some('f'));
         reads_files.then(|| "to read a file, pass it with -f".to_owned())

@@ -171,6 +171,8 @@ impl ExplainArgs {
         let (kind, name) = match self.target.as_slice() {
             [kind, name] => (kind.as_str(), name.as_str()),
             [address] if address.parse::<IpAddr>().is_ok() => ("ip", address.as_str()),
+            [port] if port.parse::<u64>().is_ok() => ("node-port", port.as_str()),
+            [name] if !is_kind(name) && !name.contains(['/', '.', ':']) => ("service", name.as_str()),
             [both] => match both.split_once('/') {
                 // As for `probe`, NAMESPACE/NAME is a Service.
                 Some((first, name)) if !is_kind(first) && !name.is_empty() && !name.contains('/') => {
@@ -253,6 +255,8 @@ mod tests {
     #[case(&["service", "demo/hello"], service("demo", "hello"))]
     #[case(&["svc/hello"], service("default", "hello"))]
     #[case(&["svc/hello", "-n", "demo"], service("demo", "hello"))]
+    #[case(&["hello"], service("default", "hello"))]
+    #[case(&["30080"], Subject::NodePort(30080))]
     #[case(&["demo/hello"], service("demo", "hello"))]
     #[case(&["Service", "hello"], service("default", "hello"))]
     #[case(&["svc/demo/hello"], service("demo", "hello"))]
@@ -276,7 +280,8 @@ mod tests {
     #[rstest]
     #[case(&["deployment", "x"], "expected service, pod")]
     #[case(&["service"], "a name is required, as in `explain service NAMESPACE/NAME`")]
-    #[case(&["hello"], "as in `explain service NAME`")]
+    #[case(&["deployments"], "as in `explain service NAME`")]
+    #[case(&["70000"], "is not a port from 1 to 65535")]
     #[case(&["deployments/hello"], "as in `explain service NAME`")]
     #[case(&["ipaddress"], "as in `explain ipaddress 10.96.0.10`")]
     #[case(&["ip", "10.0.0"], "is not a valid IP address")]

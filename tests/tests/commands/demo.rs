@@ -114,6 +114,8 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
         ("explain svc demo/legacy-api", "  Custom  "),
         ("explain svc demo/hello-np", "http  30080  "),
         ("explain servicecidr kubernetes", "The API server maintains"),
+        ("explain ip 192.168.10.40", "EndpointSlice legacy-api-1 of Service demo/legacy-api"),
+        ("check", "namespace default. Not covered: other namespaces (-A)"),
         ("check -n dmeo", "or all with -A"),
     ] {
         expect(words, expected).await;

@@ -40,6 +40,12 @@ impl Repository {
     }
 }
 
+/// The whole output of a run that finds nothing.
+fn clean(services: &str) -> String {
+    let scope = "Scope: the files. Not covered: a live cluster (--from-server), traffic (`probe`).";
+    format!("{scope}\nChecked {services}: no problems found.\n")
+}
+
 fn typo() -> String {
     WEB.replace("selector: {app: web}", "selector: {app: wbe}")
 }
@@ -56,10 +62,7 @@ fn a_damaged_file_neither_stops_the_check_nor_passes() {
     has(&text, &["Not read: ./a/map.yaml:4: ", "Checked 1 Service", "Not checked: 1 unread path."]);
     assert!(!text.contains("no problems found"), "{text}");
     for pattern in ["./a/", "map.*", "a/*.yaml"] {
-        assert_eq!(
-            repository.check(&format!("-f . --exclude {pattern}"), 0),
-            "Checked 1 Service: no problems found.\n"
-        );
+        assert_eq!(repository.check(&format!("-f . --exclude {pattern}"), 0), clean("1 Service"));
     }
     has(
         &Repository::with(&[("a.yaml", TEMPLATE), ("web.yaml", &typo())]).check("-f .", 1),
@@ -116,7 +119,7 @@ fn overlays_are_rendered_and_checked_separately() {
         ("unfinished/kustomization.yaml", "resources: [absent.yaml]"),
         ("plain/web.yaml", WEB),
     ]);
-    assert_eq!(repository.check("--kustomize=-dev", 0), "Checked 1 Service: no problems found.\n");
+    assert_eq!(repository.check("--kustomize=-dev", 0), clean("1 Service"));
     has(
         &repository.check("-f . -k .", 1),
         &[
@@ -126,18 +129,12 @@ fn overlays_are_rendered_and_checked_separately() {
         ],
     );
     repository.check("-f . -k . --exclude prod", 2);
-    assert_eq!(
-        repository.check("-f . -k . --exclude prod,unfinished", 0),
-        "Checked 2 Services: no problems found.\n"
-    );
+    assert_eq!(repository.check("-f . -k . --exclude prod,unfinished", 0), clean("2 Services"));
 }
 
 #[test]
 fn the_command_for_a_repository_needs_no_kustomization() {
-    assert_eq!(
-        Repository::with(&[("web.yaml", WEB)]).check("-f . -k .", 0),
-        "Checked 1 Service: no problems found.\n"
-    );
+    assert_eq!(Repository::with(&[("web.yaml", WEB)]).check("-f . -k .", 0), clean("1 Service"));
     has(&Repository::with(&[("web.yaml", WEB)]).check("-k .", 2), &["no kustomization found"]);
     let chart =
         Repository::with(&[("Chart.yaml", "apiVersion: v2\nname: web"), ("templates/a.yaml", TEMPLATE)]);
@@ -215,4 +212,14 @@ fn sarif_locates_findings_and_unread_files() {
     assert_eq!(run["tool"]["driver"]["rules"][0]["id"], "NoPods");
     assert_eq!(result["locations"][0]["physicalLocation"], place("my%20app/web.yaml", 5));
     assert_eq!(unread["locations"][0]["physicalLocation"], place("a.yaml", 4));
+}
+
+#[test]
+fn a_finding_in_several_copies_is_printed_once() {
+    let typo = typo();
+    let repository = Repository::with(&[("a/web.yaml", &typo), ("b/web.yaml", &typo), ("c/web.yaml", &typo)]);
+    let text = repository.check("-f .", 1);
+    assert_eq!(text.matches("Problem NoPods").count(), 1, "{text}");
+    has(&text, &["(./a/web.yaml:5)", "Also in: ./b/web.yaml:5, ./c/web.yaml:5", "3 problems"]);
+    assert_eq!(repository.check("-f . -o json", 1).matches("\"NoPods\"").count(), 3);
 }

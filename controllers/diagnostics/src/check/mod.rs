@@ -125,8 +125,8 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
             let is_known = |code: Code| code.is_about_client() || code.is_about_pool();
             explanation.findings.retain(|found| Code::named(found.reason).is_some_and(is_known));
         }
+        report.add(snapshot, scope, &ObjectId::service(key), explanation.findings.clone());
         if related.is_context(&ObjectId::service(key)) {
-            report.add(snapshot, scope, &ObjectId::service(key), explanation.findings);
             continue;
         }
         let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
@@ -142,9 +142,6 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         knows_namespaces &= snapshot.labels_for_pools(&key.0).is_some();
         checked.push(service);
         unseen.add(snapshot, &explanation);
-        if !explanation.findings.is_empty() {
-            report.add(snapshot, scope, &ObjectId::service(key), explanation.findings);
-        }
     }
     report.services = checked.len();
     // With a label selector, a workload matters only if one of the chosen Services selects it.
@@ -176,6 +173,9 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
     report.unknown.retain(|gap| gap.kind != "Namespace" || !knows_namespaces);
     if report.findings.first().is_none_or(|finding| finding.severity != Severity::Problem) {
         report.unknown.extend(unseen.unknowns());
+    }
+    if related.view.is_repeat {
+        (report.services, report.unchecked_selectors, report.silenced) = (0, 0, 0);
     }
     report
 }
@@ -212,12 +212,11 @@ impl CheckReport {
         }
     }
 
-    /// Adds the reports for sets of files that were checked separately. A finding that several of them repeat is kept
+    /// Adds the reports for the sets of one repository. A finding that several of them repeat is kept
     /// once. So is one that `is_rendered` files, such as the overlays of one base, have in common.
     pub fn merge_sets(&mut self, reports: Vec<Self>, is_rendered: &dyn Fn(&str) -> bool) {
         let mut kept: Vec<(Diagnostic, BTreeSet<String>)> = Vec::new();
         let mut places = foldhash::HashMap::default();
-        let mut rest = Self::default();
         for mut report in reports {
             for mut finding in std::mem::take(&mut report.findings) {
                 let rendered = finding.file.clone().filter(|file| is_rendered(file));
@@ -234,23 +233,22 @@ impl CheckReport {
                     None => kept.push((finding, BTreeSet::new())),
                 }
             }
-            rest.merge(report);
+            self.merge(report);
         }
         for (mut finding, others) in kept {
             if !others.is_empty() {
                 finding.message = format!("{} The same holds for {}.", finding.message, listed(others));
             }
-            rest.findings.push(finding);
+            self.findings.push(finding);
         }
-        self.merge(rest);
+        self.sort();
     }
 
-    /// Records that some sets of files have LoadBalancer Services but none of the input's pools.
+    /// Records that some environments have LoadBalancer Services but none of the input's pools.
     pub fn add_unknown_pools(&mut self) {
         self.unknown.push(Unknown {
             kind: "LoadBalancerPool",
-            why: "some LoadBalancer Services are in files that were checked separately from the pools"
-                .to_owned(),
+            why: "the environment of some LoadBalancer Services has no pools".to_owned(),
             means: "their addresses are not checked",
         });
     }
@@ -290,15 +288,14 @@ impl CheckReport {
     }
 
     pub(crate) fn add(&mut self, snapshot: &Snapshot, scope: &Scope, id: &ObjectId, findings: Vec<Finding>) {
+        if id.kind != "Service" && snapshot.related.is_context(id) {
+            return;
+        }
         let source = snapshot.related.sources.get(id);
         let place = source.filter(|source| !source.file.is_empty());
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
             let Some(fix) = finding.fix() else { continue };
-            // What this set lacks says nothing about an object that belongs to another.
-            if finding.severity == Severity::Note && snapshot.related.is_context(id) {
-                continue;
-            }
             // Every working NetworkPolicy restricts something, which helps only with one Service in view.
             if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
                 continue;
@@ -306,7 +303,7 @@ impl CheckReport {
             if is_ignored(snapshot.ignored_by(id), finding.reason)
                 || scope.ignore.iter().any(|rule| rule.matches(finding.reason, &id.key))
             {
-                self.silenced += usize::from(!snapshot.related.is_context(id));
+                self.silenced += 1;
                 continue;
             }
             let mut of_manifest = snapshot.related.findings.get(id).into_iter().flatten();
@@ -340,11 +337,7 @@ fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Ve
         let why = why.unwrap_or_else(|| {
             format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"))
         });
-        unknown.push(Unknown {
-            kind: "Pod",
-            why,
-            means: "selectors, target ports and readiness are not checked",
-        });
+        unknown.push(Unknown::of_kind(Kind::Pod, &why));
     }
     if only_manifests && !snapshot.of_server {
         unknown.push(Unknown {
@@ -365,11 +358,7 @@ fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Ve
         _ => snapshot.of_server && why != Snapshot::NOT_SERVED,
     };
     let missing = snapshot.missing().filter(|(kind, why)| matters(*kind, why));
-    unknown.extend(missing.map(|(kind, why)| Unknown {
-        kind: kind.name(),
-        why: why.to_owned(),
-        means: kind.without(),
-    }));
+    unknown.extend(missing.map(|(kind, why)| Unknown::of_kind(kind, why)));
     unknown.extend(snapshot.other_unknowns());
     unknown
 }

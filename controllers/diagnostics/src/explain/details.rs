@@ -1,10 +1,10 @@
-//! What is kept of objects for people alone.
-//!
-//! Owns the small structs and how they are made of what is on the wire.
+//! The details of objects that only explanations use, and how they are read.
 
-use super::report::{Change, EventFacts};
-use super::wire::{ContainerStatusWire, EventWire, HistoryWire, PodDetailWire, StateDetailWire};
-use crate::cache::label;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodCondition};
+
+use super::report::{Change, EventFacts, SliceFacts, SliceState};
+use super::wire::{EventWire, HistoryWire, PodDetailWire};
+use crate::cache::{NamedPort, label};
 use crate::keys;
 use crate::objects::SliceWire;
 
@@ -24,56 +24,41 @@ pub(super) struct PodDetail {
     pub container: Option<String>,
 }
 
-/// A condition of a pod that is not True.
-#[derive(Debug)]
-pub(super) struct PodCondition {
-    pub name: String,
-    pub status: String,
-    pub why: String,
-}
-
 impl From<PodDetailWire> for PodDetail {
     fn from(wire: PodDetailWire) -> Self {
-        let conditions = &wire.status.conditions;
-        let is_true = |name: &str| conditions.iter().any(|c| c.r#type == name && c.status == "True");
+        let conditions = wire.status.conditions.unwrap_or_default();
+        let is_true = |name: &str| conditions.iter().any(|c| c.type_ == name && c.status == "True");
         let gates = wire.spec.readiness_gates.into_iter().map(|gate| gate.condition_type);
         Self {
-            container: failing_container(&wire.status.init_container_statuses, true)
-                .or_else(|| failing_container(&wire.status.container_statuses, false)),
+            container: failing_container(&wire.status.init_container_statuses.unwrap_or_default(), true)
+                .or_else(|| failing_container(&wire.status.container_statuses.unwrap_or_default(), false)),
             gates: gates.filter(|gate| !is_true(gate)).collect(),
-            has_ready: conditions.iter().any(|c| c.r#type == "Ready"),
-            phase: wire.status.phase,
-            reason: wire.status.reason,
-            not_true: wire
-                .status
-                .conditions
-                .into_iter()
-                .filter(|condition| condition.status != "True")
-                .map(|condition| PodCondition {
-                    name: condition.r#type,
-                    status: condition.status,
-                    why: said(condition.reason, condition.message),
-                })
-                .collect(),
+            has_ready: conditions.iter().any(|c| c.type_ == "Ready"),
+            phase: wire.status.phase.unwrap_or_default(),
+            reason: wire.status.reason.unwrap_or_default(),
+            not_true: conditions.into_iter().filter(|own| own.status != "True").collect(),
         }
     }
 }
 
-fn failing_container(statuses: &[ContainerStatusWire], init: bool) -> Option<String> {
-    let is_done = |status: &ContainerStatusWire| {
-        init && status.state.terminated.as_ref().is_some_and(|end| end.exit_code == 0)
-    };
-    let failing = statuses.iter().filter(|status| !status.ready && !is_done(status));
+fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<String> {
+    let unready = statuses.iter().filter(|status| !status.ready);
+    let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
+    let failing =
+        states.filter(|(_, own)| !init || own.terminated.as_ref().is_none_or(|end| end.exit_code != 0));
     // Init containers run in order. Among the others, one that does not run says more than one that fails a probe.
-    let status = failing.min_by_key(|status| !init && status.state.running.is_some())?;
+    let (status, state) = failing.min_by_key(|(_, state)| !init && state.running.is_some())?;
     let container = format!("{}container {}", if init { "init " } else { "" }, status.name);
-    let exit = |end: &StateDetailWire| format!("{}, exit code {}", end.reason, end.exit_code);
-    if let Some(waiting) = &status.state.waiting {
-        let detail = status.last_state.terminated.as_ref().map(exit).or_else(|| waiting.message.clone());
+    let exit = |end: &ContainerStateTerminated| {
+        format!("{}, exit code {}", end.reason.as_deref().unwrap_or_default(), end.exit_code)
+    };
+    if let Some(waiting) = &state.waiting {
+        let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
+        let detail = last.map(exit).or_else(|| waiting.message.clone());
         let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        return Some(format!("{} in {container}{detail}", waiting.reason));
+        return Some(format!("{} in {container}{detail}", waiting.reason.as_deref().unwrap_or_default()));
     }
-    if let Some(end) = &status.state.terminated {
+    if let Some(end) = &state.terminated {
         return Some(format!("{container} terminated ({})", exit(end)));
     }
     let why = if init {
@@ -81,24 +66,14 @@ fn failing_container(statuses: &[ContainerStatusWire], init: bool) -> Option<Str
     } else {
         "is running but has not passed its readiness or startup probe"
     };
-    status.state.running.as_ref().map(|_| format!("{container} {why}"))
+    state.running.as_ref().map(|_| format!("{container} {why}"))
 }
 
-fn said(reason: Option<String>, message: Option<String>) -> String {
-    let parts: Vec<String> =
-        [reason, message].into_iter().flatten().filter(|text| !text.is_empty()).collect();
-    parts.join(": ")
-}
-
-/// A slice that no controller of ours keeps.
+/// A slice that none of our controllers manages.
 #[derive(Debug)]
 pub(super) struct ForeignSlice {
     pub service: String,
-    pub managed_by: Option<String>,
-    pub family: String,
-    pub ports: Vec<String>,
-    pub endpoints: usize,
-    pub ready: usize,
+    pub facts: SliceFacts,
 }
 
 impl ForeignSlice {
@@ -109,15 +84,24 @@ impl ForeignSlice {
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
             spelt(name, &number, protocol)
         };
-        Self {
-            service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(),
+        let facts = SliceFacts {
+            name: wire.metadata.name.clone(),
             managed_by: label(&wire.metadata, keys::MANAGED_BY).map(ToOwned::to_owned),
             family: wire.address_type.clone(),
             ports: wire.ports.iter().map(port).collect(),
             endpoints: wire.endpoints.len(),
             ready: wire.endpoints.iter().filter(|e| e.conditions.ready != Some(false)).count(),
-        }
+            capacity: None,
+            state: SliceState::NotOurs,
+            change: None,
+            trigger_time: None,
+        };
+        Self { service: label(&wire.metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned(), facts }
     }
+}
+
+pub(super) fn describe_port(port: &NamedPort) -> String {
+    spelt(&port.name, &port.number.to_string(), port.protocol.name())
 }
 
 /// A port as `name:number/protocol`.
@@ -125,68 +109,37 @@ pub(super) fn spelt(name: &str, number: &str, protocol: &str) -> String {
     if name.is_empty() { format!("{number}/{protocol}") } else { format!("{name}:{number}/{protocol}") }
 }
 
-/// Who changed an object.
-#[derive(Debug, Default)]
-pub(super) struct History {
-    pub created: Option<String>,
-    /// Whether the object says who changed it: what kubectl prints often does not.
-    pub has_managers: bool,
-    managers: Vec<(String, String, String)>,
-}
-
-impl From<HistoryWire> for History {
-    fn from(wire: HistoryWire) -> Self {
-        Self {
-            created: wire.creation_timestamp,
-            has_managers: !wire.managed_fields.is_empty(),
-            managers: wire
-                .managed_fields
-                .into_iter()
-                .filter_map(|entry| {
-                    let part = match entry.subresource.as_str() {
-                        "" => entry.operation,
-                        part => format!("{}/{part}", entry.operation),
-                    };
-                    Some((entry.time?, entry.manager, part))
-                })
-                .collect(),
-        }
-    }
-}
-
-impl History {
+impl HistoryWire {
     /// The changes of the object, in no order.
-    pub(super) fn changes<'a>(&'a self, object: &'a str) -> impl Iterator<Item = Change> + 'a {
-        let made = self.created.iter().map(move |time| Change {
-            time: time.clone(),
+    pub(super) fn changes(&self, object: &str) -> Vec<Change> {
+        let change = |time: &str, manager: &str, operation: String| Change {
+            time: time.to_owned(),
             object: object.to_owned(),
-            manager: String::new(),
-            operation: "Create".to_owned(),
+            manager: manager.to_owned(),
+            operation,
+        };
+        let created = self.creation_timestamp.iter().map(|time| change(time, "", "Create".to_owned()));
+        let written = self.managed_fields.iter().filter_map(|entry| {
+            let operation = match entry.subresource.as_str() {
+                "" => entry.operation.clone(),
+                part => format!("{}/{part}", entry.operation),
+            };
+            Some(change(entry.time.as_ref()?, &entry.manager, operation))
         });
-        let written = self.managers.iter().map(move |(time, manager, operation)| Change {
-            time: time.clone(),
-            object: object.to_owned(),
-            manager: manager.clone(),
-            operation: operation.clone(),
-        });
-        made.chain(written)
+        created.chain(written).collect()
     }
 }
 
-/// An Event about what is asked.
-#[derive(Debug)]
-pub(super) struct EventSeen(pub EventFacts);
-
-impl From<EventWire> for EventSeen {
+impl From<EventWire> for EventFacts {
     fn from(wire: EventWire) -> Self {
         let (count, observed) = wire.series.map_or((None, None), |s| (s.count, s.last_observed_time));
         let times = [observed, wire.last_timestamp, wire.event_time, wire.first_timestamp];
-        Self(EventFacts {
+        Self {
             time: times.into_iter().flatten().find(|time| !time.is_empty()).unwrap_or_default(),
             r#type: wire.r#type,
             reason: wire.reason,
             message: wire.message,
             count: count.or(wire.count).unwrap_or(1),
-        })
+        }
     }
 }

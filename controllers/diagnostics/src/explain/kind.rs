@@ -1,6 +1,6 @@
 //! The kinds of objects that explanations are made from, and what is lost without each.
-//!
-//! Owns names and places in the API; never the objects.
+
+use service_api::crds;
 
 /// A kind of object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -51,60 +51,45 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.name() == name && kind.group() == group)
     }
 
-    /// The name of the kind in objects.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
+    /// The API group, the kind and the resource.
+    const fn names(self) -> [&'static str; 3] {
         match self {
-            Self::Service => "Service",
-            Self::Pod => "Pod",
-            Self::Node => "Node",
-            Self::EndpointSlice => "EndpointSlice",
-            Self::Endpoints => "Endpoints",
-            Self::Event => "Event",
-            Self::IpAddress => "IPAddress",
-            Self::ServiceCidr => "ServiceCIDR",
-            Self::NodePort => "NodePort",
-            Self::NodePortRange => "NodePortRange",
-            Self::ServicePool => "ServicePool",
+            Self::Service => ["", "Service", "services"],
+            Self::Pod => ["", "Pod", "pods"],
+            Self::Node => ["", "Node", "nodes"],
+            Self::EndpointSlice => ["discovery.k8s.io", "EndpointSlice", "endpointslices"],
+            Self::Endpoints => ["", "Endpoints", "endpoints"],
+            Self::Event => ["", "Event", "events"],
+            Self::IpAddress => ["networking.k8s.io", "IPAddress", "ipaddresses"],
+            Self::ServiceCidr => ["networking.k8s.io", "ServiceCIDR", "servicecidrs"],
+            Self::NodePort => [crds::GROUP, "NodePort", "nodeports"],
+            Self::NodePortRange => [crds::GROUP, "NodePortRange", "nodeportranges"],
+            Self::ServicePool => [crds::GROUP, "ServicePool", "servicepools"],
         }
     }
 
     /// The API group; empty for the core group.
     #[must_use]
     pub const fn group(self) -> &'static str {
-        match self {
-            Self::Service | Self::Pod | Self::Node | Self::Endpoints | Self::Event => "",
-            Self::EndpointSlice => "discovery.k8s.io",
-            Self::IpAddress | Self::ServiceCidr => "networking.k8s.io",
-            Self::NodePort | Self::NodePortRange | Self::ServicePool => service_api::crds::GROUP,
-        }
+        self.names()[0]
+    }
+
+    /// The name of the kind in objects.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.names()[1]
     }
 
     /// The resource in paths.
     #[must_use]
     pub const fn resource(self) -> &'static str {
-        match self {
-            Self::Service => "services",
-            Self::Pod => "pods",
-            Self::Node => "nodes",
-            Self::EndpointSlice => "endpointslices",
-            Self::Endpoints => "endpoints",
-            Self::Event => "events",
-            Self::IpAddress => "ipaddresses",
-            Self::ServiceCidr => "servicecidrs",
-            Self::NodePort => "nodeports",
-            Self::NodePortRange => "nodeportranges",
-            Self::ServicePool => "servicepools",
-        }
+        self.names()[2]
     }
 
     /// The path of the objects of this kind, of one namespace or of all.
     #[must_use]
     pub fn path(self, namespace: Option<&str>) -> String {
-        let version = match self {
-            Self::NodePort | Self::NodePortRange | Self::ServicePool => service_api::crds::VERSION,
-            _ => "v1",
-        };
+        let version = if self.group() == crds::GROUP { crds::VERSION } else { "v1" };
         let root = match self.group() {
             "" => format!("/api/{version}"),
             group => format!("/apis/{group}/{version}"),

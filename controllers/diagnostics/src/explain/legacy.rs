@@ -28,11 +28,9 @@ const MIRRORED: usize = 1000;
 
 /// What `Endpoints` should have of a Service's pods; none of a Service that they are not made for.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
-    let index = &snapshot.index;
-    let space =
-        index.namespace(&service.namespace).filter(|_| service.has_slices() && snapshot.can_plan(service))?;
-    let pods = space.pods.pods_of(&service.name).map(|pod| &**pod);
-    Some(endpoints_plan::desired(service, pods, |node| index.nodes.contains_key(node)))
+    let pods = snapshot.selected_pods(service).map(|pod| &**pod);
+    (service.has_slices() && snapshot.can_plan(service))
+        .then(|| endpoints_plan::desired(service, pods, |node| snapshot.index.nodes.contains_key(node)))
 }
 
 /// The pods that are in what `Endpoints` should have.
@@ -223,22 +221,13 @@ fn compare(facts: &mut EndpointsFacts, service: &Service, subsets: &[Subset], pl
     facts.only_in_endpoints = first(there.difference(&here));
 }
 
-fn first<'a>(all: impl Iterator<Item = &'a String>) -> Many<String> {
-    let mut many = Many::default();
-    for text in all {
-        many.count += 1;
-        if many.first.len() < SHOWN {
-            many.first.push(text.clone());
-        }
-    }
-    many
+fn first<'a>(all: impl Iterator<Item = &'a String> + Clone) -> Many<String> {
+    Many { count: all.clone().count(), first: all.take(SHOWN).cloned().collect() }
 }
 
 /// The pods of a Service, by name.
 pub(super) fn pods_by_name<'a>(snapshot: &'a Snapshot, service: &Service) -> Vec<&'a Pod> {
-    let space = snapshot.index.namespace(&service.namespace);
-    let pods = space.into_iter().flat_map(|space| space.pods.pods_of(&service.name));
-    let mut pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
+    let mut pods: Vec<&Pod> = snapshot.selected_pods(service).map(|pod| &**pod).collect();
     pods.sort_by(|a, b| a.name.cmp(&b.name));
     pods
 }

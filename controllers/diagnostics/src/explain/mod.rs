@@ -37,6 +37,7 @@ mod values;
 pub(crate) mod wire;
 
 pub use code::IGNORE_ANNOTATION;
+pub(crate) use findings::names::words as name_words;
 pub(crate) use findings::{Lookup, absence, health, service_pools};
 pub use kind::Kind;
 pub use others::{pod, slice};

@@ -1,6 +1,5 @@
 //! Pods that a Service nearly selects: one label off, or in another namespace.
-//!
-//! Pure. Owns what counts as near. Pods are looked at by set of labels, so that the cost does not grow with their number.
+//! Pods are compared by set of labels, so the cost does not grow with the number of replicas.
 
 use std::collections::BTreeMap;
 
@@ -8,60 +7,52 @@ use strsim::damerau_levenshtein;
 
 use super::reason::Reason;
 use super::report::{LabelDifference, Many, NearMiss};
-use crate::cache::Service;
 use crate::index::Index;
 use crate::text::{Labels, Text};
 
-/// So many pods of a near miss are named.
+/// The most pods that a near miss names.
 const NAMED: usize = 5;
-/// And so many near misses are shown.
+/// The most near misses of one Service.
 const SHOWN: usize = 20;
-/// Values are alike up to so many edits.
+/// The most edits by which similar values differ.
 const ALIKE: usize = 2;
 
 /// The pods that a Service nearly selects. Other namespaces count only where its own has no pod for it: the same labels
 /// are often used in many.
-pub(super) fn near_misses(index: &Index, service: &Service) -> Vec<NearMiss> {
-    let Some(selector) = service.selector.as_ref().filter(|_| !service.external_name) else {
-        return Vec::new();
-    };
-    let mut found = one_label_off(index, service, selector);
-    if index.pods_of(&service.namespace, &service.name) == 0 {
-        found.extend(elsewhere(index, service, selector));
+pub(super) fn near_misses(index: &Index, home: &str, name: &str) -> Vec<NearMiss> {
+    let service = index.service(home, name).filter(|service| !service.external_name);
+    let Some(selector) = service.and_then(|service| service.selector.as_ref()) else { return Vec::new() };
+    let has_pods = index.pods_of(home, name) > 0;
+    let mut groups: BTreeMap<(&str, Option<Difference>), Many<String>> = BTreeMap::new();
+    for (namespace, space) in index.namespaces.iter().filter(|(own, _)| !has_pods || ***own == *home) {
+        for (labels, pods) in space.pods.by_labels() {
+            let is_home = **namespace == *home;
+            let difference = if is_home { label_off(selector, labels) } else { None };
+            if difference.is_some() || (!is_home && labels.contain_all(selector)) {
+                let group = groups.entry((&**namespace, difference)).or_default();
+                group.count += pods.len();
+                group.first.extend(pods.take(NAMED).map(|pod| pod.name.to_string()));
+            }
+        }
     }
+    let mut found = Vec::new();
+    for ((namespace, difference), mut pods) in groups {
+        pods.first.sort();
+        pods.first.truncate(NAMED);
+        let elsewhere = format!("in namespace {namespace}; a Service selects only in its own namespace");
+        let (reason, message, label) = match difference.map(describe) {
+            Some((message, label)) => (Reason::OneLabelOff, message, Some(label)),
+            None => (Reason::OtherNamespace, elsewhere, None),
+        };
+        found.push(NearMiss { reason, message, namespace: namespace.to_owned(), label, pods });
+    }
+    found.sort_by_key(|near| std::cmp::Reverse(near.label.as_ref().map(|_| near.pods.count)));
     found.truncate(SHOWN);
     found
 }
 
-/// A label that differs: its key, what is wanted and what is there.
+/// A label that differs: its key, the value in the selector, and the label that the pod has instead.
 pub(super) type Difference = (Text, Text, Option<(Text, Text)>);
-
-fn one_label_off(index: &Index, service: &Service, selector: &Labels) -> Vec<NearMiss> {
-    let Some(space) = index.namespace(&service.namespace) else { return Vec::new() };
-    let mut pods: BTreeMap<Difference, Many<String>> = BTreeMap::new();
-    for (labels, set) in space.pods.by_labels() {
-        let Some(difference) = label_off(selector, labels) else { continue };
-        let group = pods.entry(difference).or_default();
-        group.count += set.len();
-        group.first.extend(set.take(NAMED).map(|pod| pod.name.to_string()));
-    }
-    let near = |((key, wanted, there), mut pods): (Difference, Many<String>)| {
-        pods.first.sort();
-        pods.first.truncate(NAMED);
-        let message = differs(&key, &wanted, there.as_ref());
-        let found = there.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string());
-        NearMiss {
-            reason: Reason::OneLabelOff,
-            message,
-            namespace: service.namespace.to_string(),
-            label: Some(LabelDifference { key: key.to_string(), wanted: wanted.to_string(), found }),
-            pods,
-        }
-    };
-    let mut found: Vec<NearMiss> = pods.into_iter().map(near).collect();
-    found.sort_by_key(|near| std::cmp::Reverse(near.pods.count));
-    found
-}
 
 /// The one label by which a selector misses; none if it selects, or misses by more.
 pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference> {
@@ -76,12 +67,14 @@ pub(super) fn label_off(selector: &Labels, labels: &Labels) -> Option<Difference
     Some((key.clone(), wanted.clone(), there))
 }
 
-/// What is there in place of a label that is wanted, in words.
-pub(super) fn differs(key: &Text, wanted: &Text, there: Option<&(Text, Text)>) -> String {
-    match there {
+/// A difference as a message and as data.
+pub(super) fn describe((key, wanted, there): Difference) -> (String, LabelDifference) {
+    let message = match &there {
         None => format!("missing label {key}={wanted}"),
         Some((other, value)) => format!("labeled {other}={value} instead of {key}={wanted}"),
-    }
+    };
+    let found = there.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string());
+    (message, LabelDifference { key: key.to_string(), wanted: wanted.to_string(), found })
 }
 
 /// A label with the wanted value under another key, preferably a similar one.
@@ -96,33 +89,6 @@ fn is_alike(key: &str, wanted: &str, there: Option<&(Text, Text)>) -> bool {
     there.is_some_and(|(other, value)| {
         **other != *key || value.eq_ignore_ascii_case(wanted) || damerau_levenshtein(value, wanted) <= ALIKE
     })
-}
-
-fn elsewhere(index: &Index, service: &Service, selector: &Labels) -> Vec<NearMiss> {
-    let mut found = Vec::new();
-    let mut spaces: Vec<_> =
-        index.namespaces.iter().filter(|(name, _)| **name != service.namespace).collect();
-    spaces.sort_by_key(|(name, _)| *name);
-    for (namespace, space) in spaces {
-        let mut pods = Many::default();
-        for (_, set) in space.pods.by_labels().filter(|(labels, _)| labels.contain_all(selector)) {
-            pods.count += set.len();
-            pods.first.extend(set.take(NAMED).map(|pod| pod.name.to_string()));
-        }
-        if pods.count == 0 {
-            continue;
-        }
-        pods.first.sort();
-        pods.first.truncate(NAMED);
-        found.push(NearMiss {
-            reason: Reason::OtherNamespace,
-            message: format!("in namespace {namespace}; a Service selects only in its own namespace"),
-            namespace: namespace.to_string(),
-            label: None,
-            pods,
-        });
-    }
-    found
 }
 
 /// Names that are like one that does not exist, the most like first.

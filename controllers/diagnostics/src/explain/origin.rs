@@ -1,12 +1,10 @@
-//! Where an address or a node port comes from: range, band, pool, and the object by which it is taken.
-//!
-//! Pure. The ranges and bands are the allocators'; this finds the one for a value and says it in words.
+//! Where an address or a node port comes from: its range, band and pool, and the object that records its allocation.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::bands::{address_band, port_band};
+use service_allocators::load_balancer::ingress;
 use service_allocators::pools::{Pools, Value};
 use service_allocators::{ClusterFamilies, Family, Ledger, NodePortRange, ServicePrefix};
 use service_api::crds::{Role, nodeport};
@@ -90,9 +88,6 @@ impl<'a> Origins<'a> {
             _ if !self.snapshot.knows(Kind::ServiceCidr) => "range unknown".to_owned(),
             _ => "not in any ServiceCIDR".to_owned(),
         };
-        if let Some(pool) = &pool {
-            let _ = write!(message, ", part of ServicePool {pool}");
-        }
         message += &self.held(ledger.as_ref(), Value::Address(ip));
         Origin { range, span, band, pool, ledger, message }
     }
@@ -148,9 +143,6 @@ impl<'a> Origins<'a> {
             }
             None => "not in any node port range".to_owned(),
         };
-        if let Some(pool) = &pool {
-            let _ = write!(message, ", part of ServicePool {pool}");
-        }
         message += &self.held(ledger.as_ref(), Value::Port(port));
         let band = found.as_ref().map(|_| if lower { LOWER } else { UPPER });
         let (range, span) = found.map(|(name, range, ..)| (name, range.to_string())).unzip();
@@ -180,9 +172,10 @@ impl<'a> Origins<'a> {
         })
     }
 
-    /// By which object a value is taken, in words.
+    /// The end of a message: the pool of a value, and the object that records its allocation.
     fn held(&self, ledger: Option<&LedgerFacts>, value: Value) -> String {
-        match ledger {
+        let pool = self.pools.pool_of(value).map(|pool| format!(", part of ServicePool {pool}"));
+        let record = match ledger {
             Some(facts) if facts.agrees => {
                 let since = facts.created.as_ref().map(|time| format!(" since {time}")).unwrap_or_default();
                 format!("; recorded in {} {}{since}", facts.kind, facts.name)
@@ -192,7 +185,8 @@ impl<'a> Origins<'a> {
                 "; an example, the real value is chosen on creation".to_owned()
             }
             None => String::new(),
-        }
+        };
+        pool.unwrap_or_default() + &record
     }
 
     /// The addresses of a Service.
@@ -211,9 +205,8 @@ impl<'a> Origins<'a> {
         let external = spec.external_ips.iter().flatten();
         let external = external
             .map(|ip| fact(ip, "ExternalIP", said("from spec.externalIPs; not allocated by Kubernetes")));
-        let status = service.status.iter().filter_map(|status| status.load_balancer.as_ref());
-        let ingress = status.filter_map(|balancer| balancer.ingress.as_ref()).flatten();
-        let balanced = ingress.filter_map(|ingress| ingress.ip.as_deref().or(ingress.hostname.as_deref()));
+        let balanced =
+            ingress(service).iter().filter_map(|own| own.ip.as_deref().or(own.hostname.as_deref()));
         let balanced =
             balanced.map(|ip| fact(ip, "LoadBalancer", said("assigned by the load balancer controller")));
         cluster.chain(external).chain(balanced).collect()

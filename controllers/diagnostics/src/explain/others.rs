@@ -1,6 +1,4 @@
-//! Why a pod is an endpoint of Services, and what is in a slice.
-//!
-//! Pure. Made from the same parts as the explanation of a Service; this owns what is asked of each Service of a namespace.
+//! Explains a pod and an EndpointSlice, from the same parts as a Service.
 
 use std::sync::Arc;
 
@@ -8,23 +6,19 @@ use super::code::Code;
 use super::findings::health;
 use super::kind::Kind;
 use super::near::{self, label_off};
-use super::planned::Planned;
-use super::pods::{self, Around};
+use super::planned::{conditions_of, hints_of};
 use super::report::others::{
     NearService, PodExplanation, PodFacts, PodInService, SliceEndpoint, SliceExplanation,
 };
-use super::report::{
-    API_VERSION, EndpointConditions, EndpointHints, Finding, LabelDifference, PodState, SliceFacts,
-    SliceState,
-};
-use super::service::{changes, events, foreign_facts, slice_facts, unknown};
+use super::report::{API_VERSION, Finding, PodState, SliceFacts, SliceState};
+use super::service::{changes, events, plan, slice_facts, unknown};
 use super::snapshot::Snapshot;
-use super::{Question, details, legacy};
+use super::{Question, details, legacy, pods};
 use crate::cache::{Endpoint, Pod, Service, Slice, SliceKeeper};
 use crate::index::Namespace;
 use crate::text::Labels;
 
-/// Explains a pod; none if it is not there.
+/// Explains a pod, if it exists.
 #[must_use]
 pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question) -> Option<PodExplanation> {
     let space = snapshot.index.namespace(namespace)?;
@@ -33,9 +27,11 @@ pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question
     services.sort_by(|a, b| a.name.cmp(&b.name));
     let selecting = services.iter().filter(|service| space.pods.pod_of(&service.name, name).is_some());
     let services_of: Vec<PodInService> = selecting
-        .map(|service| PodInService {
-            service: service.name.to_string(),
-            verdict: verdict(snapshot, service, pod, question),
+        .filter_map(|service| {
+            let (planned, desired) = (plan(snapshot, service, question), legacy::desired(snapshot, service));
+            let verdict =
+                pods::verdicts(snapshot, &planned.places(), service, &[&**pod], desired.as_ref()).pop()?;
+            Some(PodInService { service: service.name.to_string(), verdict })
         })
         .collect();
     let near_services = services.iter().filter_map(|service| near_service(service, labels)).collect();
@@ -52,48 +48,13 @@ pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question
     })
 }
 
-fn verdict(
-    snapshot: &Snapshot,
-    service: &Service,
-    pod: &Pod,
-    question: &Question,
-) -> super::report::PodVerdict {
-    let known = snapshot.can_plan(service);
-    let planned = Planned::of_pods(&snapshot.index, service, question.max_endpoints_per_slice, known)
-        .accepting_old_slices();
-    let around = Around {
-        index: &snapshot.index,
-        details: &snapshot.pods,
-        places: planned.places(),
-        slices_known: snapshot.knows(Kind::EndpointSlice),
-    };
-    let mut verdict = pods::verdict(&around, service, pod);
-    let desired = legacy::desired(snapshot, service);
-    verdict.not_in_endpoints = desired.and_then(|desired| {
-        let listed = legacy::listed(&desired).contains(&pod.name);
-        pods::not_in_endpoints(&snapshot.index, service, pod, listed)
-    });
-    verdict
-}
-
 fn near_service(service: &Service, labels: &Labels) -> Option<NearService> {
     let selector = service.selector.as_ref().filter(|_| service.has_slices())?;
-    let (key, wanted, there) = label_off(selector, labels)?;
-    Some(NearService {
-        service: service.name.to_string(),
-        message: near::differs(&key, &wanted, there.as_ref()),
-        label: LabelDifference {
-            found: there.filter(|(other, _)| *other == key).map(|(_, value)| value.to_string()),
-            key: key.to_string(),
-            wanted: wanted.to_string(),
-        },
-    })
+    let (message, label) = near::describe(label_off(selector, labels)?);
+    Some(NearService { service: service.name.to_string(), message, label })
 }
 
 fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
-    let port = |port: &crate::cache::NamedPort| {
-        details::spelt(&port.name, &port.number.to_string(), port.protocol.name())
-    };
     PodFacts {
         namespace: namespace.to_owned(),
         name: pod.name.to_string(),
@@ -102,7 +63,7 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
         addresses: pod.ips.iter().map(ToString::to_string).collect(),
         ready: pod.ready,
         terminating: pod.terminating,
-        named_ports: pod.named_ports.iter().map(port).collect(),
+        named_ports: pod.named_ports.iter().map(details::describe_port).collect(),
     }
 }
 
@@ -125,7 +86,7 @@ fn of_pod(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
     found
 }
 
-/// Explains a slice; none if it is not there.
+/// Explains a slice, if it exists.
 #[must_use]
 pub fn slice(
     snapshot: &Snapshot,
@@ -179,13 +140,7 @@ fn of_ours(
         }
         return (facts, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
-    let planned = Planned::of_pods(
-        &snapshot.index,
-        service,
-        question.max_endpoints_per_slice,
-        snapshot.can_plan(service),
-    )
-    .accepting_old_slices();
+    let planned = plan(snapshot, service, question);
     if keeper == SliceKeeper::Slices {
         facts.capacity = Some(question.max_endpoints_per_slice);
         let own = |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
@@ -201,44 +156,32 @@ fn of_ours(
             findings.push(Code::OwnerGone.warning(said));
         }
     }
-    let around = Around {
-        index: &snapshot.index,
-        details: &snapshot.pods,
-        places: planned.places(),
-        slices_known: true,
-    };
+    let places = planned.places();
     let endpoints = slice.endpoints.iter().map(|found| {
         let pod = found.pod().and_then(|pod| space.pods.pod_of(&service.name, pod));
-        endpoint(found, pod.map(|pod| pods::verdict(&around, service, pod)))
+        endpoint(found, pod.map(|pod| pods::verdict(snapshot, &places, service, pod)))
     });
     (facts, name, endpoints.collect(), findings)
 }
 
 fn of_others(snapshot: &Snapshot, namespace: &str, name: &str) -> Option<Parts> {
     let slice = snapshot.foreign.get(&(namespace.to_owned(), name.to_owned()))?;
-    let by = slice.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
+    let by = slice.facts.managed_by.as_ref().map_or("manually".to_owned(), |by| format!("by {by}"));
     let mut findings = vec![Code::Foreign.note(format!("The slice is managed {by}."))];
     if slice.service.is_empty() {
         findings.push(
             Code::NoService.note("The slice has no kubernetes.io/service-name label, so it is unused."),
         );
     }
-    Some((foreign_facts(name, slice), slice.service.clone(), Vec::new(), findings))
+    Some((slice.facts.clone(), slice.service.clone(), Vec::new(), findings))
 }
 
 fn endpoint(found: &Endpoint, verdict: Option<super::report::PodVerdict>) -> SliceEndpoint {
     SliceEndpoint {
         addresses: found.addresses.iter().map(ToString::to_string).collect(),
         pod: found.pod().map(ToString::to_string),
-        conditions: EndpointConditions {
-            ready: found.ready,
-            serving: found.serving,
-            terminating: found.terminating,
-        },
-        hints: found.hints.as_ref().map(|hints| EndpointHints {
-            zones: hints.zones.iter().map(ToString::to_string).collect(),
-            nodes: hints.nodes.iter().map(ToString::to_string).collect(),
-        }),
+        conditions: conditions_of(found),
+        hints: hints_of(found),
         verdict,
     }
 }

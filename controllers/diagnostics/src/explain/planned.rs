@@ -2,18 +2,18 @@
 //!
 //! Pure. Owns the look-up by pod in both, and what a write changes in words; the writes are the plan's.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 
-use super::report::{FamilyVerdict, SliceState};
+use super::report::{EndpointConditions, EndpointHints, FamilyVerdict, SliceState};
 use crate::cache::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceKeeper};
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
 use crate::index::Index;
 use crate::requests::slices::SliceWrite;
 use crate::text::{Address, Uid};
+use crate::words::counted;
 
 /// A slice before and after the writes of a plan; one of both is there.
 #[derive(Clone, Debug)]
@@ -53,6 +53,7 @@ impl Pair {
 
     /// What the write changes, in words; none if there is no write.
     pub(crate) fn change(&self) -> Option<String> {
+        let endpoints = |count| counted(count, "endpoint");
         let (old, new) = match (&self.old, &self.new) {
             (Some(old), Some(new)) if !Arc::ptr_eq(old, new) => (old, new),
             (None, Some(new)) => return Some(format!("create with {}", endpoints(new.endpoints.len()))),
@@ -75,17 +76,11 @@ impl Pair {
         let removed = old.endpoints.len().saturating_sub(kept);
         let counts =
             [(added, "added"), (removed, "removed"), (changed, "changed"), (hints, "with new hints")];
-        let mut text = String::new();
-        for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
-            let _ = write!(text, "{}{} {what}", if text.is_empty() { "" } else { ", " }, endpoints(count));
-        }
-        if old.labels != new.labels {
-            let _ = write!(text, "{}labels changed", if text.is_empty() { "" } else { ", " });
-        }
-        if old.ports != new.ports {
-            let _ = write!(text, "{}ports changed", if text.is_empty() { "" } else { ", " });
-        }
-        Some(text)
+        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+        let mut parts: Vec<_> = counts.map(|(count, what)| format!("{} {what}", endpoints(count))).collect();
+        parts.extend((old.labels != new.labels).then(|| "labels changed".to_owned()));
+        parts.extend((old.ports != new.ports).then(|| "ports changed".to_owned()));
+        Some(parts.join(", "))
     }
 }
 
@@ -104,8 +99,15 @@ fn routes<'a>(
     all
 }
 
-fn endpoints(count: usize) -> String {
-    if count == 1 { "1 endpoint".to_owned() } else { format!("{count} endpoints") }
+pub(super) fn conditions_of(&Endpoint { ready, serving, terminating, .. }: &Endpoint) -> EndpointConditions {
+    EndpointConditions { ready, serving, terminating }
+}
+
+pub(super) fn hints_of(endpoint: &Endpoint) -> Option<EndpointHints> {
+    endpoint.hints.as_ref().map(|hints| EndpointHints {
+        zones: hints.zones.iter().map(ToString::to_string).collect(),
+        nodes: hints.nodes.iter().map(ToString::to_string).collect(),
+    })
 }
 
 /// All slices of a Service that a controller keeps, before and after.
@@ -223,15 +225,8 @@ impl Places<'_> {
         let (now, then) = (self.now.get(&(family, pod)), self.then.get(&(family, pod)));
         if let Some((slice, endpoint)) = now {
             verdict.slice = Some(slice.name.to_string());
-            verdict.conditions = Some(super::report::EndpointConditions {
-                ready: endpoint.ready,
-                serving: endpoint.serving,
-                terminating: endpoint.terminating,
-            });
-            verdict.hints = endpoint.hints.as_ref().map(|hints| super::report::EndpointHints {
-                zones: hints.zones.iter().map(ToString::to_string).collect(),
-                nodes: hints.nodes.iter().map(ToString::to_string).collect(),
-            });
+            verdict.conditions = Some(conditions_of(endpoint));
+            verdict.hints = hints_of(endpoint);
         }
         let pending = match (now.map(|n| n.1), then.map(|n| n.1)) {
             (None, Some(_)) => Some("not in a slice yet".to_owned()),

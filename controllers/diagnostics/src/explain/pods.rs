@@ -1,33 +1,40 @@
-//! What each pod is to a Service that selects it, with the one reason for it.
-//!
-//! Pure. The verdict is `crate::verdict`'s, as for the controllers; this owns the sentence, and why a pod is not ready.
+//! Why each selected pod is or is not an endpoint. The verdict comes from `crate::verdict`, as for the controllers.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::details::PodDetail;
+use super::kind::Kind;
+use super::legacy;
 use super::planned::Places;
 use super::reason::Reason;
 use super::report::{FamilyVerdict, PodCounts, PodState, PodVerdict};
-use super::snapshot::is_redacted;
+use super::snapshot::{Snapshot, is_redacted};
 use crate::cache::{AddressType, Pod, Service, TargetPort, rfc3339};
+use crate::endpoints::plan::Desired;
 use crate::index::Index;
 use crate::target_ports;
 use crate::verdict::{self, Conditions, LeftOut};
 
-/// Beside a pod and its Service, what a verdict is made from.
-pub(super) struct Around<'a> {
-    pub index: &'a Index,
-    pub details: &'a BTreeMap<(String, String), PodDetail>,
-    pub places: Places<'a>,
-    /// Whether the Service's slices are known.
-    pub slices_known: bool,
+/// The verdicts for pods of a Service, with the reason if the `desired` Endpoints object omits one.
+pub(super) fn verdicts(
+    snapshot: &Snapshot,
+    places: &Places<'_>,
+    service: &Service,
+    pods: &[&Pod],
+    desired: Option<&Desired>,
+) -> Vec<PodVerdict> {
+    let listed = desired.map(legacy::listed);
+    let omission =
+        |pod: &Pod| not_in_endpoints(&snapshot.index, service, pod, listed.as_ref()?.contains(&pod.name));
+    let of_pod =
+        |pod| PodVerdict { not_in_endpoints: omission(pod), ..verdict(snapshot, places, service, pod) };
+    pods.iter().copied().map(of_pod).collect()
 }
 
 /// What a pod is to a Service that selects it.
-pub(super) fn verdict(around: &Around<'_>, service: &Service, pod: &Pod) -> PodVerdict {
-    let mut verdict = brief_verdict(around, service, pod);
-    let node = pod.node.as_ref().and_then(|name| around.index.nodes.get(name));
+pub(super) fn verdict(snapshot: &Snapshot, places: &Places<'_>, service: &Service, pod: &Pod) -> PodVerdict {
+    let mut verdict = brief_verdict(snapshot, places, service, pod);
+    let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     verdict.node = pod.node.as_ref().map(ToString::to_string);
     verdict.zone = node.and_then(|node| node.zone.as_ref()).map(ToString::to_string);
     verdict.addresses = pod.ips.iter().map(ToString::to_string).collect();
@@ -41,11 +48,16 @@ pub(super) fn verdict(around: &Around<'_>, service: &Service, pod: &Pod) -> PodV
 }
 
 /// The part of a verdict that findings use.
-pub(super) fn brief_verdict(around: &Around<'_>, service: &Service, pod: &Pod) -> PodVerdict {
-    let node = pod.node.as_ref().and_then(|name| around.index.nodes.get(name));
+pub(super) fn brief_verdict(
+    snapshot: &Snapshot,
+    places: &Places<'_>,
+    service: &Service,
+    pod: &Pod,
+) -> PodVerdict {
+    let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     let missing = missing_ports(service, pod);
     let key = (!pod.ready || !pod.is_listed()).then(|| (service.namespace.to_string(), pod.name.to_string()));
-    let detail = key.and_then(|key| around.details.get(&key));
+    let detail = key.and_then(|key| snapshot.pods.get(&key));
     // A redacted address may be of either family.
     let any_family = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)];
     let unredacted = is_redacted(pod)
@@ -70,7 +82,7 @@ pub(super) fn brief_verdict(around: &Around<'_>, service: &Service, pod: &Pod) -
                 hints: None,
                 pending: None,
             };
-            around.places.fill(&mut of_family, *family, &pod.name, around.slices_known);
+            places.fill(&mut of_family, *family, &pod.name, snapshot.knows(Kind::EndpointSlice));
             of_family
         })
         .collect();
@@ -126,7 +138,7 @@ fn of_endpoint(
 /// A gate decides where the containers are ready and the pod is not; otherwise a condition does.
 fn not_ready(detail: Option<&PodDetail>) -> Reason {
     let gated = detail.is_some_and(|detail| {
-        !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.name == "ContainersReady")
+        !detail.gates.is_empty() && !detail.not_true.iter().any(|c| c.type_ == "ContainersReady")
     });
     if gated { Reason::ReadinessGate } else { Reason::ConditionNotTrue }
 }
@@ -198,29 +210,29 @@ fn message(
 /// The condition that keeps a pod from being ready, in words.
 fn condition(detail: Option<&PodDetail>) -> String {
     let Some(detail) = detail else { return "condition Ready is not True".to_owned() };
-    let named = |name: &str| detail.not_true.iter().find(|condition| condition.name == name);
+    let named = |name: &str| detail.not_true.iter().find(|condition| condition.type_ == name);
     // What the node's end says stands in Ready itself; otherwise the conditions behind it say more.
     let lost = named("Ready").filter(|condition| condition.status == "Unknown");
     let first = ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named);
     if let (None, Some(container)) = (lost, &detail.container) {
         return container.clone();
     }
-    match lost.or(first) {
-        Some(condition) if condition.name == "PodScheduled" => format!("not scheduled ({})", condition.why),
-        Some(condition) if condition.why.is_empty() => {
-            format!("condition {} is {}", condition.name, condition.status)
-        }
-        Some(condition) => {
-            format!("condition {} is {} ({})", condition.name, condition.status, condition.why)
-        }
-        None if !detail.has_ready => "no Ready condition".to_owned(),
-        None => "condition Ready is not True".to_owned(),
+    let Some(condition) = lost.or(first) else {
+        return if detail.has_ready { "condition Ready is not True" } else { "no Ready condition" }
+            .to_owned();
+    };
+    let parts = [condition.reason.as_deref(), condition.message.as_deref()].into_iter().flatten();
+    let why = parts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(": ");
+    match condition.type_.as_str() {
+        "PodScheduled" => format!("not scheduled ({why})"),
+        name if why.is_empty() => format!("condition {name} is {}", condition.status),
+        name => format!("condition {name} is {} ({why})", condition.status),
     }
 }
 
 /// Why the `Endpoints` of a Service do not have a pod that its slices have; `listed` says whether the object that the
 /// controller makes has it.
-pub(super) fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
+fn not_in_endpoints(index: &Index, service: &Service, pod: &Pod, listed: bool) -> Option<Reason> {
     let exists = pod.node.as_ref().is_some_and(|name| index.nodes.contains_key(name));
     let family: AddressType = verdict::endpoints_family(service);
     if listed || verdict::in_slices(service, pod, exists, family).is_err() {

@@ -33,6 +33,12 @@ impl ObjectId {
         Self { kind: kind.to_owned(), key: (namespace.to_owned(), name.to_owned()) }
     }
 
+    /// The object that is written as `Kind name`.
+    pub(crate) fn described(namespace: &str, description: &str) -> Self {
+        let (kind, name) = description.split_once(' ').unwrap_or_default();
+        Self::new(kind, namespace, name)
+    }
+
     pub(crate) fn service(key: &Key) -> Self {
         Self { kind: "Service".to_owned(), key: key.clone() }
     }
@@ -188,13 +194,18 @@ pub(crate) struct Related {
     pub unread: Option<String>,
     /// A manifest that could not be parsed, by its folder.
     pub damaged: HashMap<PathBuf, String>,
-    /// Whether files that are checked separately may be for the same cluster.
-    pub is_partial: bool,
-    /// Files that belong to another set, and are here only because these objects may refer to theirs.
+    pub view: View,
+}
+
+/// How a snapshot relates to the repository of which it holds a part.
+#[derive(Debug, Default)]
+pub(crate) struct View {
+    /// The files whose objects are checked in another snapshot, and are here only as the targets of references.
     pub context: HashSet<String>,
-    /// For a workload that other files define with other pod labels, the folder or file in which this definition is
-    /// the only one.
-    pub unambiguous_within: HashMap<ObjectId, PathBuf>,
+    /// The targets that have another definition which is equally near.
+    pub tied: HashSet<ObjectId>,
+    /// Whether another snapshot has the same objects to check, and counts them.
+    pub is_repeat: bool,
 }
 
 impl Related {
@@ -217,13 +228,14 @@ impl Related {
     }
 
     pub(crate) fn is_context(&self, id: &ObjectId) -> bool {
-        self.sources.get(id).is_some_and(|source| self.context.contains(&*source.file))
+        self.sources.get(id).is_some_and(|source| self.view.context.contains(&*source.file))
     }
 
-    /// Whether another definition of a workload could as well be the one that a Service belongs to.
-    pub(crate) fn is_ambiguous(&self, workload: &ObjectId, service: &ObjectId) -> bool {
-        let within = self.unambiguous_within.get(workload).zip(self.sources.get(service));
-        within.is_some_and(|(folder, source)| !Path::new(&*source.file).starts_with(folder))
+    /// Adds the file to a workload's `Kind name` if that alone is ambiguous.
+    pub(crate) fn qualified(&self, namespace: &str, workload: &str) -> String {
+        let id = ObjectId::described(namespace, workload);
+        let source = self.sources.get(&id).filter(|_| self.view.tied.contains(&id));
+        source.map_or_else(|| workload.to_owned(), |source| format!("{workload} ({})", source.file))
     }
 
     /// Whether a webhook is expected to add containers to a pod that is predicted from a manifest.

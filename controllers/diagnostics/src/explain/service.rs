@@ -1,34 +1,29 @@
-//! Why the endpoints of a Service are what they are: the explanation as a whole.
-//!
-//! Pure: a snapshot in, the explanation out. Owns the order of its parts and the findings; each part is a module's.
+//! Assembles the explanation of a Service from its parts.
 
 use service_api::labels::Selector;
 
 use super::code::is_ignored;
-use super::details::{ForeignSlice, History};
 use super::findings::Lookup;
-use super::hinted;
 use super::kind::Kind;
-use super::legacy;
-use super::near;
 use super::planned::{Places, Planned};
-use super::pods::{self, Around};
-use super::policies;
 use super::related::{Key, ObjectId};
 use super::report::{
-    API_VERSION, Change, EventFacts, PodVerdict, ServiceExplanation, ServiceFacts, Severity, SliceFacts,
-    SliceState, Unknown,
+    API_VERSION, Change, EventFacts, ServiceExplanation, ServiceFacts, Severity, SliceFacts, SliceState,
+    Unknown,
 };
 use super::snapshot::Snapshot;
 use super::unseen::Unseen;
-use super::{Question, findings};
+use super::wire::HistoryWire;
+use super::{Question, findings, hinted, legacy, near, pods, policies};
 use crate::cache::{Hinting, Service, Slice, SliceKeeper};
 use crate::keys;
 
-/// So many changes and Events are shown.
+/// The most Services of a list that get near misses, because each search scans all pods.
+const SEARCHES: usize = 50;
+/// The most changes, and the most Events, that are shown.
 const SHOWN: usize = 20;
 
-/// Explains a Service; none if it is not there.
+/// Explains a Service, if it exists.
 #[must_use]
 pub fn service(
     snapshot: &Snapshot,
@@ -36,7 +31,10 @@ pub fn service(
     name: &str,
     question: &Question,
 ) -> Option<ServiceExplanation> {
-    explained(&Lookup::new(snapshot, question.now, false), &(namespace.to_owned(), name.to_owned()), question)
+    let key = (namespace.to_owned(), name.to_owned());
+    let mut explanation = explained(&Lookup::new(snapshot, question.now, false), &key, question)?;
+    explanation.near_misses = near::near_misses(&snapshot.index, namespace, name);
+    Some(explanation)
 }
 
 /// Explains every Service of the snapshot's subject whose labels match `selector`.
@@ -47,7 +45,16 @@ pub fn services(snapshot: &Snapshot, selector: &Selector, question: &Question) -
         .services
         .iter()
         .filter(|(_, object)| selector.matches(&object.metadata.labels.clone().unwrap_or_default()));
-    matching.filter_map(|(key, _)| explained(&lookup, key, question)).collect()
+    let mut all: Vec<_> = matching.filter_map(|(key, _)| explained(&lookup, key, question)).collect();
+    let is_short = all.len() <= SEARCHES;
+    for own in all
+        .iter_mut()
+        .filter(|own| is_short || (own.counts.selected == 0 && !own.service.selector.is_empty()))
+        .take(SEARCHES)
+    {
+        own.near_misses = near::near_misses(&snapshot.index, &own.service.namespace, &own.service.name);
+    }
+    all
 }
 
 fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<ServiceExplanation> {
@@ -59,7 +66,6 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
     explanation.findings.sort_by_cached_key(super::report::Finding::rank);
     let ignored = snapshot.ignored_by(&ObjectId::service(key));
     explanation.findings.retain(|finding| !is_ignored(ignored, finding.reason));
-    explanation.near_misses = near::near_misses(&snapshot.index, service);
     explanation.changes = changes(snapshot, namespace, name);
     explanation.events = events(snapshot, namespace, name);
     if snapshot.related.created.contains(key) {
@@ -80,8 +86,8 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
     }
     let is_listed = explanation.unknown.iter().any(|unknown| unknown.kind == "Pod");
     if service.has_slices() && !snapshot.knows_pods_of(service) && !is_listed {
-        let why = "the input has no pods or workload manifests for this Service".to_owned();
-        explanation.unknown.push(Unknown { kind: "Pod", why, means: Kind::Pod.without() });
+        let why = "the input has no pods or workload manifests for this Service";
+        explanation.unknown.push(Unknown::of_kind(Kind::Pod, why));
     }
     if explanation.findings.first().is_none_or(|finding| finding.severity != Severity::Problem) {
         let mut unseen = Unseen::default();
@@ -102,28 +108,15 @@ pub(crate) fn diagnose(
     let (snapshot, origins) = (lookup.snapshot, &lookup.origins);
     let service = snapshot.index.service(&key.0, &key.1)?;
     let object = snapshot.services.get(key)?;
-    let planned = Planned::of_pods(
-        &snapshot.index,
-        service,
-        question.max_endpoints_per_slice,
-        snapshot.can_plan(service),
-    )
-    .accepting_old_slices();
+    let planned = plan(snapshot, service, question);
     let slices_known = snapshot.knows(Kind::EndpointSlice);
     let desired = legacy::desired(snapshot, service);
+    let selected = legacy::pods_by_name(snapshot, service);
     let pods = if placements {
-        verdicts(snapshot, service, planned.places(), slices_known, desired.as_ref())
+        pods::verdicts(snapshot, &planned.places(), service, &selected, desired.as_ref())
     } else {
-        let around = Around {
-            index: &snapshot.index,
-            details: &snapshot.pods,
-            places: Places::default(),
-            slices_known: false,
-        };
-        legacy::pods_by_name(snapshot, service)
-            .into_iter()
-            .map(|pod| pods::brief_verdict(&around, service, pod))
-            .collect()
+        let nowhere = Places::default();
+        selected.iter().map(|pod| pods::brief_verdict(snapshot, &nowhere, service, pod)).collect()
     };
     let mut explanation = ServiceExplanation {
         api_version: API_VERSION,
@@ -159,27 +152,10 @@ pub(crate) fn diagnose(
     Some(explanation)
 }
 
-/// What each pod is to a Service that selects it.
-pub(super) fn verdicts(
-    snapshot: &Snapshot,
-    service: &Service,
-    places: Places<'_>,
-    slices_known: bool,
-    desired: Option<&crate::endpoints::plan::Desired>,
-) -> Vec<PodVerdict> {
-    let around = Around { index: &snapshot.index, details: &snapshot.pods, places, slices_known };
-    let listed = desired.map(legacy::listed);
-    let selected = legacy::pods_by_name(snapshot, service);
-    selected
-        .into_iter()
-        .map(|pod| {
-            let mut verdict = pods::verdict(&around, service, pod);
-            verdict.not_in_endpoints = listed.as_ref().and_then(|listed| {
-                pods::not_in_endpoints(&snapshot.index, service, pod, listed.contains(&pod.name))
-            });
-            verdict
-        })
-        .collect()
+/// The slices that a Service has, and those that it should have.
+pub(super) fn plan(snapshot: &Snapshot, service: &Service, question: &Question) -> Planned {
+    Planned::of_pods(&snapshot.index, service, question.max_endpoints_per_slice, snapshot.can_plan(service))
+        .accepting_old_slices()
 }
 
 fn facts(service: &Service, object: &k8s_openapi::api::core::v1::Service) -> ServiceFacts {
@@ -226,28 +202,12 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
     for name in snapshot.foreign_of.get(&key).into_iter().flatten() {
         let slice =
             snapshot.foreign.get(&(key.0.clone(), name.clone())).filter(|slice| slice.service == key.1);
-        facts.extend(slice.map(|slice| foreign_facts(name, slice)));
+        facts.extend(slice.map(|slice| slice.facts.clone()));
     }
     facts
 }
 
-/// What is said of a slice that no controller of ours keeps.
-pub(super) fn foreign_facts(name: &str, slice: &ForeignSlice) -> SliceFacts {
-    SliceFacts {
-        name: name.to_owned(),
-        family: slice.family.clone(),
-        managed_by: slice.managed_by.clone(),
-        ports: slice.ports.clone(),
-        endpoints: slice.endpoints,
-        ready: slice.ready,
-        capacity: None,
-        state: SliceState::NotOurs,
-        change: None,
-        trigger_time: None,
-    }
-}
-
-/// What a slice is, whatever becomes of it.
+/// The current state of a slice.
 pub(super) fn slice_facts(slice: &Slice) -> SliceFacts {
     let ports = slice.ports.iter().map(|port| {
         let number = port.port.map_or("*".to_owned(), |number| number.to_string());
@@ -270,7 +230,7 @@ pub(super) fn slice_facts(slice: &Slice) -> SliceFacts {
     }
 }
 
-/// Who changed what tells of this, the latest first; its namespace is empty for what is in none.
+/// The changes that concern an object, the latest first. The namespace of a cluster-scoped object is empty.
 pub(super) fn changes(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Change> {
     let own = histories(snapshot, namespace, name);
     let mut changes: Vec<Change> = own.flat_map(|(object, history)| history.changes(object)).collect();
@@ -283,13 +243,13 @@ fn histories<'a>(
     snapshot: &'a Snapshot,
     namespace: &str,
     name: &str,
-) -> impl Iterator<Item = (&'a String, &'a History)> {
+) -> impl Iterator<Item = (&'a String, &'a HistoryWire)> {
     let told = (namespace.to_owned(), name.to_owned());
     let from = snapshot.histories.range((told.clone(), String::new())..);
     from.take_while(move |((own, _), _)| *own == told).map(|((_, object), history)| (object, history))
 }
 
-/// The Events about this, the latest first.
+/// The Events of an object, the latest first.
 pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<EventFacts> {
     let mut events =
         snapshot.events.get(&(namespace.to_owned(), name.to_owned())).cloned().unwrap_or_default();
@@ -298,14 +258,15 @@ pub(super) fn events(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Ev
     events
 }
 
-/// What cannot be known of this.
+/// The gaps in the input that concern an object.
 pub(super) fn unknown(snapshot: &Snapshot, namespace: &str, name: &str) -> Vec<Unknown> {
     let missing = snapshot.missing();
-    let mut unknown: Vec<Unknown> = missing
-        .map(|(kind, why)| Unknown { kind: kind.name(), why: why.to_owned(), means: kind.without() })
-        .collect();
+    let mut unknown: Vec<Unknown> = missing.map(|(kind, why)| Unknown::of_kind(kind, why)).collect();
     let mut own = histories(snapshot, namespace, name).peekable();
-    if !snapshot.of_server && own.peek().is_some() && own.all(|(_, history)| !history.has_managers) {
+    if !snapshot.of_server
+        && own.peek().is_some()
+        && own.all(|(_, history)| history.managed_fields.is_empty())
+    {
         unknown.push(Unknown {
             kind: "managedFields",
             why: "the dump was made without --show-managed-fields".to_owned(),

@@ -98,6 +98,10 @@ impl Cause {
 }
 
 impl Unknown {
+    pub(crate) fn of_kind(kind: super::kind::Kind, why: &str) -> Self {
+        Self { kind: kind.name(), why: why.to_owned(), means: kind.without() }
+    }
+
     /// Whether this is a cause that no object can show, rather than a gap in the input.
     #[must_use]
     pub fn is_next_step(&self) -> bool {

@@ -1,13 +1,11 @@
-//! Who has an address or a node port, what would free it, and what holds a ServiceCIDR.
-//!
-//! Pure. Ranges and bands are the allocators' and what holds a range is the ServiceCIDR controller's to say; this puts both
-//! together and says it in words.
+//! Explains an address, a node port or a ServiceCIDR: its holder, and how to free it.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::NodePortRange;
+use service_allocators::load_balancer::ingress;
 use service_allocators::pools::Value;
 use service_allocators::ranges::{Objects, Questions, survey};
 use service_api::crds::Role;
@@ -66,6 +64,14 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             format!("the address of pod {}; {}", pods.join(", "), origin.message),
             "It is freed when the pod is deleted. `explain pod` lists the pod's Services.".to_owned(),
         ),
+        Holding::Free if !snapshot.listed_in.is_empty() => {
+            let places = snapshot
+                .listed_in
+                .iter()
+                .map(|((namespace, name), object)| format!("{object} of Service {namespace}/{name}"));
+            let advice = "A backend has this address, so do not use it for a Service.";
+            (Holding::Unavailable, format!("an endpoint in {}", listed(places)), advice.to_owned())
+        }
         Holding::Free if !snapshot.knows(Kind::Service) => undecided(snapshot, Kind::Service),
         Holding::Free if !usable && let Some(user) = other_user(snapshot, ip) => {
             unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
@@ -79,12 +85,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         }
         Holding::Free if !snapshot.knows(Kind::ServiceCidr) => undecided(snapshot, Kind::ServiceCidr),
         Holding::Free if !usable => {
-            let is_edge = origin.range.is_some();
-            let advice = if is_edge {
-                "Choose another address."
-            } else {
-                "To use it, add a ServiceCIDR that contains it."
-            };
+            let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
             (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
         }
         Holding::Free => (
@@ -94,7 +95,10 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         ),
         _ => (holding, message, frees),
     };
-    if is_unused && let Some((message, of_pool)) = in_pool(snapshot, ip) {
+    if is_unused
+        && let Some((message, of_pool)) = in_pool(snapshot, ip)
+        && (of_pool.0 != Holding::Free || snapshot.listed_in.is_empty())
+    {
         (origin, verdict) = (Origin { message, ..Origin::default() }, of_pool);
         unknown.retain(|gap| gap.kind != Kind::ServiceCidr.name());
     }
@@ -214,9 +218,7 @@ fn has_external(service: &Service, ip: IpAddr) -> bool {
 }
 
 fn has_balancer(service: &Service, ip: IpAddr) -> bool {
-    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    let ingress = status.and_then(|balancer| balancer.ingress.as_ref()).into_iter().flatten();
-    ingress.filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
+    ingress(service).iter().filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
 }
 
 /// Whether a value is taken, by whom in words, and what would free it; whether a free one can be had is not said here.

@@ -1,8 +1,6 @@
-//! What explanations read of objects beside what the controllers read: why a pod is not ready, who changed an object, and
-//! Events.
-//!
-//! Owns the form on the wire only.
+//! The fields that explanations read in addition to those of the controllers: pod status, managed fields and Events.
 
+use k8s_openapi::api::core::v1::{PodReadinessGate, PodStatus};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -13,67 +11,14 @@ use crate::objects::list;
 #[serde(default)]
 pub(super) struct PodDetailWire {
     pub spec: PodSpecDetail,
-    pub status: PodStatusDetail,
+    pub status: PodStatus,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct PodSpecDetail {
     #[serde(deserialize_with = "list")]
-    pub readiness_gates: Vec<GateWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct GateWire {
-    pub condition_type: String,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct PodStatusDetail {
-    pub phase: String,
-    pub reason: String,
-    #[serde(deserialize_with = "list")]
-    pub conditions: Vec<PodConditionWire>,
-    #[serde(deserialize_with = "list")]
-    pub init_container_statuses: Vec<ContainerStatusWire>,
-    #[serde(deserialize_with = "list")]
-    pub container_statuses: Vec<ContainerStatusWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct ContainerStatusWire {
-    pub name: String,
-    pub ready: bool,
-    pub state: ContainerStateWire,
-    pub last_state: ContainerStateWire,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct ContainerStateWire {
-    pub waiting: Option<StateDetailWire>,
-    pub running: Option<StateDetailWire>,
-    pub terminated: Option<StateDetailWire>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct StateDetailWire {
-    pub reason: String,
-    pub message: Option<String>,
-    pub exit_code: i32,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct PodConditionWire {
-    pub r#type: String,
-    pub status: String,
-    pub reason: Option<String>,
-    pub message: Option<String>,
+    pub readiness_gates: Vec<PodReadinessGate>,
 }
 
 /// The part of an object's metadata that says who changed it.

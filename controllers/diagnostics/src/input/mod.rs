@@ -15,9 +15,7 @@ pub(crate) mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 
-use foldhash::HashMap;
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde::Deserialize;
@@ -29,11 +27,11 @@ use service_api::service::spec_of;
 
 use self::apply::Manifests;
 pub use self::layout::{Layout, Set};
+pub use self::strict::misspelled_custom_kind;
 pub use self::workload::MAX_PODS;
 use self::workload::Workload;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
 use crate::explain::pools::PoolObjects;
-use crate::explain::profile::{Container, Meaning};
 use crate::explain::related::{ObjectId, Source};
 use crate::explain::report::Finding;
 use crate::explain::{Kind, Snapshot, Subject};
@@ -91,9 +89,7 @@ pub struct Input {
     pub(crate) namespace: String,
     /// Whether `namespace` is only a guess.
     assumes_namespace: bool,
-    /// The files for which those two differ.
-    namespaces: HashMap<String, (String, bool)>,
-    local_folders: Arc<layout::Folders>,
+    set: Set,
     replicas: usize,
     manifest_kinds: BTreeSet<Kind>,
 }
@@ -110,8 +106,7 @@ impl Input {
             stored_workloads: BTreeMap::new(),
             namespace: namespace.to_owned(),
             assumes_namespace: false,
-            namespaces: HashMap::default(),
-            local_folders: Arc::default(),
+            set: Set::default(),
             replicas: 0,
             manifest_kinds: BTreeSet::new(),
         }
@@ -136,15 +131,11 @@ impl Input {
         let containers =
             workloads.flat_map(|own| own.profile.containers.iter().chain(&own.profile.init_containers));
         let settings = containers
-            .map(Container::own_settings)
+            .map(|own| &own.settings)
             .chain(related.config_maps.values().flat_map(BTreeMap::values));
-        let called = settings.flat_map(|settings| &settings.found).filter_map(|setting| {
-            let Meaning::Remote { host, .. } = &setting.meaning else { return None };
-            let mut pairs = host.split('.').skip(1).zip(host.split('.'));
-            pairs.find_map(|(namespace, name)| {
-                services.get_key_value(&(namespace.to_owned(), name.to_owned()))
-            })
-        });
+        let called = settings
+            .flat_map(|settings| settings.services(""))
+            .filter_map(|key| services.get_key_value(&key));
         let routed =
             related.references.values().flatten().filter_map(|to| services.get_key_value(&to.service));
         let own = related.sources.keys().map(|id| &id.key).chain(related.config_maps.keys());
@@ -240,6 +231,9 @@ impl Input {
     }
 
     fn read(&mut self, object: Object<'_>, change: bool) -> Result<(), Error> {
+        if !self.set.contains(object) {
+            return Ok(());
+        }
         if object.merged_at.is_some() {
             self.missing_separator(object)?;
         }
@@ -428,24 +422,14 @@ impl Input {
 
     /// The namespace of a file's objects that have none, and whether it is only a guess.
     fn namespace_of(&self, file: &str) -> (&str, bool) {
-        match self.namespaces.get(file) {
+        match self.set.namespaces.get(file) {
             Some((namespace, is_guess)) => (namespace, *is_guess),
             None => (&self.namespace, self.assumes_namespace),
         }
     }
 
     fn identify(&self, object: Object<'_>, value: &Value) -> ObjectId {
-        let kind = object.kind;
-        let text = |field: &str| value["metadata"][field].as_str().filter(|text| !text.is_empty());
-        let name =
-            text("name").map(ToOwned::to_owned).or_else(|| Some(format!("{}sim", text("generateName")?)));
-        let namespace = if references::is_cluster_scoped(kind) {
-            ""
-        } else {
-            text("namespace").unwrap_or(self.namespace_of(object.file).0)
-        }
-        .to_owned();
-        ObjectId { kind: kind.to_owned(), key: (namespace, name.unwrap_or_default()) }
+        identify(object.kind, value, self.namespace_of(object.file).0)
     }
 
     /// Whether the object comes from a server and a file has already replaced it.
@@ -493,4 +477,16 @@ impl Input {
             findings.push((finding, Some((object.line_of)(&path))));
         }
     }
+}
+
+/// The identity of an object, which is in `namespace` unless it has its own.
+fn identify(kind: &str, value: &Value, namespace: &str) -> ObjectId {
+    let text = |field: &str| value["metadata"][field].as_str().filter(|text| !text.is_empty());
+    let name = text("name").map(ToOwned::to_owned).or_else(|| Some(format!("{}sim", text("generateName")?)));
+    let namespace = text("namespace").unwrap_or(namespace);
+    ObjectId::new(
+        kind,
+        if references::is_cluster_scoped(kind) { "" } else { namespace },
+        &name.unwrap_or_default(),
+    )
 }

@@ -30,12 +30,22 @@ pub(super) fn is_cluster_scoped(kind: &str) -> bool {
 }
 
 pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {
+    match id.kind.as_str() {
+        "NetworkPolicy" => read_policy(related, id, object),
+        "ServiceMonitor" => read_monitor(related, id, object),
+        _ => {
+            related.references.insert(id.clone(), backends(&id, object));
+            Ok(())
+        }
+    }
+}
+
+/// The Services to which a route, a webhook configuration or an APIService sends requests.
+pub(super) fn backends(id: &ObjectId, object: &Value) -> Vec<Reference> {
     let (spec, home) = (&object["spec"], id.key.0.as_str());
     let https = |service: &Value| backend(service, service.get("port").unwrap_or(&443.into()), home);
     let with_port = |service: &Value| backend(service, &service["port"], home);
-    let references = match id.kind.as_str() {
-        "NetworkPolicy" => return read_policy(related, id, object),
-        "ServiceMonitor" => return read_monitor(related, id, object),
+    match id.kind.as_str() {
         "Ingress" => of_ingress(object, home),
         "Route" => {
             let backends = items(&spec["alternateBackends"]).iter().chain([&spec["to"]]);
@@ -55,9 +65,7 @@ pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Resul
             nested(&spec["routes"], "services").filter_map(with_port).collect()
         }
         _ => nested(&spec["rules"], "backendRefs").filter_map(with_port).collect(),
-    };
-    related.references.insert(id, references);
-    Ok(())
+    }
 }
 
 /// Remembers which pods a NetworkPolicy of the cluster selects before a manifest replaces it.

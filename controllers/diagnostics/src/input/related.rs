@@ -31,7 +31,10 @@ impl Input {
             return Ok(());
         }
         if (group, kind) == ("", "ConfigMap") {
-            return self.read_config_map(object);
+            let value = strict::parse(json)?;
+            let key = self.identify(object, &value).key;
+            self.snapshot.related.config_maps.insert(key, Settings::of_config_map(&value));
+            return Ok(());
         }
         let misspelled =
             strict::misspelled_kind(group, kind).or_else(|| strict::misspelled_custom_kind(group, kind));
@@ -59,7 +62,7 @@ impl Input {
             references::other_policy(&mut self.snapshot.related, id);
         } else if strict::is_built_in(group) || workload::is_custom_workload(&value) {
             self.read_workload(object, id, &value, change)?;
-        } else if !layout::applies_only(&value["spec"], &self.local_folders) {
+        } else if !layout::namespaces::applies_only(&value["spec"], &self.set.local_folders) {
             self.snapshot.related.scaled_by_others.extend(workload::scaled_by(&value, &id.key.0));
             self.snapshot.related.operators.add(group, kind, id.key, &value["spec"]);
         }
@@ -153,18 +156,6 @@ impl Input {
                 .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
         }
         self.batch(change).workloads.insert(id, workload);
-        Ok(())
-    }
-
-    fn read_config_map(&mut self, object: Object<'_>) -> Result<(), Error> {
-        let value = strict::parse(object.json)?;
-        let key = self.identify(object, &value).key;
-        let entries = value["data"].as_object().into_iter().flatten().map(|(name, text)| {
-            let mut settings = Settings::default();
-            settings.read_value(name, text.as_str().unwrap_or_default());
-            (name.clone(), settings)
-        });
-        self.snapshot.related.config_maps.insert(key, entries.collect());
         Ok(())
     }
 }

@@ -55,9 +55,10 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
     })
 }
 
-/// A message for a kind that our API group does not have, or if the kind or its group is a near miss of one in
-/// [`CUSTOM_KINDS`].
-pub(super) fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
+/// A message for a kind that our API group does not have, or if the kind or its group is a near miss of a custom
+/// kind that findings depend on.
+#[must_use]
+pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
     let is_near_group =
         |own: &str| own.len().abs_diff(group.len()) <= 2 && strsim::osa_distance(own, group) <= 2;
     let candidates = CUSTOM_KINDS.into_iter().filter(|(_, own, _)| group.is_empty() || is_near_group(own));

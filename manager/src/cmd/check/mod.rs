@@ -169,7 +169,7 @@ impl Run<'_> {
         };
         if outcome.is_ok() || !report.findings.is_empty() || !report.unread.is_empty() {
             to_stdout(&match args.output {
-                CheckFormat::Text => text::report(report, Paint::of(args.color)),
+                CheckFormat::Text => text::report(report, &self.scope(), Paint::of(args.color)),
                 CheckFormat::Json => printed(ExplainFormat::Json, report, String::new),
                 CheckFormat::Yaml => printed(ExplainFormat::Yaml, report, String::new),
                 CheckFormat::Sarif => printed(
@@ -180,6 +180,28 @@ impl Run<'_> {
             })?;
         }
         outcome
+    }
+
+    /// What the run covered and what it left out, each with the way to check it.
+    fn scope(&self) -> String {
+        let args = self.args;
+        let (source, omitted) = match (&self.client, args.has_manifests()) {
+            (None, _) => ("the files", Some("a live cluster (--from-server)")),
+            (Some(_), false) => ("the cluster", None),
+            (Some(_), true) => (
+                "the files as a change to the cluster",
+                (!args.all_namespaces).then_some("unaffected Services (-A)"),
+            ),
+        };
+        let namespace = self.namespace().map(|name| format!(", namespace {name}")).unwrap_or_default();
+        let omitted = [
+            self.namespace().filter(|_| self.client.is_some()).map(|_| "other namespaces (-A)"),
+            args.selector.as_ref().map(|_| "Services that --selector does not match"),
+            omitted,
+            Some("traffic (`probe`)"),
+        ];
+        let omitted: Vec<&str> = omitted.into_iter().flatten().collect();
+        format!("Scope: {source}{namespace}. Not covered: {}.", omitted.join(", "))
     }
 
     fn no_services(&self) -> CheckError {

@@ -1,6 +1,6 @@
 //! Reads the manifests of `check`: files, and kustomizations through `kubectl kustomize`.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
 use service_client::source::{self, Item, Kustomization, Options, OwnedItem, Sink, UnreadCause};
@@ -29,7 +29,7 @@ pub(super) struct Unread {
 pub(super) enum Batch {
     /// All objects of `-f`, as they were read.
     Whole(Box<Input>),
-    /// Some of the files and kustomizations.
+    /// Some objects, and the definitions that they refer to.
     Part(Set),
 }
 
@@ -39,8 +39,8 @@ pub(super) struct Sources<'a> {
     /// The namespace of manifests that have none.
     namespace: &'a str,
     layout: Layout,
-    /// By file. The objects of a dump are not kept.
-    objects: HashMap<String, Vec<OwnedItem>>,
+    /// In the order in which the layout got them. The objects of a dump are not kept.
+    objects: Vec<OwnedItem>,
     /// The files of the kustomizations that were rendered.
     rendered: HashSet<String>,
     pub unread: Vec<Unread>,
@@ -52,13 +52,13 @@ impl<'a> Sources<'a> {
             args,
             namespace,
             layout: Layout::default(),
-            objects: HashMap::new(),
+            objects: Vec::new(),
             rendered: HashSet::new(),
             unread: Vec::new(),
         }
     }
 
-    /// Reads everything, and divides it.
+    /// Reads everything, and resolves the references.
     pub(super) async fn read(&mut self) -> Result<Vec<Batch>, CheckError> {
         let found = kustomize::find(self.args, &|path| is_excluded(&self.args.exclude, path))?;
         let whole = Batch::Whole(Box::new(self.read_files(&found.all)?));
@@ -66,6 +66,7 @@ impl<'a> Sources<'a> {
         let whole = if self.layout.is_dump() {
             batches.push(whole);
             self.layout = Layout::default();
+            self.objects.clear();
             None
         } else {
             Some(whole)
@@ -96,7 +97,7 @@ impl<'a> Sources<'a> {
             Batch::Part(set) => {
                 let mut input = self.new_input();
                 let items: Vec<&OwnedItem> =
-                    set.files().iter().filter_map(|file| self.objects.get(file)).flatten().collect();
+                    set.objects().iter().map(|position| &self.objects[*position]).collect();
                 input.arrange(set);
                 for item in items {
                     // Only objects that could be added the first time were kept.
@@ -139,7 +140,7 @@ impl<'a> Sources<'a> {
         if self.layout.is_dump() {
             return Ok(());
         }
-        self.objects.entry(item.file.to_owned()).or_default().push(item.into());
+        self.objects.push(item.into());
         load::located(item, &mut |object| {
             self.layout.add(object, is_rendered);
             Ok(())

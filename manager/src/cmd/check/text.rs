@@ -1,6 +1,6 @@
 //! Findings as text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
 
 use service_client::source::printable;
@@ -10,8 +10,8 @@ use service_controllers::words::counted;
 
 use crate::paint::{Look, Paint};
 
-/// The findings and gaps, then the summary. A run that finds nothing and reads everything has only the summary.
-pub(super) fn report(report: &CheckReport, paint: Paint) -> String {
+/// The findings and gaps, then the summary. A run without problems also states its scope.
+pub(super) fn report(report: &CheckReport, scope: &str, paint: Paint) -> String {
     let mut out = findings(&report.findings, paint);
     for unread in &report.unread {
         let _ = writeln!(out, "Not read: {}: {}", place(&unread.file, unread.line), unread.message);
@@ -25,6 +25,9 @@ pub(super) fn report(report: &CheckReport, paint: Paint) -> String {
     } else if gaps(report).next().is_some() {
         let kinds: BTreeSet<&str> = gaps(report).map(|gap| gap.kind).collect();
         let _ = write!(summary, " Unknown: {}.", Vec::from_iter(kinds).join(", "));
+    }
+    if report.findings.iter().all(|finding| finding.severity != Severity::Problem) {
+        let _ = writeln!(out, "{}", printable(scope));
     }
     let _ = writeln!(out, "{}", paint.text(Look::Bold, &summary));
     out
@@ -74,22 +77,35 @@ fn place(file: &str, line: Option<usize>) -> String {
     line.map_or_else(|| file.to_owned(), |line| format!("{file}:{line}"))
 }
 
-/// One paragraph for each finding.
+/// Groups the findings that differ only in their place, in the order of their first occurrence.
+fn copies(findings: &[Diagnostic]) -> Vec<(&Diagnostic, Vec<String>)> {
+    let mut groups = Vec::new();
+    let mut positions = HashMap::new();
+    for finding in findings {
+        let key = (finding.severity.to_string(), finding.code, object(finding), &finding.message);
+        let position = *positions.entry(key).or_insert_with(|| {
+            groups.push((finding, Vec::new()));
+            groups.len() - 1
+        });
+        groups[position].1.extend(finding.file.as_ref().map(|file| place(file, finding.line)));
+    }
+    groups
+}
+
+/// One paragraph for each finding, with all of its places.
 pub(in crate::cmd) fn findings(findings: &[Diagnostic], paint: Paint) -> String {
     let mut out = String::new();
-    for finding in findings {
+    for (finding, places) in copies(findings) {
         let label = paint.text(finding.severity.into(), &format!("{} {}", finding.severity, finding.code));
         let mut object = object(finding);
-        if let Some(file) = &finding.file {
-            let _ = write!(object, " ({})", place(file, finding.line));
+        if let Some(first) = places.first() {
+            let _ = write!(object, " ({first})");
         }
-        let _ = writeln!(
-            out,
-            "{label}: {}\n  {}\n  Fix: {}\n",
-            printable(&object),
-            printable(&finding.message),
-            finding.fix
-        );
+        let _ = writeln!(out, "{label}: {}\n  {}", printable(&object), printable(&finding.message));
+        if places.len() > 1 {
+            let _ = writeln!(out, "  Also in: {}", printable(&places[1..].join(", ")));
+        }
+        let _ = writeln!(out, "  Fix: {}\n", finding.fix);
     }
     out
 }

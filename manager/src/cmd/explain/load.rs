@@ -135,6 +135,12 @@ pub(in crate::cmd) async fn from_server(client: &Client, subject: Subject) -> Re
     input.snapshot().keep_service_details();
     let loader = Loader::new(client, &mut input);
     loader.load(requests(&subject)).await?;
+    if matches!(subject, Subject::Address(_)) {
+        use service_controllers::keys::{MANAGED_BY, SLICE_MANAGER};
+        // The controller's own slices list only pods, which are already loaded.
+        let manual = format!("{MANAGED_BY}!={SLICE_MANAGER}");
+        loader.hints(vec![Want::all(Kind::EndpointSlice, None).selected("labelSelector", &manual)]).await;
+    }
     if matches!(
         subject,
         Subject::Service { .. }

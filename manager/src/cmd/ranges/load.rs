@@ -8,8 +8,9 @@ use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use kube::{Client, Resource};
 use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePortRange, ServicePool};
-use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch};
+use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
 use service_controllers::explain::pools::{self, PoolObjects};
+use service_controllers::input::misspelled_custom_kind;
 
 use crate::objects::dump;
 use crate::progress::Progress;
@@ -99,7 +100,12 @@ impl Input {
                     self.notes.push(format!("an invalid {kind} is left out: {error}"));
                 }
             }
-            _ => {}
+            (group, kind) => {
+                if let Some(why) = misspelled_custom_kind(group, kind) {
+                    let note = format!("the object at {}:{} is left out. {why}", item.file, item.line);
+                    self.notes.push(printable(&note).into_owned());
+                }
+            }
         }
         Ok(())
     }

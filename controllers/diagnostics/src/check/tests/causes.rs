@@ -26,6 +26,8 @@ fn client(container: &str) -> String {
 #[case("env: [{name: DB_PORT, value: '5432'}]", "")]
 #[case("args: [--host, db, --port, '5432']", "")]
 #[case("args: ['--listen=:9000']", "Warning NotListening: --listen sets port 9000")]
+#[case("env: [{name: COLLECTOR_ZIPKIN_HOST_PORT, value: ':9411'}]", "")]
+#[case("args: [server, --console-address, ':9001']", "")]
 #[case("args: ['--metrics-addr=:9000']", "")]
 #[case("command: [sh, -c, 'while true; do sleep 5; done']", "Warning NotListening: no server")]
 #[case("command: [sh, -c, 'sleep 5; serve']", "")]

@@ -1,10 +1,11 @@
-//! Which files are checked together, and in which namespace.
+//! Which definitions the references of a repository resolve to, and in which namespace.
 
 use rstest::rstest;
 use serde_json::Value;
 
 use super::{DEPLOYMENT, SERVICE, ingress, object, ours, policy};
 use crate::check::{CheckReport, Scope, check};
+use crate::explain::report::Severity;
 use crate::explain::{Question, Snapshot, Subject};
 use crate::input::{Input, Layout, Object};
 
@@ -35,7 +36,7 @@ fn layout(files: Files<'_>) -> Layout {
     layout
 }
 
-fn checked(files: Files<'_>) -> CheckReport {
+pub(super) fn checked(files: Files<'_>) -> CheckReport {
     let reports = layout(files).sets("default", false).into_iter().map(|set| {
         let mut input = Input::new(Snapshot::new(Subject::All), "default");
         input.assume_namespace();
@@ -51,7 +52,7 @@ fn checked(files: Files<'_>) -> CheckReport {
     report
 }
 
-fn app(name: &str) -> String {
+pub(super) fn app(name: &str) -> String {
     [SERVICE, DEPLOYMENT].join("\n").replace("web", name)
 }
 
@@ -67,7 +68,7 @@ fn balancer(name: &str, address: &str) -> String {
     with_spec(&app(name), &format!("type: LoadBalancer, loadBalancerIP: {address}"))
 }
 
-fn node_port(name: &str) -> String {
+pub(super) fn node_port(name: &str) -> String {
     with_spec(&app(name), "type: NodePort").replace("{port: 80", "{port: 80, nodePort: 30080")
 }
 
@@ -106,10 +107,26 @@ fn relabeled() -> String {
     2, &["Note DuplicateService us/svc/a"]
 )]
 #[case::a_later_workload(&[("a/a", app("web")), ("b/a", relabeled())], 1, &[])]
-#[case::a_service_between_two_workloads(&[("a/a", relabeled()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Note NoPods c/a"])]
+#[case::a_service_between_two_workloads(&[("a/a", relabeled()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Problem NoPods c/a"])]
 #[case::a_shared_workload(
     &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", typo(SERVICE))],
     2, &["Problem NoPods prod/a", "Note DuplicateService prod/a"]
+)]
+#[case::a_repeated_service(
+    &[("db", app("db")), ("services", [SERVICE, &SERVICE.replace("web", "db")].join("\n")), ("web", DEPLOYMENT.into())],
+    3, &["Note DuplicateService services"]
+)]
+#[case::a_correct_bundle_next_to_a_fault(
+    &[("install", app("web") + "\n" + &app("db")), ("k8s/db", app("db")), ("k8s/services", typo(SERVICE) + "\n" + &SERVICE.replace("web", "db")), ("k8s/web", DEPLOYMENT.into())],
+    5, &["Problem NoPods k8s/services", "Note DuplicateService k8s/services", "Note DuplicateService k8s/services"]
+)]
+#[case::a_workload_with_its_own_service(
+    &[("a/a", SERVICE.into()), ("b/a", DEPLOYMENT.into()), ("c/a", app("web").replace("app: web", "app: v2"))],
+    2, &["Note DuplicateService c/a"]
+)]
+#[case::examples_with_the_same_labels(
+    &[("1/a", app("web")), ("2/a", app("web").replace("80", "81")), ("3/a", app("web").replace("80", "82").replace("name: web", "name: shop"))],
+    3, &["Note DuplicateService 2/a"]
 )]
 #[case::addresses(
     &[("a/k", balancer("a", "192.0.2.10")), ("b/k", balancer("b", "192.0.2.10")), ("c/k", balancer("c", "198.51.100.1")), ("infra/k", pool())],
@@ -126,9 +143,9 @@ fn relabeled() -> String {
 )]
 #[case::one_node_port(&[("a/k", node_port("a")), ("b/k", node_port("b"))], 2, &["Problem Rejected b/k"])]
 #[case::one_node_port_in_each_overlay(&[("overlays/a/k", node_port("a")), ("overlays/b/k", node_port("b"))], 2, &[])]
-#[case::one_node_port_in_each_example(
-    &[("1/a", node_port("a")), ("2/a", node_port("b")), ("3/a", app("a"))],
-    3, &["Note DuplicateService 3/a"]
+#[case::one_node_port_and_an_unrelated_copy(
+    &[("1/a", node_port("a")), ("2/a", node_port("b")), ("3/a", app("c")), ("old/a", app("c"))],
+    4, &["Problem Rejected 2/a", "Note DuplicateService old/a"]
 )]
 #[case::variants_of_a_service(
     &[("a/lb", node_port("a").replace("NodePort", "LoadBalancer").replace("name: a", "name: lb")), ("a/np", node_port("a"))],
@@ -159,13 +176,25 @@ fn a_repository(#[case] files: Files<'_>, #[case] services: usize, #[case] expec
 }
 
 #[test]
-fn the_number_of_files_in_all_sets_grows_linearly() {
-    let files_in_sets = |count: usize| {
+fn the_number_of_objects_in_all_sets_grows_linearly() {
+    let objects_in_sets = |count: usize| {
         let names: Vec<String> = (0..2 * count).map(|number| format!("{number}/a")).collect();
         let text = |number: usize| if number < count { app("web") } else { app(&format!("app-{number}")) };
         let files: Vec<_> =
             names.iter().enumerate().map(|(number, name)| (name.as_str(), text(number))).collect();
-        layout(&files).sets("default", false).iter().map(|set| set.files().len()).sum::<usize>()
+        layout(&files).sets("default", false).iter().map(|set| set.objects().len()).sum::<usize>()
     };
-    assert!(files_in_sets(200) <= 10 * files_in_sets(20));
+    assert!(objects_in_sets(200) <= 10 * objects_in_sets(20));
+}
+
+#[rstest]
+fn a_shared_service_names_the_broken_environment(#[values(0, 1, 11)] broken: usize) {
+    let names: Vec<String> = (0..12).map(|number| format!("envs/{number}/a")).collect();
+    let mut files: Vec<_> = names.iter().map(|name| (name.as_str(), DEPLOYMENT.to_owned())).collect();
+    files[broken].1 = DEPLOYMENT.replace("app: web", "app: wbe");
+    files.push(("common/a", SERVICE.into()));
+    let report = checked(&files);
+    let [found] = &report.findings[..] else { panic!("{report:#?}") };
+    assert_eq!((found.severity, found.code, report.services), (Severity::Problem, "NoPods", 1));
+    assert!(found.message.contains(&names[broken]), "{found:?}");
 }

@@ -7,6 +7,7 @@ mod evidence;
 mod health;
 mod layout;
 mod pools;
+mod rearranged;
 
 use rstest::rstest;
 use serde_json::Value;

@@ -107,7 +107,7 @@ fn the_conditions_of_a_stored_service_are_the_evidence(#[case] expected: &str, #
 
 #[rstest]
 #[case::current("about Announced", "Warning AddressNotAnnounced: may get no answer: about Announced")]
-#[case::ended("about an earlier fault", "Note WarningEvent: about an earlier fault")]
+#[case::ended("about an earlier fault", "")]
 fn the_warning_of_an_announcer_counts_while_the_condition_repeats_it(
     #[case] message: &str,
     #[case] expected: &str,
@@ -289,4 +289,30 @@ fn advice_depends_on_the_nodes_of_the_cluster(
     let findings = check(&snapshot, &Scope::default(), &Question::default()).findings;
     assert!(findings.iter().any(|finding| finding.message.contains(cause)), "{findings:?}");
     assert_eq!(snapshot.may_run_pods(), can_probe);
+}
+
+#[rstest]
+#[case("NoEligibleNode", "")]
+#[case("PoolFull", "")]
+#[case("FailedToUpdateEndpoint", "Note WarningEvent: earlier")]
+fn a_true_condition_supersedes_only_its_own_events(#[case] reason: &str, #[case] expected: &str) {
+    let event = format!(
+        "{{apiVersion: v1, kind: Event, type: Warning, reason: {reason}, message: earlier, \
+         involvedObject: {{kind: Service, namespace: default, name: web}}}}"
+    );
+    let objects = [cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]), event].join("\n");
+    assert_first(&objects, "", expected);
+}
+
+#[rstest]
+#[case(super::ENDPOINTS, "an endpoint in Endpoints web of Service default/web")]
+#[case(
+    "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, labels: {kubernetes.io/service-name: web}}, \
+     addressType: IPv4, endpoints: [{addresses: [192.0.2.1], conditions: {ready: false}}]}",
+    "an endpoint in EndpointSlice web-1 of Service default/web"
+)]
+fn the_address_of_a_manual_endpoint_is_explained(#[case] backend: &str, #[case] expected: &str) {
+    let ip = "192.0.2.1".parse().unwrap();
+    let objects = [CIDR, &SERVICE.replace(super::SELECTOR, ""), backend].join("\n");
+    assert_eq!(explain::address(&input(Subject::Address(ip), &objects, "").finish(0), ip).message, expected);
 }

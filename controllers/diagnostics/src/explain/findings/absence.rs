@@ -214,14 +214,8 @@ impl Evidence<'_> {
         let what = self.absent.name();
         if fit == Fit::None || self.namespace() == "kube-system" {
             Some(format!("{what} may be defined outside this input"))
-        } else if let Some(path) = &related.unread {
-            Some(format!("{what} may be in input that was not read, such as {path}"))
-        } else if related.is_context(self.subject)
-            || (related.is_partial && !matches!(self.absent, Absent::Pool))
-        {
-            Some(format!("{what} may be in files that were checked separately"))
         } else {
-            None
+            Some(format!("{what} may be in input that was not read, such as {}", related.unread.as_ref()?))
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The path to a Service: load balancers, routes and traffic policies.
 
 use foldhash::HashMap;
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION, condition};
 
 use super::Case;
 use crate::explain::code::Code;
@@ -15,6 +16,10 @@ use crate::words::listed;
 const PROVISIONING_SECONDS: i64 = 600;
 const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 const SCHEDULER: &str = "service-control-plane.io/scheduler";
+const ANNOUNCER_REASONS: &str = "AddressConflict AnnouncerDegraded NoAdvertisement NoAnnouncer NoEligibleNode \
+    NoInterface NoLocalEndpoint";
+const ASSIGNMENT_REASONS: &str = "AddressExcluded AddressInUse AddressReserved InvalidRequest NoPool NotSelected \
+    OtherController OutsideOfPools PoolFull SharingConflict";
 
 /// By Service.
 pub(super) type References<'a> = HashMap<&'a Key, Vec<(&'a ObjectId, &'a Reference)>>;
@@ -40,7 +45,6 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     }
     found.extend(of_pools);
     found.extend(scheduler(case));
-    references(case, found);
     traffic_policies(case, found);
     if let Some(proxy) = case.service.labels.get(PROXY_NAME) {
         found.push(
@@ -72,8 +76,19 @@ fn scheduler(case: &Case<'_, '_>) -> Option<Finding> {
     })
 }
 
+/// Whether a warning Event reports an earlier state of a condition that is now true.
+fn is_superseded(case: &Case<'_, '_>, reason: &str) -> bool {
+    [(ANNOUNCED_CONDITION, ANNOUNCER_REASONS), (ASSIGNED_CONDITION, ASSIGNMENT_REASONS)].iter().any(
+        |(name, reasons)| {
+            reasons.split(' ').any(|own| own == reason)
+                && condition(case.object, name).is_some_and(|own| own.status == "True")
+        },
+    )
+}
+
 fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     let event = case.snapshot.warnings.get(&ObjectId::service(case.key));
+    let event = event.filter(|event| !is_superseded(case, &event.reason));
     let event =
         event.map(|event| format!("Last warning, at {}: {}: {}", event.time, event.reason, event.message));
     let has_address = case.explanation.addresses.iter().any(|address| address.role != "ClusterIP");
@@ -94,9 +109,9 @@ fn load_balancer(case: &Case<'_, '_>) -> Option<Finding> {
     )
 }
 
-fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+pub(super) fn references(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     let ports = || case.explanation.ports.iter().take(case.service.ports.len());
-    let references = case.lookup.references.get(case.key);
+    let references = case.lookup.references.get(case.key).filter(|_| !case.service.external_name);
     for (from, reference) in references.into_iter().flatten() {
         let name = &from.key.1;
         if from.kind == "StatefulSet" && case.lookup.advice && !case.explanation.service.headless {

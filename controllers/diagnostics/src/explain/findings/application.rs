@@ -38,14 +38,13 @@ impl<'s> Application<'s> {
 
     /// `pod web-1`, or the manifest that the pod is predicted from.
     pub(super) fn name(&self) -> String {
-        self.snapshot.describe_pod(self.namespace, self.pod)
+        self.snapshot.related.qualified(self.namespace, &self.snapshot.describe_pod(self.namespace, self.pod))
     }
 
     /// The manifest that the pod is predicted from, or else the pod.
     pub(super) fn id(&self) -> ObjectId {
-        let manifest = self.manifest().and_then(|manifest| manifest.split_once(' '));
-        let (kind, name) = manifest.unwrap_or(("Pod", &self.pod.name));
-        ObjectId::new(kind, self.namespace, name)
+        let of_manifest = self.manifest().map(|manifest| ObjectId::described(self.namespace, manifest));
+        of_manifest.unwrap_or_else(|| ObjectId::new("Pod", self.namespace, &self.pod.name))
     }
 
     fn manifest(&self) -> Option<&'s Text> {

@@ -41,7 +41,7 @@ pub(super) type Clients<'s> = HashMap<&'s Key, Vec<Client<'s>>>;
 pub(super) fn index<'s>(lookup: &Lookup<'s>) -> (Clients<'s>, Vec<(Application<'s>, &'s str)>) {
     let (mut clients, mut unresolved) = (Clients::default(), Vec::new());
     let mut resolved = HashMap::default();
-    for app in &lookup.applications {
+    for app in lookup.applications.iter().filter(|app| !lookup.snapshot.related.is_context(&app.id())) {
         for container in app.profile.containers.iter().chain(&app.profile.init_containers) {
             let configuration = app.configuration(container);
             for setting in configuration.settings() {
@@ -175,11 +175,10 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     });
     found.extend(distinct.map(|(_, finding)| finding).take(REPORTED));
     found.extend(peers(case, clients));
-    found.extend(deadlock(case));
 }
 
 /// An init container that waits for a Service which only its own workload serves.
-fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
+pub(super) fn deadlock(case: &Case<'_, '_>) -> Option<Finding> {
     let [app] = &case.applications[..] else { return None };
     let full_name = format!("{}.{}.svc.cluster.local.", case.key.1, case.key.0);
     let needs_ready_pod = case.explanation.service.headless && !case.service.publish_not_ready;

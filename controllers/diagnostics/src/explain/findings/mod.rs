@@ -17,7 +17,7 @@ mod endpoints;
 pub(crate) mod health;
 mod isolation;
 mod listeners;
-mod names;
+pub(super) mod names;
 mod pods;
 mod ports;
 mod selector;
@@ -188,7 +188,9 @@ impl<'s> Case<'_, 's> {
 
     /// `pod web-1`, or the manifest that the pod is predicted from.
     fn name_of(&self, pod: &Pod) -> String {
-        self.snapshot.describe_pod(&self.service.namespace, pod)
+        self.snapshot
+            .related
+            .qualified(&self.key.0, &self.snapshot.describe_pod(&self.service.namespace, pod))
     }
 }
 
@@ -226,8 +228,15 @@ pub(super) fn of_service(
         pods_known,
     };
 
+    let mut found = Vec::new();
+    // A reference is checked together with the object that makes it, but reported on the Service.
+    access::references(&case, &mut found);
+    clients::check(&case, &mut found);
+    if snapshot.related.is_context(&ObjectId::service(key)) {
+        return found;
+    }
     let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
-    let mut found: Vec<Finding> = of_manifest.map(|(finding, _)| finding.clone()).collect();
+    found.extend(of_manifest.map(|(finding, _)| finding.clone()));
     found.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
     if service.has_slices() {
         found.extend(selector::check(&case));
@@ -244,7 +253,7 @@ pub(super) fn of_service(
     found.extend(slices.filter(|(id, _)| !snapshot.related.is_from_file(id)).flat_map(|(_, found)| found));
     found.extend(health::misplaced(snapshot, key));
     access::check(&case, &mut found);
-    clients::check(&case, &mut found);
+    found.extend(clients::deadlock(&case));
     allocation::check(&case, &mut found);
     if lookup.advice {
         advice::check(&case, &mut found);

@@ -22,7 +22,7 @@ pub(super) struct Names<'a> {
 }
 
 /// The words of a name, except those that only say what kind of object it is.
-pub(super) fn words(name: &str) -> Vec<&str> {
+pub(crate) fn words(name: &str) -> Vec<&str> {
     let kinds = [
         "service",
         "svc",

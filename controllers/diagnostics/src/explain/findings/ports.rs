@@ -6,7 +6,7 @@
 use super::{Backends, Case, listeners};
 use crate::cache::{NamedPort, ServicePort, TargetPort};
 use crate::explain::code::Code;
-use crate::explain::details::spelt;
+use crate::explain::details::{describe_port, spelt};
 use crate::explain::report::Finding;
 use crate::target_ports;
 use crate::words::{counted, listed};
@@ -48,10 +48,9 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
         case.backends.iter().partition(|group| group.ports.iter().any(|declared| serves(port, declared)));
     let group = lacking.iter().find(|group| !group.ports.is_empty()).or(lacking.first())?;
     let (pod, protocol) = (case.name_of(group.example), port.protocol.name());
-    let describe = |port: &NamedPort| spelt(&port.name, &port.number.to_string(), port.protocol.name());
     let declared = match group.ports {
         [] => "no ports".to_owned(),
-        ports => format!("only {}", listed(ports.iter().map(describe))),
+        ports => format!("only {}", listed(ports.iter().map(describe_port))),
     };
     let count = |groups: &[&Backends<'_>]| groups.iter().map(|group| group.count).sum::<usize>();
     let share = format!("{} of {}", count(&lacking), counted(count(&lacking) + count(&having), "pod"));
@@ -67,7 +66,7 @@ fn mismatch(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Find
         }
         (TargetPort::Name(name), true, Some(other)) => Code::NamedPortMissing.problem(format!(
             "Port {number} is {protocol}, but {pod} declares its target port \"{name}\" as {}.",
-            describe(other)
+            describe_port(other)
         )),
         (TargetPort::Name(name), true, None) => Code::NamedPortMissing.problem(format!(
             "Port {number} targets the {protocol} port named \"{name}\", but {pod} declares {declared}."
@@ -123,12 +122,11 @@ fn shadowed(case: &Case<'_, '_>, port: &ServicePort) -> Option<Finding> {
 fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Finding> {
     let group = case.backends.first()?;
     let reached = group.ports.iter().find(|declared| serves(port, declared))?;
-    let describe = |port: &NamedPort| spelt(&port.name, &port.number.to_string(), port.protocol.name());
     let message = |why: &str| {
         format!(
             "Port {} targets {} of {}, {why}.",
             spelt(&port.name, &number.to_string(), port.protocol.name()),
-            describe(reached),
+            describe_port(reached),
             case.name_of(group.example)
         )
     };
@@ -158,7 +156,7 @@ fn crossed(case: &Case<'_, '_>, port: &ServicePort, number: i32) -> Option<Findi
         })
     };
     let swapped = case.service.ports.iter().any(|other| other.name == reached.name && serves(other, meant));
-    let message = message(&format!("which also has {}", describe(meant)));
+    let message = message(&format!("which also has {}", describe_port(meant)));
     if is_dedicated {
         None
     } else if swapped || is_auxiliary(&reached.name) != is_auxiliary(&port.name) {

@@ -34,8 +34,7 @@ struct Candidate<'a> {
 impl Candidate<'_> {
     /// The workload, or the pod if it is a stored one.
     fn id(&self) -> ObjectId {
-        let (kind, name) = self.description.split_once(' ').unwrap_or_default();
-        ObjectId::new(kind, self.namespace, name)
+        ObjectId::described(self.namespace, &self.description)
     }
 
     /// Whether it keeps running, but no Service selects it.
@@ -60,31 +59,17 @@ pub(super) struct LabelIndex<'a> {
 impl<'a> LabelIndex<'a> {
     fn new(snapshot: &'a Snapshot) -> Self {
         let mut index = Self::default();
+        let mut add = |namespace: &'a str, name: &'a str, description, labels, template| {
+            index.all.push(Candidate { namespace, name, description, labels, template, has_service: false });
+        };
         for (namespace, space) in &snapshot.index.namespaces {
             for (labels, mut pods) in space.pods.by_labels() {
                 let Some(pod) = pods.next() else { continue };
-                let description = snapshot.describe_pod(namespace, pod);
-                index.all.push(Candidate {
-                    namespace,
-                    name: &pod.name,
-                    description,
-                    labels,
-                    template: None,
-                    has_service: false,
-                });
+                add(namespace, &pod.name, snapshot.describe_pod(namespace, pod), labels, None);
             }
         }
-        for (id, template) in &snapshot.related.templates {
-            let ((namespace, name), labels) = (&id.key, &template.labels);
-            let description = format!("{} {name}", id.kind);
-            index.all.push(Candidate {
-                namespace,
-                name,
-                description,
-                labels,
-                template: Some(template),
-                has_service: false,
-            });
+        for (ObjectId { kind, key: (namespace, name) }, template) in &snapshot.related.templates {
+            add(namespace, name, format!("{kind} {name}"), &template.labels, Some(template));
         }
         index
             .all
@@ -164,7 +149,7 @@ pub(super) fn check(case: &Case<'_, '_>) -> Option<Finding> {
     let index: &LabelIndex<'_> = case.lookup.labels.get_or_init(|| LabelIndex::new(case.snapshot));
     let mut finding = match index.matching(&case.key.0, selector).first().map(|place| &index.all[*place]) {
         Some(Candidate { template: Some(template), description, .. }) => {
-            let finding = without_replicas(description, template);
+            let finding = without_replicas(&related.qualified(&case.key.0, description), template);
             if template.stored { finding } else { case.lacking(Absent::Autoscaler, finding) }
         }
         _ => without_match(case, index, selector)?,
@@ -195,16 +180,14 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     // Of equally good workloads, the one alongside the Service is the better evidence.
     let intended =
         typo.into_iter().chain(obvious).min_by_key(|(_, other)| !related.are_alongside(&id, &other.id()));
+    let describe = |other: &Candidate<'_>| related.qualified(other.namespace, &other.description);
     let hint = match intended.or(nearby.first()) {
         Some((0, other)) => {
             let labels = if other.labels.is_empty() { "no labels".to_owned() } else { pairs(other.labels) };
-            format!(
-                "No labels in the namespace are similar; for example, {} has {labels}.",
-                other.description
-            )
+            format!("No labels in the namespace are similar; for example, {} has {labels}.", describe(other))
         }
         Some((_, other)) => {
-            format!("The closest is {}, which {}.", other.description, differences(selector, other.labels))
+            format!("The closest is {}, which {}.", describe(other), differences(selector, other.labels))
         }
         None => format!("No pods or workloads were found in namespace {namespace}."),
     };
@@ -217,7 +200,7 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
     let elsewhere = index.anywhere(selector).filter(|other| case.pods_known || other.lacks_service());
     if let Some(other) = elsewhere.filter(|_| best_fit < Fit::Certain || case.snapshot.knows(Kind::Pod)) {
         let hint = intended.map(|_| format!(" {hint}")).unwrap_or_default();
-        let workload = &other.description;
+        let workload = describe(other);
         let place = other.namespace;
         let cause =
             format!("It matches {workload} in namespace {place}, but the Service is in {namespace}.{hint}");
@@ -233,13 +216,10 @@ fn without_match(case: &Case<'_, '_>, index: &LabelIndex<'_>, selector: &Labels)
         };
         return lacking(best_fit.max(others_fit), Code::NoPods.problem(cause).with_fix(Fix::SameNamespace));
     }
-    if let Some((_, other)) = intended.or(nearby.first()).filter(|_| case.is_new() || !case.pods_known) {
-        if labels_itself(case, selector, other) {
-            return unverified(format!("{hint} The application may set that label at run time."));
-        }
-        if related.is_ambiguous(&other.id(), &id) {
-            return unverified(format!("{hint} Other files define that workload with other labels."));
-        }
+    if let Some((_, other)) = intended.or(nearby.first()).filter(|_| case.is_new() || !case.pods_known)
+        && labels_itself(case, selector, other)
+    {
+        return unverified(format!("{hint} The application may set that label at run time."));
     }
     if (intended.is_none() && !case.pods_known)
         || nearby.iter().any(|(_, other)| is_rejected_for_labels(case, selector, other))

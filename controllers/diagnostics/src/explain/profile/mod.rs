@@ -43,9 +43,9 @@ pub(crate) struct Container {
     pub probes: Vec<Probe>,
     pub identical_probes: bool,
     pub program: Program,
-    settings: Settings,
+    pub settings: Settings,
     /// The ConfigMaps that it reads: a name, and a key unless it reads all.
-    config_maps: Vec<(String, Option<String>)>,
+    pub config_maps: Vec<(String, Option<String>)>,
 }
 
 /// What a container runs.
@@ -79,7 +79,7 @@ pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
@@ -218,10 +218,6 @@ impl Container {
     /// Whether it reads one of these ConfigMaps.
     pub(crate) fn reads_any(&self, namespace: &str, maps: &ConfigMaps) -> bool {
         self.config_maps.iter().any(|(name, _)| maps.contains_key(&(namespace.to_owned(), name.clone())))
-    }
-
-    pub(crate) fn own_settings(&self) -> &Settings {
-        &self.settings
     }
 
     pub(crate) fn probes_port(&self, port: u16) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! These are heuristics over free text. Values may hold credentials, so only hosts and port numbers are kept.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most settings used of one container or ConfigMap key.
 pub(super) const MAX_SETTINGS: usize = 200;
@@ -83,6 +83,27 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 }
 
 impl Settings {
+    /// The settings under each key of a ConfigMap.
+    pub(crate) fn of_config_map(object: &serde_json::Value) -> BTreeMap<String, Self> {
+        let mut all: BTreeMap<String, Self> = BTreeMap::new();
+        for (name, text) in object["data"].as_object().into_iter().flatten() {
+            all.entry(name.clone()).or_default().read_value(name, text.as_str().unwrap_or_default());
+        }
+        all
+    }
+
+    /// The namespace and name of each Service that a host could stand for, for a pod in the namespace `home`.
+    pub(crate) fn services(&self, home: &str) -> Vec<(String, String)> {
+        let mut keys = Vec::new();
+        for setting in &self.found {
+            let Meaning::Remote { host, .. } = &setting.meaning else { continue };
+            // The name of a pod may precede that of the Service.
+            let names = host.split('.').take(2);
+            keys.extend(names.clone().map(|name| (home, name)).chain(host.split('.').skip(1).zip(names)));
+        }
+        keys.into_iter().map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).collect()
+    }
+
     /// Reads an environment variable or a key of a ConfigMap, which may be a whole file.
     pub(crate) fn read_value(&mut self, name: &str, text: &str) {
         if name.len() > MAX_NAME || !self.read_numbers(text) {
@@ -197,8 +218,12 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
     // Smaller numbers are more often versions, as in `postgres:16`.
     let port = port_text.parse().ok().filter(|port| *port > 20);
     if matches!(host, "" | "0.0.0.0" | "*" | "+") {
-        return port
-            .map(|port| (Meaning::Port { main: !any(SIDE_KEYS, |side| key.contains(side)) }, Some(port)));
+        // Any other key, such as `--console-address`, may be for one of several listeners.
+        let is_general = key.len() <= 1
+            || [BIND_KEYS, PORT_KEYS, "http"].iter().any(|keys| any(keys, |known| known == key))
+            || any("bind listen", |word| key.contains(word));
+        let main = is_general && !any(SIDE_KEYS, |side| key.contains(side));
+        return port.map(|port| (Meaning::Port { main }, Some(port)));
     }
     if is_loopback(host) {
         let binds = any(BIND_KEYS, |known| known == key)

@@ -30,7 +30,7 @@ impl Snapshot {
     /// The reason to give [`Self::miss`] for a kind that the cluster does not have.
     pub const NOT_SERVED: &'static str = "the server does not have this kind";
 
-    pub(crate) fn selected_pods<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Arc<Pod>> {
+    pub(crate) fn selected_pods<'a>(&'a self, service: &Service) -> impl Iterator<Item = &'a Arc<Pod>> {
         let space = self.index.namespace(&service.namespace);
         space.into_iter().flat_map(|space| space.pods.pods_of(&service.name))
     }
@@ -176,7 +176,8 @@ impl Snapshot {
     /// Whether a Service has the type LoadBalancer.
     #[must_use]
     pub fn has_load_balancers(&self) -> bool {
-        self.services.values().any(is_load_balancer)
+        let mut all = self.services.iter();
+        all.any(|(key, own)| is_load_balancer(own) && !self.related.is_context(&ObjectId::service(key)))
     }
 
     /// Whether a manifest defines a ServicePool or a NodePortRange, whose rules apply to every namespace.

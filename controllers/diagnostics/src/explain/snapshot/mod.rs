@@ -15,15 +15,15 @@ use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use serde::de::DeserializeOwned;
 use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
-use service_api::labels::{Requirement, Selector};
+use service_api::labels::Selector;
 use service_api::service::{cluster_ips, fill_cluster_ips, ports, spec_of};
 
 pub(crate) use self::evidence::is_redacted;
 pub(crate) use self::pods::declared_ports;
 use super::claims;
-use super::details::{EventSeen, ForeignSlice, History, PodDetail};
+use super::details::{ForeignSlice, PodDetail};
 use super::kind::Kind;
-use super::related::{Key, ObjectId, Related};
+use super::related::{Key, ObjectId, Related, selects};
 use super::report::EventFacts;
 use super::wire::{EventWire, HistoryWire};
 use crate::cache::{Interners, Pod, label};
@@ -38,7 +38,7 @@ use crate::subsets::{Subset, SubsetAddress};
 use crate::text::{Labels, Text};
 
 /// The subject of an explanation, which decides how much of each object is kept.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Subject {
     /// A Service.
     Service {
@@ -77,6 +77,7 @@ pub enum Subject {
         selector: Selector,
     },
     /// All Services, with the objects that the controllers would write for them.
+    #[default]
     All,
 }
 
@@ -98,6 +99,10 @@ impl Subject {
         self.namespace().is_none_or(|own| own == namespace)
     }
 
+    fn is_address(&self, text: &str) -> bool {
+        matches!(self, Self::Address(ip) if text.parse() == Ok(*ip))
+    }
+
     /// Whether the subject includes Services.
     pub(crate) fn is_of_services(&self) -> bool {
         matches!(self, Self::Service { .. } | Self::Selected { kind: Kind::Service, .. })
@@ -116,7 +121,7 @@ impl Subject {
 pub(super) type Told = (String, String);
 
 /// The state of a cluster, limited to the objects and details that the subject needs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the input")]
 pub struct Snapshot {
     pub(super) subject: Subject,
@@ -129,12 +134,14 @@ pub struct Snapshot {
     pub(super) foreign: BTreeMap<(String, String), ForeignSlice>,
     pub(super) subsets: BTreeMap<(String, String), Vec<Subset>>,
     /// The history of changes, keyed by the object that it describes and by the kind and name of the changed object.
-    pub(super) histories: BTreeMap<(Told, String), History>,
+    pub(super) histories: BTreeMap<(Told, String), HistoryWire>,
     pub(super) events: BTreeMap<Told, Vec<EventFacts>>,
     /// The latest warning Event of each pod, and of each Service or its Endpoints.
     pub(super) warnings: BTreeMap<ObjectId, EventFacts>,
     /// The names of the slices in `foreign`, by Service.
     pub(super) foreign_of: BTreeMap<Key, BTreeSet<String>>,
+    /// The EndpointSlices and Endpoints that list the subject, if that is an address, by Service.
+    pub(super) listed_in: BTreeMap<Key, String>,
     pub(crate) related: Related,
     pub(crate) health: health::Health,
     /// When the input was finished, in seconds since 1970.
@@ -164,36 +171,7 @@ impl Snapshot {
     /// Creates an empty snapshot.
     #[must_use]
     pub fn new(subject: Subject) -> Self {
-        Self {
-            service_details: subject.is_of_services(),
-            subject,
-            warnings: BTreeMap::new(),
-            foreign_of: BTreeMap::new(),
-            related: Related::default(),
-            health: health::Health::default(),
-            now: 0,
-            published_in: BTreeSet::new(),
-            has_redacted_pods: false,
-            lists_services: false,
-            replicas: pods::Replicas::default(),
-            deferred: None,
-            of_server: false,
-            index: Index::default(),
-            services: BTreeMap::new(),
-            pods: BTreeMap::new(),
-            foreign: BTreeMap::new(),
-            subsets: BTreeMap::new(),
-            histories: BTreeMap::new(),
-            events: BTreeMap::new(),
-            cidrs: Vec::new(),
-            addresses: BTreeMap::new(),
-            node_ports: BTreeMap::new(),
-            port_ranges: Vec::new(),
-            pools: Vec::new(),
-            pool_names: BTreeSet::new(),
-            known: BTreeSet::new(),
-            unknown: BTreeMap::new(),
-        }
+        Self { service_details: subject.is_of_services(), subject, ..Self::default() }
     }
 
     /// Creates an empty snapshot for objects from an API server, which omit no fields.
@@ -251,15 +229,8 @@ impl Snapshot {
             return meets.map(|((_, name), _)| name.clone()).collect();
         }
         let Some(space) = self.index.namespace(namespace) else { return Vec::new() };
-        let mut found = Vec::new();
-        for name in space.pods.names() {
-            let Some((_, labels)) = space.pods.get(name) else { continue };
-            let meets =
-                |requirement: &Requirement| requirement.holds(labels.get(&requirement.key).map(|v| &**v));
-            if selector.requirements.iter().all(meets) {
-                found.push(name.to_string());
-            }
-        }
+        let matching = space.pods.by_labels().filter(|(labels, _)| selects(selector, labels));
+        let mut found: Vec<_> = matching.flat_map(|(_, pods)| pods).map(|pod| pod.name.to_string()).collect();
         found.sort();
         found
     }
@@ -399,6 +370,9 @@ impl Snapshot {
             }
             _ => {}
         }
+        if wire.endpoints.iter().flat_map(|own| &own.addresses).any(|ip| self.subject.is_address(ip)) {
+            self.listed_in.insert((key.0.clone(), service.to_owned()), format!("EndpointSlice {}", key.1));
+        }
         self.health.add_slice(&wire, service, json);
         if crate::cache::keeper(meta).is_none() {
             self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
@@ -423,6 +397,11 @@ impl Snapshot {
         let key = (meta.namespace.clone(), meta.name.clone());
         let subsets = wire.subsets.iter().map(|subset| routing(subset, &mut self.index.shared));
         self.subsets.insert(key.clone(), subsets.collect());
+        let mut addresses =
+            wire.subsets.iter().flat_map(|own| own.addresses.iter().chain(&own.not_ready_addresses));
+        if addresses.any(|address| self.subject.is_address(&address.ip)) {
+            self.listed_in.insert(key.clone(), format!("Endpoints {}", key.1));
+        }
         self.health.add_endpoints(&wire);
         if self.service_details {
             self.remember((&key.0, &key.1), "Endpoints", &key.1, json)?;
@@ -448,7 +427,7 @@ impl Snapshot {
             return Ok(());
         }
         let own_name = std::mem::take(&mut wire.metadata.name);
-        let EventSeen(event) = wire.into();
+        let event = EventFacts::from(wire);
         let key = (if kind == "ServiceCIDR" { String::new() } else { object.namespace }, object.name);
         if object.kind == "EndpointSlice" {
             let event = health::SliceEvent { name: own_name, slice_uid: object.uid, facts: event.clone() };
@@ -503,7 +482,7 @@ impl Snapshot {
     ) -> Result<(), serde_json::Error> {
         let wire: HistoryWire = partial::metadata(json)?;
         let told = (namespace.to_owned(), told.to_owned());
-        self.histories.insert((told, format!("{kind} {name}")), wire.into());
+        self.histories.insert((told, format!("{kind} {name}")), wire);
         Ok(())
     }
 }

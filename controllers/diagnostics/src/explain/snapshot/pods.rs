@@ -5,7 +5,6 @@ use std::sync::{Arc, LazyLock};
 
 use memchr::memmem::Finder;
 use serde::Deserialize;
-use service_api::labels::Requirement;
 
 use super::evidence::is_redacted;
 use super::{Snapshot, Subject, read};
@@ -151,21 +150,17 @@ impl Snapshot {
         let asked = match &self.subject {
             Subject::Pod { name, .. } => *name == wire.metadata.name,
             Subject::Selected { kind: Kind::Pod, selector, .. } => {
-                let value = |key: &str| wire.metadata.labels.0.iter().find(|(own, _)| own == key);
-                let meets = |requirement: &Requirement| {
-                    requirement.holds(value(&requirement.key).map(|(_, value)| value.as_str()))
-                };
-                selector.requirements.iter().all(meets)
+                selector.matches(&wire.metadata.labels.0.iter().cloned().collect())
             }
             _ => false,
         };
         if !ready || asked {
-            let detail: PodDetailWire = read(json)?;
             let key = (wire.metadata.namespace.clone(), wire.metadata.name.clone());
             if asked {
                 self.remember((&key.0, &key.1), "Pod", &key.1, json)?;
             }
-            self.pods.insert(key, PodDetail::from(detail));
+            // A status that was edited beyond repair only makes the explanation less specific.
+            self.pods.extend(read::<PodDetailWire>(json).map(|detail| (key, PodDetail::from(detail))));
         }
         Ok(())
     }

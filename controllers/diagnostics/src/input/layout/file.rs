@@ -1,48 +1,36 @@
-//! The outline of one file: the objects that it defines, and where it says that other files are applied.
+//! Where a file is in a repository, and the environment that its path names.
 
 use std::path::{Component, Path};
 
-use serde_json::Value;
+/// Folders whose subfolders are environments.
+const PARENTS: [&str; 4] = ["clusters", "environments", "envs", "overlays"];
 
-use crate::explain::pools::{PoolObjects, has_placeholder};
-use crate::explain::profile::items;
-use crate::explain::related::ObjectId;
-use crate::input::{Object, Stamp, references, workload};
-use crate::objects::partial;
-
-/// A folder that Argo CD or Flux applies, and its namespace.
-pub(super) type Destination = (Vec<String>, String);
-
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct File {
     pub name: String,
     pub path: Vec<String>,
     pub is_rendered: bool,
-    pub definitions: Vec<Definition>,
-    pub destinations: Vec<Destination>,
-    /// Whether any manifest has no namespace.
-    pub omits_namespace: bool,
+    pub environment: Option<String>,
+    /// The namespace that the repository suggests for objects without one, and whether it is a guess.
+    pub namespace: Option<(String, bool)>,
 }
 
-/// A manifest that findings depend on.
-#[derive(Debug)]
-pub(super) struct Definition {
-    pub id: ObjectId,
-    pub line: usize,
-    pub omits_namespace: bool,
-    /// Whether it is a Service or a workload.
-    pub is_central: bool,
-    /// A Service's selector or a workload's pod labels, in JSON.
-    pub labels: String,
-    /// The `spec` or `data` of any other kind, in JSON.
-    pub content: String,
-    pub node_ports: Vec<u64>,
-    pub service_type: String,
-}
+impl File {
+    pub(super) fn folder(&self) -> &[String] {
+        self.path.split_last().map_or(&[], |(_, folder)| folder)
+    }
 
-/// The sources of an Argo CD Application.
-pub(super) fn sources(spec: &Value) -> impl Iterator<Item = &Value> {
-    items(&spec["sources"]).iter().chain(spec.get("source"))
+    /// Whether the two files may be applied to the same cluster.
+    pub(super) fn sees(&self, other: &Self) -> bool {
+        self.environment.is_none() || other.environment.is_none() || self.environment == other.environment
+    }
+
+    /// Greatest for the file itself, then for its folder, its subfolders and each enclosing folder in turn.
+    pub(super) fn closeness(&self, other: &Self) -> (usize, bool, bool) {
+        let shared = self.path.iter().zip(&other.path).take_while(|(own, others)| own == others).count();
+        let same_environment = self.environment.is_some() && self.environment == other.environment;
+        (shared, self.folder() == other.folder(), same_environment)
+    }
 }
 
 pub(super) fn components(path: &str) -> Vec<String> {
@@ -50,82 +38,25 @@ pub(super) fn components(path: &str) -> Vec<String> {
     parts.map(|part| part.as_os_str().to_string_lossy().into_owned()).collect()
 }
 
-impl File {
-    pub(super) fn new(name: &str, is_rendered: bool) -> Self {
-        Self {
-            name: name.to_owned(),
-            path: components(name),
-            is_rendered,
-            definitions: Vec::new(),
-            destinations: Vec::new(),
-            omits_namespace: false,
-        }
+/// Gives each file the first environment that its path names. The folders that contain all files do not count.
+pub(super) fn assign_environments(files: &mut [File]) {
+    let root = files.iter().map(|file| file.closeness(&files[0]).0).min().unwrap_or_default();
+    for file in files {
+        file.environment = (root..file.path.len()).find_map(|depth| environment(&file.path, depth));
     }
+}
 
-    /// Adds an object, and returns whether it is a stored one. Those come from one cluster, so they never conflict.
-    pub(super) fn add(&mut self, object: Object<'_>) -> bool {
-        let stamp: Stamp = partial::metadata(object.json).unwrap_or_default();
-        if stamp.uid.is_some() {
-            return true;
-        }
-        let Object { group, kind, .. } = object;
-        let namespace = stamp.namespace.unwrap_or_default();
-        let omits_namespace = namespace.is_empty() && !references::is_cluster_scoped(kind);
-        self.omits_namespace |= omits_namespace;
-        let is_service = (group, kind) == ("", "Service");
-        let is_central = is_service || workload::KINDS.contains(&kind) || matches!(kind, "Pod" | "Rollout");
-        let is_used = references::is_read(group, kind)
-            || PoolObjects::reads(group, kind)
-            || matches!(kind, "ConfigMap" | "Endpoints" | "EndpointSlice" | "ServicePool" | "NodePortRange");
-        if !is_central && !is_used && !matches!(kind, "Application" | "Kustomization") {
-            return false;
-        }
-        let value: Value = serde_json::from_slice(object.json).unwrap_or_default();
-        let spec = &value["spec"];
-        if !is_central && !is_used {
-            self.add_destinations(spec);
-        } else if let Some(name) = value["metadata"]["name"].as_str() {
-            let template = workload::template_path(kind).iter().fold(&value, |value, name| &value[name]);
-            let labels = if is_service { &spec["selector"] } else { &template["metadata"]["labels"] };
-            let content = ["spec", "data", "subsets", "endpoints"].iter().find_map(|field| value.get(field));
-            self.definitions.push(Definition {
-                id: ObjectId::new(kind, &namespace, name),
-                line: object.line,
-                omits_namespace,
-                is_central,
-                labels: labels.to_string(),
-                content: content.filter(|_| !is_central).map(Value::to_string).unwrap_or_default(),
-                service_type: spec["type"].as_str().unwrap_or_default().to_owned(),
-                node_ports: items(&spec["ports"])
-                    .iter()
-                    .filter_map(|port| port["nodePort"].as_u64())
-                    .collect(),
-            });
-        }
-        false
-    }
-
-    /// Reads an Argo CD Application or a Flux Kustomization.
-    fn add_destinations(&mut self, spec: &Value) {
-        let namespace = spec["destination"]["namespace"].as_str().or(spec["targetNamespace"].as_str());
-        let Some(namespace) = namespace.filter(|name| !name.is_empty() && !has_placeholder(name)) else {
-            return;
-        };
-        let paths = sources(spec).chain([spec]).filter_map(|source| source["path"].as_str());
-        self.destinations
-            .extend(paths.map(|path| (components(path.trim_matches('/')), namespace.to_owned())));
-    }
-
-    /// The namespaces that its Services and workloads name.
-    pub(super) fn named_namespaces(&self) -> impl Iterator<Item = &String> {
-        let naming = self.definitions.iter().filter(|own| own.is_central && !own.omits_namespace);
-        naming.map(|own| &own.id.key.0)
-    }
-
-    /// Puts the objects without a namespace into one.
-    pub(super) fn place(&mut self, namespace: &str) {
-        for definition in self.definitions.iter_mut().filter(|own| own.omits_namespace) {
-            namespace.clone_into(&mut definition.id.key.0);
-        }
-    }
+fn environment(path: &[String], depth: usize) -> Option<String> {
+    let name = path[depth].as_str();
+    let known = name.split(['-', '_', '.']).find_map(|word| match word {
+        "dev" | "development" => Some("dev"),
+        "stage" | "staging" | "stg" => Some("staging"),
+        "prd" | "prod" | "production" => Some("prod"),
+        "qa" | "uat" => Some(word),
+        _ => None,
+    });
+    let is_listed = (1..path.len() - 1).contains(&depth)
+        && PARENTS.contains(&path[depth - 1].as_str())
+        && !matches!(name, "base" | "common" | "shared");
+    known.or(is_listed.then_some(name)).map(ToOwned::to_owned)
 }

@@ -1,75 +1,67 @@
-//! Decides which files of a repository are checked together, and in which namespace.
+//! Decides with which other objects, and in which namespace, each object of a repository is checked.
 //!
-//! Files are checked together unless they define the same objects or are named after different environments. A rendered
-//! kustomization counts as one file.
+//! A repository may define an object several times, but the rules read a snapshot that has each object once. So each
+//! snapshot gets some objects to check, and the definitions that the index resolves their references to.
 
+mod definition;
 mod file;
-mod grouping;
+mod index;
+pub(super) mod namespaces;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
+use foldhash::quality::FixedState;
 use foldhash::{HashMap, HashSet};
 use serde_json::Value;
 
-use self::file::{Definition, Destination, File, components, sources};
-use self::grouping::{Group, Keys, environment};
-use super::{Input, Object};
+use self::definition::{Definition, Role};
+use self::file::File;
+use self::index::Index;
+use super::{Input, Object, identify, references};
 use crate::explain::code::Code;
 use crate::explain::fix::Fix;
-use crate::explain::related::ObjectId;
+use crate::explain::profile::{items, text};
+use crate::explain::related::{ObjectId, View};
 use crate::explain::report::Finding;
 use crate::words::listed;
 
-/// An input with more stored objects than this is a dump of one cluster, which is never divided.
+/// An input with more stored objects than this is a dump of one cluster, which needs no index.
 const MAX_STORED: usize = 1000;
-/// The most sets that get the files which all environments share. This keeps the cost linear.
-const SETS_WITH_CONTEXT: usize = 8;
 
-/// Paths from the repository's root, as their components.
-pub(super) type Folders = HashSet<Vec<String>>;
-
-/// Whether an Argo CD Application applies nothing but plain files or kustomizations in these folders.
-pub(super) fn applies_only(spec: &Value, folders: &Folders) -> bool {
-    let is_local = |source: &Value| {
-        ["chart", "helm", "plugin"].iter().all(|field| source[field].is_null())
-            && source["path"]
-                .as_str()
-                .is_some_and(|path| folders.contains(&components(path.trim_matches('/'))))
-    };
-    sources(spec).next().is_some() && sources(spec).all(is_local)
-}
-
-/// The files of an input, and an outline of their objects.
+/// The files of an input, and the objects that they define.
 #[derive(Debug, Default)]
 pub struct Layout {
     files: Vec<File>,
     positions: HashMap<String, usize>,
+    definitions: Vec<Definition>,
     stored: usize,
 }
 
-/// Files that are checked together.
+/// The contents of one snapshot: objects to check, and the definitions that they refer to.
 #[derive(Debug, Default)]
 pub struct Set {
-    /// In the order of the input.
+    objects: Vec<usize>,
     files: Vec<String>,
-    /// The files that belong to another set, and are here because other objects may refer to theirs.
-    context: HashSet<String>,
-    /// By file, the namespace of objects that have none, and whether it is a guess.
-    namespaces: HashMap<String, (String, bool)>,
-    /// See `Related::unambiguous_within`.
-    unambiguous_within: HashMap<ObjectId, PathBuf>,
+    /// The fingerprints of the objects, unless they are the whole input.
+    members: Option<HashSet<u64>>,
+    view: View,
     findings: Vec<(ObjectId, Finding)>,
+    /// By file, the namespace of objects that have none, and whether it is a guess.
+    pub(super) namespaces: HashMap<String, (String, bool)>,
     /// The folders that Argo CD or Flux applies, and that the input has.
-    local_folders: Arc<Folders>,
-    has_alternatives: bool,
-    /// Whether files in other sets may be for the same cluster.
-    is_partial: bool,
+    pub(super) local_folders: Arc<namespaces::Folders>,
 }
 
 impl Set {
-    /// The files whose objects to add, in order.
+    /// The objects to add, as positions among those given to [`Layout::add`].
+    #[must_use]
+    pub fn objects(&self) -> &[usize] {
+        &self.objects
+    }
+
+    /// The files that have those objects. An [`Input`] skips their other objects.
     #[must_use]
     pub fn files(&self) -> &[String] {
         &self.files
@@ -78,34 +70,59 @@ impl Set {
     /// Whether it is the whole input, as an [`Input`] reads it without [`Input::arrange`].
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        !self.has_alternatives && self.namespaces.is_empty() && self.local_folders.is_empty()
+        self.members.is_none() && self.namespaces.is_empty() && self.local_folders.is_empty()
     }
+
+    pub(super) fn contains(&self, Object { file, json, .. }: Object<'_>) -> bool {
+        file.is_empty() || self.members.as_ref().is_none_or(|all| all.contains(&fingerprint(file, json)))
+    }
+}
+
+fn fingerprint(file: &str, json: &[u8]) -> u64 {
+    FixedState::default().hash_one((file, json))
 }
 
 impl Input {
     /// Prepares for the objects of a set.
-    pub fn arrange(&mut self, set: Set) {
-        self.namespaces = set.namespaces;
-        self.local_folders = set.local_folders;
-        let related = &mut self.snapshot.related;
-        related.context = set.context;
-        related.unambiguous_within = set.unambiguous_within;
-        related.is_partial = set.is_partial;
-        for (id, finding) in set.findings {
-            related.report(id, finding);
+    pub fn arrange(&mut self, mut set: Set) {
+        self.snapshot.related.view = std::mem::take(&mut set.view);
+        for (id, finding) in set.findings.drain(..) {
+            self.snapshot.related.report(id, finding);
         }
+        self.set = set;
     }
+}
+
+/// The definitions for one [`Set`].
+#[derive(Default)]
+struct Selection {
+    subjects: Vec<usize>,
+    targets: Vec<usize>,
+    view: View,
 }
 
 impl Layout {
     /// Adds an object of a file. `is_rendered` says that the file is a kustomization.
     pub fn add(&mut self, object: Object<'_>, is_rendered: bool) {
-        let position = self.positions.get(object.file).copied().unwrap_or_else(|| {
-            self.positions.insert(object.file.to_owned(), self.files.len());
-            self.files.push(File::new(object.file, is_rendered));
+        let file = *self.positions.entry(object.file.to_owned()).or_insert_with_key(|name| {
+            let path = file::components(name);
+            self.files.push(File { name: name.clone(), path, is_rendered, ..File::default() });
             self.files.len() - 1
         });
-        self.stored += usize::from(self.files[position].add(object));
+        let value: Value = serde_json::from_slice(object.json).unwrap_or_default();
+        let id = identify(object.kind, &value, "");
+        let is_stored = !text(&value["metadata"]["uid"]).is_empty();
+        self.stored += usize::from(is_stored);
+        self.definitions.push(Definition {
+            omits_namespace: id.key.0.is_empty() && !references::is_cluster_scoped(object.kind),
+            id,
+            role: Role::of(object.group, object.kind, &value),
+            file,
+            line: object.line,
+            is_stored,
+            json: object.json.to_vec(),
+            digest: FixedState::default().hash_one(&value),
+        });
     }
 
     /// Whether the input is a dump, so that there is no need to add its other objects.
@@ -114,168 +131,176 @@ impl Layout {
         self.stored > MAX_STORED
     }
 
-    /// Divides the files. Objects without a namespace are in `namespace`, unless it was not chosen by the user and the
-    /// files suggest another.
+    /// Resolves the references. Objects without a namespace are in `namespace`, unless it was not chosen by the user and
+    /// the files suggest another.
     #[must_use]
     pub fn sets(mut self, namespace: &str, is_chosen: bool) -> Vec<Set> {
-        let applied = self.applied_folders();
-        let local_folders: Arc<Folders> =
-            Arc::new(applied.values().map(|(folder, _)| folder.clone()).collect());
-        let namespaces = if is_chosen { HashMap::default() } else { self.namespaces(&applied) };
-        for file in &mut self.files {
-            file.place(namespaces.get(&file.name).map_or(namespace, |(own, _)| own));
-        }
-        let keys = Keys::of(&self.files);
-        let groups = grouping::groups(&self.files, &keys);
-        let common: Vec<usize> = (0..self.files.len()).filter(|file| keys.is_common(*file)).collect();
-        let mut definitions: BTreeMap<&ObjectId, Vec<Place<'_>>> = BTreeMap::new();
-        for file in &self.files {
-            for definition in &file.definitions {
-                definitions.entry(&definition.id).or_default().push((file, definition));
-            }
-        }
-        let facts = Facts::of(&definitions);
-        let set = |(number, group): (usize, &Group)| {
-            let own: BTreeSet<usize> = group.files.iter().copied().collect();
-            let context = if number < SETS_WITH_CONTEXT { &common[..] } else { &[] };
-            let has_alternatives = groups.len() > 1;
-            let mut set = Set {
-                has_alternatives,
-                is_partial: has_alternatives && (group.environment.is_none() || number >= SETS_WITH_CONTEXT),
-                local_folders: Arc::clone(&local_folders),
-                ..Set::default()
-            };
-            for position in own.iter().chain(context).collect::<BTreeSet<_>>() {
-                let file = &self.files[*position];
-                set.files.push(file.name.clone());
-                let namespace = namespaces.get(&file.name);
-                set.namespaces.extend(namespace.map(|namespace| (file.name.clone(), namespace.clone())));
-                if own.contains(position) {
-                    facts.add_to(&mut set, file);
-                    set.findings.extend(namespace.and_then(|namespace| omitted_namespace(file, namespace)));
-                } else {
-                    set.context.insert(file.name.clone());
-                }
-            }
-            set
+        file::assign_environments(&mut self.files);
+        let folders =
+            Arc::new(namespaces::assign(&mut self.files, &mut self.definitions, namespace, is_chosen));
+        let (objects, findings) = (self.objects(), self.findings());
+        let is_whole = self.is_one_cluster(&objects);
+        let selections = if is_whole {
+            vec![Selection { subjects: (0..objects.len()).collect(), ..Selection::default() }]
+        } else {
+            self.select(&objects)
         };
-        groups.iter().enumerate().map(set).collect()
-    }
-
-    /// By file, the innermost folder around it that Argo CD or Flux applies, and the namespace for that folder.
-    fn applied_folders(&self) -> HashMap<&String, &Destination> {
-        let mut destinations: HashMap<&[String], &Destination> = HashMap::default();
-        for destination in self.files.iter().flat_map(|file| &file.destinations) {
-            destinations.entry(&destination.0).or_insert(destination);
-        }
-        let applied = self.files.iter().filter(|_| !destinations.is_empty()).filter_map(|file| {
-            // A path in an Application starts at the repository's root, which may be anywhere in the file's path.
-            let mut parts = (1..file.path.len()).rev().flat_map(|end| (0..end).map(move |start| start..end));
-            Some((&file.name, *parts.find_map(|part| destinations.get(&file.path[part]))?))
-        });
-        applied.collect()
-    }
-
-    /// The namespace that Argo CD or Flux applies a file to, or else the only one that its folder names.
-    fn namespaces(&self, applied: &HashMap<&String, &Destination>) -> HashMap<String, (String, bool)> {
-        let mut by_folder: HashMap<Option<&Path>, BTreeSet<&String>> = HashMap::default();
-        for file in &self.files {
-            by_folder.entry(Path::new(&file.name).parent()).or_default().extend(file.named_namespaces());
-        }
-        let of_file = |file: &File| {
-            if let Some((_, namespace)) = applied.get(&file.name) {
-                return Some((namespace.clone(), false));
+        let set = |Selection { subjects, targets, mut view }| {
+            let file = |own: &usize| &self.files[self.definitions[*own].file];
+            let mut all = [&subjects[..], &targets].concat();
+            // Copies of a Service take the place of the first, so the same Service loses a conflict in every set.
+            all.sort_by_key(|own| (objects[*own], *own));
+            all.dedup();
+            view.context = targets.iter().map(|own| file(own).name.clone()).collect();
+            for own in &subjects {
+                view.context.remove(&file(own).name);
             }
-            let named = by_folder.get(&Path::new(&file.name).parent()).filter(|named| named.len() == 1)?;
-            let only = named.first().filter(|only| !matches!(only.as_str(), "default" | "kube-system"))?;
-            Some(((*only).clone(), true))
+            let files: BTreeSet<usize> = all.iter().map(|own| self.definitions[*own].file).collect();
+            let files = files.iter().map(|own| &self.files[*own]);
+            let members = all.iter().map(|own| fingerprint(&file(own).name, &self.definitions[*own].json));
+            Set {
+                members: (!is_whole).then(|| members.collect()),
+                objects: all,
+                files: files.clone().map(|file| file.name.clone()).collect(),
+                view,
+                findings: subjects.iter().filter_map(|own| findings.get(own)).flatten().cloned().collect(),
+                namespaces: files
+                    .filter_map(|file| Some((file.name.clone(), file.namespace.clone()?)))
+                    .collect(),
+                local_folders: Arc::clone(&folders),
+            }
         };
-        let omitting = self.files.iter().filter(|file| file.omits_namespace);
-        omitting.filter_map(|file| Some((file.name.clone(), of_file(file)?))).collect()
+        selections.into_iter().filter(|own| !own.subjects.is_empty()).map(set).collect()
     }
-}
 
-type Place<'a> = (&'a File, &'a Definition);
+    /// For each definition, the position of the first one to which it is an alternative, or else its own.
+    fn objects(&self) -> Vec<usize> {
+        let (mut first, mut exposed) = (HashMap::default(), HashMap::default());
+        let object = |position: usize| {
+            let own = &self.definitions[position];
+            if matches!(own.role, Role::Ambient | Role::Unrelated) {
+                return position;
+            }
+            // A manifest is applied on top of a stored object, so it is no alternative to it.
+            *first.entry((&own.id, own.is_stored)).or_insert_with(|| {
+                // Services of different types that expose the same pods on the same node port are variants of one.
+                let value = if own.role == Role::Service { own.value() } else { Value::Null };
+                let spec = &value["spec"];
+                let mut ports = items(&spec["ports"]).iter().filter_map(|port| port["nodePort"].as_u64());
+                let variant = ports.find_map(|port| {
+                    let key = (&own.id.key.0, own.is_stored, spec["selector"].clone(), port);
+                    let (other, its_type) = exposed.entry(key).or_insert((position, spec["type"].clone()));
+                    (*its_type != spec["type"]).then_some(*other)
+                });
+                variant.unwrap_or(position)
+            })
+        };
+        (0..self.definitions.len()).map(object).collect()
+    }
 
-/// What follows from objects that have several definitions, by file and object.
-#[derive(Default)]
-struct Facts<'a> {
-    duplicates: HashMap<(&'a str, &'a ObjectId), Finding>,
-    unambiguous_within: HashMap<(&'a str, &'a ObjectId), PathBuf>,
-}
+    /// Whether every reference has the same targets from every file, so that the index would change nothing.
+    fn is_one_cluster(&self, objects: &[usize]) -> bool {
+        let environments: HashSet<_> =
+            self.files.iter().filter_map(|file| file.environment.as_ref()).collect();
+        let mut pairs = self.definitions.iter().zip(objects);
+        environments.len() <= 1
+            && pairs.all(|(own, first)| own.is_stored || own.file == self.definitions[*first].file)
+    }
 
-impl<'a> Facts<'a> {
-    fn of(definitions: &BTreeMap<&'a ObjectId, Vec<Place<'a>>>) -> Self {
-        let mut facts = Self::default();
-        for (id, places) in definitions.iter().filter(|(_, places)| places.len() > 1) {
-            if id.kind == "Service" {
-                facts.duplicates.extend(duplicate(places).map(|(file, finding)| ((file, *id), finding)));
+    fn select(&self, objects: &[usize]) -> Vec<Selection> {
+        let index = Index::new(&self.files, &self.definitions, objects);
+        // The files of a folder are equally near to everything, unless they define the same object.
+        let has_rival = |own: &usize| {
+            let mut others = index.visible(*own, objects[*own]).map(|other| index.file(other));
+            others.any(|other| {
+                other.folder() == index.file(*own).folder() && other.name != index.file(*own).name
+            })
+        };
+        let rivals: HashSet<_> =
+            (0..objects.len()).filter(has_rival).map(|own| &index.file(own).name).collect();
+        let mut places: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        let mut ambient = BTreeMap::new();
+        for (position, own) in self.definitions.iter().enumerate() {
+            let file = &self.files[own.file];
+            places
+                .entry((file.folder(), &file.environment, rivals.get(&file.name)))
+                .or_default()
+                .push(position);
+            if own.role == Role::Ambient {
+                ambient.insert((&own.id, own.digest, &file.environment), position);
+            }
+        }
+        let mut selections = Vec::new();
+        // The places of an environment that involve no alternatives can share one snapshot.
+        let mut shared: BTreeMap<_, Selection> = BTreeMap::new();
+        for ((_, environment, _), subjects) in places {
+            let resolved = index.resolve(&subjects);
+            let mut involved = subjects.iter().map(|own| &objects[*own]).chain(resolved.keys());
+            if involved.all(|object| index.visible(subjects[0], *object).count() == 1) {
+                let selection = shared.entry(environment).or_default();
+                selection.subjects.extend(subjects);
+                selection.targets.extend(resolved.into_values().flatten());
             } else {
-                facts.add_workload(id, places);
+                let turns = resolved.values().map(Vec::len).fold(1, usize::max);
+                selections.extend((0..turns).map(|turn| self.take_turn(&subjects, &resolved, turn)));
             }
         }
-        facts
+        selections.extend(shared.into_values());
+        for Selection { subjects, targets, .. } in &mut selections {
+            targets
+                .extend(ambient.values().filter(|other| index.file(subjects[0]).sees(index.file(**other))));
+        }
+        selections
     }
 
-    /// Finds, for each definition, the largest folder in which no other has different pod labels.
-    fn add_workload(&mut self, id: &'a ObjectId, places: &[Place<'a>]) {
-        let mut labels: HashMap<&Path, HashSet<&str>> = HashMap::default();
-        for (file, definition) in places {
-            for folder in Path::new(&file.name).ancestors() {
-                labels.entry(folder).or_default().insert(&definition.labels);
+    /// Selects one definition of each object. Equally near ones take turns.
+    fn take_turn(&self, subjects: &[usize], resolved: &index::Resolved, turn: usize) -> Selection {
+        let mut selection = Selection { subjects: subjects.to_vec(), ..Selection::default() };
+        selection.view.is_repeat = turn > 0;
+        for tied in resolved.values().filter(|tied| !tied.is_empty()) {
+            let target = tied[turn % tied.len()];
+            selection.targets.push(target);
+            selection.view.tied.extend((tied.len() > 1).then(|| self.definitions[target].id.clone()));
+        }
+        selection
+    }
+
+    /// The findings about repeated Services and guessed namespaces, by definition.
+    fn findings(&self) -> HashMap<usize, Vec<(ObjectId, Finding)>> {
+        let mut services: HashMap<&ObjectId, Vec<usize>> = HashMap::default();
+        for (position, own) in self.definitions.iter().enumerate() {
+            if own.role == Role::Service && !own.is_stored && !self.files[own.file].is_rendered {
+                services.entry(&own.id).or_default().push(position);
             }
         }
-        if places.iter().all(|(_, definition)| definition.labels == places[0].1.labels) {
-            return;
+        let duplicates = services.into_values().filter_map(|copies| self.duplicate(copies));
+        let mut findings: HashMap<_, Vec<_>> = HashMap::default();
+        for (position, finding) in duplicates.chain(namespaces::notes(&self.files, &self.definitions)) {
+            findings.entry(position).or_default().push((self.definitions[position].id.clone(), finding));
         }
-        for (file, _) in places {
-            let path = Path::new(&file.name);
-            let folders = path.ancestors().take_while(|folder| labels[folder].len() == 1);
-            self.unambiguous_within.insert((&file.name, id), folders.last().unwrap_or(path).to_owned());
-        }
+        findings
     }
 
-    fn add_to(&self, set: &mut Set, file: &'a File) {
-        for Definition { id, .. } in &file.definitions {
-            let key = (file.name.as_str(), id);
-            set.findings.extend(self.duplicates.get(&key).map(|finding| (id.clone(), finding.clone())));
-            set.unambiguous_within
-                .extend(self.unambiguous_within.get(&key).map(|folder| (id.clone(), folder.clone())));
+    /// The one finding for a Service that several files define, and the definition to report it for.
+    fn duplicate(&self, mut copies: Vec<usize>) -> Option<(usize, Finding)> {
+        copies.dedup_by_key(|own| self.definitions[*own].file);
+        let last = *copies.last().filter(|_| copies.len() > 1)?;
+        let file = |own: usize| &self.files[self.definitions[own].file];
+        let name = |own: usize| format!("{}:{}", file(own).name, self.definitions[own].line);
+        let selector = |own: usize| self.definitions[own].value().pointer("/spec/selector").cloned();
+        // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
+        let mut first_in_folder = HashMap::default();
+        for &own in &copies {
+            let first = *first_in_folder.entry((file(own).folder(), &file(own).environment)).or_insert(own);
+            if selector(first) != selector(own) {
+                let places = format!("in {} and in {}", name(first), name(own));
+                let message = format!("The Service is defined {places}, with different selectors.");
+                return Some((own, Code::DuplicateService.warning(message)));
+            }
         }
+        let all = listed(copies.into_iter().map(name));
+        let message =
+            format!("The Service is defined in several files, and each definition is checked: {all}.");
+        Some((last, Code::DuplicateService.note(message).with_fix(Fix::Alternatives)))
     }
-}
-
-/// The one finding for a Service that several plain files define, and the file to report it for.
-fn duplicate<'a>(places: &[Place<'a>]) -> Option<(&'a str, Finding)> {
-    let mut places: Vec<Place<'a>> = places.iter().copied().filter(|(file, _)| !file.is_rendered).collect();
-    places.dedup_by_key(|(file, _)| &file.name);
-    let name = |(file, definition): &Place<'_>| format!("{}:{}", file.name, definition.line);
-    // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
-    let mut first_in_folder: HashMap<Option<&Path>, Place<'a>> = HashMap::default();
-    for place @ (file, definition) in &places {
-        let first = first_in_folder.entry(Path::new(&file.name).parent()).or_insert(*place);
-        let of_name = |file: &File| environment(&file.path[file.path.len().saturating_sub(1)..]);
-        if first.1.labels != definition.labels && of_name(first.0) == of_name(file) {
-            let message = format!(
-                "The Service is defined in {} and in {}, with different selectors.",
-                name(first),
-                name(place)
-            );
-            return Some((&file.name, Code::DuplicateService.warning(message)));
-        }
-    }
-    let (last, _) = places.last().filter(|_| places.len() > 1)?;
-    let all = listed(places.iter().map(name));
-    let message = format!("The Service is defined in several files, which are checked separately: {all}.");
-    Some((&last.name, Code::DuplicateService.note(message).with_fix(Fix::Alternatives)))
-}
-
-/// A note for the first Service or workload of a file whose namespace is a guess.
-fn omitted_namespace(file: &File, (namespace, is_guess): &(String, bool)) -> Option<(ObjectId, Finding)> {
-    let definition =
-        file.definitions.iter().find(|own| *is_guess && own.omits_namespace && own.is_central)?;
-    let message = format!(
-        "It has no namespace, but the manifests alongside it are in {namespace}. It was checked in that namespace."
-    );
-    Some((definition.id.clone(), Code::NamespaceOmitted.note(message)))
 }

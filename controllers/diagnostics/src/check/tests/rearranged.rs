@@ -1,0 +1,173 @@
+//! Property tests: rearranging a repository neither hides nor invents a problem or a warning.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+
+use super::layout::{app, checked, node_port};
+use super::{DEPLOYMENT, SERVICE, ingress, object};
+use crate::explain::report::Severity;
+
+const FOLDERS: [&str; 5] = ["a", "a/inner", "b", "c/d", "z"];
+const NAMES: [&str; 3] = ["cart", "ledger", "search"];
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    None,
+    Selector,
+    PortName,
+    RoutePort,
+    ClientPort,
+    NodePort,
+    DevLabels,
+    ProdLabels,
+}
+
+#[derive(Clone, Debug)]
+struct Manifest {
+    folder: String,
+    file: usize,
+    text: String,
+}
+
+/// The code of each finding, and the name of its object.
+type Found = BTreeSet<(&'static str, String)>;
+
+/// The objects of an application, each with its environment if it has one, and the code of its fault.
+fn application(name: &str, fault: Fault) -> (Vec<(Option<&'static str>, String)>, Option<&'static str>) {
+    let mut service = SERVICE.to_owned();
+    let mut workloads = vec![(None, DEPLOYMENT.to_owned())];
+    let mut route = ingress("{name: web, port: {number: 80}}").replace("other", "web");
+    let mut client = object("v1", "Pod", "{containers: [{name: c, args: ['http://web:80']}]}")
+        .replace("other", "calls-web");
+    let code = match fault {
+        Fault::None => None,
+        Fault::Selector => {
+            service = service.replace("app: web", "app: webx");
+            Some("NoPods")
+        }
+        Fault::PortName => {
+            service = service.replace("port: 80", "port: 80, targetPort: http");
+            Some("NamedPortMissing")
+        }
+        Fault::RoutePort => {
+            route = route.replace("80", "81");
+            Some("IngressPortMissing")
+        }
+        Fault::ClientPort => {
+            client = client.replace("80", "81");
+            Some("ClientPortMismatch")
+        }
+        Fault::NodePort => {
+            node_port("web").lines().next().unwrap().clone_into(&mut service);
+            None
+        }
+        Fault::DevLabels | Fault::ProdLabels => {
+            let [broken, working] = if fault == Fault::DevLabels { ["dev", "prod"] } else { ["prod", "dev"] };
+            workloads = vec![
+                (Some(broken), DEPLOYMENT.replace("app: web", "app: webx")),
+                (Some(working), DEPLOYMENT.to_owned()),
+            ];
+            Some("NoPods")
+        }
+    };
+    let all = [service, route, client].map(|text| (None, text)).into_iter().chain(workloads);
+    (all.map(|(environment, text)| (environment, text.replace("web", name))).collect(), code)
+}
+
+fn place() -> impl Strategy<Value = (&'static str, usize)> {
+    (select(FOLDERS.to_vec()), 0..3_usize)
+}
+
+/// Applications that are scattered over files, and the findings that their faults must give.
+fn repository() -> impl Strategy<Value = (Vec<Manifest>, Found)> {
+    let fault = select(vec![
+        Fault::None,
+        Fault::Selector,
+        Fault::PortName,
+        Fault::RoutePort,
+        Fault::ClientPort,
+        Fault::NodePort,
+        Fault::NodePort,
+        Fault::DevLabels,
+        Fault::ProdLabels,
+    ]);
+    prop::collection::vec((fault, prop::collection::vec(place(), 5)), NAMES.len()).prop_map(|applications| {
+        let (mut manifests, mut expected) = (Vec::new(), Found::new());
+        if applications.iter().filter(|(fault, _)| *fault == Fault::NodePort).count() > 1 {
+            expected.insert(("Rejected", String::new()));
+        }
+        for (name, (fault, places)) in NAMES.into_iter().zip(applications) {
+            let (objects, code) = application(name, fault);
+            expected.extend(code.map(|code| (code, name.to_owned())));
+            for ((environment, text), (folder, file)) in objects.into_iter().zip(places) {
+                manifests.push(Manifest { folder: environment.unwrap_or(folder).to_owned(), file, text });
+            }
+        }
+        (manifests, expected)
+    })
+}
+
+fn found(manifests: &[Manifest]) -> Found {
+    let mut files: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for Manifest { folder, file, text } in manifests {
+        files.entry(format!("{folder}/{file}")).or_default().push(text);
+    }
+    let files: Vec<_> = files.iter().map(|(name, objects)| (name.as_str(), objects.join("\n"))).collect();
+    let findings = checked(&files).findings.into_iter();
+    // A repetition is itself reported. As with kubectl, the order decides which Service loses a node port.
+    findings
+        .filter(|own| own.severity != Severity::Note && own.code != "DuplicateService")
+        .map(|own| (own.code, if own.code == "Rejected" { String::new() } else { own.name }))
+        .collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 8, ..ProptestConfig::default() })]
+
+    #[test]
+    fn folders_are_reordered((mut manifests, expected) in repository(), prefixes in any::<[u8; 26]>()) {
+        prop_assert_eq!(&found(&manifests), &expected);
+        for own in &mut manifests {
+            own.folder = format!("{}-{}", prefixes[usize::from(own.folder.as_bytes()[0] - b'a')], own.folder);
+        }
+        prop_assert_eq!(found(&manifests), expected);
+    }
+
+    #[test]
+    fn files_are_split_or_joined((mut manifests, expected) in repository(), is_split in any::<bool>()) {
+        for (position, own) in manifests.iter_mut().enumerate() {
+            own.file = if is_split { position } else { 0 };
+        }
+        prop_assert_eq!(found(&manifests), expected);
+    }
+
+    #[test]
+    fn identical_objects_are_repeated(
+        (mut manifests, expected) in repository(),
+        copies in prop::collection::vec((any::<Index>(), place()), 1..6),
+    ) {
+        for (original, (folder, file)) in copies {
+            let mut copy = Manifest { file, ..original.get(&manifests).clone() };
+            // Outside its environment, the copy would be a new definition for all environments.
+            if FOLDERS.contains(&copy.folder.as_str()) {
+                folder.clone_into(&mut copy.folder);
+            }
+            manifests.push(copy);
+        }
+        prop_assert_eq!(found(&manifests), expected);
+    }
+
+    #[test]
+    fn an_unrelated_application_is_added(
+        (mut manifests, expected) in repository(),
+        places in prop::collection::vec(place(), 1..4),
+    ) {
+        for (version, (folder, file)) in places.into_iter().enumerate() {
+            let text = app("unrelated").replace("app: unrelated", &format!("app: version-{version}"));
+            manifests.push(Manifest { folder: folder.to_owned(), file, text });
+        }
+        prop_assert_eq!(found(&manifests), expected);
+    }
+}

@@ -1,0 +1,211 @@
+//! One definition of an object: the names by which others find it, and the names that it refers to.
+
+use k8s_openapi::api::core::v1::Service;
+use serde::Deserialize as _;
+use serde_json::Value;
+use service_allocators::pools;
+
+use crate::explain::pools::PoolObjects;
+use crate::explain::profile::{Profile, Settings, text};
+use crate::explain::related::{Key, ObjectId};
+use crate::explain::{Kind, claims, name_words};
+use crate::input::{references, strict, workload};
+use crate::keys;
+
+#[derive(Debug)]
+pub(super) struct Definition {
+    pub id: ObjectId,
+    pub role: Role,
+    /// A position among the files.
+    pub file: usize,
+    pub line: usize,
+    pub is_stored: bool,
+    pub omits_namespace: bool,
+    pub json: Vec<u8>,
+    /// The same for identical definitions.
+    pub digest: u64,
+}
+
+/// How an object takes part in findings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    Service,
+    Workload,
+    /// A load balancer pool or an advertisement.
+    Pool,
+    /// Any other kind that makes a reference or is the target of one.
+    Linked,
+    /// It may affect any object without a reference, as a Namespace or an operator's resource does.
+    Ambient,
+    Unrelated,
+}
+
+impl Role {
+    pub(super) fn of(group: &str, kind: &str, object: &Value) -> Self {
+        match Kind::named(group, kind) {
+            Some(Kind::Service) => Self::Service,
+            Some(Kind::Pod) => Self::Workload,
+            Some(Kind::Node | Kind::Event | Kind::IpAddress | Kind::NodePort) => Self::Ambient,
+            Some(_) => Self::Linked,
+            None if workload::KINDS.contains(&kind) || workload::is_custom_workload(object) => Self::Workload,
+            None if PoolObjects::reads(group, kind) => Self::Pool,
+            None if kind == "ConfigMap" || references::is_read(group, kind) => Self::Linked,
+            None if kind == "Namespace" || kind.ends_with("NetworkPolicy") || !strict::is_built_in(group) => {
+                Self::Ambient
+            }
+            None => Self::Unrelated,
+        }
+    }
+}
+
+/// A key of the index. A label is `key=value`, and the empty label stands for any.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Name {
+    Service(Key),
+    ConfigMap(Key),
+    /// The Endpoints and EndpointSlices of a Service.
+    Endpoints(Key),
+    /// Workloads, by namespace and pod label.
+    Pods(Key),
+    /// Services, by namespace and the first label of their selector.
+    Selectors(Key),
+    /// NetworkPolicies, in the same way.
+    Policies(Key),
+    /// Workloads, by namespace and the words of their name.
+    Namesakes(Key),
+    /// Services in any namespace, by name or label.
+    AnyService(String),
+    /// Workloads in any namespace, by pod label.
+    AnyPods(String),
+    /// The Services that request a node port or a cluster IP.
+    Claim(pools::Value),
+    /// Load balancer pools, and the Services that compete for their addresses.
+    Balancers,
+    /// ServiceCIDRs, NodePortRanges and ServicePools.
+    Ranges,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    pub names: Vec<Name>,
+    pub references: Vec<Name>,
+    /// Objects of which the rules need only a few, to tell what was meant.
+    pub hints: Vec<Name>,
+    /// A workload's pod labels, or the labels that a Service or a NetworkPolicy selects, and then the empty label.
+    pub labels: Vec<String>,
+}
+
+/// Omits the labels that controllers add to pods, because no template has them.
+fn labels(map: &Value) -> Vec<String> {
+    let is_generated =
+        |key: &str| ["/pod-name", "/pod-index", "job-name"].iter().any(|end| key.ends_with(end));
+    let pairs = map.as_object().into_iter().flatten().filter(|(key, _)| !is_generated(key));
+    pairs.map(|(key, value)| format!("{key}={}", text(value))).chain([String::new()]).collect()
+}
+
+impl Definition {
+    pub(super) fn value(&self) -> Value {
+        strict::parse(&self.json).unwrap_or_default()
+    }
+
+    fn local(&self, name: &str) -> Key {
+        (self.id.key.0.clone(), name.to_owned())
+    }
+
+    fn namesakes(&self) -> Name {
+        Name::Namesakes(self.local(&name_words(&self.id.key.1).join("-")))
+    }
+
+    pub(super) fn links(&self) -> Links {
+        let (object, mut links) = (self.value(), Links::default());
+        match (self.role, self.id.kind.as_str()) {
+            (Role::Ambient | Role::Unrelated, _) => {}
+            (Role::Service, _) => self.link_service(&object, &mut links),
+            (Role::Workload, _) => self.link_workload(&object, &mut links),
+            (Role::Pool, _) => {
+                links.share(Name::Balancers);
+                links.references.push(Name::Ranges);
+            }
+            (_, "ServiceCIDR" | "NodePortRange" | "ServicePool") => links.share(Name::Ranges),
+            (_, "ConfigMap") => {
+                links.names.push(Name::ConfigMap(self.id.key.clone()));
+                links
+                    .references
+                    .extend(Settings::of_config_map(&object).values().flat_map(|own| self.called(own)));
+            }
+            (_, "Endpoints" | "EndpointSlice") => {
+                let service =
+                    object["metadata"]["labels"][keys::SERVICE_NAME].as_str().unwrap_or(&self.id.key.1);
+                links.names.extend([service, ""].map(|name| Name::Endpoints(self.local(name))));
+                links.references.push(Name::Service(self.local(service)));
+            }
+            (_, "NetworkPolicy") => {
+                links.labels = labels(&object["spec"]["podSelector"]["matchLabels"]);
+                links.names.push(Name::Policies(self.local(&links.labels[0])));
+                links.hints.extend([Name::Pods(self.local(&links.labels[0])), Name::AnyPods(String::new())]);
+            }
+            (_, "ServiceMonitor") => {
+                let label = labels(&object["spec"]["selector"]["matchLabels"]).remove(0);
+                links.references.push(Name::AnyService(label));
+            }
+            _ => {
+                let backends = references::backends(&self.id, &object);
+                links.references.extend(backends.into_iter().map(|backend| Name::Service(backend.service)));
+            }
+        }
+        links.references.extend(links.labels.iter().map(|label| Name::Policies(self.local(label))));
+        links
+    }
+
+    fn link_service(&self, object: &Value, links: &mut Links) {
+        let (spec, key) = (&object["spec"], &self.id.key);
+        links.share(Name::Service(key.clone()));
+        links.names.push(Name::AnyService(key.1.clone()));
+        links.names.extend(labels(&object["metadata"]["labels"]).into_iter().map(Name::AnyService));
+        links.references.extend([Name::Endpoints(key.clone()), Name::Ranges]);
+        links.hints.push(self.namesakes());
+        if spec["selector"].is_object() {
+            links.labels = labels(&spec["selector"]);
+            links.names.push(Name::Selectors(self.local(&links.labels[0])));
+            links.references.push(Name::Pods(self.local(&links.labels[0])));
+        } else {
+            links.hints.push(Name::Endpoints(self.local("")));
+        }
+        for value in Service::deserialize(object).iter().flat_map(claims::values) {
+            links.share(Name::Claim(value));
+        }
+        if spec["type"] == "LoadBalancer" {
+            links.share(Name::Balancers);
+        }
+    }
+
+    fn link_workload(&self, object: &Value, links: &mut Links) {
+        let template = workload::template_path(&self.id.kind).iter().fold(object, |value, name| &value[name]);
+        links.labels = labels(&template["metadata"]["labels"]);
+        links.names.push(self.namesakes());
+        for label in &links.labels {
+            links.names.extend([Name::Pods(self.local(label)), Name::AnyPods(label.clone())]);
+            links.hints.push(Name::Selectors(self.local(label)));
+        }
+        let governing = object["spec"]["serviceName"].as_str();
+        links.references.extend(governing.map(|name| Name::Service(self.local(name))));
+        let profile = Profile::read(&template["spec"]);
+        for container in profile.containers.iter().chain(&profile.init_containers) {
+            links.references.extend(self.called(&container.settings));
+            let maps = container.config_maps.iter();
+            links.references.extend(maps.map(|(name, _)| Name::ConfigMap(self.local(name))));
+        }
+    }
+
+    fn called(&self, settings: &Settings) -> impl Iterator<Item = Name> {
+        settings.services(&self.id.key.0).into_iter().map(Name::Service)
+    }
+}
+
+impl Links {
+    /// Makes the definition refer to all others that have this name too.
+    fn share(&mut self, name: Name) {
+        self.names.push(name.clone());
+        self.references.push(name);
+    }
+}

@@ -1,0 +1,189 @@
+//! The index of a repository's definitions, which resolves each reference to the nearest ones.
+//!
+//! A definition is identified by its position in the input, and an object by the position of its first definition.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use foldhash::{HashMap, HashSet};
+
+use super::definition::{Definition, Links, Name, Role};
+use super::file::File;
+
+/// The most hints taken for one name on either side of a file, in the order of paths.
+const HINTS: usize = 16;
+
+/// By object, the different definitions that references lead to.
+pub(super) type Resolved = BTreeMap<usize, Vec<usize>>;
+
+pub(super) struct Index<'a> {
+    files: &'a [File],
+    definitions: &'a [Definition],
+    /// The object of each definition.
+    objects: &'a [usize],
+    links: Vec<Links>,
+    by_object: HashMap<usize, Vec<usize>>,
+    /// In the order of paths.
+    by_name: HashMap<Name, Vec<usize>>,
+}
+
+impl<'a> Index<'a> {
+    pub(super) fn new(files: &'a [File], definitions: &'a [Definition], objects: &'a [usize]) -> Self {
+        let links: Vec<Links> = definitions.iter().map(Definition::links).collect();
+        let mut by_object: HashMap<usize, Vec<usize>> = HashMap::default();
+        let mut by_name: HashMap<Name, Vec<usize>> = HashMap::default();
+        let mut sorted: Vec<usize> = (0..definitions.len()).collect();
+        sorted.sort_by_key(|own| &files[definitions[*own].file].path);
+        for own in sorted {
+            by_object.entry(objects[own]).or_default().push(own);
+            for name in &links[own].names {
+                by_name.entry(name.clone()).or_default().push(own);
+            }
+        }
+        if !definitions.iter().any(|own| own.role == Role::Pool) {
+            by_name.remove(&Name::Balancers);
+        }
+        Self { files, definitions, objects, links, by_object, by_name }
+    }
+
+    pub(super) fn file(&self, definition: usize) -> &'a File {
+        &self.files[self.definitions[definition].file]
+    }
+
+    /// The definitions of an object that are not for another environment than `from`.
+    pub(super) fn visible(&self, from: usize, object: usize) -> impl Iterator<Item = usize> {
+        self.by_object[&object].iter().copied().filter(move |to| self.file(from).sees(self.file(*to)))
+    }
+
+    fn nearest(&self, from: usize, object: usize) -> impl Iterator<Item = usize> {
+        let closeness = move |to| self.file(from).closeness(self.file(to));
+        let best = self.visible(from, object).map(closeness).max();
+        self.visible(from, object).filter(move |to| Some(closeness(*to)) == best)
+    }
+
+    fn named(&self, name: &Name) -> &[usize] {
+        self.by_name.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// A name has only one label of a selector, so this compares the others.
+    fn matches(&self, from: usize, name: &Name, to: usize) -> bool {
+        let (own, other) = (&self.links[from], &self.links[to]);
+        let has_labels = match name {
+            Name::Pods(_) => own.labels.iter().all(|label| other.labels.contains(label)),
+            Name::Selectors(_) => other.labels.iter().all(|label| own.labels.contains(label)),
+            _ => true,
+        };
+        has_labels && self.file(from).sees(self.file(to))
+    }
+
+    /// The nearest definitions of the objects that a reference matches in any of their definitions.
+    fn targets(&self, from: usize, name: &Name) -> Vec<usize> {
+        let matching = self.named(name).iter().filter(|to| self.matches(from, name, **to));
+        let objects: BTreeSet<usize> = matching.map(|to| self.objects[*to]).collect();
+        objects.into_iter().flat_map(|object| self.nearest(from, object)).collect()
+    }
+
+    /// Omits the targets that are nearer to a different definition of the referring object, unless no other is as close.
+    fn own_targets(&self, from: usize, name: &Name, targets: &[usize]) -> Vec<usize> {
+        let is_copy = |other: usize| self.is_copy(from, other);
+        let (mut own, others): (Vec<usize>, Vec<usize>) =
+            targets.iter().partition(|to| self.nearest(**to, self.objects[from]).any(is_copy));
+        let closeness = |to: &usize| self.file(from).closeness(self.file(*to));
+        let best = own.iter().map(closeness).max();
+        own.extend(others.into_iter().filter(|to| Some(closeness(to)) > best));
+        if matches!(name, Name::Pods(_)) {
+            // Examples that reuse names also reuse labels, so their selectors stop at the nearest match.
+            let nearest = own.iter().filter(|to| self.matches(from, name, **to)).map(closeness).max();
+            let is_example = self.has_variants(from);
+            own.retain(|to| Some(closeness(to)) >= nearest || !(is_example || self.has_variants(*to)));
+        }
+        own
+    }
+
+    /// Whether the object has a different definition for the same environment.
+    fn has_variants(&self, own: usize) -> bool {
+        self.visible(own, self.objects[own]).any(|other| {
+            self.file(other).environment == self.file(own).environment && !self.is_copy(own, other)
+        })
+    }
+
+    fn is_copy(&self, one: usize, other: usize) -> bool {
+        self.definitions[one].digest == self.definitions[other].digest
+    }
+
+    /// A few of the objects with a name, from the files around `from`.
+    fn around(&self, from: usize, name: &Name) -> Vec<usize> {
+        let all = self.named(name);
+        let (before, after) =
+            all.split_at(all.partition_point(|to| self.file(*to).path < self.file(from).path));
+        let matches = |to: &&usize| self.matches(from, name, **to);
+        // Any policy may be the one that allows some traffic.
+        let limit = if matches!(name, Name::Policies(_)) { all.len() } else { HINTS };
+        let before = before.iter().rev().filter(matches).take(limit);
+        before.chain(after.iter().filter(matches).take(limit)).map(|to| self.objects[*to]).collect()
+    }
+
+    /// Where to look for the object that was meant by a reference which matches nothing.
+    fn guesses(&self, from: usize, name: &Name) -> Vec<Name> {
+        match name {
+            Name::Pods(_) => self.links[from].labels.iter().cloned().map(Name::AnyPods).collect(),
+            Name::Service((_, name)) | Name::AnyService(name) => {
+                vec![Name::AnyService(name.clone()), Name::AnyService(String::new())]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The other objects that are needed to check `subjects`.
+    pub(super) fn resolve(&self, subjects: &[usize]) -> Resolved {
+        let own: HashSet<usize> = subjects.iter().map(|subject| self.objects[*subject]).collect();
+        let mut resolved = Resolved::new();
+        let mut hints = VecDeque::new();
+        let mut pending = subjects.to_vec();
+        while let Some(from) = pending.pop() {
+            hints.extend(self.links[from].hints.iter().map(|name| (from, name.clone())));
+            for name in &self.links[from].references {
+                let targets = self.targets(from, name);
+                if !targets.iter().any(|to| self.matches(from, name, *to)) {
+                    hints.extend(self.guesses(from, name).into_iter().map(|name| (from, name)));
+                }
+                let kept = self.own_targets(from, name, &targets);
+                for to in targets.into_iter().filter(|to| !own.contains(&self.objects[*to])) {
+                    // An entry that stays empty keeps a hint from adding the object.
+                    let known = resolved.entry(self.objects[to]).or_default();
+                    if kept.contains(&to) && !known.iter().any(|other| self.is_copy(*other, to)) {
+                        known.push(to);
+                        match name {
+                            // The addresses in a ConfigMap are those of the workload that reads it.
+                            Name::ConfigMap(_) => pending.push(to),
+                            Name::Pods(_) | Name::Service(_) | Name::AnyService(_) => {
+                                hints.extend(self.surroundings(to))
+                            }
+                            _ => {}
+                        }
+                    }
+                }
+            }
+        }
+        while let Some((from, name)) = hints.pop_front() {
+            for object in self.around(from, &name).into_iter().filter(|object| !own.contains(object)) {
+                resolved.entry(object).or_insert_with(|| {
+                    let to = self.nearest(from, object).min_by_key(|to| self.definitions[*to].digest);
+                    let workload = to.filter(|to| self.definitions[*to].role == Role::Workload);
+                    hints.extend(workload.into_iter().flat_map(|workload| self.surroundings(workload)));
+                    Vec::from_iter(to)
+                });
+            }
+        }
+        resolved
+    }
+
+    /// What the rules read together with a target: a Service's pods, and a workload's Services, ConfigMaps and policies.
+    fn surroundings(&self, target: usize) -> impl Iterator<Item = (usize, Name)> {
+        let names = self.links[target].references.iter().chain(&self.links[target].hints);
+        names
+            .filter(|name| {
+                matches!(name, Name::Pods(_) | Name::Selectors(_) | Name::ConfigMap(_) | Name::Policies(_))
+            })
+            .map(move |name| (target, name.clone()))
+    }
+}

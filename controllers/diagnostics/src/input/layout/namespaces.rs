@@ -1,0 +1,88 @@
+//! The namespace of manifests that have none: where Argo CD or Flux applies them, or the only one that their folder names.
+
+use foldhash::{HashMap, HashSet};
+use serde_json::Value;
+
+use super::definition::{Definition, Role};
+use super::file::{File, components};
+use crate::explain::code::Code;
+use crate::explain::pools::has_placeholder;
+use crate::explain::profile::items;
+use crate::explain::report::Finding;
+
+/// Paths from the repository's root, as their components.
+pub(crate) type Folders = HashSet<Vec<String>>;
+
+/// The sources of an Argo CD Application.
+fn sources(spec: &Value) -> impl Iterator<Item = &Value> {
+    items(&spec["sources"]).iter().chain(spec.get("source"))
+}
+
+fn folder_of(source: &Value) -> Option<Vec<String>> {
+    Some(components(source["path"].as_str()?.trim_matches('/')))
+}
+
+/// Whether an Argo CD Application applies nothing but plain files or kustomizations in these folders.
+pub(crate) fn applies_only(spec: &Value, folders: &Folders) -> bool {
+    let is_local = |source: &Value| {
+        ["chart", "helm", "plugin"].iter().all(|field| source[field].is_null())
+            && folder_of(source).is_some_and(|folder| folders.contains(&folder))
+    };
+    sources(spec).next().is_some() && sources(spec).all(is_local)
+}
+
+fn is_application(definition: &Definition) -> bool {
+    !definition.is_stored && matches!(definition.role, Role::Service | Role::Workload)
+}
+
+/// Gives every definition a namespace, and returns the folders of the input that Argo CD or Flux applies.
+pub(super) fn assign(files: &mut [File], all: &mut [Definition], default: &str, is_chosen: bool) -> Folders {
+    let mut destinations = HashMap::default();
+    let mut named: HashMap<Vec<String>, HashSet<&str>> = HashMap::default();
+    for own in all.iter().filter(|own| !own.is_stored) {
+        if is_application(own) && !own.omits_namespace {
+            named.entry(files[own.file].folder().to_vec()).or_default().insert(&own.id.key.0);
+        } else if matches!(own.id.kind.as_str(), "Application" | "Kustomization")
+            && let Some(spec) = own.value().get("spec")
+            && let Some(namespace) =
+                spec["destination"]["namespace"].as_str().or(spec["targetNamespace"].as_str())
+            && !namespace.is_empty()
+            && !has_placeholder(namespace)
+        {
+            for folder in sources(spec).chain([spec]).filter_map(folder_of) {
+                destinations.entry(folder).or_insert_with(|| namespace.to_owned());
+            }
+        }
+    }
+    let omitting: HashSet<usize> =
+        all.iter().filter(|own| own.omits_namespace && !own.is_stored).map(|own| own.file).collect();
+    let mut applied = Folders::default();
+    for (position, file) in files.iter_mut().enumerate() {
+        // A path in an Application starts at the repository's root, which may be anywhere in the file's path.
+        let mut parts = (1..file.path.len()).rev().flat_map(|end| (0..end).map(move |start| start..end));
+        let destination = parts.find_map(|part| destinations.get_key_value(&file.path[part]));
+        applied.extend(destination.map(|(folder, _)| folder.clone()));
+        let mut only = named.get(file.folder()).filter(|named| named.len() == 1).into_iter().flatten();
+        let guess = only.find(|name| !matches!(**name, "default" | "kube-system"));
+        if !is_chosen && omitting.contains(&position) {
+            let certain = destination.map(|(_, namespace)| (namespace.clone(), false));
+            file.namespace = certain.or_else(|| Some(((*guess?).to_owned(), true)));
+        }
+    }
+    for own in all.iter_mut().filter(|own| own.omits_namespace) {
+        files[own.file].namespace.as_ref().map_or(default, |(name, _)| name).clone_into(&mut own.id.key.0);
+    }
+    applied
+}
+
+/// A note for the first Service or workload of each file whose namespace is a guess.
+pub(super) fn notes(files: &[File], all: &[Definition]) -> impl Iterator<Item = (usize, Finding)> {
+    let mut noted = HashSet::default();
+    all.iter().enumerate().filter_map(move |(position, own)| {
+        let (namespace, _) = files[own.file].namespace.as_ref().filter(|(_, is_guess)| *is_guess)?;
+        let note = Code::NamespaceOmitted.note(format!(
+            "It has no namespace, but the manifests alongside it are in {namespace}. It was checked in that namespace."
+        ));
+        (own.omits_namespace && is_application(own) && noted.insert(own.file)).then_some((position, note))
+    })
+}
