@@ -204,6 +204,11 @@ fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[cas
 #[case("Note LocalPolicyDrops: health check", &[BALANCER[0], BALANCER[1], "selector => externalTrafficPolicy: Local, selector"],
     |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
 #[case("Warning ConnectionFails: One connection", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("reached 20 1"))]
+#[case("Warning ConnectionFails: One connection", BALANCER, |path| match path {
+    (Outside, _, NodePort, 1) => Some(LOST),
+    (Outside, _, LoadBalancer, _) => Some("reached 2 1"),
+    _ => None,
+})]
 #[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
 fn the_cause_comes_first_and_its_effects_are_left_out(
     #[case] expected: &str,

@@ -45,7 +45,7 @@ pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec
         }
     }
     let lossy: Vec<_> = results.connections.iter().filter(|own| own.is_reached() && own.failed > 0).collect();
-    if found.is_empty() && !lossy.is_empty() {
+    if found.iter().all(|finding| finding.severity == Severity::Note) && !lossy.is_empty() {
         found.push(Code::ConnectionFails.warning(format!(
             "One connection to {} from {} failed, and the others succeeded.",
             listed(lossy.iter().map(|own| &own.to)),
