@@ -26,6 +26,8 @@ extended=(
     a_change_is_published_when_the_watches_server_loses_etcd
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
+    # This also runs with two seeds.
+    the_lab_does_what_was_predicted::case_2_more_seeds
     # This tests our expectations, not our proxy.
     the_same_session_on_kube_proxy
     # Two other tests install the same components on a cluster, with Helm.

@@ -13,4 +13,5 @@ mod ranges;
 mod release;
 mod repository;
 mod simulate;
+mod simulate_on_lab;
 mod verify;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Namespace, NodeAddress, Service};
+use k8s_openapi::api::core::v1::{Namespace, NodeAddress, NodeSpec, Service};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,7 @@ pub struct PoolObjects {
 #[serde(default)]
 pub(crate) struct Node {
     pub metadata: NodeMeta,
+    spec: NodeSpec,
     status: NodeStatus,
 }
 
@@ -66,6 +67,12 @@ struct NodeInfo {
 }
 
 impl Node {
+    /// Whether it is neither cordoned nor tainted by Kubernetes itself, as an unready node is.
+    pub(crate) fn is_schedulable(&self) -> bool {
+        self.spec.unschedulable != Some(true)
+            && !self.spec.taints.iter().flatten().any(|taint| taint.key.starts_with("node.kubernetes.io/"))
+    }
+
     /// Whether it is a node of the lab.
     pub(crate) fn is_simulated(&self) -> bool {
         self.status.node_info.os_image == "simulated"

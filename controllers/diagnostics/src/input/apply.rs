@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
 use serde::Deserialize as _;
-use serde_json::Value;
 use service_allocators::{NodePortRange, pools};
 
 use super::admission::{ASSUMED_CIDRS, Admission, Rejection, needs_ipv6, rejection};
@@ -13,6 +12,7 @@ use super::workload::{MAX_PODS, Workload, node, place};
 use crate::cache::{Pod, label};
 use crate::explain::absence::{Absent, weigh};
 use crate::explain::code::Code;
+use crate::explain::pools::Node;
 use crate::explain::related::{Key, ObjectId, selects};
 use crate::explain::{Kind, Snapshot, claims};
 use crate::objects::{EndpointsWire, MetaWire, NodeWire, PodWire, partial};
@@ -36,6 +36,8 @@ pub(crate) struct Manifests {
     pub workloads: BTreeMap<ObjectId, Workload>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
+    /// Whether it is an edit of `simulate`, which a later one may undo.
+    pub is_edit: bool,
 }
 
 /// What applying a batch did, for `simulate`.
@@ -50,8 +52,8 @@ impl Manifests {
         self.services.is_empty() && self.workloads.is_empty() && self.objects.is_empty()
     }
 
-    /// Applies the batch. `started` is called with each simulated pod.
-    pub(crate) fn apply(self, snapshot: &mut Snapshot, now: i64, started: &mut dyn FnMut(Value)) -> Applied {
+    /// Applies the batch.
+    pub(crate) fn apply(self, snapshot: &mut Snapshot, now: i64) -> Applied {
         let mut applied = Applied::default();
         if self.is_empty() {
             return applied;
@@ -64,7 +66,7 @@ impl Manifests {
             }
         }
         admit(snapshot, self.services, now, &mut applied);
-        start(snapshot, &self.workloads, &mut applied.notes, started);
+        start(snapshot, &self.workloads, &mut applied.notes);
         for (key, before) in serving {
             let has_selector =
                 snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.has_slices());
@@ -73,8 +75,7 @@ impl Manifests {
                     "The change removes every endpoint: the Service has {} now and would have none.",
                     counted(before, "ready pod")
                 );
-                let code = Code::RemovesAllEndpoints;
-                let finding = if has_selector { code.problem(message) } else { code.warning(message) };
+                let finding = Code::RemovesAllEndpoints.problem_if(has_selector && !self.is_edit, message);
                 snapshot.related.report(ObjectId::service(&key), finding);
             }
         }
@@ -160,7 +161,12 @@ fn admit(snapshot: &mut Snapshot, services: Vec<(Key, Service)>, now: i64, appli
         let stored = match admission.admit(snapshot, &key, manifest.clone()) {
             Ok(service) => {
                 let requested = claims::values(&manifest);
-                for value in claims::values(&service).difference(&before.unwrap_or_default()) {
+                let (before, after) = (before.unwrap_or_default(), claims::values(&service));
+                for value in before.difference(&after) {
+                    applied.notes.push(format!("Service {}/{} releases {value}", key.0, key.1));
+                    snapshot.release(*value);
+                }
+                for value in after.difference(&before) {
                     applied.allocated.push((key.clone(), *value));
                     snapshot.related.example_values.extend((!requested.contains(value)).then_some(*value));
                 }
@@ -282,12 +288,7 @@ fn rollout(snapshot: &Snapshot, id: &ObjectId, workload: &Workload) -> Option<(V
         .then(|| (pods.iter().map(|(pod, _)| Arc::clone(&pod.name)).collect(), replicas))
 }
 
-fn start(
-    snapshot: &mut Snapshot,
-    workloads: &BTreeMap<ObjectId, Workload>,
-    notes: &mut Vec<String>,
-    started: &mut dyn FnMut(Value),
-) {
+fn start(snapshot: &mut Snapshot, workloads: &BTreeMap<ObjectId, Workload>, notes: &mut Vec<String>) {
     let mut rollouts = Vec::new();
     for (id, workload) in workloads {
         if let Some(rejected) = selector_error(snapshot, id, workload) {
@@ -303,7 +304,7 @@ fn start(
     if rollouts.is_empty() {
         return;
     }
-    let nodes = nodes(snapshot, notes);
+    let (all_nodes, schedulable) = (nodes(snapshot, notes), schedulable_nodes(snapshot));
     let families: &[bool] = if snapshot.services.values().any(needs_ipv6)
         || snapshot.families().is_some_and(service_allocators::ClusterFamilies::is_dual)
     {
@@ -325,6 +326,7 @@ fn start(
             let message = "None of the current pods is ready. Their replacements may fail in the same way.";
             snapshot.related.report(ObjectId::clone(id), Code::PodsNotReady.warning(message));
         }
+        let nodes = if id.kind == "DaemonSet" || schedulable.is_empty() { &all_nodes } else { &schedulable };
         let wanted = replicas.unwrap_or(nodes.len());
         for replica in 0..wanted {
             // DaemonSets and stored workloads were not counted against `MAX_PODS` when they were read.
@@ -349,7 +351,6 @@ fn start(
             let key = (Arc::clone(&namespace), Text::from(name));
             snapshot.related.first_replicas.extend((replica == 0).then(|| key.clone()));
             snapshot.related.profiles.insert(key, Arc::clone(&workload.profile));
-            started(pod);
             number += 1;
         }
     }
@@ -368,6 +369,14 @@ fn nodes(snapshot: &mut Snapshot, notes: &mut Vec<String>) -> Vec<Text> {
         }
     }
     let mut names: Vec<Text> = snapshot.index.nodes.keys().cloned().collect();
+    names.sort();
+    names
+}
+
+/// The sorted names of the nodes that accept new pods.
+pub(crate) fn schedulable_nodes(snapshot: &Snapshot) -> Vec<Text> {
+    let mut names: Vec<Text> = snapshot.index.nodes.keys().cloned().collect();
+    names.retain(|name| snapshot.related.pools.nodes.get(&**name).is_none_or(Node::is_schedulable));
     names.sort();
     names
 }

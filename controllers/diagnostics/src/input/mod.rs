@@ -217,12 +217,12 @@ impl Input {
             workloads.retain(|id, _| {
                 !self.manifests.workloads.contains_key(id) && !self.changes.workloads.contains_key(id)
             });
-            Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot, now, &mut |_| {});
+            Manifests { workloads, ..Manifests::default() }.apply(&mut self.snapshot, now);
             // These pods stand in for the running ones, so the status and endpoints of their Services still apply.
             self.snapshot.related.changed.clear();
         }
-        self.manifests.apply(&mut self.snapshot, now, &mut |_| {});
-        self.changes.apply(&mut self.snapshot, now, &mut |_| {});
+        self.manifests.apply(&mut self.snapshot, now);
+        self.changes.apply(&mut self.snapshot, now);
         self.snapshot
     }
 

@@ -1,7 +1,7 @@
 //! Workloads, and the pods and nodes that are simulated for them.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -145,10 +145,6 @@ impl Workload {
             "metadata": {"namespace": id.key.0, "labels": self.labels},
             "spec": {"hostname": self.hostname, "subdomain": self.subdomain, "containers": [{"ports": ports}]},
         });
-        if id.kind != "Pod" {
-            pod["metadata"]["ownerReferences"] =
-                json!([{"kind": id.kind, "name": id.key.1, "controller": true}]);
-        }
         if id.kind == "StatefulSet" {
             pod["spec"]["hostname"] = name.into();
             pod["spec"]["subdomain"] = self.service_name().unwrap_or_default().into();
@@ -163,18 +159,20 @@ impl Workload {
     }
 }
 
+/// The address of a simulated pod.
+pub(crate) fn pod_address(number: usize, ipv6: bool) -> IpAddr {
+    let number = u32::try_from(number).unwrap_or(u32::MAX) & 0x3f_ffff;
+    if ipv6 {
+        Ipv6Addr::from((0xfd00_u128 << 112) | (0x51_u128 << 96) | u128::from(number + 1)).into()
+    } else {
+        // 100.64.0.0/10 is for such networks (RFC 6598), and pods are rarely there.
+        Ipv4Addr::from(0x6440_0000_u32 | (number + 1)).into()
+    }
+}
+
 /// Makes a pod ready on a node, with one address per family (true is IPv6) that is derived from `number`.
 pub(crate) fn place(pod: &mut Value, name: &str, node: &str, number: usize, families: &[bool]) {
-    let number = u32::try_from(number).unwrap_or(u32::MAX) & 0x3f_ffff;
-    let address = |v6: &bool| {
-        if *v6 {
-            Ipv6Addr::from((0xfd00_u128 << 112) | (0x51_u128 << 96) | u128::from(number + 1)).to_string()
-        } else {
-            // 100.64.0.0/10 is for such networks (RFC 6598), and pods are rarely there.
-            Ipv4Addr::from(0x6440_0000_u32 | (number + 1)).to_string()
-        }
-    };
-    let ips: Vec<Value> = families.iter().map(|v6| json!({"ip": address(v6)})).collect();
+    let ips: Vec<Value> = families.iter().map(|ipv6| json!({"ip": pod_address(number, *ipv6)})).collect();
     pod["metadata"]["name"] = name.into();
     pod["metadata"]["uid"] = format!("sim-pod-{name}-{number}").into();
     pod["spec"]["nodeName"] = node.into();
@@ -182,9 +180,6 @@ pub(crate) fn place(pod: &mut Value, name: &str, node: &str, number: usize, fami
         "phase": "Running", "podIP": ips.first().map(|ip| ip["ip"].clone()), "podIPs": ips,
         "conditions": [{"type": "Ready", "status": "True"}, {"type": "ContainersReady", "status": "True"}],
     });
-    if let Some(meta) = pod["metadata"].as_object_mut() {
-        meta.remove("deletionTimestamp");
-    }
 }
 
 /// A node that is ready.

@@ -1,6 +1,4 @@
-//! What if: edits of a cluster that is only simulated, as they are written on the command line.
-//!
-//! Owns their grammar. What an edit does to objects is in `stages`.
+//! The grammar of `--set`. `stages` applies the edits.
 
 use std::str::FromStr;
 
@@ -22,9 +20,9 @@ pub enum Edit {
         /// How many nodes are in it.
         nodes: usize,
     },
-    /// `node.NAME=drained`: its pods end, and what manages them makes others elsewhere.
+    /// `node.NAME=drained`: the node is cordoned, and its pods are evicted and replaced.
     Drain(String),
-    /// `node.NAME=gone`: it is lost with its pods, and what manages them makes others elsewhere.
+    /// `node.NAME=gone`: the node is deleted, and its pods are replaced.
     NodeGone(String),
     /// `node.NAME=zone:ZONE`: it is in another zone.
     NodeZone {
@@ -67,7 +65,7 @@ pub enum ServiceEdit {
     },
 }
 
-/// What is no edit.
+/// Why an edit cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EditError {
     /// No value.
@@ -137,12 +135,18 @@ fn of_service(rest: &str, value: &str) -> Option<Edit> {
         ("", Some(host)) if !host.is_empty() => ServiceEdit::ExternalName(host.to_owned()),
         ("", _) => return None,
         (path, _) => {
-            let mut path: Vec<String> = path.split('.').map(ToOwned::to_owned).collect();
+            let mut path: Vec<String> = path.replace("\\.", ".").split('.').map(Into::into).collect();
             if path[0] != "spec" && path[0] != "metadata" {
                 path.insert(0, "spec".to_owned());
             }
-            let value = serde_json::from_str(value).unwrap_or_else(|_| value.into());
-            ServiceEdit::Field { path, value }
+            let mut parsed = serde_json::from_str::<Value>(value).ok();
+            // The keys of these maps may contain dots, and their values are strings.
+            if path.len() > 2 && matches!(path[1].as_str(), "selector" | "labels" | "annotations") {
+                let key = path.split_off(2).join(".");
+                path.push(key);
+                parsed = parsed.filter(|parsed| parsed.is_string() || parsed.is_null());
+            }
+            ServiceEdit::Field { path, value: parsed.unwrap_or_else(|| value.into()) }
         }
     };
     Some(Edit::Service { namespace: namespace.to_owned(), name: name.to_owned(), change })
@@ -178,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_edit_is_said() {
+    fn invalid_edits_are_explained() {
         for (text, words) in [
             ("x", "has no value"),
             ("max-endpoints-per-slice=0", "is not a positive number"),
@@ -188,8 +192,8 @@ mod tests {
             ("pod.a=b", "is not a known key"),
             ("zone.a=2000000", "from 1 to 5000"),
         ] {
-            let said = text.parse::<Edit>().unwrap_err().to_string();
-            assert!(said.contains(words), "{said}");
+            let message = text.parse::<Edit>().unwrap_err().to_string();
+            assert!(message.contains(words), "{message}");
         }
     }
 }

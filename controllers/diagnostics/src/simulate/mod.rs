@@ -1,14 +1,10 @@
-//! What the controllers would write, and what that costs, without a server: of objects as they are, and after edits.
+//! Predicts the controllers' writes and their cost, for a set of objects and after each edit.
 //!
-//! ```text
-//!   objects, edits -> stages (what changes) -> world (the controllers' plans, carried out here) -> report
-//! ```
-//!
-//! Pure. Owns no decision: plans are those of the controllers, values those of the allocators.
+//! Pure. It calls the planners of the controllers and the allocators.
 
 pub mod edit;
 mod lines;
-mod outages;
+mod pods;
 pub mod report;
 mod stages;
 mod values;
@@ -20,13 +16,10 @@ mod tests;
 pub use edit::{Edit, EditError, ServiceEdit};
 pub use report::Simulation;
 
-use std::collections::BTreeSet;
-
 use service_api::labels::Selector;
 
-use self::outages::Serving;
-use self::report::Totals;
-use self::stages::Kept;
+use self::pods::Scheduler;
+use self::report::{Step, Totals};
 use self::world::World;
 use crate::check::{CheckReport, Scope, check};
 use crate::explain::code::Code;
@@ -35,40 +28,28 @@ use crate::explain::related::ObjectId;
 use crate::explain::report::{API_VERSION, Unknown};
 use crate::explain::{Question, Snapshot, Subject};
 use crate::input::{Input, Object};
-use crate::objects::PodWire;
+use crate::objects::{MetaWire, partial};
 use crate::words::counted;
 
-/// For which Services writes are shown and counted; for all, by default.
+/// The Services whose writes are shown and counted. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Asked {
-    /// Only of this namespace.
+    /// Only those in this namespace.
     pub namespace: Option<String>,
-    /// Only those whose labels meet this.
+    /// Only those whose labels match this selector.
     pub selector: Option<Selector>,
 }
 
 impl Asked {
-    /// The Services, as `namespace/name`; none if all are asked for. What has slices without a Service counts by its namespace.
-    fn services(&self, world: &World) -> Option<BTreeSet<String>> {
-        if *self == Self::default() {
-            return None;
-        }
-        let labels = |key: &(String, String)| {
-            let service = world.snapshot.services.get(key)?;
-            Some(service.metadata.labels.clone().unwrap_or_default())
+    /// Whether a Service, written as `namespace/name`, is one of them.
+    fn includes(&self, snapshot: &Snapshot, service: &str) -> bool {
+        let (namespace, name) = service.split_once('/').unwrap_or_default();
+        let matches = |selector: &Selector| {
+            let service = snapshot.services.get(&(namespace.to_owned(), name.to_owned()));
+            service.is_some_and(|own| selector.matches(&own.metadata.labels.clone().unwrap_or_default()))
         };
-        let of_namespace = |(namespace, _): &(String, String)| {
-            self.namespace.as_ref().is_none_or(|asked| asked == namespace)
-        };
-        let selected = |key: &(String, String)| {
-            self.selector
-                .as_ref()
-                .is_none_or(|selector| labels(key).is_some_and(|own| selector.matches(&own)))
-        };
-        let all =
-            world.services().into_iter().map(|(namespace, name)| (namespace.to_string(), name.to_string()));
-        let asked = all.filter(|key| of_namespace(key) && selected(key));
-        Some(asked.map(|(namespace, name)| format!("{namespace}/{name}")).collect())
+        self.namespace.as_ref().is_none_or(|own| own == namespace)
+            && self.selector.as_ref().is_none_or(matches)
     }
 }
 
@@ -77,7 +58,7 @@ impl Asked {
 pub struct Simulator {
     input: Input,
     edits: Vec<Edit>,
-    kept: Kept,
+    scheduler: Scheduler,
     max_endpoints_per_slice: usize,
 }
 
@@ -91,7 +72,7 @@ impl Simulator {
     /// An empty cluster that reads objects through `input`, whose subject is [`Subject::All`].
     #[must_use]
     pub fn with_input(input: Input, edits: Vec<Edit>, max_endpoints_per_slice: usize) -> Self {
-        Self { input, edits, kept: Kept::default(), max_endpoints_per_slice }
+        Self { input, edits, scheduler: Scheduler::default(), max_endpoints_per_slice }
     }
 
     /// The objects read so far.
@@ -110,17 +91,13 @@ impl Simulator {
     /// [`Self::add`] for an object with a file and line.
     pub fn add_object(&mut self, object: Object<'_>) -> Result<(), serde_json::Error> {
         self.input.add(object)?;
-        match Kind::named(object.group, object.kind) {
-            Some(Kind::Pod) if emptied(&self.edits).next().is_some() => {
-                let pod: PodWire = serde_json::from_slice(object.json)?;
-                if emptied(&self.edits).any(|node| *node == pod.spec.node_name) {
-                    self.kept.pods.push(serde_json::from_slice(object.json)?);
-                }
+        if !self.edits.is_empty() && Kind::named(object.group, object.kind) == Some(Kind::Pod) {
+            let pod: MetaWire = partial::metadata(object.json).unwrap_or_default();
+            if let Some(owner) = pod.owner_references.iter().find(|owner| owner.controller == Some(true)) {
+                let namespace = if pod.namespace.is_empty() { &self.input.namespace } else { &pod.namespace };
+                let key = self.input.snapshot.index.names(namespace, &pod.name);
+                self.scheduler.owners.insert(key, format!("{} {}", owner.kind, owner.name).into());
             }
-            Some(Kind::Node) if self.edits.iter().any(|edit| matches!(edit, Edit::NodeZone { .. })) => {
-                self.kept.nodes.push(serde_json::from_slice(object.json)?);
-            }
-            _ => {}
         }
         Ok(())
     }
@@ -171,8 +148,8 @@ impl Simulator {
         (simulation, report)
     }
 
-    fn simulate(self, asked: &Asked, now: i64, planned: &dyn Fn()) -> (Simulation, World) {
-        let Self { input, edits, mut kept, max_endpoints_per_slice } = self;
+    fn simulate<'a>(self, asked: &Asked, now: i64, planned: &'a dyn Fn()) -> (Simulation, World<'a>) {
+        let Self { input, edits, scheduler, max_endpoints_per_slice: max_per_slice } = self;
         let Input { mut snapshot, mut manifests, changes, stored_workloads, .. } = input;
         if !snapshot.knows(Kind::Pod) {
             for (id, workload) in stored_workloads {
@@ -181,47 +158,20 @@ impl Simulator {
         }
         let unknown = unknown(&snapshot, !manifests.workloads.is_empty());
         snapshot.settle();
-        let mut world = World::new(snapshot, max_endpoints_per_slice, now);
-        let mut started = |pod: serde_json::Value| {
-            if emptied(&edits).any(|node| pod["spec"]["nodeName"] == *node) {
-                kept.pods.push(pod);
-            }
-        };
-        let mut steps = vec![world.step_with("initial state", manifests, &mut started, planned)];
+        let mut world =
+            World { snapshot, scheduler, max_per_slice, now, planned, steps: Vec::new(), written: 0 };
+        world.step("initial state", manifests);
         if !changes.is_empty() {
-            steps.push(world.step_with("with the changes applied", changes, &mut started, planned));
+            world.step("with the changes applied", changes);
         }
-        // A rollout may have replaced pods since they were read.
-        kept.pods.retain(|pod| {
-            let text = |field: &str| pod["metadata"][field].as_str().unwrap_or_default();
-            world
-                .snapshot
-                .index
-                .namespace(text("namespace"))
-                .is_some_and(|space| space.pods.get(text("name")).is_some())
-        });
         for (number, edit) in (1..).zip(&edits) {
-            match stages::stages(edit, &world, &kept) {
-                Ok(stages) => {
-                    let serving = Serving::before(&mut world.snapshot, edit);
-                    steps
-                        .extend(stages.into_iter().map(|(name, changes)| world.step(name, changes, planned)));
-                    serving.after(&mut world.snapshot, steps.last().map_or("", |step| &step.name));
-                }
-                Err(rejected) => {
-                    let id = ObjectId { kind: "Edit".to_owned(), key: (String::new(), format!("{number}")) };
-                    world
-                        .snapshot
-                        .related
-                        .report(id, rejected.explain(Code::Rejected.problem(rejected.why.as_str())));
-                    steps.push(report::Step {
-                        name: "rejected edit".to_owned(),
-                        notes: vec![rejected.why],
-                        ..report::Step::default()
-                    });
-                }
+            if let Err(why) = stages::run(edit, &mut world) {
+                let id = ObjectId::new("Edit", "", &format!("{number}"));
+                world.snapshot.related.report(id, Code::Rejected.problem(why.as_str()));
+                world.steps.push(Step { name: "rejected edit".into(), notes: vec![why], ..Step::default() });
             }
         }
+        let mut steps = std::mem::take(&mut world.steps);
         let packed = world::could_be_packed(&world);
         if let (Some(last), true) = (steps.last_mut(), packed > 0) {
             last.notes.push(format!(
@@ -229,22 +179,12 @@ impl Simulator {
                 counted(packed, "Service")
             ));
         }
-        if let Some(services) = asked.services(&world) {
-            for step in &mut steps {
-                step.writes.retain(|write| services.contains(&write.service));
-                step.totals = Totals::of(&step.writes);
-            }
+        for step in &mut steps {
+            step.writes.retain(|write| asked.includes(&world.snapshot, &write.service));
+            step.totals = Totals::of(&step.writes);
         }
         (Simulation { api_version: API_VERSION, kind: "Simulation", steps, unknown }, world)
     }
-}
-
-/// The nodes that the edits take all pods from.
-fn emptied(edits: &[Edit]) -> impl Iterator<Item = &String> {
-    edits.iter().filter_map(|edit| match edit {
-        Edit::Drain(node) | Edit::NodeGone(node) => Some(node),
-        _ => None,
-    })
 }
 
 fn unknown(snapshot: &Snapshot, simulates_pods: bool) -> Vec<Unknown> {

@@ -4,6 +4,7 @@ use rstest::rstest;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::input::apply::{Manifests, ready_pods};
 use crate::input::workload::{node, place};
 
 fn add(simulator: &mut Simulator, group: &str, kind: &str, object: &Value) {
@@ -58,11 +59,12 @@ fn what_is_missing_is_made_and_told_to_every_node() {
 #[rstest]
 #[case::field("service.demo/web.trafficDistribution=PreferSameZone", &["Update EndpointSlice, Update EndpointSlice"])]
 #[case::external("service.demo/web=external-name:db.example", &["Delete EndpointSlice, Delete EndpointSlice, Delete Endpoints"])]
-#[case::dual("service.demo/web=dual-stack", &["Create EndpointSlice, Create EndpointSlice"])]
+#[case::dual("service.demo/web=dual-stack", &["Create IPAddress, Create EndpointSlice, Create EndpointSlice"])]
 #[case::drained("node.n3=drained", &[
     "Update EndpointSlice, Update EndpointSlice, Update Endpoints",
     "Update EndpointSlice, Update EndpointSlice, Update Endpoints",
 ])]
+#[case::node_port("service.demo/web.type=NodePort", &["Create NodePort"])]
 #[case::zone("zone.z3=2", &[""])]
 fn an_edit_is_what_it_costs(#[case] edit: &str, #[case] expected: &[&str]) {
     let simulation = cluster(&[edit]).run(&Asked::default(), &|| {});
@@ -115,7 +117,8 @@ fn what_was_carried_out_is_right() {
     let edits = ["node.n1=drained", "service.demo/web=dual-stack", "max-endpoints-per-slice=2"];
     for count in 0..=edits.len() {
         let (_, mut world) = cluster(&edits[..count]).simulate(&Asked::default(), 0, &|| {});
-        assert_eq!(world.step("again".to_owned(), Vec::new(), &|| {}).writes, [], "{count}");
+        world.step("again", Manifests::default());
+        assert_eq!(world.steps[0].writes, [], "{count}");
     }
 }
 
@@ -123,6 +126,10 @@ fn what_was_carried_out_is_right() {
 #[case("ports.0.targetPort=81", "")]
 #[case("ports.x.port=81", "spec.ports.x.port: there is no field or index x")]
 #[case("type.a.b=1", "spec.type.a.b: there is no field or index a")]
+#[case("selector.app.kubernetes.io/name=web", "")]
+#[case(r"selector.app\.kubernetes\.io/version=2", "")]
+#[case("metadata.labels.example.com/public=true", "")]
+#[case("metadata.name=other", "metadata.name: field is immutable")]
 #[case("selctor.app=x", "unknown field \"spec.selctor\"")]
 fn a_field_path_is_followed_or_rejected(#[case] edit: &str, #[case] note: &str) {
     let step = &cluster(&[&format!("service.demo/web.{edit}")]).run(&Asked::default(), &|| {}).steps[1];
@@ -150,4 +157,36 @@ fn writes_are_shown_for_the_services_that_are_asked_for() {
     assert_eq!(of(None, Some("tier=db")), 3);
     assert_eq!(of(Some("demo"), Some("tier!=db")), 3);
     assert_eq!(of(Some("shop"), Some("tier=db")), 0);
+}
+
+/// The workload starts with one pod on node `a`, or with one on each node. Node `c` is cordoned.
+#[rstest]
+#[case("Deployment", "node.a=gone node.b=gone", "d")]
+#[case("Deployment", "node.a=drained node.b=drained", "d")]
+#[case("StatefulSet", "node.b=drained node.a=gone", "d")]
+#[case("Deployment", "node.a=drained node.b=gone node.d=drained", "")]
+#[case("Deployment", "node.a=drained node.b=gone node.d=drained zone.z=1", "z-0")]
+#[case("Deployment", "node.c=zone:z node.b=gone node.a=gone", "d")]
+#[case("DaemonSet", "node.a=drained", "a b c d")]
+#[case("DaemonSet", "node.a=drained node.a=gone", "b c d")]
+#[case("DaemonSet", "zone.z=1 zone.z=1 node.z-0=drained", "a b c d z-0 z-1")]
+fn each_edit_starts_from_the_current_pods_and_nodes(
+    #[case] kind: &str,
+    #[case] line: &str,
+    #[case] expected: &str,
+) {
+    let mut simulator = Simulator::new(edits(&line.split(' ').collect::<Vec<_>>()), 100);
+    for name in ["a", "b", "c", "d"] {
+        let mut node = node(name, "zone", 4000);
+        node["spec"] = json!({"unschedulable": name == "c"});
+        add(&mut simulator, "", "Node", &node);
+    }
+    let object = |spec: Value| json!({"metadata": {"name": "web"}, "spec": spec});
+    add(&mut simulator, "", "Service", &object(json!({"selector": {"app": "web"}, "ports": [{"port": 80}]})));
+    add(&mut simulator, "apps", kind, &object(json!({"template": {"metadata": {"labels": {"app": "web"}}}})));
+    let (_, world) = simulator.simulate(&Asked::default(), 0, &|| {});
+    let pods = ready_pods(&world.snapshot, &("default".into(), "web".into()));
+    let mut nodes: Vec<&str> = pods.iter().filter_map(|pod| pod.node.as_deref()).collect();
+    nodes.sort_unstable();
+    assert_eq!(nodes.join(" "), expected);
 }

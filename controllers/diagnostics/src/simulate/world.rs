@@ -1,14 +1,12 @@
-//! A cluster that is only simulated: its objects, what the controllers would write of them, and the objects after that.
-//!
-//! Owns the order in which Services are planned and how a write is carried out here. Pure: the plans are the controllers'
-//! own, and nothing is sent.
+//! A simulated cluster. Each step applies manifests, calls the controllers' planners and stores what they would write.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::report::{Step, Totals, Write};
+use super::pods::Scheduler;
+use super::report::{Step, Write};
 use super::{lines, values};
 use crate::api::{Verb, Write as Request};
 use crate::cache::{Service, Slice, SliceKeeper};
@@ -18,62 +16,48 @@ use crate::explain::Snapshot;
 use crate::explain::kind::Kind;
 use crate::explain::planned::{Pair, Planned, pairs};
 use crate::index::endpoints::EndpointsObject;
-use crate::input::apply::Manifests;
+use crate::input::apply::{Applied, Manifests};
 use crate::mirroring::plan as mirroring_plan;
 use crate::objects::SliceWire;
 use crate::requests::endpoints as endpoints_request;
 use crate::requests::slices::{SliceWrite, request};
 use crate::text::{Text, Uid};
 
-/// At most so many addresses of a subset are mirrored, unless the controller is told otherwise.
+/// The default limit on the mirrored addresses of a subset.
 const MIRRORED: usize = 1000;
 
 /// A simulated cluster.
-#[derive(Debug)]
-pub(super) struct World {
+pub(super) struct World<'a> {
     pub(super) snapshot: Snapshot,
+    pub(super) scheduler: Scheduler,
     pub(super) max_per_slice: usize,
     /// In seconds since 1970.
     pub(super) now: i64,
-    /// Counts objects that are made and versions that are given.
-    made: u64,
+    /// Called after each Service, in each step.
+    pub(super) planned: &'a dyn Fn(),
+    pub(super) steps: Vec<Step>,
+    /// The number of objects written so far.
+    pub(super) written: u64,
 }
 
-/// Something that changes in it beside the controllers' writes.
-#[derive(Clone, Debug)]
-pub(super) enum Change {
-    /// An object comes or changes.
-    Put(Kind, Value),
-    /// A pod ends.
-    PodGone {
-        /// Its namespace.
-        namespace: String,
-        /// Its name.
-        name: String,
-    },
-    /// A node is gone.
-    NodeGone(String),
-    /// The controllers are set otherwise.
-    MaxPerSlice(usize),
-}
-
-impl World {
-    pub(super) fn new(snapshot: Snapshot, max_per_slice: usize, now: i64) -> Self {
-        Self { snapshot, now, max_per_slice, made: 0 }
-    }
-
+impl World<'_> {
+    /// A resource version that is later than that of any real object.
     fn next(&mut self) -> u64 {
-        self.made += 1;
-        // Later than any version of a real object: what is simulated comes after what was read.
-        (1 << 62) + self.made
+        self.written += 1;
+        (1 << 62) + self.written
     }
 
-    /// Makes changes, plans, and carries the writes out.
-    /// `planned` is called after each Service.
-    pub(super) fn step(&mut self, name: String, changes: Vec<Change>, planned: &dyn Fn()) -> Step {
-        let mut notes: Vec<String> =
-            changes.into_iter().filter_map(|change| self.change(change).err()).collect();
-        let mut writes = Vec::new();
+    /// Applies manifests to the current objects, and records the controllers' writes as a step.
+    pub(super) fn step(&mut self, name: &str, manifests: Manifests) {
+        if manifests.objects.iter().any(|(kind, _)| *kind == Kind::ServiceCidr) {
+            // The stored conditions describe the previous ranges, and would hide a finding.
+            for status in self.snapshot.pools.iter_mut().filter_map(|pool| pool.status.as_mut()) {
+                status.conditions.clear();
+            }
+        }
+        let Applied { allocated, mut notes } = manifests.apply(&mut self.snapshot, self.now);
+        let mut writes: Vec<Write> =
+            allocated.iter().map(|(key, value)| values::allocation(&self.snapshot, key, *value)).collect();
         for (namespace, service) in self.services() {
             if self.snapshot.related.rejected.contains(&(namespace.to_string(), service.to_string())) {
                 continue;
@@ -81,56 +65,14 @@ impl World {
             self.slices(&namespace, &service, &mut writes);
             self.endpoints(&namespace, &service, &mut writes);
             self.mirrors(&namespace, &service, &mut writes);
-            planned();
+            (self.planned)();
         }
         notes.extend(values::notes(&self.snapshot));
-        Step { name, totals: Totals::of(&writes), writes, notes }
-    }
-
-    /// Applies manifests, plans, and carries the writes out. `started` is called with each simulated pod.
-    pub(super) fn step_with(
-        &mut self,
-        name: &str,
-        manifests: Manifests,
-        started: &mut dyn FnMut(Value),
-        planned: &dyn Fn(),
-    ) -> Step {
-        let applied = manifests.apply(&mut self.snapshot, self.now, started);
-        let mut step = self.step(name.to_owned(), Vec::new(), planned);
-        let allocations =
-            applied.allocated.iter().map(|(key, value)| values::allocation(&self.snapshot, key, *value));
-        step.writes.splice(0..0, allocations);
-        step.notes.splice(0..0, applied.notes);
-        step.totals = Totals::of(&step.writes);
-        step
-    }
-
-    fn change(&mut self, change: Change) -> Result<(), String> {
-        match change {
-            Change::Put(kind, object) => {
-                let json = serde_json::to_vec(&object).map_err(|error| error.to_string())?;
-                self.snapshot.add(kind, &json).map_err(|error| format!("{}: {error}", kind.name()))?;
-                if kind == Kind::ServiceCidr {
-                    // The stored conditions describe the previous ranges, and would hide a finding.
-                    for status in self.snapshot.pools.iter_mut().filter_map(|pool| pool.status.as_mut()) {
-                        status.conditions.clear();
-                    }
-                }
-            }
-            Change::PodGone { namespace, name } => {
-                let fact = self.snapshot.index.delete_pod(&namespace, &name);
-                self.snapshot.mark_changed(&fact);
-            }
-            Change::NodeGone(name) => {
-                self.snapshot.index.delete_node(&name);
-            }
-            Change::MaxPerSlice(max) => self.max_per_slice = max,
-        }
-        Ok(())
+        self.steps.push(Step { name: name.to_owned(), writes, notes, ..Step::default() });
     }
 
     /// All Services, and the names of Endpoints that have slices without one, in the order of their names.
-    pub(super) fn services(&self) -> BTreeSet<(Text, Text)> {
+    fn services(&self) -> BTreeSet<(Text, Text)> {
         let spaces = self.snapshot.index.namespaces.iter();
         spaces
             .flat_map(|(namespace, space)| {
@@ -138,10 +80,6 @@ impl World {
                 names.map(move |name| (Arc::clone(namespace), Arc::clone(name)))
             })
             .collect()
-    }
-
-    fn nodes(&self) -> usize {
-        self.snapshot.index.nodes.len()
     }
 
     fn slices(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
@@ -195,12 +133,12 @@ impl World {
                 lines: lines::of(&pair),
                 bytes: sent.body.len(),
                 event_bytes,
-                nodes: self.nodes(),
+                nodes: self.snapshot.index.nodes.len(),
             });
         }
     }
 
-    /// Does to the objects what the server would do; gives the object's name.
+    /// Stores a write as the API server would, and returns the slice's name.
     fn carry_out(&mut self, namespace: &Text, write: &SliceWrite, sent: &Request) -> String {
         if let SliceWrite::Delete(old) = write {
             self.snapshot.index.slice_gone(namespace, &old.name);
@@ -210,8 +148,8 @@ impl World {
         let mut object: Value = serde_json::from_slice(&sent.body).unwrap_or_default();
         if let SliceWrite::Create(new) = write {
             let prefix = new.generate_name.as_deref().unwrap_or_default();
-            object["metadata"]["name"] = format!("{prefix}sim{}", self.made).into();
-            object["metadata"]["uid"] = format!("sim-{}", self.made).into();
+            object["metadata"]["name"] = format!("{prefix}sim{}", self.written).into();
+            object["metadata"]["uid"] = format!("sim-{}", self.written).into();
         }
         object["metadata"]["resourceVersion"] = version.to_string().into();
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
@@ -239,17 +177,10 @@ impl World {
         let pods = space.pods.pods_of(name).map(|pod| &**pod);
         let desired = endpoints_plan::desired(&service, pods, |node| index.nodes.contains_key(node));
         let Some(after) = endpoints_plan::after(known.as_ref(), &desired, None) else { return };
-        let known_ref = known.as_ref();
-        let Ok(sent) = endpoints_request::put(
-            namespace,
-            name,
-            known_ref,
-            &after.labels,
-            &after.annotations,
-            &desired.subsets,
-        ) else {
-            return;
-        };
+        let (labels, annotations) = (&after.labels, &after.annotations);
+        let sent =
+            endpoints_request::put(namespace, name, known.as_ref(), labels, annotations, &desired.subsets);
+        let Ok(sent) = sent else { return };
         let (ready, others) = desired.subsets.iter().fold((0, 0), |(ready, others), subset| {
             (ready + subset.ready.len(), others + subset.not_ready.len())
         });
@@ -293,8 +224,8 @@ fn size(namespace: &Text, slice: &Arc<Slice>) -> usize {
     request(namespace, &same).map_or(0, |sent| sent.body.len())
 }
 
-/// Whether slices could be packed into fewer, which the controller does when nothing else happens.
-pub(super) fn could_be_packed(world: &World) -> usize {
+/// The number of Services whose slices the controller would compact once they stop changing.
+pub(super) fn could_be_packed(world: &World<'_>) -> usize {
     let spaces = world.snapshot.index.namespaces.values();
     let services = spaces.flat_map(|space| space.services.values().map(move |service| (space, service)));
     services

@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use serde::de::DeserializeOwned;
+use service_allocators::pools::Value;
 use service_api::crds::nodeport::port_of;
 use service_api::crds::{NodePort, NodePortRange, ServicePool};
 use service_api::labels::Selector;
@@ -318,6 +319,14 @@ impl Snapshot {
                 self.pools.push(object);
                 Ok(())
             }
+        }
+    }
+
+    /// Removes the IPAddress or NodePort of a value that its Service no longer has.
+    pub(crate) fn release(&mut self, value: Value) {
+        match value {
+            Value::Address(address) => drop(self.addresses.remove(&address)),
+            Value::Port(port) => self.node_ports.retain(|name, _| port_of(name) != Some(port)),
         }
     }
 

@@ -1,0 +1,150 @@
+//! What happens to pods when nodes are drained, lost or added.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::cache::Pod;
+use crate::explain::Snapshot;
+use crate::explain::code::Code;
+use crate::explain::fix::Fix;
+use crate::explain::related::ObjectId;
+use crate::index::PodFact;
+use crate::input::apply::{ready_pods, schedulable_nodes};
+use crate::input::workload::pod_address;
+use crate::text::{Labels, Text};
+
+/// Keeps the addresses of these pods apart from those of pods that are simulated for manifests.
+const FIRST_ADDRESS: usize = 1 << 21;
+
+/// A pod's namespace and name.
+type PodKey = (Text, Text);
+type Pods = BTreeMap<PodKey, (Pod, Labels)>;
+
+/// Stands in for the scheduler and the workload controllers. A replacement keeps the name of its pod.
+#[derive(Debug, Default)]
+pub(super) struct Scheduler {
+    /// The controller of each stored pod, as `Kind name`.
+    pub(super) owners: BTreeMap<PodKey, Text>,
+    pub(super) drained: BTreeSet<Text>,
+    pending: Pods,
+    started: usize,
+}
+
+impl Scheduler {
+    /// The kind and name of a pod's controller. The kind is `Pod` if it has none.
+    fn owner<'a>(&'a self, snapshot: &'a Snapshot, key: &PodKey) -> (&'a str, &'a str) {
+        let owner = snapshot.related.predicted_pods.get(key).or_else(|| self.owners.get(key));
+        owner.and_then(|owner| owner.split_once(' ')).unwrap_or(("Pod", ""))
+    }
+
+    /// Marks the pods that have to leave a drained or deleted node as terminating, and returns them as they were.
+    pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str) -> Pods {
+        let is_lost = !snapshot.index.nodes.contains_key(node);
+        let evicted = current(snapshot, |key, pod| {
+            // A Node owns its static pods.
+            pod.node.as_deref() == Some(node)
+                && (is_lost || !matches!(self.owner(snapshot, key).0, "DaemonSet" | "Node"))
+        });
+        report_outages(snapshot, node, &evicted);
+        for ((namespace, _), (pod, labels)) in &evicted {
+            put(snapshot, namespace, Pod { terminating: true, ..pod.clone() }, labels);
+        }
+        evicted
+    }
+
+    /// Deletes pods, and schedules the replacements that their controllers would create.
+    pub(super) fn replace(&mut self, snapshot: &mut Snapshot, evicted: Pods) {
+        for (key, (pod, labels)) in evicted {
+            snapshot.index.delete_pod(&key.0, &key.1);
+            let is_replaced = match self.owner(snapshot, &key).0 {
+                "Pod" | "DaemonSet" | "Node" => false,
+                "StatefulSet" => true,
+                _ => !pod.terminating && !pod.finished,
+            };
+            if is_replaced {
+                let mut unscheduled = Pod { node: None, ready: false, ..pod.clone() };
+                unscheduled.ips.clear();
+                put(snapshot, &key.0, unscheduled, &labels);
+                self.pending.insert(key, (pod, labels));
+            }
+        }
+        self.schedule(snapshot);
+    }
+
+    /// Gives new nodes a pod of each DaemonSet, and the pending pods.
+    pub(super) fn populate(&mut self, snapshot: &mut Snapshot, nodes: &[Text]) {
+        let daemons = current(snapshot, |key, pod| pod.ready && self.owner(snapshot, key).0 == "DaemonSet");
+        let by_set: BTreeMap<_, _> = daemons
+            .iter()
+            .map(|(key, pod)| ((&key.0, self.owner(snapshot, key).1.to_owned()), pod))
+            .collect();
+        for ((namespace, set), (model, labels)) in by_set {
+            let ports: Arc<[_]> = snapshot.ports_of(namespace, model).into();
+            for node in nodes {
+                let key = snapshot.index.names(namespace, &format!("{set}-{node}"));
+                put(snapshot, namespace, self.start(model, &key.1, node), labels);
+                snapshot.related.ports.insert(key.clone(), Arc::clone(&ports));
+                self.owners.insert(key, format!("DaemonSet {set}").into());
+            }
+        }
+        self.schedule(snapshot);
+    }
+
+    /// Starts the pending pods on the schedulable nodes in turn.
+    fn schedule(&mut self, snapshot: &mut Snapshot) {
+        let mut nodes = schedulable_nodes(snapshot);
+        nodes.retain(|node| !self.drained.contains(node));
+        for node in nodes.iter().cycle() {
+            let Some(((namespace, name), (pod, labels))) = self.pending.pop_first() else { break };
+            put(snapshot, &namespace, self.start(&pod, &name, node), &labels);
+        }
+    }
+
+    fn start(&mut self, model: &Pod, name: &Text, node: &Text) -> Pod {
+        self.started += 1;
+        let number = FIRST_ADDRESS + self.started;
+        Pod {
+            name: Arc::clone(name),
+            uid: format!("sim-pod-{number}").as_str().into(),
+            node: Some(Arc::clone(node)),
+            ips: model.ips.iter().map(|ip| pod_address(number, ip.is_ipv6() == Some(true)).into()).collect(),
+            ready: true,
+            terminating: false,
+            ..model.clone()
+        }
+    }
+}
+
+fn current(snapshot: &Snapshot, matches: impl Fn(&PodKey, &Pod) -> bool) -> Pods {
+    let mut found = Pods::new();
+    for (namespace, space) in &snapshot.index.namespaces {
+        for (pod, labels) in space.pods.names().filter_map(|name| space.pods.get(name)) {
+            let key = (Arc::clone(namespace), Arc::clone(&pod.name));
+            if matches(&key, pod) {
+                found.insert(key, (Pod::clone(pod), labels.clone()));
+            }
+        }
+    }
+    found
+}
+
+fn put(snapshot: &mut Snapshot, namespace: &Text, pod: Pod, labels: &Labels) {
+    let name = Arc::clone(&pod.name);
+    let change = snapshot.index.namespaces.entry(Arc::clone(namespace)).or_default().pods.apply(pod, labels);
+    snapshot.mark_changed(&PodFact { namespace: Arc::clone(namespace), name, change });
+}
+
+/// Reports the Services whose ready pods are all evicted. Replacements are ready immediately here, but not in a cluster.
+fn report_outages(snapshot: &mut Snapshot, node: &str, evicted: &Pods) {
+    for key in snapshot.services.keys() {
+        let ready = ready_pods(snapshot, key);
+        let is_evicted =
+            |pod: &&Arc<Pod>| evicted.contains_key(&(key.0.as_str().into(), Arc::clone(&pod.name)));
+        if !ready.is_empty() && ready.iter().all(is_evicted) {
+            let finding = Code::RemovesAllEndpoints.warning(format!(
+                "All ready pods are on node {node}. Without it, the Service has no ready endpoint until a replacement is ready."
+            ));
+            snapshot.related.report(ObjectId::service(key), finding.with_fix(Fix::SpreadReplicas));
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! `simulate` predicts a seeded sequence of edits, and then kubectl makes the same changes in a lab.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::{
+    eventually::eventually, http::Client, kubectl::programs, person::Person as Lab, process::clear_settings,
+};
+use tokio::process::Command;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const EDITS: usize = 15;
+const LABEL: &str = "app.kubernetes.io/name";
+/// Each has a Service of the same name.
+const WORKLOADS: [(&str, &str); 4] =
+    [("Deployment", "web"), ("StatefulSet", "db"), ("DaemonSet", "agent"), ("Pod", "bare")];
+
+/// A Service, an address and a node.
+type Endpoint = (String, String, String);
+
+#[derive(Debug)]
+struct Edit {
+    set: String,
+    kubectl: Vec<String>,
+    /// The number of steps that `simulate` prints for it.
+    steps: usize,
+    retired_node: Option<String>,
+}
+
+fn node_edit(random: &mut StdRng, node: String) -> Edit {
+    let (value, steps, kubectl) = if random.random() {
+        ("drained", 2, vec![format!("drain {node} --ignore-daemonsets --force")])
+    } else {
+        // The second command saves the wait for the pod garbage collector.
+        let pods = format!(
+            "delete pods --force --wait=false --ignore-not-found --field-selector spec.nodeName={node}"
+        );
+        ("gone", 1, vec![format!("delete node {node}"), pods])
+    };
+    Edit { set: format!("node.{node}={value}"), kubectl, steps, retired_node: Some(node) }
+}
+
+fn service_edit(random: &mut StdRng) -> Edit {
+    let service = ["web", "db"].choose(random).unwrap();
+    let (path, value) = match random.random_range(0..6) {
+        0 | 1 => ("type".to_owned(), json!(["ClusterIP", "NodePort"].choose(random))),
+        2 => ("ports/0/nodePort".to_owned(), json!([30001, 30002, 99].choose(random))),
+        3 => ("ports/0/targetPort".to_owned(), json!(random.random_range(8080..8090))),
+        4 => ("ipFamilyPolicy".to_owned(), json!(["SingleStack", "RequireDualStack"].choose(random))),
+        _ => (
+            format!("selector/{}", LABEL.replace('/', "~1")),
+            json!(["web", "db", "agent", "none"].choose(random)),
+        ),
+    };
+    let field = path.replace('/', ".").replace("~1", "/");
+    let patch = json!([{"op": "add", "path": format!("/spec/{path}"), "value": value}]);
+    Edit {
+        set: format!("service.default/{service}.{field}={value}"),
+        kubectl: vec![format!("patch service {service} --type=json -p {patch}")],
+        steps: 1,
+        retired_node: None,
+    }
+}
+
+/// Every fifth edit retires a node, which leaves one of the four.
+fn edits(seed: u64) -> Vec<Edit> {
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut nodes: Vec<String> = (1..=4).map(|number| format!("k8s-node-{number}")).collect();
+    let edit = |index: usize| {
+        if index % 5 == 2 {
+            let node = nodes.remove(random.random_range(0..nodes.len()));
+            node_edit(&mut random, node)
+        } else {
+            service_edit(&mut random)
+        }
+    };
+    (0..EDITS).map(edit).collect()
+}
+
+fn objects((kind, name): (&str, &str)) -> [Value; 2] {
+    let labels = json!({LABEL: name});
+    let delays = json!({"lab.service-controller-manager.io/start-after": "0s", "lab.service-controller-manager.io/ends-after": "0s"});
+    let pod = json!({"metadata": {"labels": labels, "annotations": delays}, "spec": {"containers": [{"name": "c", "image": "x"}]}});
+    let mut service = json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": {"selector": labels, "ports": [{"port": 80}]}});
+    let mut workload =
+        json!({"apiVersion": "apps/v1", "spec": {"selector": {"matchLabels": labels}, "template": pod}});
+    match kind {
+        "Pod" => {
+            workload = pod;
+            workload["apiVersion"] = json!("v1");
+            workload["spec"]["nodeName"] = json!("k8s-node-1");
+        }
+        "DaemonSet" => service["spec"]["internalTrafficPolicy"] = json!("Local"),
+        _ => {
+            workload["spec"]["replicas"] = json!(3);
+            service["spec"]["type"] = json!("NodePort");
+            service["spec"]["ports"][0]["nodePort"] = json!(if name == "web" { 30001 } else { 30002 });
+        }
+    }
+    workload["kind"] = json!(kind);
+    workload["metadata"]["name"] = json!(name);
+    [workload, service]
+}
+
+fn each(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap().to_owned()
+}
+
+async fn report(lab: &Lab, arguments: &[String]) -> Value {
+    let mut command = Command::new(BINARY);
+    clear_settings(&mut command)
+        .args(arguments)
+        .args(["-o=json", "--kubeconfig"])
+        .arg(&lab.kubectl.kubeconfig);
+    let output = command.output().await.unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+async fn ready_endpoints(client: &Client) -> Vec<Endpoint> {
+    let (_, slices) = client.get("/apis/discovery.k8s.io/v1/endpointslices").await.unwrap();
+    let mut found = Vec::new();
+    for slice in each(&slices["items"]) {
+        let service = format!("default/{}", text(&slice["metadata"]["labels"]["kubernetes.io/service-name"]));
+        let ready = each(&slice["endpoints"])
+            .filter(|own| own["nodeName"].is_string() && own["conditions"]["ready"] == true);
+        found.extend(ready.map(|own| (service.clone(), text(&own["addresses"][0]), text(&own["nodeName"]))));
+    }
+    found
+}
+
+/// The names of all IPAddress and NodePort objects.
+async fn allocations(client: &Client) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for path in ["networking.k8s.io/v1/ipaddresses", "service-control-plane.io/v1alpha1/nodeports"] {
+        let (_, list) = client.get(&format!("/apis/{path}")).await.unwrap();
+        names.extend(each(&list["items"]).map(|item| text(&item["metadata"]["name"])));
+    }
+    names
+}
+
+/// Applies the diff of a predicted write.
+fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
+    let service = text(&write["service"]);
+    for line in each(&write["lines"]).map(text) {
+        match line.split([' ', ',']).collect::<Vec<_>>()[..] {
+            ["+", address, _, "on", node, ..] => {
+                endpoints.push((service.clone(), address.into(), node.into()))
+            }
+            ["-", address, ..] => {
+                let position = endpoints.iter().position(|own| own.0 == service && own.1 == address);
+                endpoints.remove(position.expect(&line));
+            }
+            _ => assert!(line.starts_with('~'), "{line}"),
+        }
+    }
+}
+
+/// Counts endpoints by Service, IP family and retired node. A scheduler may choose any of the other nodes.
+fn census(
+    endpoints: &[Endpoint],
+    retired: &BTreeSet<String>,
+) -> BTreeMap<(String, bool, Option<String>), usize> {
+    let mut counts = BTreeMap::new();
+    for (service, address, node) in endpoints {
+        *counts.entry((service.clone(), address.contains(':'), retired.get(node).cloned())).or_default() += 1;
+    }
+    counts
+}
+
+/// The problems and warnings about the final state, without those about an edit.
+fn lasting_findings(report: &Value) -> BTreeSet<(String, String)> {
+    each(&report["findings"])
+        .filter(|own| {
+            own["severity"] != "Note" && own["code"] != "Rejected" && own["code"] != "RemovesAllEndpoints"
+        })
+        .map(|own| (text(&own["name"]), text(&own["code"])))
+        .collect()
+}
+
+/// Waits for the lab to reach a state. It prints each other state, so that a failure shows the difference.
+async fn until_equal<T: PartialEq + Debug>(predicted: T, actual: impl AsyncFn() -> T) {
+    let mut last = None;
+    let is_equal = async || {
+        let state = Some(actual().await);
+        if state != last {
+            println!("lab: {state:?}");
+            last = state;
+        }
+        (last.as_ref() == Some(&predicted)).then_some(())
+    };
+    eventually(&format!("{predicted:?}"), is_equal).await;
+}
+
+#[rstest]
+#[case::quick(0..2)]
+#[case::more_seeds(2..20)]
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn the_lab_does_what_was_predicted(#[case] seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        println!("seed {seed}");
+        compare(edits(seed)).await;
+    }
+}
+
+async fn compare(edits: Vec<Edit>) {
+    let lab = Lab::start(BINARY, programs().await.remove(0), &["--nodes=4", "--zones=a,b"]).await;
+    let client = Client::new(lab.server.target.clone());
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": WORKLOADS.map(objects).concat()});
+    lab.ok_with("create --validate=false -f -", &list.to_string()).await;
+    until_equal(3 + 3 + 4 + 1, async || ready_endpoints(&client).await.len()).await;
+
+    let mut arguments = vec!["simulate".to_owned(), "--from-server".to_owned()];
+    arguments.extend(edits.iter().map(|edit| format!("--set={}", edit.set)));
+    let simulation = report(&lab, &arguments).await;
+    let mut steps = each(&simulation["steps"]).skip(1);
+    let (mut endpoints, mut retired) = (ready_endpoints(&client).await, BTreeSet::new());
+    for edit in edits {
+        println!("{}", edit.set);
+        let steps: Vec<&Value> = steps.by_ref().take(edit.steps).collect();
+        let writes: Vec<&Value> = steps.iter().flat_map(|step| each(&step["writes"])).collect();
+        let notes = |part: &str| each(&steps[0]["notes"]).filter(|note| text(note).contains(part)).count();
+
+        let before = allocations(&client).await;
+        for line in &edit.kubectl {
+            let output = lab.run(line, "").await;
+            assert_eq!(output.success, notes("would be rejected") == 0, "{output:?} {steps:?}");
+        }
+        let after = allocations(&client).await;
+        let allocated = writes.iter().filter(|own| own["kind"] == "IPAddress" || own["kind"] == "NodePort");
+        assert_eq!(allocated.count(), after.difference(&before).count(), "{steps:?}");
+        assert_eq!(notes("releases"), before.difference(&after).count(), "{steps:?}");
+
+        for write in writes {
+            apply(&mut endpoints, write);
+        }
+        retired.extend(edit.retired_node);
+        let actual = async || census(&ready_endpoints(&client).await, &retired);
+        until_equal(census(&endpoints, &retired), actual).await;
+    }
+    let checked = async || lasting_findings(&report(&lab, &["check".to_owned()]).await);
+    until_equal(lasting_findings(&simulation), checked).await;
+    lab.server.stop().await.unwrap();
+}
