@@ -138,6 +138,8 @@ struct Row<'a> {
     family: &'a str,
     /// So many endpoints are ready, serving while they go, terminating, and not ready.
     counts: [usize; 4],
+    /// The addresses of its endpoints, for the search.
+    addresses: Vec<&'a String>,
     #[serde(skip_serializing_if = "is_zero")]
     hinted: usize,
     /// Changes with each write, so that who shows the slice knows when to read it again.
@@ -180,6 +182,7 @@ impl Shown for Slice {
             service: self.service(),
             family: &self.address_type,
             counts,
+            addresses: self.endpoints.iter().flat_map(|endpoint| &endpoint.addresses).collect(),
             hinted: self.endpoints.iter().filter(hinted).count(),
             version: self.metadata.resource_version.as_deref().unwrap_or_default(),
         })
@@ -216,7 +219,8 @@ mod tests {
             ]
         }))
         .unwrap();
-        let expected = json!({"ns": "demo", "name": "hello-x", "service": "hello", "family": "IPv4", "counts": [1, 1, 0, 1], "hinted": 1, "version": "7"});
+        let expected = json!({"ns": "demo", "name": "hello-x", "service": "hello", "family": "IPv4", "counts": [1, 1, 0, 1], "hinted": 1, "version": "7",
+            "addresses": ["10.0.0.1", "10.0.0.2", "10.0.0.3"]});
         assert_eq!(serde_json::from_str::<Value>(&slice.row()).unwrap(), expected);
     }
 }

@@ -352,6 +352,14 @@ export function searchText(service) {
   return `${service.ns}/${service.name} ${service.type} ${[...(service.ips ?? []), ...externalAddresses(service)].join(" ")} ${portsText(service)} ${service.health ?? ""} ${service.externalName ?? ""}`.toLowerCase();
 }
 
+/** The keys of the Services that have an endpoint with this address. */
+export function servicesWithEndpoint(slices, text) {
+  const address = parseAddress(text);
+  if (!address) return new Set();
+  const canonical = formatAddress(address.family, address.number);
+  return new Set([...slices.values()].filter((slice) => slice.service && slice.addresses.includes(canonical)).map((slice) => `${slice.ns}/${slice.service}`));
+}
+
 /** From which zone how much of the endpoints' hints goes where. */
 export function hintFlows(endpoints) {
   const flows = new Map();

@@ -4,7 +4,7 @@ import { calmly, count, field, h, number, set } from "./dom.js";
 import { explainButton, objectLink } from "./explain.js";
 import { findingTag } from "./explained.js";
 import { List } from "./list.js";
-import { endpointCounts, externalAddresses, portsText, searchText, serviceProblem } from "./model.js";
+import { endpointCounts, externalAddresses, portsText, searchText, serviceProblem, servicesWithEndpoint } from "./model.js";
 import { locatePool } from "./ranges.js";
 
 const TYPES = ["ClusterIP", "NodePort", "LoadBalancer", "ExternalName", "Headless"];
@@ -80,9 +80,9 @@ export class ServicesView {
       { label: "Service", sort: (row) => row.key, class: "wide", cell: ({ service }) => objectLink("services", service.ns, service.name) },
       { label: "Type", sort: (row) => typeOf(row.service), cell: ({ service }) => typeOf(service) },
       { label: "Cluster IPs", class: "mono", sort: (row) => row.service.ips?.[0] ?? "", cell: ({ service }) => addressLinks(service) },
-      { label: "External", class: "mono", sort: (row) => externalAddresses(row.service)[0] ?? "~", cell: ({ service }) => externalCell(service) },
-      { label: "Ports", class: "mono", cell: ({ service }) => portsText(service) || service.externalName || "" },
-      { label: "Endpoints", sort: ready, cell: ({ endpoints }) => endpointBar(endpoints) },
+      { label: "External", class: "mono", sort: (row) => externalText(row.service) || "~", cell: ({ service }) => externalCell(service) },
+      { label: "Ports", class: "mono", cell: ({ service }) => portsText(service) },
+      { label: "Endpoints", sort: ready, cell: ({ service, endpoints }) => (service.type === "ExternalName" ? "" : endpointBar(endpoints)) },
       { label: "Status", sort: ({ problem }) => problem?.severity ?? "~", cell: ({ problem }) => (problem ? findingTag(problem) : "") },
       { label: "Why", class: "narrow", cell: ({ service }) => explainButton("services", service.ns, service.name) },
     ];
@@ -92,6 +92,7 @@ export class ServicesView {
     const endpoints = this.store.derive("endpoints", ["endpointslices"], (rows) => endpointCounts(rows.endpointslices));
     const texts = this.store.derive("searchTexts", ["services"], (rows) => new Map([...rows.services].map(([key, service]) => [key, searchText(service)])));
     const words = this.words.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const byEndpoint = words.map((word) => servicesWithEndpoint(this.store.rows.endpointslices, word));
     const rows = [];
     let wrong = 0;
     for (const [key, service] of this.store.rows.services) {
@@ -100,7 +101,7 @@ export class ServicesView {
       if (problem) wrong += 1;
       if (this.wrong.checked && !problem) continue;
       if (this.type.value && typeOf(service) !== this.type.value) continue;
-      if (words.every((word) => texts.get(key).includes(word))) rows.push({ key, service, endpoints: of, problem });
+      if (words.every((word, at) => texts.get(key).includes(word) || byEndpoint[at].has(key))) rows.push({ key, service, endpoints: of, problem });
     }
     rows.sort((a, b) => (a.key < b.key ? -1 : 1));
     const all = this.store.rows.services.size;
@@ -114,8 +115,12 @@ export class ServicesView {
   }
 }
 
+function externalText(service) {
+  return service.type === "ExternalName" ? service.externalName : externalAddresses(service).join(", ");
+}
+
 function externalCell(service) {
-  return externalAddresses(service).join(", ") || (service.type === "LoadBalancer" ? h("span", { class: "muted" }, "pending") : null);
+  return externalText(service) || (service.type === "LoadBalancer" ? h("span", { class: "muted" }, "pending") : null);
 }
 
 /** A Service's addresses, each a link to its place on the map. */

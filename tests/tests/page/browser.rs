@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 use service_tests::cluster::{SERVICES, service};
+use service_tests::eventually::eventually;
 
 use crate::viewer::{Host, Viewer};
 
@@ -85,7 +86,14 @@ async fn a_person_looks_at_a_service_and_at_what_the_controllers_do() {
         assert_eq!(code, 201, "{said}");
     }
     viewer.open().await;
-    viewer.go("#/services?search=web").await;
+    viewer.create("alias", &json!({"type": "ExternalName", "externalName": "db.example"})).await;
+    viewer.go("#/services?search=alias").await;
+    viewer.until_text(".services-list [data-label=External]", "db.example").await;
+    assert_eq!(viewer.value("document.querySelector('[data-label=Endpoints]').textContent").await, "");
+    let pod = "/api/v1/namespaces/default/pods/web-0";
+    let address =
+        async || viewer.lab.client.get(pod).await.unwrap().1["status"]["podIP"].as_str().map(str::to_owned);
+    viewer.go(&format!("#/find/address/{}", eventually("a pod address", address).await)).await;
     viewer.until("document.querySelector('.services-list .list-body').textContent.includes('6/6')").await;
     viewer.picture("services-light").await;
     viewer.browser.run("document.querySelector('.services-list .object').click()").await.unwrap();
