@@ -30,6 +30,8 @@ pub type GroupResource = (&'static str, &'static str);
 
 /// Pods.
 pub const PODS: GroupResource = ("", "pods");
+/// Services.
+pub const SERVICES: GroupResource = ("", "services");
 /// Nodes.
 pub const NODES: GroupResource = ("", "nodes");
 /// Namespaces.

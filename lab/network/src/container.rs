@@ -27,6 +27,8 @@ pub(crate) struct Container {
     pub name: String,
     pub image: String,
     pub environment: Vec<(String, String)>,
+    /// Where a cluster would mount volumes that have content.
+    mount_paths: Vec<String>,
     pub workload: Workload,
     /// Whether it exists for one attached session, as with `kubectl run -i`.
     pub stdin_once: bool,
@@ -34,7 +36,8 @@ pub(crate) struct Container {
 }
 
 impl Container {
-    pub(crate) fn new(pod: &Value, spec: &Value) -> Self {
+    /// The container's own variables override those in `service_links`.
+    pub(crate) fn new(pod: &Value, spec: &Value, service_links: &[(String, String)]) -> Self {
         let workload = match program(pod, spec) {
             Some(_) => Workload::Command,
             None if listens(spec).is_empty() => Workload::Nothing,
@@ -43,11 +46,20 @@ impl Container {
         Self {
             name: spec["name"].as_str().unwrap_or_default().to_owned(),
             image: spec["image"].as_str().unwrap_or_default().to_owned(),
-            environment: environment(spec),
+            environment: [service_links, &environment(spec)].concat(),
+            mount_paths: mount_paths(pod, spec),
             workload,
             stdin_once: spec["stdinOnce"].as_bool().unwrap_or_default(),
             sandbox: Arc::default(),
         }
+    }
+
+    /// What to print if a command with this argument fails, because the argument refers to a volume.
+    pub(crate) fn volume_hint(&self, argument: &str) -> Option<String> {
+        let path = self.mount_paths.iter().find(|path| argument.contains(path.as_str()))?;
+        Some(format!(
+            "the lab does not mount the volume at {path}; copy files to /tmp with \"kubectl cp\", and use \"curl -k\" for HTTPS\n"
+        ))
     }
 
     /// Discards the processes and files of a run that has terminated.
@@ -60,4 +72,13 @@ impl Drop for Container {
     fn drop(&mut self) {
         self.sandbox.stop();
     }
+}
+
+fn mount_paths(pod: &Value, container: &Value) -> Vec<String> {
+    let has_content = |mount: &&Value| {
+        let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+        volumes.any(|volume| volume["name"] == mount["name"] && volume["emptyDir"].is_null())
+    };
+    let mounts = container["volumeMounts"].as_array().into_iter().flatten().filter(has_content);
+    mounts.filter_map(|mount| mount["mountPath"].as_str().map(str::to_owned)).collect()
 }

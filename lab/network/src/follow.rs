@@ -1,7 +1,7 @@
 //! Follows the pods: each has its namespace and its server from when it has addresses until it is gone.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     net::IpAddr,
     sync::{
         Arc, OnceLock,
@@ -13,7 +13,7 @@ use std::{
 use parking_lot::RwLock;
 use serde_json::Value;
 use service_lab_apiserver::{
-    local::{Local, PODS},
+    local::{Local, PODS, SERVICES},
     registry::{
         error::ApiError,
         object::{meta, parse},
@@ -37,7 +37,8 @@ use crate::{
     program::program,
     sandbox::Place,
     server::{self, Ended, EndedIn, Served},
-    serving,
+    service_links,
+    serving::{self, Listen},
     upload::Uploads,
 };
 
@@ -67,9 +68,21 @@ struct Joined {
     containers: Vec<Container>,
     /// The files that were sent to it.
     uploads: Uploads,
+    labels: Value,
+    /// The spec of its [`serving::default_server`].
+    default_server: Option<Value>,
 }
 
 impl Joined {
+    /// Opens the ports that its probes and these Services need, if the pod declares none.
+    fn open_undeclared_ports(&mut self, services: &[Value]) {
+        if let Some(spec) = &self.default_server
+            && let Some(running) = self.running.get_mut(text(spec, "/name"))
+        {
+            running.listen(serving::undeclared(spec, &self.labels, services));
+        }
+    }
+
     /// The container with this name, or the first one if the name is empty.
     fn container(&self, name: &str) -> Option<&Container> {
         self.containers.iter().find(|container| name.is_empty() || container.name == name)
@@ -80,7 +93,33 @@ impl Joined {
 #[derive(Debug)]
 struct Running {
     restarts: u64,
-    _tasks: JoinSet<()>,
+    served: Served,
+    sockets: HashSet<(u8, u16)>,
+    tasks: Vec<JoinSet<()>>,
+}
+
+impl Running {
+    /// Starts a container's own command, or else its servers.
+    fn start(served: Served, pod: &Value, restarts: u64) -> Self {
+        let spec = containers(pod).find(|spec| spec["name"] == *served.container).unwrap_or(&Value::Null);
+        let mut running = Self { restarts, served, sockets: HashSet::new(), tasks: Vec::new() };
+        // Init containers complete after a delay instead.
+        let is_main = pod["spec"]["containers"].as_array().is_some_and(|all| all.contains(spec));
+        if let Some(program) = program(pod, spec).filter(|_| is_main) {
+            running.tasks.push([process::run(running.served.clone(), program)].into_iter().collect());
+        } else {
+            running.listen(serving::listens(spec));
+        }
+        running
+    }
+
+    /// Opens those of the ports that are not open yet.
+    fn listen(&mut self, mut ports: Vec<Listen>) {
+        ports.retain(|port| self.sockets.insert(port.socket()));
+        if !ports.is_empty() {
+            self.tasks.push(server::serve(&self.served, ports));
+        }
+    }
 }
 
 /// The pods that are joined to the network, and where they ask for names.
@@ -225,6 +264,7 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
     let nodes = fabric.nodes();
     let follower = Follower { fabric, nodes, pods };
     loop {
+        let (_, mut services) = local.list_and_watch(SERVICES)?;
         let (listed, mut watch) = local.list_and_watch(PODS)?;
         let listed: Vec<Value> = listed.iter().map(|pod| parse(&pod.body)).collect();
         follower.keep_only(&listed).await;
@@ -235,6 +275,13 @@ pub async fn follow(fabric: &Fabric, pods: &Pods, closing: CancellationToken) ->
             let batch = tokio::select! {
                 () = closing.cancelled() => return Ok(()),
                 batch = watch.next_batch() => batch,
+                batch = services.next_batch() => {
+                    let Ok(events) = batch else { break };
+                    for event in events {
+                        follower.see_service(&parse(&event.object.body));
+                    }
+                    continue;
+                }
             };
             // Too far behind: look at all of them again.
             let Ok(events) = batch else { break };
@@ -294,6 +341,23 @@ impl Follower<'_> {
         self.pods.0.ended.write().remove(key);
     }
 
+    fn see_service(&self, service: &Value) {
+        let mut pods = self.pods.0.joined.write();
+        for (_, pod) in pods.iter_mut().filter(|(key, _)| key.0 == meta(service, "namespace")) {
+            pod.open_undeclared_ports(std::slice::from_ref(service));
+        }
+    }
+
+    /// The variables for the API server's Service and, unless the pod disables them, for those of its namespace.
+    fn service_links(&self, pod: &Value) -> Vec<(String, String)> {
+        let local = self.pods.local();
+        let mut services = Vec::from_iter(local.get(SERVICES, "default", "kubernetes"));
+        if pod["spec"]["enableServiceLinks"] != false {
+            services.extend(local.list(SERVICES, Some(meta(pod, "namespace"))));
+        }
+        services.iter().flat_map(service_links::variables).collect()
+    }
+
     async fn see(&self, pod: &Value) {
         let (key, addresses) = (key(pod), addresses(pod));
         let ended = matches!(text(pod, "/status/phase"), "Succeeded" | "Failed");
@@ -345,6 +409,7 @@ impl Follower<'_> {
         // One on its node's network has its node's name.
         let own = Some(text(pod, "/spec/hostname")).filter(|own| !own.is_empty()).unwrap_or(&key.1);
         let host = if on_node { text(pod, "/spec/nodeName") } else { own }.to_owned();
+        let service_links = self.service_links(pod);
         Ok(Some(Joined {
             uid: meta(pod, "uid").to_owned(),
             host,
@@ -355,14 +420,20 @@ impl Follower<'_> {
             log: Arc::default(),
             ending: Arc::default(),
             running: HashMap::new(),
-            containers: containers(pod).map(|spec| Container::new(pod, spec)).collect(),
+            containers: containers(pod).map(|spec| Container::new(pod, spec, &service_links)).collect(),
             uploads: Uploads::default(),
+            labels: Value::Null,
+            default_server: serving::default_server(pod).cloned(),
         }))
     }
 
     /// Has the containers listen that run, and those no longer that have ended.
     fn run(&self, key: &Key, pod: &Value) {
         let runs: HashMap<String, u64> = statuses(pod).filter_map(running).collect();
+        let services = match serving::default_server(pod) {
+            Some(_) => self.pods.local().list(SERVICES, Some(&key.0)),
+            None => Vec::new(),
+        };
         let mut pods = self.pods.0.joined.write();
         let Some(joined) = pods.get_mut(key) else { return };
         joined.ending.store(!meta(pod, "deletionTimestamp").is_empty(), Ordering::Relaxed);
@@ -375,6 +446,8 @@ impl Follower<'_> {
                 container.reset();
             }
         }
+        joined.labels = pod["metadata"]["labels"].clone();
+        joined.open_undeclared_ports(&services);
         let new: Vec<(String, u64)> =
             runs.into_iter().filter(|(name, _)| !joined.running.contains_key(name)).collect();
         if new.is_empty() {
@@ -395,9 +468,10 @@ impl Follower<'_> {
                 addresses: addresses.clone(),
                 uploads: uploads.clone(),
             };
-            let tasks = begin(served, pod, &name);
+            let running = Running::start(served, pod, restarts);
             if let Some(joined) = self.pods.0.joined.write().get_mut(key) {
-                joined.running.insert(name, Running { restarts, _tasks: tasks });
+                joined.running.insert(name, running);
+                joined.open_undeclared_ports(&services);
             }
         }
         self.pods.0.begun.send_replace(());
@@ -411,24 +485,6 @@ impl Follower<'_> {
         if let Some(link) = gone.link {
             self.fabric.remove_pod(&link).await;
         }
-    }
-}
-
-/// Begins a run of a container: its own command, or what listens for it.
-fn begin(served: Served, pod: &Value, name: &str) -> JoinSet<()> {
-    let Some(spec) = containers(pod).find(|container| container["name"] == *name) else {
-        return JoinSet::new();
-    };
-    // Init containers end by the clock.
-    let main =
-        pod.pointer("/spec/containers").and_then(Value::as_array).is_some_and(|all| all.contains(spec));
-    match program(pod, spec).filter(|_| main) {
-        Some(program) => {
-            let mut tasks = JoinSet::new();
-            tasks.spawn(process::run(served, program));
-            tasks
-        }
-        None => server::serve(&served, serving::listens(spec)),
     }
 }
 

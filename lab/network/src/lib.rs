@@ -37,6 +37,7 @@ mod requests;
 mod sandbox;
 mod sctp;
 mod server;
+mod service_links;
 mod serving;
 mod spdy;
 #[cfg(test)]

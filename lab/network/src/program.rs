@@ -67,6 +67,13 @@ pub(crate) fn program(pod: &Value, container: &Value) -> Option<Program> {
             }
         }
     }
+    // On a cluster, such a shell waits for input. Here it would get none and exit without an explanation.
+    if let [shell] = &words[..]
+        && matches!(shell.rsplit('/').next(), Some("sh" | "ash" | "bash"))
+        && container["stdin"] == true
+    {
+        return None;
+    }
     let mut words = words.into_iter();
     Some(Program { command: words.next()?, arguments: words.collect(), limit: limit(container) })
 }

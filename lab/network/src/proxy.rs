@@ -16,13 +16,12 @@ use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use service_lab_apiserver::{
     http::pods::{PodRequest, Whose},
-    local::{GroupResource, Local, PODS},
+    local::{GroupResource, Local, PODS, SERVICES},
 };
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{parameters::refuse, tls};
 
-const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 /// How long a pod may take to take a connection.
 const CONNECT: Duration = Duration::from_secs(30);

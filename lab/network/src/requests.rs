@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use service_lab_apiserver::http::pods::{Answering, PodRequest, PodServer, PodVerb};
 
 use crate::{
-    container::Workload,
+    container::{Container, Workload},
     exec::{self, Job, Wanted},
     follow::Pods,
     forward,
@@ -25,7 +25,7 @@ use crate::{
 
 const NO_TERMINAL: &str = "the lab has no terminals; omit -t and run one command at a time: \
     kubectl exec POD -- curl -s http://SERVICE/";
-const NOTHING_RUNS: &str = "the lab does not run this image, so there is nothing to attach to; create a pod with \
+const NOTHING_RUNS: &str = "the lab runs neither images nor interactive shells, so there is nothing to attach to; create a pod with \
     \"kubectl run POD --image=busybox\", then use: kubectl exec POD -- curl -s http://SERVICE/";
 
 impl Pods {
@@ -82,7 +82,12 @@ impl PodServer for Pods {
             };
             match verb {
                 PodVerb::Exec => match Wanted::of(&query) {
-                    Ok(wanted) => exec::upgrade(request, Job::Command(place, wanted)).await,
+                    Ok(mut wanted) => {
+                        let hint =
+                            |own: &Container| query.all("command").find_map(|word| own.volume_hint(word));
+                        wanted.hint = pods.with_container((&namespace, &name), container, hint).flatten();
+                        exec::upgrade(request, Job::Command(Box::new(place), wanted)).await
+                    }
                     Err(why) => refuse(StatusCode::BAD_REQUEST, &why),
                 },
                 PodVerb::Attach => exec::upgrade(request, Job::Follow(log)).await,

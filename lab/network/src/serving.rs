@@ -1,19 +1,24 @@
-//! What a pod's spec says that listens in it. Pure.
+//! The ports on which a pod listens, and their responses. Pure.
 //!
-//! Nothing of a container's image runs: a port of the protocol TCP or UDP that a container names answers with the pod's name. Images
-//! named `agnhost` answer as that program does by its documentation, at the ports that their arguments say.
+//! No image runs. A port responds with the pod's name, unless the lab emulates the image.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::program::name_of_image;
+use crate::program::{name_of_image, program};
+
+const HTTPS_PORT: u16 = 443;
 
 /// What a port answers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Answers {
     /// `hello from <pod>`.
     Hello,
+    /// That line, and `client_address=<address>`.
+    ClientAddress,
+    /// The pod's host name and a newline.
+    HostnameLine,
     /// The pod's name alone.
     Hostname,
     /// What `agnhost netexec` offers.
@@ -71,13 +76,18 @@ impl Listen {
     fn new(protocol: Protocol, port: u16, answers: Answers) -> Self {
         Self { protocol, port, answers, instead: None }
     }
+
+    /// Two servers with the same socket cannot run in one pod.
+    pub(crate) const fn socket(&self) -> (u8, u16) {
+        (self.protocol.transport(), self.port)
+    }
 }
 
 /// The ports at which a container listens, each once.
 pub(crate) fn listens(container: &Value) -> Vec<Listen> {
     let mut seen = BTreeSet::new();
     let mut all = agnhost(container).unwrap_or_else(|| named(container));
-    all.retain(|listen| seen.insert((listen.protocol.transport(), listen.port)));
+    all.retain(|listen| seen.insert(listen.socket()));
     all
 }
 
@@ -97,19 +107,73 @@ pub(crate) fn container_port(container: &Value, port: &Value) -> Option<u16> {
     u16::try_from(number).ok()
 }
 
-fn named(container: &Value) -> Vec<Listen> {
-    let ports = container.get("ports").and_then(Value::as_array).into_iter().flatten();
-    let one = |port: &Value| {
-        let protocol = match port.get("protocol").and_then(Value::as_str).unwrap_or("TCP") {
-            "TCP" => Protocol::Http,
-            "UDP" => Protocol::Udp,
-            "SCTP" => Protocol::Sctp,
-            _ => return None,
-        };
-        let port = port.get("containerPort").and_then(Value::as_u64)?;
-        Some(Listen::new(protocol, u16::try_from(port).ok()?, Answers::Hello))
+/// The container that serves the ports of probes and Services in a pod that declares no ports.
+pub(crate) fn default_server(pod: &Value) -> Option<&Value> {
+    let containers = pod["spec"]["containers"].as_array()?;
+    let has_own_ports = |container: &Value| {
+        container["ports"][0].is_object() || agnhost(container).is_some_and(|ports| !ports.is_empty())
     };
-    ports.filter_map(one).collect()
+    if containers.iter().any(has_own_ports) {
+        return None;
+    }
+    containers.iter().find(|container| agnhost(container).is_none() && program(pod, container).is_none())
+}
+
+/// The ports of a [`default_server`]: those of its probes, and the target ports of the Services that select the pod's labels.
+pub(crate) fn undeclared(container: &Value, labels: &Value, services: &[Value]) -> Vec<Listen> {
+    let selects = |spec: &&Value| {
+        let selector = spec["selector"].as_object().filter(|selector| !selector.is_empty());
+        selector.is_some_and(|selector| selector.iter().all(|(key, value)| labels[key] == *value))
+    };
+    let specs = services.iter().map(|service| &service["spec"]).filter(selects);
+    let targets = specs.filter_map(|spec| spec["ports"].as_array()).flatten();
+    let probed = probes(container, "httpGet").chain(probes(container, "tcpSocket"));
+    targets
+        .filter_map(|port| server(container, &port["targetPort"], port["protocol"].as_str()))
+        .chain(probed.filter_map(|probe| server(container, &probe["port"], None)))
+        .collect()
+}
+
+/// The declared ports of a container, and the port of an emulated image.
+fn named(container: &Value) -> Vec<Listen> {
+    let ports = container["ports"].as_array().into_iter().flatten();
+    ports
+        .filter_map(|port| server(container, &port["containerPort"], port["protocol"].as_str()))
+        .chain(emulated(container))
+        .collect()
+}
+
+/// The server of an image that Kubernetes' tutorials use.
+fn emulated(container: &Value) -> Option<Listen> {
+    match name_of_image(container["image"].as_str()?) {
+        "echoserver" => Some(Listen::new(Protocol::Http, 8080, Answers::ClientAddress)),
+        "serve_hostname" | "serve-hostname" => Some(Listen::new(Protocol::Http, 9376, Answers::HostnameLine)),
+        _ => None,
+    }
+}
+
+fn server(container: &Value, port: &Value, protocol: Option<&str>) -> Option<Listen> {
+    let port = container_port(container, port)?;
+    let protocol = match protocol.unwrap_or("TCP") {
+        "TCP" if uses_tls(container, port) => Protocol::Https,
+        "TCP" => Protocol::Http,
+        "UDP" => Protocol::Udp,
+        "SCTP" => Protocol::Sctp,
+        _ => return None,
+    };
+    Some(Listen::new(protocol, port, emulated(container).map_or(Answers::Hello, |own| own.answers)))
+}
+
+fn uses_tls(container: &Value, port: u16) -> bool {
+    probes(container, "httpGet")
+        .find(|probe| container_port(container, &probe["port"]) == Some(port))
+        .map_or(port == HTTPS_PORT, |probe| probe["scheme"] == "HTTPS")
+}
+
+/// The handlers of one type among a container's probes.
+fn probes<'a>(container: &'a Value, handler: &'a str) -> impl Iterator<Item = &'a Value> {
+    let names = ["startupProbe", "readinessProbe", "livenessProbe"];
+    names.into_iter().filter_map(move |name| container[name].get(handler))
 }
 
 /// The words of a command line, and what its flags say.
@@ -246,6 +310,31 @@ mod tests {
     fn ports_by_spec(#[case] container: Value, #[case] expected: &[(Protocol, u16, Answers)]) {
         let found: Vec<_> =
             listens(&container).into_iter().map(|of| (of.protocol, of.port, of.answers)).collect();
+        assert_eq!(found, expected);
+    }
+
+    #[rstest]
+    #[case(json!([{"image": "nginx"}]), &[(HTTPS, 443), (UDP, 53)])]
+    #[case(json!([{"image": "x", "livenessProbe": {"httpGet": {"port": 9, "scheme": "HTTPS"}}}]), &[(HTTPS, 443), (UDP, 53), (HTTPS, 9)])]
+    #[case(json!([{"image": "x"}, {"image": "nginx", "ports": [{"containerPort": 80}]}]), &[])]
+    #[case(json!([{"image": "x"}, {"image": "agnhost", "args": ["netexec"]}]), &[])]
+    #[case(json!([{"image": "agnhost", "args": ["pause"]}]), &[])]
+    #[case(json!([{"image": "busybox", "args": ["httpd"]}]), &[])]
+    fn only_a_pod_without_ports_follows_its_services(
+        #[case] containers: Value,
+        #[case] expected: &[(Protocol, u16)],
+    ) {
+        let labels = json!({"app": "web"});
+        let ports =
+            json!([{"targetPort": 443}, {"targetPort": 53, "protocol": "UDP"}, {"targetPort": "http"}]);
+        let services = [
+            json!({"spec": {"selector": labels, "ports": ports}}),
+            json!({"spec": {"selector": {"app": "web", "tier": "db"}, "ports": [{"targetPort": 1}]}}),
+            json!({"spec": {"selector": {}, "ports": [{"targetPort": 2}]}}),
+        ];
+        let pod = json!({"spec": {"containers": containers}});
+        let found = default_server(&pod).map(|container| undeclared(container, &labels, &services));
+        let found: Vec<_> = found.iter().flatten().map(|listen| (listen.protocol, listen.port)).collect();
         assert_eq!(found, expected);
     }
 

@@ -90,7 +90,7 @@ pub(super) async fn run(
         network.announce();
         bound.serve_pods(network.pods());
         tokio::spawn(network.run(
-            local(bound.address()),
+            reachable(bound.address()),
             client.clone(),
             place.file.clone(),
             shutdown.clone(),
@@ -149,6 +149,11 @@ fn warn_of_idle_kinds(args: &LabArgs, registry: &registry::Registry) {
         let warning = "this lab does not assign load balancer addresses; start it with \
                        --controllers='*,load-balancer-controller'";
         registry.warn_on_create(crds::GROUP, "loadbalancerpools", warning);
+        if args.network {
+            registry.warn_of_load_balancers(
+                "this lab does not assign load balancer addresses; use the node port, or start the lab with --demo",
+            );
+        }
     }
 }
 
@@ -168,7 +173,7 @@ fn program() -> String {
 }
 
 /// How programs of this machine reach a server that listens here.
-fn local(listens: SocketAddr) -> SocketAddr {
+pub(super) fn reachable(listens: SocketAddr) -> SocketAddr {
     let ip = match listens.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),

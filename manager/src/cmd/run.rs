@@ -16,7 +16,7 @@ use service_controllers::{
 };
 use service_page::{Page, Reconciles};
 
-use super::{CommandError, controllers, explain::Explains, shadow};
+use super::{CommandError, controllers, explain::Explains, lab::reachable, shadow};
 use crate::{
     admin::{self, Access, Certificate, Shown},
     args::{LeaseArgs, RunArgs, ServingArgs},
@@ -84,6 +84,7 @@ pub(super) async fn run(
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let page = reconciles.map(|reconciles| {
+        tracing::info!(url = %format!("https://{}{}/", reachable(admin.address()), page::ROOT), "serving the web UI");
         let settings = service_page::Settings {
             title: client_title(&args),
             node_ports: args.ledger.service_node_port_range,

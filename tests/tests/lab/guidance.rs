@@ -7,7 +7,8 @@ use service_tests::{
     cluster::{Lab, SERVICES, service},
     eventually::eventually,
     http::request,
-    person::has,
+    kubectl::programs,
+    person::{Person, has},
     process::clear_settings,
 };
 use tokio::process::Command;
@@ -29,6 +30,16 @@ async fn create(lab: &Lab, path: &str, object: &Value) -> Vec<String> {
         lab.client.send(request("POST", path, Bytes::from(object.to_string())).unwrap()).await.unwrap();
     assert_eq!(response.code, 201, "{}", response.json());
     response.warnings()
+}
+
+/// The output of `logs --object` for the lab's log.
+async fn logged(lab: &Lab, object: &str) -> String {
+    let log = lab.server.dir.path().join("copy.log");
+    std::fs::write(&log, lab.server.process.output()).unwrap();
+    let mut logs = Command::new(BINARY);
+    let output =
+        clear_settings(&mut logs).args(["logs", "--object", object]).arg(&log).output().await.unwrap();
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Runs on any server, so kube-apiserver confirms each verdict.
@@ -104,14 +115,7 @@ async fn each_allocation_can_be_found_in_the_log() {
     let added = json!({"spec": {"externalTrafficPolicy": "Local"}});
     let (_, local) = lab.patch("web", &added).await.unwrap();
 
-    let log = lab.server.dir.path().join("copy.log");
-    let lines_about = async |object: &str| {
-        std::fs::write(&log, lab.server.process.output()).unwrap();
-        let mut logs = Command::new(BINARY);
-        let output =
-            clear_settings(&mut logs).args(["logs", "--object", object]).arg(&log).output().await.unwrap();
-        String::from_utf8(output.stdout).unwrap()
-    };
+    let lines_about = async |object: &str| logged(&lab, object).await;
     has(
         &lines_about(web["spec"]["clusterIP"].as_str().unwrap()).await,
         &["default/web", "cluster IP", "Pool"],
@@ -126,4 +130,53 @@ async fn each_allocation_can_be_found_in_the_log() {
     let assigned = async || lines_about("192.0.2.10").await.contains("default/web").then_some(());
     eventually("a line about the load balancer address", assigned).await;
     lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn each_release_and_rejection_is_logged_once_at_the_default_level() {
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/29"], "30000-30001", &[]).await.unwrap();
+    let spec = json!({"type": "NodePort", "ports": [{"port": 80}]});
+    for (name, code) in [("a", 201), ("b", 201), ("c", 500), ("a", 409)] {
+        assert_eq!(lab.create(name, &spec).await.unwrap().0, code);
+    }
+    let internal = json!({"spec": {"type": "ClusterIP"}});
+    for (method, path, body, code) in [
+        ("POST", "?dryRun=All", service("c", &spec), 500),
+        ("DELETE", "/a?dryRun=All", Value::Null, 200),
+        ("PATCH", "/b?dryRun=All", internal.clone(), 200),
+        ("PATCH", "/b", json!({"spec": {"ports": [{"port": 80, "nodePort": 99}]}}), 422),
+        ("PATCH", "/b", json!({"spec": {"type": "ClusterIP", "sessionAffinity": "Odd"}}), 422),
+        ("PATCH", "/b", internal, 200),
+        ("DELETE", "/b", Value::Null, 200),
+        ("PATCH", "/a", json!({"metadata": {"finalizers": ["example.com/hold"]}}), 200),
+        ("DELETE", "/a", Value::Null, 200),
+        ("PATCH", "/a", json!({"metadata": {"finalizers": null}}), 200),
+    ] {
+        let (actual, response) = lab.client.call(method, &format!("{SERVICES}{path}"), &body).await.unwrap();
+        assert_eq!(actual, code, "{method} {path}: {response}");
+    }
+    // The range has six addresses, and the API server's Service has one of them.
+    for number in 1..=6 {
+        lab.create(&format!("s{number}"), &json!({"ports": [{"port": 80}]})).await.unwrap();
+    }
+    has(&lab.server.process.output(), &["range is full: 10.96.0.0/29"]);
+    for (name, expected) in [("a", [1, 1, 0]), ("b", [1, 1, 1]), ("c", [0, 0, 1]), ("s6", [0, 0, 1])] {
+        let lines = logged(&lab, &format!("svc/{name}")).await;
+        let messages = ["released cluster IP", "released node port", "rejected a Service"];
+        assert_eq!(messages.map(|message| lines.matches(message).count()), expected, "{name}: {lines}");
+    }
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn kubectl_explains_and_applies_load_balancer_pools() {
+    let lab = Person::start(BINARY, programs().await.remove(0), &[]).await;
+    has(&lab.ok("explain lbpool.spec").await, &["LoadBalancerPool", "autoAssign"]);
+    // kubectl also computes its patches from the schema.
+    for address in ["192.0.2.1", "192.0.2.2"] {
+        let manifest = pool("LoadBalancerPool", &json!({"addresses": [address]})).to_string();
+        assert_eq!(lab.ok_with("apply -f - -o jsonpath={.spec.addresses[*]}", &manifest).await, address);
+    }
+    lab.server.stop().await.unwrap();
 }

@@ -14,3 +14,4 @@ mod node_proxy;
 mod proxy_faults;
 mod sandbox;
 mod traffic;
+mod tutorials;

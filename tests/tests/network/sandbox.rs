@@ -174,6 +174,7 @@ async fn interactive_sessions_fail_with_an_alternative() {
         "exec -it client -- sh",
         "attach client",
         "run -it --rm --restart=Never shell --image=busybox",
+        "run -it --rm --restart=Never named --image=busybox sh",
         "run -i --rm --restart=Never curl --image=curlimages/curl -- curl http://web/",
     ] {
         // kubectl requests a terminal only if it has one.

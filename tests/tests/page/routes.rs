@@ -198,6 +198,7 @@ async fn the_page_of_run_is_for_whom_the_api_server_lets_look() {
         let target = secure_port(&process).unwrap();
         let holder = Client::new(Target { token: lab.server.target.token.clone(), ..target.clone() });
         assert_eq!(send(&holder, "GET", "/page/", &[]).await.code, code);
+        assert_eq!(process.output().contains(&format!("{}/page/", target.url())), code == 200);
         if code == 200 {
             let mut events = Events::follow(&holder).await;
             let all = rows(&holder, &mut events, &["services", "servicecidrs"]).await;

@@ -64,7 +64,7 @@ fn documents() -> &'static Documents {
     static DOCUMENTS: OnceLock<Documents> = OnceLock::new();
     DOCUMENTS.get_or_init(|| {
         let schemas = definitions::all(definitions::Dialect::V3);
-        let entries = kinds::entries();
+        let entries = kinds::documented();
         let v3: BTreeMap<String, Document> = groups(&entries)
             .into_iter()
             .map(|(path, group)| (path, Document::of(&v3_document(group, &entries, &schemas))))
@@ -96,7 +96,7 @@ pub fn v2() -> Document {
     DOCUMENT
         .get_or_init(|| {
             let mut paths = serde_json::Map::new();
-            let entries = kinds::entries();
+            let entries = kinds::documented();
             for group in groups(&entries).into_values() {
                 paths.extend(operations::paths(group, &entries, definitions::Dialect::V2));
             }

@@ -22,6 +22,7 @@ pub(crate) mod testing;
 pub mod verbs;
 
 use std::collections::HashMap;
+use std::sync::OnceLock;
 
 use crate::schema::{self, KindSchema};
 use crate::store::ResourceId;
@@ -49,6 +50,7 @@ pub struct Registry {
     pub(crate) custom: CustomResources,
     /// Warnings for whoever creates an object, by API group and resource.
     create_warnings: RwLock<Vec<((&'static str, &'static str), &'static str)>>,
+    load_balancer_warning: OnceLock<&'static str>,
 }
 
 /// What is derived from an info once.
@@ -64,6 +66,11 @@ impl Registry {
     /// Warns each client that creates an object of this resource, because this lab is not going to act on it.
     pub fn warn_on_create(&self, group: &'static str, resource: &'static str, warning: &'static str) {
         self.create_warnings.write().push(((group, resource), warning));
+    }
+
+    /// Warns each client that gives a Service the type LoadBalancer. Only the first call has an effect.
+    pub fn warn_of_load_balancers(&self, warning: &'static str) {
+        self.load_balancer_warning.get_or_init(|| warning);
     }
 
     pub(crate) fn create_warning(&self, info: &ResourceInfo) -> Option<&'static str> {
@@ -82,6 +89,7 @@ impl Registry {
             by_path: HashMap::new(),
             custom: CustomResources::default(),
             create_warnings: RwLock::default(),
+            load_balancer_warning: OnceLock::new(),
         };
         let known = entries.into_iter().filter_map(|info| {
             let schema = schema::find(info.group, info.version, info.kind)?;

@@ -18,7 +18,7 @@ use hickory_proto::{
 };
 use serde_json::{Value, json};
 use service_lab_apiserver::{
-    local::{GroupResource, Local},
+    local::{GroupResource, Local, SERVICES},
     registry::error::ApiError,
 };
 use tokio::{
@@ -32,7 +32,6 @@ use names::{Asked, Said};
 
 pub(crate) use names::resolver_file;
 
-const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
 const PORT: u16 = 53;
 const NAMESPACE: &str = "kube-system";

@@ -47,6 +47,8 @@ pub(crate) struct Wanted {
     program: String,
     arguments: Vec<String>,
     stdin: bool,
+    /// Follows the standard error of a command that fails.
+    pub hint: Option<String>,
 }
 
 impl Wanted {
@@ -55,7 +57,7 @@ impl Wanted {
         let mut words = query.all("command").map(str::to_owned);
         let program = words.next().filter(|word| !word.is_empty());
         let program = program.ok_or("you must specify at least 1 command for the container")?;
-        Ok(Self { program, arguments: words.collect(), stdin: query.flag("stdin") })
+        Ok(Self { program, arguments: words.collect(), stdin: query.flag("stdin"), hint: None })
     }
 }
 
@@ -63,7 +65,7 @@ impl Wanted {
 #[derive(Debug)]
 pub(crate) enum Job {
     /// A command that runs in a pod.
-    Command(Place, Wanted),
+    Command(Box<Place>, Wanted),
     /// What a pod writes from now on.
     Follow(Arc<Log>),
 }
@@ -87,10 +89,16 @@ pub(crate) async fn upgrade(request: Request, job: Job) -> Response {
 async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
     match job {
         Job::Follow(log) => tell(&log, &outputs).await,
-        Job::Command(place, wanted) => match sandbox::spawn(place, command(&wanted)).await {
-            Ok(child) => attend(child, input, outputs).await,
-            Err(error) => failure(&format!("command not started: {error}"), None),
-        },
+        Job::Command(place, wanted) => {
+            let status = match sandbox::spawn(*place, command(&wanted)).await {
+                Ok(child) => attend(child, input, outputs.clone()).await,
+                Err(error) => failure(&format!("command not started: {error}"), None),
+            };
+            if let Some(hint) = wanted.hint.filter(|_| status != succeeded()) {
+                let _ = outputs.send((Output::Stderr, hint.into_bytes())).await;
+            }
+            status
+        }
     }
 }
 
@@ -218,7 +226,9 @@ mod tests {
 
     async fn run(line: &str, input: &[&str]) -> (Value, String) {
         let arguments = vec!["-c".to_owned(), line.to_owned()];
-        let child = command(&Wanted { program: "sh".to_owned(), arguments, stdin: true }).spawn().unwrap();
+        let child = command(&Wanted { program: "sh".to_owned(), arguments, stdin: true, hint: None })
+            .spawn()
+            .unwrap();
         let (outputs, mut said): (Outputs, _) = mpsc::channel(WAITING);
         let (sender, heard) = mpsc::channel(input.len() + 1);
         for text in input {

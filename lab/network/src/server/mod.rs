@@ -252,7 +252,7 @@ fn to_datagram(answers: &Answers, (name, host): (&str, &str), asked: &str, peer:
     match (answers, asked.split_once(' ')) {
         (Answers::Netexec, Some((command, text))) if command.eq_ignore_ascii_case("echo") => text.to_owned(),
         (Answers::Netexec, None) if asked.eq_ignore_ascii_case("clientip") => peer.to_string(),
-        (Answers::Hello, _) => format!("hello from {name}\n"),
+        (Answers::Hello | Answers::ClientAddress, _) => format!("hello from {name}\n"),
         (Answers::Text(text), _) => text.clone(),
         _ => host.to_owned(),
     }
@@ -281,6 +281,10 @@ async fn answer(
     }
     match &server.listen.answers {
         Answers::Hello => format!("hello from {}\n", server.name).into_response(),
+        Answers::ClientAddress => {
+            format!("hello from {}\nclient_address={}\n", server.name, peer.ip()).into_response()
+        }
+        Answers::HostnameLine => format!("{}\n", server.place.host).into_response(),
         Answers::Hostname => server.place.host.clone().into_response(),
         Answers::Text(text) => text.clone().into_response(),
         Answers::Netexec => netexec::answer(&server, peer, request).await,

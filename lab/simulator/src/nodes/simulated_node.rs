@@ -20,7 +20,7 @@ const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x
 /// What marks a Node as one of ours.
 pub const SIMULATED: &str = "lab.service-controller-manager.io/simulated";
 /// The label of nodes that carry no traffic, because the lab runs without `--network`. The diagnostics read it.
-pub(super) const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
+pub const NO_NETWORK: &str = "lab.service-controller-manager.io/no-network";
 /// The zone that `--zones` gave the node, so that a change of the flag can be told from one by hand.
 pub const GIVEN_ZONE: &str = "lab.service-controller-manager.io/zone";
 /// The label with a node's zone.

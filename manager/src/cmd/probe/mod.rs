@@ -17,7 +17,7 @@ use service_controllers::probe::{
     self, CONNECT_TIMEOUT, Connection, Options, Outcome, Plan, PlanError, Results, Task, Template,
 };
 use service_controllers::words::counted;
-use service_lab_simulator::nodes::SIMULATED;
+use service_lab_simulator::nodes::simulated_node::{NO_NETWORK, SIMULATED};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -60,6 +60,10 @@ pub(crate) enum ProbeError {
         "probe cannot run in the lab, whose pods are simulated; to test connections there, start the lab with --network (Linux, as root) and use curl"
     )]
     Lab,
+    #[error(
+        "probe cannot run in the lab, whose pods are simulated; use curl on this host, or: kubectl exec POD -- curl -s http://SERVICE/"
+    )]
+    NetworkedLab,
     #[error("interrupted before the probe finished")]
     Interrupted,
     #[error("cannot write to standard output: {0}")]
@@ -101,8 +105,13 @@ pub(crate) async fn run(args: &ProbeArgs) -> Result<bool, ProbeError> {
         return Ok(true);
     }
 
-    if objects.nodes.iter().flatten().any(|node| node.annotations().contains_key(SIMULATED)) {
-        return Err(ProbeError::Lab);
+    if let Some(node) = objects.nodes.iter().flatten().find(|node| node.annotations().contains_key(SIMULATED))
+    {
+        return Err(if node.labels().contains_key(NO_NETWORK) {
+            ProbeError::Lab
+        } else {
+            ProbeError::NetworkedLab
+        });
     }
 
     let interrupted = shutdown::on_signal().map_err(ProbeError::Signals)?;

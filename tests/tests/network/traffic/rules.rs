@@ -55,7 +55,9 @@ pub(crate) async fn a_service_and_the_proxys_configuration(terminal: &Terminal) 
     let with_port = with_node_port("hello-np", 30080);
     terminal.shows_with(Laptop, "kubectl apply -f -", &with_port, "service/hello-np created").await;
     let balancer = service("hello-lb", "type: LoadBalancer");
-    terminal.shows_with(Laptop, "kubectl apply -f -", &balancer, "service/hello-lb created").await;
+    let pending = "Warning: this lab does not assign load balancer addresses; use the node port, or start the lab with --demo
+service/hello-lb created";
+    terminal.shows_with(Laptop, "kubectl apply -f -", &balancer, pending).await;
     terminal
         .comes_to_show(
             Laptop,

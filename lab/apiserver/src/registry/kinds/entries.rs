@@ -31,6 +31,16 @@ pub fn entries() -> Vec<ResourceInfo> {
     entries
 }
 
+/// The kinds in the OpenAPI documents. LoadBalancerPool is served through its CRD, but its schema is built in.
+pub(crate) fn documented() -> Vec<ResourceInfo> {
+    let own = Group { group: crds::GROUP, version: crds::VERSION };
+    let strategy = Generic { namespaced: false, has_status: true };
+    let pool = own.kind("LoadBalancerPool", "loadbalancerpools", "loadbalancerpool", strategy);
+    let mut entries = entries();
+    entries.push(pool.cluster().subresources(&[Sub::STATUS]));
+    entries
+}
+
 /// Each with its singular name.
 static GENERIC_KINDS: LazyLock<Vec<(StoredKind, String)>> = LazyLock::new(|| {
     schema::stored_kinds().iter().map(|kind| (kind.clone(), kind.kind.to_lowercase())).collect()

@@ -45,5 +45,6 @@ pub(super) mod topology;
 mod typed;
 pub mod workload;
 
+pub(crate) use entries::documented;
 pub use entries::entries;
 pub use event::{from_events_v1, to_events_v1};

@@ -3,12 +3,12 @@
 //! A plan is made on the ledger while the transaction holds the writer's lock, and the IPAddress and NodePort objects it needs are
 //! staged beside the Service: both become true together or not at all. The ledger follows on commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service as ServiceObject;
 use serde_json::Value;
-use service_allocators::pools::{Chooser, Kind, Policy, Violation, is_system_service, values_of};
+use service_allocators::pools::{self, Chooser, Kind, Policy, Violation, is_system_service, values_of};
 use service_allocators::{Plan, PlanError, PlanOptions, PortSharing, ServiceKey};
 use service_api::address::Family;
 use service_api::errors::{ErrorKind, FieldError, FieldErrors, invalid};
@@ -21,6 +21,9 @@ use crate::registry::attempts::{Asked, Lacked, Watched};
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::{Allocation, ServiceIndex, now};
 use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
+
+/// The values whose IPAddress or NodePort objects a request deletes.
+type Released = BTreeSet<pools::Value>;
 
 /// The rules of Service.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,7 +56,11 @@ impl Strategy for Service {
         let allocate = |new: &mut ServiceObject| -> Result<(), ApiError> {
             let requested = values_of(new);
             if sub == Subresource::None {
-                allocate(new, exists, tx, ctx)?;
+                allocate(new, exists, tx, ctx).inspect_err(|error| {
+                    if !exists && !ctx.dry_run {
+                        service_log::log_rejection(new, &requested, error);
+                    }
+                })?;
             }
             if !exists {
                 allocations = to_log(new, None, &requested, tx, ctx);
@@ -79,6 +86,7 @@ impl Strategy for Service {
         }
         if findings.faults.is_empty() {
             findings.warnings.extend(warnings);
+            findings.warnings.extend(load_balancer_warning(obj, ctx));
             service_log::log(&allocations);
         }
         Ok(findings)
@@ -104,12 +112,17 @@ impl Strategy for Service {
         let deferred = tx.index().services.allocation == Allocation::Reconcile;
         let mut warnings = Vec::new();
         let mut allocations = Vec::new();
+        let mut released = Released::new();
         let mut findings = typed::allocate_update(
             new,
             old,
             |new, old| -> Result<(), ApiError> {
                 let requested = values_of(new);
-                reallocate(new, old, tx, ctx)?;
+                released = reallocate(new, old, tx, ctx).inspect_err(|error| {
+                    if !ctx.dry_run {
+                        service_log::log_rejection(new, &requested, error);
+                    }
+                })?;
                 allocations = to_log(new, Some(old), &requested, tx, ctx);
                 warnings.extend(violations(new, Some(old), tx, ctx).iter().map(ToString::to_string));
                 Ok(())
@@ -125,6 +138,12 @@ impl Strategy for Service {
         )?;
         if findings.faults.is_empty() {
             findings.warnings.extend(warnings);
+            if new["spec"]["type"] != old["spec"]["type"] {
+                findings.warnings.extend(load_balancer_warning(new, ctx));
+            }
+            if !ctx.dry_run {
+                service_log::log_releases(old, &released);
+            }
             service_log::log(&allocations);
         }
         Ok(findings)
@@ -142,8 +161,11 @@ impl Strategy for Service {
         if tx.index().services.allocation == Allocation::Transaction {
             let before: ServiceObject = read(old)?;
             let plan = tx.index().services.live.ledger.plan_delete(&before);
-            stage(&plan, tx, ctx)?;
-            stage_ports(Some(&before), None, tx, ctx)?;
+            let mut released = stage(&plan, tx, ctx)?;
+            released.extend(stage_ports(Some(&before), None, tx, ctx)?);
+            if !ctx.dry_run {
+                service_log::log_releases(old, &released);
+            }
         }
         delete_endpoints(old, tx, ctx)
     }
@@ -199,13 +221,13 @@ fn reallocate(
     old: &ServiceObject,
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
-) -> Result<(), ApiError> {
+) -> Result<Released, ApiError> {
     service::prepare_update(new, old);
     if tx.index().services.allocation == Allocation::Reconcile {
         check_deferred(Some(old), new, tx, ctx)
             .map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
         drop_internal_policy(new);
-        return Ok(());
+        return Ok(Released::new());
     }
     let labels = namespace_labels(new, tx, ctx);
     let (services, mut rng) = (&tx.index().services, rand::rng());
@@ -215,10 +237,10 @@ fn reallocate(
     let planned = services.live.ledger.plan_update_from(old, new, &mut source, PlanOptions::default());
     count(services, &asked, &planned, source.lacked(), begun, ctx);
     let plan = planned.map_err(|error| refusal(name(old), error, || service::validate_update(new, old)))?;
-    stage(&plan, tx, ctx)?;
-    stage_ports(Some(old), Some(new), tx, ctx)?;
+    let mut released = stage(&plan, tx, ctx)?;
+    released.extend(stage_ports(Some(old), Some(new), tx, ctx)?);
     drop_internal_policy(new);
-    Ok(())
+    Ok(released)
 }
 
 /// Counts what a plan gives or is refused, as upstream when it allocates, whatever becomes of the request; a dry run allocates
@@ -243,7 +265,7 @@ fn count(
 fn to_log(
     new: &ServiceObject,
     old: Option<&ServiceObject>,
-    requested: &[service_allocators::pools::Value],
+    requested: &[pools::Value],
     tx: &Tx<'_>,
     ctx: &Context<'_>,
 ) -> Vec<service_log::Allocated> {
@@ -252,6 +274,13 @@ fn to_log(
         return Vec::new();
     }
     service_log::allocations(&services.live.pools, new, old, requested, &namespace_labels(new, tx, ctx))
+}
+
+/// The warning for a LoadBalancer Service that is going to stay pending. One with a class has its own controller.
+fn load_balancer_warning(service: &Value, ctx: &Context<'_>) -> Option<String> {
+    let warning = *ctx.registry.load_balancer_warning.get()?;
+    let spec = &service["spec"];
+    (spec["type"] == "LoadBalancer" && spec["loadBalancerClass"].is_null()).then(|| warning.to_owned())
 }
 
 fn name(service: &ServiceObject) -> &str {
@@ -325,22 +354,28 @@ fn stage_ports(
     new: Option<&ServiceObject>,
     tx: &mut Tx<'_>,
     ctx: &Context<'_>,
-) -> Result<(), ApiError> {
-    let Some(id) = ctx.registry.id(crds::GROUP, nodeport::RESOURCE) else { return Ok(()) };
+) -> Result<Released, ApiError> {
+    let Some(id) = ctx.registry.id(crds::GROUP, nodeport::RESOURCE) else { return Ok(Released::new()) };
     if tx.index().services.allocation == Allocation::Reconcile {
-        return Ok(());
+        return Ok(Released::new());
     }
     let per_protocol = tx.index().services.live.ledger.ports.sharing() == PortSharing::PerProtocol;
     let of = |service: Option<&ServiceObject>| {
         service.map(|service| crds::nodeport::of_service(service, per_protocol)).unwrap_or_default()
     };
     let (before, after) = (of(old), of(new));
+    let mut released = Released::new();
     for (name, spec) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
         let Some(held) = tx.get(id, "", name) else { continue };
         let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
         if nodeport::belongs_to(&object, &spec.parent_ref) {
             tx.delete(id, "", name, object).map_err(ApiError::from)?;
+            released.extend(crds::nodeport::port_of(name).map(pools::Value::Port));
         }
+    }
+    // A port that is shared by protocol has one object for each.
+    for kept in new.into_iter().flat_map(values_of) {
+        released.remove(&kept);
     }
     for (name, spec) in &after {
         let held = tx.get(id, "", name).map(|held| serde_json::from_slice(&held.body).unwrap_or_default());
@@ -355,24 +390,26 @@ fn stage_ports(
         };
         tx.put(id, object).map_err(ApiError::from)?;
     }
-    Ok(())
+    Ok(released)
 }
 
 /// Makes the NodePorts that a stored Service does not have yet: a server that had no such kind left none.
 pub(crate) fn adopt_ports(service: &Value, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
-    stage_ports(None, Some(&read(service)?), tx, ctx)
+    stage_ports(None, Some(&read(service)?), tx, ctx).map(drop)
 }
 
 /// Stages what a plan does to IPAddress objects.
-fn stage(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {
-    let Some(id) = ctx.registry.id(ipaddress::GROUP, ipaddress::RESOURCE) else { return Ok(()) };
+fn stage(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<Released, ApiError> {
+    let Some(id) = ctx.registry.id(ipaddress::GROUP, ipaddress::RESOURCE) else { return Ok(Released::new()) };
     let (namespace, name) = (plan.service.namespace(), plan.service.name());
+    let mut released = Released::new();
     for address in &plan.release_addresses {
         let key = address.to_string();
         let Some(held) = tx.get(id, "", &key) else { continue };
         let object: Value = serde_json::from_slice(&held.body).unwrap_or_default();
         if ipaddress::belongs_to(&object, namespace, name) {
             tx.delete(id, "", &key, object).map_err(ApiError::from)?;
+            released.insert(pools::Value::Address(*address));
             ipaddress::hand_on(*address, Some(&plan.service), tx, ctx)?;
         }
     }
@@ -380,7 +417,7 @@ fn stage(plan: &Plan, tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError
         tx.put(id, ipaddress::object(*address, Family::of(*address), namespace, name, ctx.now))
             .map_err(ApiError::from)?;
     }
-    Ok(())
+    Ok(released)
 }
 
 /// Endpoints of the Service's name go with it, whoever made them; slices are left to their owner references.

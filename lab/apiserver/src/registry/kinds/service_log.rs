@@ -1,12 +1,14 @@
-//! The log lines for the cluster IPs and node ports that a Service gets, with the fields and rules of the webhook's.
+//! The log lines for the cluster IPs and node ports that a Service gets, releases or is denied, with the fields and rules of the webhook's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::ServiceKey;
 use service_allocators::pools::{Chooser, Pools, Value, values_of};
 
+use crate::registry::error::ApiError;
 use crate::registry::ledger_index::now;
+use crate::registry::object::meta;
 
 /// One value that a request allocates.
 pub(super) struct Allocated {
@@ -55,17 +57,54 @@ pub(super) fn allocations(
 /// Logs one line for each value.
 pub(super) fn log(allocations: &[Allocated]) {
     for Allocated { service, value, pool, rule } in allocations {
-        let (what, resource) = match value {
-            Value::Address(_) => ("cluster IP", "ipaddresses"),
-            Value::Port(_) => ("node port", "nodeports"),
-        };
         tracing::info!(
             namespace = service.namespace(),
             service = service.name(),
             servicepool = pool.as_deref(),
-            objects = format!("{resource}/{value}"),
+            objects = object(*value),
             rule,
-            "allocated {what} {value}"
+            "allocated {} {value}",
+            noun(*value)
         );
+    }
+}
+
+/// Logs one line for each value that a Service has released.
+pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>) {
+    for value in values {
+        tracing::info!(
+            namespace = meta(service, "namespace"),
+            service = meta(service, "name"),
+            objects = object(*value),
+            "released {} {value}",
+            noun(*value)
+        );
+    }
+}
+
+/// Logs that the values of a Service could not be allocated. `requested` are those that the client specified.
+pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiError) {
+    let objects: Vec<String> = requested.iter().copied().map(object).collect();
+    tracing::info!(
+        namespace = service.metadata.namespace.as_deref(),
+        service = service.metadata.name.as_deref(),
+        objects = (!objects.is_empty()).then(|| objects.join(", ")),
+        decision = error.to_string(),
+        "rejected a Service"
+    );
+}
+
+const fn noun(value: Value) -> &'static str {
+    match value {
+        Value::Address(_) => "cluster IP",
+        Value::Port(_) => "node port",
+    }
+}
+
+/// The name under which `logs --object` finds a value.
+fn object(value: Value) -> String {
+    match value {
+        Value::Address(address) => format!("ipaddresses/{address}"),
+        Value::Port(port) => format!("nodeports/{port}"),
     }
 }

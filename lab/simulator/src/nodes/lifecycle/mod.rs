@@ -12,7 +12,7 @@
 //! | `flap` | once ready, readiness changes every so often |
 //! | `fail` | the containers run so long, then end with exit code 1 |
 //! | `complete` | the containers run so long, then end with exit code 0 |
-//! | `ends-after` | how long they take to end once the pod is deleted (2s; what an image `agnhost` has as `--delay-shutdown`), at most the grace period |
+//! | `ends-after` | how long they take to end once the pod is deleted (2s, or a `preStop` hook's sleep plus agnhost's `--delay-shutdown`), at most the grace period |
 
 mod containers;
 mod observed;
@@ -143,21 +143,42 @@ fn ends_at(pod: &Value) -> Option<Timestamp> {
     let grace =
         pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or_default()
             * 1000;
-    let takes = annotation(pod, "ends-after").and_then(millis).or_else(|| delayed(pod)).unwrap_or(ENDS_AFTER);
+    let takes =
+        annotation(pod, "ends-after").and_then(millis).or_else(|| shutdown_time(pod)).unwrap_or(ENDS_AFTER);
     Some(after(until, takes.min(grace) - grace))
 }
 
-/// How long containers of the image `agnhost` say by their arguments that they take to end.
-fn delayed(pod: &Value) -> Option<i64> {
-    let containers = pod.pointer("/spec/containers").and_then(Value::as_array).into_iter().flatten();
-    let seconds = containers.filter_map(|container| {
-        let image = container.get("image")?.as_str()?.rsplit('/').next()?;
-        let words: Vec<&str> = container.get("args")?.as_array()?.iter().filter_map(Value::as_str).collect();
-        let place = words.iter().position(|word| word.starts_with("--delay-shutdown"))?;
-        let text = words[place].strip_prefix("--delay-shutdown=").or_else(|| words.get(place + 1).copied());
-        text?.parse::<i64>().ok().filter(|_| image.split([':', '@']).next() == Some("agnhost"))
-    });
-    Some(seconds.max()?.saturating_mul(1000))
+/// How many milliseconds the slowest container takes to terminate, if its spec says so.
+fn shutdown_time(pod: &Value) -> Option<i64> {
+    let lists = ["containers", "initContainers"].into_iter().filter_map(|list| pod["spec"][list].as_array());
+    let total = |container: &Value| {
+        pre_stop_sleep(container).into_iter().chain(shutdown_delay(container)).reduce(i64::saturating_add)
+    };
+    lists.flatten().filter_map(total).max()
+}
+
+/// The duration of a `preStop` hook's `sleep` action, or of the `sleep` commands in its `exec` action.
+fn pre_stop_sleep(container: &Value) -> Option<i64> {
+    let hook = &container["lifecycle"]["preStop"];
+    if let Some(seconds) = hook["sleep"]["seconds"].as_i64() {
+        return Some(seconds.max(0).saturating_mul(1000));
+    }
+    let arguments = hook["exec"]["command"].as_array()?.iter().filter_map(Value::as_str);
+    let commands = arguments.flat_map(|argument| argument.split([';', '&', '|', '(', ')', '"', '\'']));
+    let words: Vec<&str> = commands.flat_map(str::split_whitespace).collect();
+    let sleeps = words.windows(2).filter(|pair| pair[0].rsplit('/').next() == Some("sleep"));
+    sleeps
+        .filter_map(|pair| if pair[1] == "infinity" { Some(i64::MAX) } else { millis(pair[1]) })
+        .reduce(i64::saturating_add)
+}
+
+/// The `--delay-shutdown` of an `agnhost` container.
+fn shutdown_delay(container: &Value) -> Option<i64> {
+    let image = container.get("image")?.as_str()?.rsplit('/').next()?;
+    let words: Vec<&str> = container.get("args")?.as_array()?.iter().filter_map(Value::as_str).collect();
+    let place = words.iter().position(|word| word.starts_with("--delay-shutdown"))?;
+    let text = words[place].strip_prefix("--delay-shutdown=").or_else(|| words.get(place + 1).copied());
+    millis(text?).filter(|_| image.split([':', '@']).next() == Some("agnhost"))
 }
 
 fn annotation<'a>(pod: &'a Value, name: &str) -> Option<&'a str> {

@@ -337,6 +337,22 @@ fn an_agnhost_ends_when_its_arguments_say(#[case] args: Value) {
     assert_eq!((look(&pod, 29_999).ended, look(&pod, 30_000).ended), (false, true));
 }
 
+#[rstest]
+#[case(json!({"sleep": {"seconds": 30}}), 30_000)]
+#[case(json!({"exec": {"command": ["/bin/sleep", "1m"]}}), 60_000)]
+#[case(json!({"exec": {"command": ["sh", "-c", "sleep 5; nginx -s quit&&sleep 0.5"]}}), 5500)]
+#[case(json!({"exec": {"command": ["sh", "-c", "sleep 180"]}}), 120_000)]
+#[case(json!({"exec": {"command": ["sleep", "infinity"]}}), 120_000)]
+#[case(json!({"exec": {"command": ["sh", "-c", "sleep $DELAY"]}}), 2000)]
+#[case(json!({"httpGet": {"port": 80}}), 2000)]
+fn a_pod_serves_while_its_pre_stop_hook_sleeps(#[case] hook: Value, #[case] takes: i64) {
+    let mut pod = pod(&[], json!({"lifecycle": {"preStop": hook}}));
+    pod["metadata"]["deletionGracePeriodSeconds"] = json!(120);
+    pod["metadata"]["deletionTimestamp"] = json!(time(after(Timestamp::UNIX_EPOCH, 130_000)));
+    assert!(ready(&look(&pod, 10_000 + takes - 1)));
+    assert!(look(&pod, 10_000 + takes).ended);
+}
+
 #[test]
 fn what_probes_found_goes_over_the_clock() {
     let container = json!({"readinessProbe": {"httpGet": {"path": "/nope"}, "periodSeconds": 1}, "livenessProbe": {"failureThreshold": 1}});

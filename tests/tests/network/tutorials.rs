@@ -1,0 +1,160 @@
+//! What Kubernetes' tutorials on Services ask of a cluster works in `lab --network`, or fails with an alternative.
+
+use serde_json::json;
+use service_tests::{
+    eventually::eventually,
+    person::{Person as Lab, has},
+    process::clear_settings,
+};
+use tokio::process::Command;
+
+use crate::networked::{prepare, until_prints};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const HOST: &str = "192.168.10.50";
+const NODES: [&str; 2] = ["192.168.10.20", "192.168.10.21"];
+
+async fn start(flags: &[&str]) -> Lab {
+    Lab::start(BINARY, prepare().await, &[&["--nodes=2", "--network"], flags].concat()).await
+}
+
+async fn field(lab: &Lab, object: &str, path: &str) -> String {
+    lab.ok(&format!("get {object} -o jsonpath={{{path}}}")).await
+}
+
+/// Runs a pod on the first node, and returns its address once it is ready.
+async fn run_pod(lab: &Lab, name: &str, flags: &str) -> String {
+    lab.ok(&format!(r#"run {name} {flags} --overrides={{"spec":{{"nodeName":"k8s-node-1"}}}}"#)).await;
+    lab.ok(&format!("wait --for=condition=Ready --timeout=1m pod/{name}")).await;
+    field(lab, &format!("pod {name}"), ".status.podIP").await
+}
+
+/// Repeats a request from the host until the response contains `part`.
+async fn until_responds(url: &str, part: &str) {
+    let responds = async || {
+        let output = Command::new("curl").args(["-sk", "-m2", "--noproxy", "*", url]).output().await.unwrap();
+        String::from_utf8_lossy(&output.stdout).contains(part).then_some(())
+    };
+    eventually(&format!("{part:?} from {url}"), responds).await;
+}
+
+/// Repeats a command in a pod until it succeeds, and returns its output.
+async fn exec(lab: &Lab, pod: &str, command: &str) -> String {
+    let line = format!("exec {pod} -- {command}");
+    eventually(&line, async || Some(lab.run(&line, "").await).filter(|output| output.success)).await.out
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
+async fn an_application_is_found_and_reached_without_declaring_ports() {
+    let lab = start(&[]).await;
+    lab.ok("create deployment shop --image=nginx").await;
+    lab.ok("rollout status deployment shop").await;
+    has(&lab.ok("exec deploy/shop -- printenv").await, &["KUBERNETES_SERVICE_PORT_HTTPS=443"]);
+    lab.ok("expose deployment shop --port=80,443").await;
+    let ip = field(&lab, "service shop", ".spec.clusterIP").await;
+    until_responds(&format!("http://{ip}"), "hello from shop-").await;
+    until_responds(&format!("https://{ip}"), "hello from shop-").await;
+    assert!(!lab.ok("exec deploy/shop -- printenv").await.contains("SHOP_"));
+
+    // One pod starts after the Service, and another gets the label later.
+    run_pod(&lab, "later", "--image=nginx --labels=app=shop").await;
+    assert_eq!(lab.ok("exec later -- printenv SHOP_SERVICE_HOST").await.trim(), ip);
+    until_responds(&format!("http://{ip}"), "hello from later").await;
+    let client = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client"}, "spec": {
+        "enableServiceLinks": false,
+        "volumes": [{"name": "keys", "secret": {"secretName": "keys"}}],
+        "containers": [{"name": "c", "image": "x", "volumeMounts": [{"name": "keys", "mountPath": "/keys"}]}],
+    }});
+    lab.ok_with("create -f -", &client.to_string()).await;
+    lab.ok("wait --for=condition=Ready --timeout=1m pod/client").await;
+    assert!(!lab.ok("exec client -- printenv").await.contains("SHOP_"));
+    lab.ok("label pod client app=shop").await;
+    until_responds(&format!("http://{ip}"), "hello from client").await;
+
+    let verified = lab.refused("exec client -- curl -m5 --cacert /keys/tls.crt https://shop", "").await;
+    has(&verified, &["does not mount the volume at /keys", "curl -k"]);
+    has(&exec(&lab, "client", "curl -m2 -k https://shop").await, &["hello from"]);
+    let balanced = lab.run(r#"patch service shop -p {"spec":{"type":"LoadBalancer"}}"#, "").await;
+    has(&balanced.err, &["Warning", "--demo"]);
+    lab.server.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
+async fn an_echo_server_shows_the_source_address_for_each_type_of_service() {
+    let lab = start(&["--demo"]).await;
+    let (_, client) = tokio::join!(
+        run_pod(&lab, "echo", "--image=registry.example/echoserver:1.10"),
+        run_pod(&lab, "client", "--image=busybox")
+    );
+    lab.ok("expose pod echo --port=80 --target-port=8080 --type=LoadBalancer").await;
+    let from = |address: &str| format!("client_address={address}\n");
+    has(&exec(&lab, "client", "ip addr").await, &[&client]);
+    has(&exec(&lab, "client", "wget -T2 -qO - echo").await, &[&from(&client)]);
+    let port = field(&lab, "service echo", ".spec.ports[0].nodePort").await;
+    until_responds(&format!("{}:{port}", NODES[1]), &from(NODES[1])).await;
+
+    lab.ok(r#"patch service echo -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
+    until_responds(&format!("{}:{port}", NODES[0]), &from(HOST)).await;
+    let health = field(&lab, "service echo", ".spec.healthCheckNodePort").await;
+    for (node, endpoints) in NODES.iter().zip([1, 0]) {
+        until_responds(&format!("{node}:{health}/healthz"), &format!("\"localEndpoints\": {endpoints}"))
+            .await;
+    }
+    let ingress = ".status.loadBalancer.ingress[0].ip";
+    let assigned = async || Some(field(&lab, "service echo", ingress).await).filter(|ip| !ip.is_empty());
+    until_responds(&eventually("a load balancer address", assigned).await, &from(HOST)).await;
+
+    let node = format!("scm-lab-{}-k8s-node-1", lab.server.process.id().unwrap());
+    let on_node = ["netns", "exec", &node, "curl", "-s", "--noproxy", "*", "localhost:10249/proxyMode"];
+    assert_eq!(Command::new("ip").args(on_node).output().await.unwrap().stdout, b"nftables");
+    lab.server.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
+async fn a_terminating_endpoint_serves_while_its_hook_sleeps() {
+    let lab = start(&[]).await;
+    let hook = json!({"preStop": {"exec": {"command": ["/bin/sh", "-c", "sleep 900"]}}});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "slow", "labels": {"app": "web"}},
+        "spec": {"terminationGracePeriodSeconds": 600, "containers": [{"name": "c", "image": "x", "lifecycle": hook}]}});
+    lab.ok_with("create -f -", &pod.to_string()).await;
+    run_pod(&lab, "quick", "--image=x --labels=app=web").await;
+    lab.ok("expose pod slow --name=web --port=80").await;
+    let ip = field(&lab, "service web", ".spec.clusterIP").await;
+    until_responds(&ip, "hello from slow").await;
+
+    // Without the hook, the pod that is deleted first would also be gone first.
+    lab.ok("delete pod slow --wait=false").await;
+    lab.ok("delete pod quick").await;
+    let conditions = "get endpointslices -l kubernetes.io/service-name=web -o jsonpath={..conditions}";
+    until_prints(&lab, conditions, r#"{"ready":false,"serving":true,"terminating":true}"#).await;
+    until_responds(&ip, "hello from slow").await;
+    lab.server.stop().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, curl and setpriv"]
+async fn a_service_can_be_debugged_layer_by_layer() {
+    let lab = start(&[]).await;
+    let (pod, _) = tokio::join!(
+        run_pod(&lab, "names", "--image=registry.example/serve_hostname"),
+        run_pod(&lab, "client", "--image=busybox")
+    );
+    assert_eq!(exec(&lab, "client", &format!("wget -T2 -qO- {pod}:9376")).await, "names\n");
+    lab.ok("expose pod names --port=80 --target-port=9376").await;
+    let ip = field(&lab, "service names", ".spec.clusterIP").await;
+    // Only `grep` decides, because BusyBox's nslookup fails if any search domain lacks the name.
+    for name in ["names", "names.default.svc.cluster.local"] {
+        exec(&lab, "client", &format!("sh -c 'nslookup {name} | grep -F {ip}'")).await;
+    }
+    assert_eq!(exec(&lab, "client", "wget -T2 -qO- names.default").await, "names\n");
+    assert_eq!(exec(&lab, "names", &format!("curl -s -m2 {ip}")).await, "names\n", "hairpin traffic");
+
+    let mut probe = Command::new(BINARY);
+    clear_settings(&mut probe).args(["probe", "names", "--kubeconfig"]).arg(&lab.kubectl.kubeconfig);
+    let error = String::from_utf8(probe.output().await.unwrap().stderr).unwrap();
+    assert!(error.contains("curl") && !error.contains("--network"), "{error}");
+    lab.server.stop().await.unwrap();
+}
