@@ -3,10 +3,12 @@
 #
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
-# Groups (default: all but keepalived):
+# Groups (default: all but guest and keepalived):
 #   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
+#   guest           QEMU, ipset, ipvsadm and a kernel from Debian          GUEST_TOOLS, GUEST_KERNEL
+#                   (GUEST_KERNEL_PACKAGE, default linux-image-cloud-amd64)
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
@@ -118,6 +120,26 @@ unpack_promtool() {
     [ -x "$1/bin/promtool" ] || unpack "$1" promtool
 }
 
+# Installing QEMU could replace the host's own, so this unpacks it with the dependencies that the host lacks.
+unpack_guest_tools() {
+    local packages
+    apt_update
+    mapfile -t packages < <(
+        apt-get --simulate install --reinstall --no-install-recommends \
+            qemu-system-x86 qemu-system-common qemu-system-data seabios busybox-static kmod ipset ipvsadm | awk '$1 == "Inst" { print $2 }'
+    )
+    unpack "$1" "${packages[@]}"
+}
+
+# unpack_kernel DIRECTORY METAPACKAGE
+unpack_kernel() {
+    local image
+    apt_update
+    image=$(apt-cache depends "$2" | awk '$1 == "Depends:" && $2 ~ /^linux-image-/ { print $2 }') || true
+    [ -n "$image" ] || die "$2 is not a kernel metapackage of this distribution; set GUEST_KERNEL_PACKAGE or GUEST_KERNEL"
+    unpack "$1" "$image"
+}
+
 # pip_create DIRECTORY PROGRAM VERSION: only the program goes into DIRECTORY/path, so the user's python3 stays first on PATH.
 pip_create() {
     python3 -m venv "$1"
@@ -165,6 +187,13 @@ install_group() {
             print_export CONTAINER_RUNTIME_ROOT "${CONTAINER_RUNTIME_ROOT:-$cache/runtime}"
             ;;
         network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq openssl:openssl xxd:xxd ;;
+        guest)
+            local kernel=${GUEST_KERNEL_PACKAGE:-linux-image-cloud-amd64}
+            [ -n "${GUEST_TOOLS:-}" ] || once "$cache/guest" unpack_guest_tools "$cache/guest"
+            [ -n "${GUEST_KERNEL:-}" ] || once "$cache/$kernel" unpack_kernel "$cache/$kernel" "$kernel"
+            print_export GUEST_TOOLS "${GUEST_TOOLS:-$cache/guest}"
+            print_export GUEST_KERNEL "${GUEST_KERNEL:-$cache/$kernel}"
+            ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
         keepalived) apt_install keepalived:keepalived ;;
         promtool)

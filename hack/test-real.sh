@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Runs the tests that need more than Rust, and prints the time of each. Needs root on Linux.
 #
-# Usage: hack/test-real.sh [STAGE...]     (default: the first three, as in CI)
-#   ignored      the #[ignore] tests, except those of the cluster
+# Usage: hack/test-real.sh [STAGE...]     (default: the first four, as in CI)
+#   ignored      the #[ignore] tests, except those of the guest and the cluster
 #   any-server   the tests that use the lab by default, on kube-apiserver instead
+#   guest        the main tests on Debian's kernel, in an emulator
 #   cluster      the tests on a cluster with real kubelets
 #   extended     the slow variants that those stages omit, and more seeds
 # shellcheck disable=SC2317 # `step` calls the functions.
@@ -37,10 +38,10 @@ skip_extended=("${extended[@]/#/--skip=}")
 # The network tests that measure gaps in traffic, or that race a heartbeat or a grace period. No other binary runs alongside them.
 gaps=(announce:: handover:: migration_loses_no_connection)
 
-(($#)) || set -- ignored any-server cluster
+(($#)) || set -- ignored any-server guest cluster
 for stage; do
-    if [[ ! $stage =~ ^(ignored|any-server|cluster|extended)$ ]]; then
-        echo "error: unknown stage '$stage'; expected ignored, any-server, cluster or extended" >&2
+    if [[ ! $stage =~ ^(ignored|any-server|guest|cluster|extended)$ ]]; then
+        echo "error: unknown stage '$stage'; expected ignored, any-server, guest, cluster or extended" >&2
         exit 2
     fi
 done
@@ -71,7 +72,7 @@ ignored() {
     local targets arguments=(--ignored "${skip_extended[@]}")
     case $1 in
     gaps) run --test=network -- "${arguments[@]}" "${gaps[@]}" ;;
-    network) run --test=network -- "${arguments[@]}" "${gaps[@]/#/--skip=}" ;;
+    network) run --test=network -- "${arguments[@]}" "${gaps[@]/#/--skip=}" --skip=guest:: ;;
     allocation) ORDER_SEEDS=${ORDER_SEEDS:-60} run --test=allocation -- "${arguments[@]}" ;;
     lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
     interfaces) niceness=10 run --test={commands,manifests,page} -- "${arguments[@]}" ;;
@@ -100,6 +101,13 @@ any_server_modules() {
     grep -rlE '(ApiServer|Beside)::start\(' "tests/tests/$1" | cut -d/ -f4 | sed -E 's/(\.rs)?$/::/' | sort -u
 }
 
+# guest FILTER...: boots one emulated machine, and runs these network tests in it.
+guest() (
+    exports=$(hack/install-tools.sh guest) || exit
+    eval "$exports"
+    cargo_test --config "target.'cfg(unix)'.runner = ['$PWD/hack/guest.sh']" --test=network -- --ignored --test-threads=1 --nocapture "$@"
+)
+
 cluster() {
     run --test=cluster -- --ignored --test-threads=1 "${skip_extended[@]}"
 }
@@ -119,8 +127,10 @@ for stage; do
             if ((${#modules[@]})); then step run --test="$binary" -- "${modules[@]}"; fi
         done
         ;;
+    guest) step guest guest::boot:: guest::ipvs::connections_survive ;;
     cluster) step cluster ;;
     extended)
+        step guest guest::
         step run --tests -- --ignored "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored control::

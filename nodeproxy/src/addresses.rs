@@ -1,6 +1,6 @@
 //! The addresses of this machine, over netlink.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use netlink_bindings::{
@@ -9,17 +9,26 @@ use netlink_bindings::{
     traits::NetlinkRequest as _,
     utils::push_header,
 };
+use rustix::io::Errno;
 use service_api::address::Family;
 
-use crate::nft::wire::{Socket, SocketError, address_bytes, family_number};
+use crate::nft::wire::{
+    Socket, SocketError, address_bytes,
+    attributes::{push, push_text},
+    family_number,
+};
 
 // From `linux/netlink.h` and `linux/rtnetlink.h`.
 const DELETE_LINK: u16 = 17;
+const GET_LINK: u16 = 18;
+const DELETE_ADDRESS: u16 = 21;
 const GET_ADDRESS: u16 = 22;
 const GET_ROUTE: u16 = 26;
-const DUMP: u16 = 0x301;
-const ACKNOWLEDGED: u16 = 5;
+pub(crate) const DUMP: u16 = 0x301;
+pub(crate) const ACKNOWLEDGED: u16 = 5;
 const IFINFOMSG_LENGTH: usize = 16;
+const IFINFOMSG_INDEX: std::ops::Range<usize> = 4..8;
+const IFA_LOCAL: u16 = 2;
 const IFLA_IFNAME: u16 = 3;
 const RTMSG_LENGTH: usize = 12;
 const RTMSG_TYPE: usize = 7;
@@ -28,15 +37,20 @@ const RTN_LOCAL: u8 = 2;
 
 /// All addresses of the network namespace of the calling thread.
 pub fn of_interfaces() -> Result<Vec<IpAddr>, SocketError> {
+    let distinct: BTreeSet<IpAddr> = by_interface()?.into_iter().map(|(_, ip)| ip).collect();
+    Ok(distinct.into_iter().collect())
+}
+
+/// All addresses, each with the index of its interface.
+pub(crate) fn by_interface() -> Result<Vec<(u32, IpAddr)>, SocketError> {
     let request = Request::new().op_getaddr_dump(&Ifaddrmsg::new());
     let mut found = Vec::new();
     Socket::route()?.ask(&message(GET_ADDRESS, DUMP, request.payload()), |_, body| {
-        let (_, attrs) = OpGetaddrDump::decode_request(body);
+        let (header, attrs) = OpGetaddrDump::decode_request(body);
         // Of a point-to-point link the address is the peer's and the local one ours.
-        found.extend(attrs.get_local().or_else(|_| attrs.get_address()).ok());
+        found
+            .extend(attrs.get_local().or_else(|_| attrs.get_address()).ok().map(|ip| (header.ifa_index, ip)));
     })?;
-    found.sort_unstable();
-    found.dedup();
     Ok(found)
 }
 
@@ -55,16 +69,63 @@ pub(crate) fn has_local_route(routes: &mut Socket, ip: IpAddr) -> bool {
     local
 }
 
-/// Deletes an interface, and with it its addresses.
-pub(crate) fn delete_interface(name: &str) -> Result<(), SocketError> {
-    let mut request = vec![0; IFINFOMSG_LENGTH];
-    push_header(&mut request, IFLA_IFNAME, u16::try_from(name.len() + 1).unwrap_or(0));
-    request.extend(name.bytes().chain([0]));
-    request.resize(request.len().next_multiple_of(4), 0);
-    Socket::route()?.ask(&message(DELETE_LINK, ACKNOWLEDGED, &request), |_, _| {})
+/// The index of an interface, if it exists.
+pub(crate) fn interface_index(name: &str) -> Result<Option<u32>, SocketError> {
+    let mut index = None;
+    let result = Socket::route()?.ask(&link_message(GET_LINK, name), |_, link| {
+        index = link.get(IFINFOMSG_INDEX).and_then(|bytes| bytes.try_into().ok()).map(u32::from_ne_bytes);
+    });
+    match result {
+        Err(SocketError::Refused { source, .. }) if Errno::from_io_error(&source) == Some(Errno::NODEV) => {
+            Ok(None)
+        }
+        result => result.map(|()| index),
+    }
 }
 
-fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+/// Deletes an interface, and with it its addresses.
+pub(crate) fn delete_interface(name: &str) -> Result<(), SocketError> {
+    Socket::route()?.ask(&link_message(DELETE_LINK, name), |_, _| {})
+}
+
+/// Deletes host addresses from an interface, and skips those that it does not have.
+pub(crate) fn delete_addresses(index: u32, ips: &BTreeSet<IpAddr>) -> Result<(), SocketError> {
+    let mut socket = Socket::route()?;
+    for &ip in ips {
+        let mut request = vec![family_number(Family::of(ip)), IpNet::from(ip).prefix_len(), 0, 0];
+        request.extend(index.to_ne_bytes());
+        push(&mut request, IFA_LOCAL, &address_bytes(ip));
+        match socket.ask(&message(DELETE_ADDRESS, ACKNOWLEDGED, &request), |_, _| {}) {
+            Err(SocketError::Refused { source, .. })
+                if source.kind() == std::io::ErrorKind::AddrNotAvailable => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// The address that has these 4 or 16 bytes.
+pub(crate) fn from_bytes(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes)
+        .map(IpAddr::from)
+        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
+/// An address for a kernel structure that has room for either family.
+pub(crate) fn padded(ip: IpAddr) -> [u8; 16] {
+    let (bytes, mut field) = (address_bytes(ip), [0; 16]);
+    field[..bytes.len()].copy_from_slice(&bytes);
+    field
+}
+
+fn link_message(kind: u16, name: &str) -> Vec<u8> {
+    let mut request = vec![0; IFINFOMSG_LENGTH];
+    push_text(&mut request, IFLA_IFNAME, name);
+    message(kind, ACKNOWLEDGED, &request)
+}
+
+pub(crate) fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let len = u32::try_from(Nlmsghdr::len() + body.len()).unwrap_or(0);
     [Nlmsghdr { len, r#type: kind, flags, ..Nlmsghdr::new() }.as_slice(), body].concat()
 }

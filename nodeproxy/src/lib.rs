@@ -1,7 +1,7 @@
 //! The node-side proxy: from Services and EndpointSlices to the packet rules of one node.
 //!
 //! Owns the table `kube-proxy` of the kernel's nftables (families `ip` and `ip6`), the stale UDP entries of connection tracking,
-//! and the health check ports of Services. In other tables it touches only the chains of kube-proxy's iptables mode. It never
+//! and the health check ports of Services. Elsewhere it touches only what kube-proxy's modes `iptables` and `ipvs` create. It never
 //! writes a Service or a slice.
 //!
 //! ```text
@@ -30,6 +30,7 @@ pub mod nft;
 pub mod objects;
 pub mod plan;
 pub mod scheduler;
+mod sockets;
 mod switch;
 pub mod sync;
 pub mod sysctl;

@@ -17,6 +17,8 @@ pub type Name = Arc<str>;
 pub const TABLE_COMMENT: &str = "rules for kube-proxy";
 /// kube-proxy's mode `iptables` creates this chain when it starts. We never do.
 pub(crate) const CANARY: &str = "KUBE-PROXY-CANARY";
+/// Mode `ipvs` has no canary, but each of its syncs creates this chain in the table `nat`. We never do.
+pub(crate) const IPVS_CANARY: &str = "KUBE-LOAD-BALANCER";
 /// The table, in the families `ip` and `ip6`.
 pub const TABLE: &str = "kube-proxy";
 /// Longest name after a prefix: 256 bytes of the kernel with room for the end and the longest prefix.

@@ -30,6 +30,8 @@ pub struct Sysctls {
     pub route_localnet: bool,
     /// Forward IPv4 packets, which kube-proxy turns on in mode `ipvs`.
     pub ip_forward: bool,
+    /// Use only an interface's own addresses in its ARP packets, as `ipvs.strictARP` does.
+    pub strict_arp: bool,
 }
 
 /// Some settings were not applied; the others were.
@@ -46,13 +48,21 @@ impl Sysctls {
         if *self == Self::default() {
             return Ok(());
         }
-        if !Path::new("/proc/sys/net/netfilter/nf_conntrack_max").exists() {
-            crate::conntrack::load_module();
+        if !Path::new("/proc/sys/net/netfilter/nf_conntrack_max").exists()
+            && let Some(warning) = crate::conntrack::load_module()
+        {
+            tracing::warn!("{warning}");
         }
         // The machine's CPUs count, not the container's share of them.
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         let cpus = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
         self.apply_under(Path::new("/proc/sys"), cpus.max(1) as u64)
+    }
+
+    /// Whether there is something to set, and this process cannot do it.
+    pub(crate) fn are_read_only(&self) -> bool {
+        *self != Self::default()
+            && fs::File::options().write(true).open("/proc/sys/net/ipv4/ip_forward").is_err()
     }
 
     fn apply_under(&self, root: &Path, cpus: u64) -> Result<(), SysctlError> {
@@ -71,6 +81,8 @@ impl Sysctls {
             ("net.netfilter.nf_conntrack_udp_timeout_stream", self.udp_stream.as_secs(), false),
             ("net.ipv4.conf.all.route_localnet", self.route_localnet.into(), false),
             ("net.ipv4.ip_forward", self.ip_forward.into(), false),
+            ("net.ipv4.conf.all.arp_ignore", self.strict_arp.into(), false),
+            ("net.ipv4.conf.all.arp_announce", if self.strict_arp { 2 } else { 0 }, false),
         ] {
             let path = root.join(name.replace('.', "/"));
             let current: Option<u64> =

@@ -22,7 +22,7 @@ This rejects such an upgrade if the cluster depends on the component. An explici
   {{- $kubeProxies := lookup "apps/v1" "DaemonSet" "kube-system" "kube-proxy" | dig "status" "numberReady" 0 | int -}}
   {{- /* kube-proxy's pod is Ready even if it cannot sync, but ours stays Ready until it has handed its node back. */ -}}
   {{- if or (dig "status" "numberReady" 0 $ours) (lt $kubeProxies $nodes) -}}
-    {{- fail (printf $message "the node proxy, although kube-proxy has not taken over every node" "proxy") -}}
+    {{- fail (printf $message "the node proxy, although kube-proxy has not taken over every node" "proxy" | printf "%s If you remove it, start kube-proxy first, or Services fail once their pods change.") -}}
   {{- end -}}
 {{- end -}}
 

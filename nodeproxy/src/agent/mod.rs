@@ -29,6 +29,7 @@ use crate::{
     config::{Backend, NodePortAddresses, RuleSettings},
     health::{BindError, Health, HealthThread, Routes},
     metrics::Series,
+    migrate::DrainSettings,
     nft::{
         netlink::Netlink,
         run::{Kernel as _, RunError},
@@ -88,6 +89,10 @@ pub struct Options {
     pub primary_node_ports: bool,
     /// Serves no `externalIPs`.
     pub ignore_external_ips: bool,
+    /// Maintains `KUBE-FORWARD` while the iptables chain `FORWARD` drops packets.
+    pub forward_chain: bool,
+    /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
+    pub ipvs: DrainSettings,
     /// The `KubeProxyConfiguration` that `/configz` shows.
     pub configuration: Option<serde_json::Value>,
 }

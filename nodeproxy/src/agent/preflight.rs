@@ -22,7 +22,8 @@ use super::{Options, Settings, backend::Dataplane, node_problem::NodeProblem};
 use crate::{
     addresses,
     config::NodeView,
-    migrate,
+    conntrack,
+    migrate::{self, Replacement},
     nft::run::RunError,
     objects::{NodeWire, ServiceWire, SliceWire},
     sync::Known,
@@ -114,17 +115,39 @@ pub async fn preflight(
     dataplane.check_support(known).await?;
     // These depend on the node that the check happens to run on, so they must not stop an upgrade.
     warnings.extend(NodeProblem::of(known).map(|problem| problem.to_string()));
-    warnings.extend(node_warnings(&dataplane, settings));
+    warnings.extend(dataplane.warnings());
+    warnings.extend(node_warnings(known, settings, options).await);
+    let closed = closed_addresses(known, settings, options).await;
+    warnings.extend(closed.map(|addresses| format!("{} ({addresses})", migrate::CLOSED_ADDRESSES)));
     Ok(warnings)
 }
 
-/// What does not work on this node, although the proxy does.
-pub(super) fn node_warnings(dataplane: &Dataplane, settings: &Settings) -> Vec<String> {
-    let mut warnings = dataplane.warnings();
+/// What will not work on this node, although the proxy does.
+pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
+    let mut warnings = Vec::from_iter(conntrack::load_module());
     if settings.proxy_name.is_none() {
-        warnings.extend(migrate::ipvs_warning());
+        let replacement = Replacement {
+            known,
+            families: &settings.families,
+            backend: options.backend,
+            sysctls: &options.sysctls,
+            writes_forward_chain: options.forward_chain,
+        };
+        warnings.extend(replacement.warnings().await);
     }
     warnings
+}
+
+/// The addresses on which a takeover closes the node ports.
+pub(super) async fn closed_addresses(
+    known: Known<'_>,
+    settings: &Settings,
+    options: &Options,
+) -> Option<String> {
+    if settings.proxy_name.is_some() {
+        return None;
+    }
+    migrate::closed_addresses(&settings.families, known, options.sysctls.route_localnet).await
 }
 
 /// Whether two servers cannot both listen. An unspecified address stands for all addresses of both families.

@@ -150,6 +150,13 @@ impl Reporter {
         }
     }
 
+    pub(super) fn closed_addresses(&mut self, addresses: &str) {
+        let warning = crate::migrate::CLOSED_ADDRESSES;
+        if self.logged_warnings.insert(format!("{warning} {addresses}")) {
+            tracing::warn!(addresses, "{warning}");
+        }
+    }
+
     /// Drops the repairs that a starting kube-proxy made necessary.
     pub(super) fn forget_repairs(&mut self) {
         self.repairs = 0;

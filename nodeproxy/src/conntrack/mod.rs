@@ -26,13 +26,13 @@ use crate::{
     track::{ServiceInfo, Slices},
 };
 
-/// Makes the kernel load connection tracking, which it does on the first request.
-pub(crate) fn load_module() {
-    if let Err(error) =
-        netlink::Conntrack::open().and_then(|mut conntrack| conntrack.udp(Family::V4, |_| false))
-    {
-        tracing::debug!(%error, "cannot load connection tracking");
-    }
+/// Makes the kernel load connection tracking, which it does on the first request. Returns a warning if that fails.
+pub(crate) fn load_module() -> Option<String> {
+    let error = netlink::Conntrack::open().and_then(|mut conntrack| conntrack.check()).err()?;
+    Some(format!(
+        "the kernel lacks CONFIG_NF_CT_NETLINK ({error}), so UDP clients keep sending to removed endpoints; load the module \
+         nf_conntrack_netlink, or use another kernel"
+    ))
 }
 
 /// Where clients send to.

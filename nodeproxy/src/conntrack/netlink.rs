@@ -17,6 +17,8 @@ use crate::{
 
 const GET: u16 = 1 << 8 | 1;
 const DELETE: u16 = 1 << 8 | 2;
+const GET_STATISTICS: u16 = 1 << 8 | 5;
+const ACK: u16 = 4;
 const DUMP: u16 = 0x300;
 /// Attributes of an entry (`enum ctattr_type`).
 const TUPLE_ORIGINAL: u16 = 1;
@@ -39,6 +41,13 @@ pub(super) struct Conntrack(Socket);
 impl Conntrack {
     pub(super) fn open() -> Result<Self, SocketError> {
         Socket::netfilter().map(Self)
+    }
+
+    /// Sends a request whose cost does not depend on the number of entries.
+    pub(super) fn check(&mut self) -> Result<(), SocketError> {
+        let mut buffer = Vec::new();
+        message(&mut buffer, GET_STATISTICS, ACK, 0, &of_family(0), |_| {});
+        self.0.ask(&buffer, |_, _| {})
     }
 
     /// The UDP entries of a family that `keep` wants.

@@ -7,7 +7,7 @@ use crate::{
     config::Backend,
     iptables::{self, Tool},
     migrate,
-    names::CANARY,
+    names::{CANARY, IPVS_CANARY},
     nft::{
         netlink::{Netlink, Notifications},
         run::Kernel as _,
@@ -91,7 +91,8 @@ impl Lookout {
                 return None;
             }
             let saved = iptables::parse(&tool.save_table("nat").await.ok()?);
-            saved.get("nat")?.contains_key(CANARY).then_some(Sign::Iptables)
+            let nat = saved.get("nat")?;
+            (nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY)).then_some(Sign::Iptables)
         }
     }
 }

@@ -390,12 +390,15 @@ impl Handover {
             Some(Sign::Iptables | Sign::Restored) => Some(Backend::Iptables),
             _ => None,
         });
+        let shares_chains_with_ipvs = found.uses_ipvs && self.has_served && self.backend == Backend::Iptables;
         // kube-proxy may serve only one family.
         let force = force || (self.has_served && self.since.elapsed() > GRACE);
         for family in std::mem::take(&mut self.leftovers) {
             let traces = self.lookout.traces(family);
             let complete = match theirs {
-                Some(Backend::Iptables) if traces.table.is_some() => self.has_synced(family),
+                Some(Backend::Iptables) if traces.table.is_some() || shares_chains_with_ipvs => {
+                    self.has_synced(family)
+                }
                 Some(Backend::Nftables) if self.has_served => traces.base_chain.is_some(),
                 None if self.has_served => false,
                 _ => continue,
@@ -403,6 +406,9 @@ impl Handover {
             let result = match theirs {
                 _ if !complete && !force => Ok(false),
                 Some(_) if !complete && self.used().contains(&family) => Ok(false),
+                Some(Backend::Iptables) if shares_chains_with_ipvs => {
+                    migrate::flush_filter_chains(family).await.map(|()| true)
+                }
                 Some(Backend::Iptables) => migrate::remove_table(family, None).map(|()| true),
                 Some(Backend::Nftables) if self.backend == Backend::Iptables => {
                     migrate::remove_rules(&[family], theirs, 0).await.map(|()| true)

@@ -1,17 +1,13 @@
 //! Tells a proxy from an unprivileged process that only looks like one, and must not keep this proxy from serving.
 
-use std::{
-    fs::{self, File},
-    io::{self, BufRead as _, BufReader},
-    net::{IpAddr, SocketAddr},
-    os::unix::fs::MetadataExt as _,
-};
+use std::{fs, io, net::SocketAddr, os::unix::fs::MetadataExt as _};
 
+use service_api::address::Family;
 use tokio::net::UnixStream;
 
+use crate::{endpoint::Protocol, sockets};
+
 const CAP_NET_ADMIN: u32 = 12;
-/// `TCP_LISTEN` in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
 
 /// A listening TCP socket of this network namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,28 +42,13 @@ pub(super) fn can_write_rules(pid: u32) -> bool {
 
 /// The listening TCP sockets. The kernel lists them before the connections, which are not read.
 pub(super) fn listeners() -> Vec<Listener> {
-    let files = ["tcp", "tcp6"]
+    [Family::V4, Family::V6]
         .into_iter()
-        .filter_map(|name| File::open(format!("/proc/thread-self/net/{name}")).ok());
-    files
-        .flat_map(|file| BufReader::new(file).lines().skip(1).map_while(|line| listener(&line.ok()?)))
+        .flat_map(|family| {
+            sockets::list(Protocol::Tcp, family).take_while(|socket| socket.state == sockets::LISTEN)
+        })
+        .map(|socket| Listener { address: socket.local, user: socket.user })
         .collect()
-}
-
-/// Parses a line of `/proc/net/tcp`, whose addresses are words of four bytes in the machine's byte order.
-fn listener(line: &str) -> Option<Listener> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, local, _, LISTENING, _, _, _, user, ..] = fields[..] else { return None };
-    let (words, port) = local.split_once(':')?;
-    let mut bytes = Vec::new();
-    for start in (0..words.len()).step_by(8) {
-        bytes.extend(u32::from_str_radix(words.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
-    }
-    let ip = <[u8; 4]>::try_from(&bytes[..])
-        .map(IpAddr::from)
-        .or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from));
-    let address = SocketAddr::new(ip.ok()?.to_canonical(), u16::from_str_radix(port, 16).ok()?);
-    Some(Listener { address, user: user.parse().ok()? })
 }
 
 #[cfg(all(test, target_os = "linux"))]

@@ -33,6 +33,8 @@ pub(super) struct KubeProxy {
     pub(super) pid: Option<u32>,
     /// Where its mode keeps the rules, if it says so. Mode `ipvs` counts as iptables.
     pub(super) backend: Option<Backend>,
+    /// Whether it says that its mode is `ipvs`.
+    pub(super) uses_ipvs: bool,
     /// The families that it has synced, if its metrics were read.
     pub(super) synced: Option<Vec<Family>>,
     /// Whether its metrics count a failed sync.
@@ -65,6 +67,7 @@ impl Search {
                 _ => continue,
             };
             (found.address, found.backend) = (Some(*address), Some(backend));
+            found.uses_ipvs = matches!(body.as_deref(), Ok("ipvs"));
             if !with_synced {
                 found.synced = previous.and_then(|previous| previous.synced);
             } else if let Ok(metrics) = get(*address, "/metrics").await {

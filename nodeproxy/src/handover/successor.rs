@@ -30,6 +30,11 @@ impl Handover {
         self.unsynced().next().is_none()
     }
 
+    /// `None` if no kube-proxy was found. One whose mode is unknown may use IPVS.
+    pub(crate) fn kube_proxy_may_use_ipvs(&self) -> Option<bool> {
+        self.kube_proxy.as_ref().map(|found| found.uses_ipvs || found.backend.is_none())
+    }
+
     pub(super) fn other_has_failed(&self) -> bool {
         self.kube_proxy.as_ref().is_some_and(|found| found.has_failed)
     }

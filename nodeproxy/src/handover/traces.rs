@@ -11,7 +11,7 @@ use service_api::address::Family;
 
 use crate::{
     config::Backend,
-    names::{CANARY, TABLE},
+    names::{CANARY, IPVS_CANARY, TABLE},
     nft::wire::{Kind, Socket, SocketError, family_number, generation_of, message, of_family},
 };
 
@@ -27,7 +27,7 @@ pub(super) enum Sign {
     Disturbed,
     /// The canary and the chains of a complete sync appeared together, as when a firewall loads saved rules.
     Restored,
-    /// The canary of mode `iptables` appeared.
+    /// The canary of mode `iptables` or `ipvs` appeared.
     Iptables,
     /// The base chains of our table were recreated, as the first sync of mode `nftables` does.
     Nftables,
@@ -39,6 +39,7 @@ pub(super) struct Traces {
     pub(super) table: Option<u64>,
     pub(super) base_chain: Option<u64>,
     pub(super) canary: Option<u64>,
+    pub(super) ipvs_canary: Option<u64>,
     /// Only a complete sync creates this chain in the table `nat`.
     pub(super) iptables_node_ports: Option<u64>,
 }
@@ -55,6 +56,9 @@ impl Traces {
             let synced =
                 self.iptables_node_ports.is_some() && self.iptables_node_ports != before.iptables_node_ports;
             Some(if synced { Sign::Restored } else { Sign::Iptables })
+        } else if self.ipvs_canary.is_some() && self.ipvs_canary != before.ipvs_canary {
+            // Only the iptables back end shares chains with that mode, and must stop writing.
+            Some(if ours { Sign::Restored } else { Sign::Iptables })
         } else {
             (ours && deleted).then_some(Sign::Disturbed)
         }
@@ -83,6 +87,7 @@ impl Reader {
             base_chain: self.handle(family, TABLE, Some("nat-prerouting"))?,
             table: self.handle(family, TABLE, None)?,
             canary: self.handle(family, "nat", Some(CANARY))?,
+            ipvs_canary: self.handle(family, "nat", Some(IPVS_CANARY))?,
             iptables_node_ports: self.handle(family, "nat", Some("KUBE-NODEPORTS"))?,
         })
     }
@@ -126,7 +131,7 @@ mod tests {
     /// The handles of the table, the base chain and the canary; zero if absent.
     fn traces(handles: [u64; 3]) -> Traces {
         let [table, base_chain, canary] = handles.map(|handle| (handle > 0).then_some(handle));
-        Traces { table, base_chain, canary, iptables_node_ports: None }
+        Traces { table, base_chain, canary, ..Traces::default() }
     }
 
     #[rstest::rstest]

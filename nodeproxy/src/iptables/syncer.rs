@@ -18,7 +18,7 @@ use super::{
 use crate::{
     conntrack::Front,
     endpoint::ServiceKey,
-    names::CANARY,
+    names::{CANARY, IPVS_CANARY},
     nft::run::RunError,
     switch::Switch,
     sync::{Known, Report},
@@ -80,9 +80,11 @@ impl Tables {
     /// the only sign of a returning kube-proxy, and it may have appeared after the hand-over last looked for it.
     fn spare_new_canary(&mut self, saved: &mut Ruleset) {
         let Some(nat) = saved.get_mut("nat") else { return };
-        let was_seen = std::mem::replace(&mut self.has_seen_canary, nat.contains_key(CANARY));
+        let has_canary = nat.contains_key(CANARY) || nat.contains_key(IPVS_CANARY);
+        let was_seen = std::mem::replace(&mut self.has_seen_canary, has_canary);
         if !was_seen && !self.written.is_empty() {
             nat.remove(CANARY);
+            nat.remove(IPVS_CANARY);
         }
     }
 

@@ -106,6 +106,11 @@ impl Tool {
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
         let cause: Vec<&str> = stderr.split_whitespace().take(50).collect();
-        Err(io::Error::other(format!("{program} failed ({}): {}", output.status, cause.join(" "))))
+        let remedy = if stderr.contains("socket to ipset") {
+            "; rules with ipsets need the capability NET_RAW"
+        } else {
+            ""
+        };
+        Err(io::Error::other(format!("{program} failed ({}): {}{remedy}", output.status, cause.join(" "))))
     }
 }

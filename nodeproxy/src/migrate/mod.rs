@@ -1,11 +1,14 @@
-//! Removes what kube-proxy or the other back end left on the node, and reports what cannot be removed.
+//! Removes what kube-proxy or the other back end left on the node, and provides or reports what depended on it.
 //!
 //! Frozen rules keep sending traffic to deleted pods. They are removed once the new rules are complete, so there is no gap.
 
+mod firewall;
+mod forward_chain;
 mod ipvs;
 mod netlink;
 mod node_ports;
 mod plan;
+mod warnings;
 
 use std::{fmt::Write as _, io};
 
@@ -13,7 +16,7 @@ use service_api::address::Family;
 
 use crate::{
     config::Backend,
-    iptables::{self, Tool},
+    iptables::Tool,
     nft::{
         model::Op,
         netlink::Netlink,
@@ -22,12 +25,15 @@ use crate::{
     },
     sync::Syncer,
 };
-pub(crate) use ipvs::{has_ipvs_interface, ipvs_warning, remove_ipvs_interface};
-pub(crate) use node_ports::warn_of_closed_addresses;
-use plan::{Inventory, Jump, Outcome, is_removable};
+pub(crate) use firewall::allow_forwarding;
+pub(crate) use ipvs::{Drain, DrainError, has_ipvs_interface};
+pub use ipvs::{DrainSettings, remove_ipvs};
+pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
+use plan::Inventory;
+pub(crate) use warnings::Replacement;
 
-/// Removes all Service rules but those of the back end in use. `mark` is the masquerade mark.
-pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u32) -> io::Result<()> {
+/// Removes all Service rules but those of the back end in use.
+pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, _mark: u32) -> io::Result<()> {
     let has_nftables = has_nftables();
     let takeover = in_use.is_some();
     let mut results = Vec::new();
@@ -44,27 +50,19 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u3
         if has_nftables && in_use != Some(Backend::Nftables) {
             results.push(remove_table(family, None));
         }
-        let log = |tool: Tool, outcome: Outcome| {
-            let tool = tool.name();
-            if outcome.deleted > 0 {
-                tracing::info!(tool, chains = outcome.deleted, "removed kube-proxy's iptables rules");
-            }
-            if takeover && outcome.blocks_forwarding {
-                tracing::warn!(
-                    "the FORWARD chain drops traffic by default, which can block node ports; unless the network plugin accepts \
-                     pod traffic, add to the node's firewall: {tool} -I FORWARD -m mark --mark {mark:#x}/{mark:#x} -j ACCEPT; \
-                     {tool} -I FORWARD -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
-                );
+        let log = |tool: Tool, chains: usize| {
+            if chains > 0 {
+                tracing::info!(tool = tool.name(), chains, "removed kube-proxy's iptables rules");
             }
         };
         if has_nftables && writes_nft != Some(true) {
             let removed = tokio::task::spawn_blocking(move || netlink::remove(family, takeover)).await?;
-            results.push(removed.map(|outcome| log(system, outcome)).map_err(io::Error::other));
+            results.push(removed.map(|chains| log(system, chains)).map_err(io::Error::other));
         }
         if writes_nft != Some(false) && has_legacy_nat(family) {
             let legacy = Tool::legacy(family);
             match remove_with(legacy, takeover).await {
-                Ok(outcome) => log(legacy, outcome),
+                Ok(chains) => log(legacy, chains),
                 Err(error) => tracing::warn!(
                     %error,
                     "cannot check legacy iptables for stale rules; if `{}-save` shows KUBE-SERVICES, run \
@@ -73,9 +71,6 @@ pub async fn remove_rules(families: &[Family], in_use: Option<Backend>, mark: u3
                 ),
             }
         }
-    }
-    if !takeover {
-        ipvs::report_interface();
     }
     results.into_iter().collect()
 }
@@ -103,6 +98,13 @@ pub(crate) fn remove_table(family: Family, proxy_name: Option<&str>) -> io::Resu
     removed.map_err(io::Error::other)
 }
 
+/// Empties the filter chains of the iptables back end that kube-proxy's mode `ipvs` does not rewrite.
+pub(crate) async fn flush_filter_chains(family: Family) -> io::Result<()> {
+    let script =
+        "*filter\n:KUBE-SERVICES - [0:0]\n:KUBE-EXTERNAL-SERVICES - [0:0]\n:KUBE-NODEPORTS - [0:0]\nCOMMIT\n";
+    Tool::system(family).restore(script).await
+}
+
 /// Deletes the shared layout's sets from a table that kube-proxy has taken over. Returns false while a rule uses one.
 pub(crate) fn remove_shared_sets(family: Family) -> io::Result<bool> {
     let mut kernel = Netlink::open().map_err(io::Error::other)?;
@@ -122,38 +124,28 @@ fn has_nftables() -> bool {
     Netlink::open().and_then(|mut kernel| kernel.generation()).is_ok()
 }
 
-fn proc_net(name: &str) -> String {
-    std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
-}
-
 pub(crate) fn has_legacy_nat(family: Family) -> bool {
-    let names = if family == Family::V4 { "ip_tables_names" } else { "ip6_tables_names" };
-    proc_net(names).lines().any(|table| table == "nat")
+    has_legacy_table(family, "nat")
 }
 
-async fn remove_with(tool: Tool, takeover: bool) -> io::Result<Outcome> {
-    let (script, outcome) = removal_script(&tool.save().await?, takeover);
+fn has_legacy_table(family: Family, table: &str) -> bool {
+    let file = if family == Family::V4 { "ip_tables_names" } else { "ip6_tables_names" };
+    let names = std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
+    names.lines().any(|name| name == table)
+}
+
+async fn remove_with(tool: Tool, takeover: bool) -> io::Result<usize> {
+    let (script, deleted) = removal_script(&tool.save().await?, takeover);
     tool.restore(&script).await?;
-    Ok(outcome)
+    Ok(deleted)
 }
 
-fn removal_script(saved: &str, takeover: bool) -> (String, Outcome) {
-    let (mut script, mut outcome) = (String::new(), Outcome::default());
-    for (table, chains) in iptables::parse(saved).iter().rev() {
-        let foreign = chains.iter().filter(|(chain, _)| !is_removable(chain));
-        let jumps = foreign.flat_map(|(chain, rules)| {
-            rules.iter().filter_map(|id| {
-                Some(Jump { chain: chain.clone(), target: iptables::target(id)?.to_owned(), id })
-            })
-        });
-        let inventory = Inventory {
-            chains: chains.keys().cloned().collect(),
-            jumps: jumps.collect(),
-            forward_policy_drops: saved.contains("\n:FORWARD DROP"),
-        };
+/// The script, and the number of chains that it deletes.
+fn removal_script(saved: &str, takeover: bool) -> (String, usize) {
+    let (mut script, mut deleted) = (String::new(), 0);
+    for (table, inventory) in Inventory::parse(saved).iter().rev() {
         let removal = inventory.removal(takeover);
-        outcome.deleted += removal.delete.len();
-        outcome.blocks_forwarding |= inventory.blocks_forwarding();
+        deleted += removal.delete.len();
         let steps: Vec<String> = (removal.unhook.iter().map(|jump| format!("-D {} {}", jump.chain, jump.id)))
             .chain(removal.flush.iter().map(|chain| format!("-F {chain}")))
             .chain(removal.delete.iter().map(|chain| format!("-X {chain}")))
@@ -162,5 +154,5 @@ fn removal_script(saved: &str, takeover: bool) -> (String, Outcome) {
             let _ = writeln!(script, "*{table}\n{}\nCOMMIT", steps.join("\n"));
         }
     }
-    (script, outcome)
+    (script, deleted)
 }

@@ -1,49 +1,69 @@
-//! Removes kube-proxy's chains from the tables of iptables-nft. They are nftables objects, so this needs no tools.
+//! Reads the tables of iptables-nft, and removes kube-proxy's chains. They are nftables objects, so this needs no tools.
 
-use std::net::IpAddr;
+use std::io;
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushChainAttrs, PushRuleAttrs},
-    utils::{chop_header, find_attr},
+    utils::find_attr,
 };
 use service_api::address::Family;
 
-use super::plan::{Destination, Inventory, Jump, Outcome, is_removable};
-use crate::nft::wire::{Kind, Socket, SocketError, family_number, message, of_family};
+use super::plan::{Destination, Inventory, Jump, KUBE_FORWARD};
+use crate::{
+    addresses::from_bytes,
+    iptables::is_proxy_chain,
+    nft::wire::{
+        Kind, Socket, SocketError,
+        attributes::{fixed, items, text},
+        family_number, message, of_family,
+    },
+};
 
 // From `linux/netlink.h`, `nfnetlink.h` and `nf_tables.h`.
+const NLM_F_ACK: u16 = 4;
 const NLM_F_DUMP: u16 = 0x300;
 const NFNL_SUBSYS_NFTABLES: u16 = 10;
 const NFNL_MSG_BATCH_BEGIN: u16 = 16;
 const NFNL_MSG_BATCH_END: u16 = 17;
 const NFTA_CHAIN_TABLE: u16 = 1;
 const NFTA_CHAIN_NAME: u16 = 3;
+const NFTA_CHAIN_HOOK: u16 = 4;
+const NFTA_HOOK_HOOKNUM: u16 = 1;
+const NF_INET_FORWARD: u32 = 2;
+const NFPROTO_INET: u8 = 1;
 const NFTA_CHAIN_POLICY: u16 = 5;
 const NFTA_RULE_HANDLE: u16 = 3;
-const NFTA_RULE_EXPRESSIONS: u16 = 4;
-const NFTA_EXPR_NAME: u16 = 1;
-const NFTA_EXPR_DATA: u16 = 2;
+pub(super) const NFTA_RULE_EXPRESSIONS: u16 = 4;
+pub(super) const NFTA_EXPR_NAME: u16 = 1;
+pub(super) const NFTA_EXPR_DATA: u16 = 2;
 const NFTA_TARGET_NAME: u16 = 1;
-const NFTA_IMMEDIATE_DATA: u16 = 2;
-const NFTA_DATA_VERDICT: u16 = 2;
-const NFTA_VERDICT_CODE: u16 = 1;
-const NFTA_VERDICT_CHAIN: u16 = 2;
-const NFTA_MATCH_NAME: u16 = 1;
+pub(super) const NFTA_IMMEDIATE_DATA: u16 = 2;
+pub(super) const NFTA_DATA_VERDICT: u16 = 2;
+pub(super) const NFTA_VERDICT_CODE: u16 = 1;
+pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
+pub(super) const NFTA_MATCH_NAME: u16 = 1;
+pub(super) const NFTA_MATCH_INFO: u16 = 3;
 const NFTA_CMP_DATA: u16 = 3;
 const NFTA_DATA_VALUE: u16 = 1;
 const NF_DROP: &[u8] = &[0; 4];
+pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
+// From `struct xt_conntrack_mtinfo3` of `linux/netfilter/xt_conntrack.h`.
+pub(super) const STATE_MASK: std::ops::Range<usize> = 150..152;
+const XT_CONNTRACK_STATE_DNAT: u16 = 1 << 7;
 
 /// `nat` goes first: the load balancer firewall in `filter` must outlive it.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
 /// Messages per transaction; fits the default socket buffer.
 const BATCH: usize = 1000;
+const READ_ATTEMPTS: usize = 5;
 
-pub(super) fn remove(family: Family, takeover: bool) -> Result<Outcome, SocketError> {
+/// Returns the number of deleted chains.
+pub(super) fn remove(family: Family, takeover: bool) -> Result<usize, SocketError> {
     let mut socket = Socket::netfilter()?;
     let header = of_family(family_number(family));
     let mut edge = Nfgenmsg::new();
     edge.set_res_id(NFNL_SUBSYS_NFTABLES);
-    let mut outcome = Outcome::default();
+    let mut deleted = 0;
     for (table, inventory) in TABLES.into_iter().zip(read(&mut socket, &header)?) {
         let removal = inventory.removal(takeover);
         let steps: Vec<_> =
@@ -70,14 +90,13 @@ pub(super) fn remove(family: Family, takeover: bool) -> Result<Outcome, SocketEr
             message(&mut buffer, NFNL_MSG_BATCH_END, 0, 0, &edge, |_| {});
             socket.transact(&buffer)?;
         }
-        outcome.deleted += removal.delete.len();
-        outcome.blocks_forwarding |= inventory.blocks_forwarding();
+        deleted += removal.delete.len();
     }
-    Ok(outcome)
+    Ok(deleted)
 }
 
 /// Names one rule, or all rules of a chain.
-fn select_rules(body: &mut Vec<u8>, table: &str, chain: &str, handle: Option<u64>) {
+pub(super) fn select_rules(body: &mut Vec<u8>, table: &str, chain: &str, handle: Option<u64>) {
     let attrs =
         PushRuleAttrs::new(body).push_table_bytes(table.as_bytes()).push_chain_bytes(chain.as_bytes());
     if let Some(handle) = handle {
@@ -95,20 +114,112 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
             && let Some(name) = text(attrs, NFTA_CHAIN_NAME)
         {
             tables[index].chains.push(name.to_owned());
-            tables[index].forward_policy_drops |=
-                name == "FORWARD" && find_attr(attrs, NFTA_CHAIN_POLICY) == Some(NF_DROP);
+            tables[index].dropping.extend(policy_drops(attrs).then(|| name.to_owned()));
         }
     })?;
     for (table, inventory) in TABLES.into_iter().zip(&mut tables) {
-        for chain in inventory.chains.iter().filter(|chain| !is_removable(chain)) {
-            request.clear();
-            message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
-                select_rules(body, table, chain, None);
-            });
-            socket.ask(&request, |_, body| inventory.jumps.extend(jump(chain, body)))?;
+        for chain in inventory.chains.iter().filter(|chain| !is_proxy_chain(chain)) {
+            inventory.jumps.extend(read_jumps(socket, header, table, chain)?);
         }
     }
     Ok(tables)
+}
+
+pub(super) fn read_nat(family: Family) -> Result<Inventory<u64>, SocketError> {
+    let [nat, ..] = read(&mut Socket::netfilter()?, &of_family(family_number(family)))?;
+    Ok(nat)
+}
+
+/// Reads a built-in chain, and only those other chains that decide whether it drops packets. A node can have thousands.
+pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Inventory<u64>, SocketError> {
+    let (mut socket, header) = (Socket::netfilter()?, of_family(family_number(family)));
+    let mut inventory = Inventory::default();
+    let mut pending = vec![built_in.to_owned()];
+    while let Some(chain) = pending.pop() {
+        if inventory.chains.contains(&chain) || (is_proxy_chain(&chain) && chain != KUBE_FORWARD) {
+            continue;
+        }
+        let Some(attrs) = read_chain(&mut socket, &header, "filter", &chain)? else { continue };
+        let jumps = read_jumps(&mut socket, &header, "filter", &chain)?;
+        let followed = if chain == built_in { jumps.len() } else { 1 };
+        pending.extend(jumps.iter().rev().take(followed).map(|jump| jump.target.clone()));
+        inventory.jumps.extend(jumps);
+        inventory.dropping.extend(policy_drops(&attrs).then(|| chain.clone()));
+        inventory.chains.push(chain);
+    }
+    Ok(inventory)
+}
+
+pub(super) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
+    let header = of_family(family_number(family));
+    matches!(
+        Socket::netfilter().and_then(|mut socket| read_chain(&mut socket, &header, table, chain)),
+        Ok(Some(_))
+    )
+}
+
+/// The chains outside iptables that drop forwarded packets by default, as `nft` names them.
+pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
+    let (mut socket, mut found) = (Socket::netfilter()?, Vec::new());
+    for (family, number) in
+        [("inet", NFPROTO_INET), ("ip", family_number(Family::V4)), ("ip6", family_number(Family::V6))]
+    {
+        let mut request = Vec::new();
+        message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, &of_family(number), |_| {});
+        socket.ask(&request, |_, body| {
+            let attrs = body.get(Nfgenmsg::len()..).unwrap_or_default();
+            let hook = find_attr(attrs, NFTA_CHAIN_HOOK).and_then(|hook| fixed(hook, NFTA_HOOK_HOOKNUM));
+            let [table, chain] =
+                [NFTA_CHAIN_TABLE, NFTA_CHAIN_NAME].map(|kind| text(attrs, kind).unwrap_or_default());
+            let is_iptables = number != NFPROTO_INET && (table, chain) == ("filter", "FORWARD");
+            if hook == Some(NF_INET_FORWARD.to_be_bytes()) && policy_drops(attrs) && !is_iptables {
+                found.push(format!("{family} {table} {chain}"));
+            }
+        })?;
+    }
+    Ok(found)
+}
+
+/// The attributes of a chain, if it exists.
+fn read_chain(
+    socket: &mut Socket,
+    header: &Nfgenmsg,
+    table: &str,
+    chain: &str,
+) -> Result<Option<Vec<u8>>, SocketError> {
+    let (mut request, mut attrs) = (Vec::new(), None);
+    message(&mut request, Kind::GetChain.number(), NLM_F_ACK, 0, header, |body| {
+        PushChainAttrs::new(body).push_table_bytes(table.as_bytes()).push_name_bytes(chain.as_bytes());
+    });
+    match socket.ask(&request, |_, body| attrs = body.get(Nfgenmsg::len()..).map(<[u8]>::to_vec)) {
+        Err(SocketError::Refused { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(|()| attrs),
+    }
+}
+
+fn policy_drops(chain: &[u8]) -> bool {
+    find_attr(chain, NFTA_CHAIN_POLICY) == Some(NF_DROP)
+}
+
+fn read_jumps(
+    socket: &mut Socket,
+    header: &Nfgenmsg,
+    table: &str,
+    chain: &str,
+) -> Result<Vec<Jump<u64>>, SocketError> {
+    let mut request = Vec::new();
+    message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
+        select_rules(body, table, chain, None);
+    });
+    // A transaction in any table interrupts the dump.
+    for _ in 0..READ_ATTEMPTS {
+        let mut jumps = Vec::new();
+        match socket.ask(&request, |_, body| jumps.extend(jump(chain, body))) {
+            Err(SocketError::Disturbed) => {}
+            result => return result.map(|()| jumps),
+        }
+    }
+    Err(SocketError::Disturbed)
 }
 
 /// The destinations for which the `nat` table checks node ports.
@@ -126,9 +237,9 @@ pub(super) fn node_port_destinations(family: Family) -> Result<Vec<Destination>,
 }
 
 fn destination(body: &[u8]) -> Option<Destination> {
-    let (expressions, mut position) = (find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?, 0);
+    let expressions = find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?;
     let (mut compared, mut any_local) = (None, false);
-    while let Some((_, expression)) = chop_header(expressions, &mut position) {
+    for expression in items(expressions) {
         let data = find_attr(expression, NFTA_EXPR_DATA)?;
         match text(expression, NFTA_EXPR_NAME)? {
             "cmp" => compared = find_attr(find_attr(data, NFTA_CMP_DATA)?, NFTA_DATA_VALUE),
@@ -140,31 +251,38 @@ fn destination(body: &[u8]) -> Option<Destination> {
         // The only comparison in such a rule excludes loopback.
         return Some(Destination::AnyLocal { loopback: compared.is_none() });
     }
-    let bytes = compared?;
-    let ip = <[u8; 4]>::try_from(bytes)
-        .map(IpAddr::from)
-        .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-    ip.ok().map(Destination::Address)
+    from_bytes(compared?).map(Destination::Address)
 }
 
 fn jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
     let attrs = body.get(Nfgenmsg::len()..)?;
-    let id = u64::from_be_bytes(find_attr(attrs, NFTA_RULE_HANDLE)?.try_into().ok()?);
-    let (expressions, mut position) = (find_attr(attrs, NFTA_RULE_EXPRESSIONS)?, 0);
-    let (_, last) = std::iter::from_fn(|| chop_header(expressions, &mut position)).last()?;
+    let id = u64::from_be_bytes(fixed(attrs, NFTA_RULE_HANDLE)?);
+    let expressions = find_attr(attrs, NFTA_RULE_EXPRESSIONS)?;
+    let last = items(expressions).last()?;
     let data = find_attr(last, NFTA_EXPR_DATA)?;
     let target = match text(last, NFTA_EXPR_NAME)? {
         "target" => text(data, NFTA_TARGET_NAME)?,
+        "reject" => "REJECT",
         "immediate" => {
             let verdict = find_attr(find_attr(data, NFTA_IMMEDIATE_DATA)?, NFTA_DATA_VERDICT)?;
-            let drops = find_attr(verdict, NFTA_VERDICT_CODE) == Some(NF_DROP);
-            text(verdict, NFTA_VERDICT_CHAIN).unwrap_or(if drops { "DROP" } else { "ACCEPT" })
+            match find_attr(verdict, NFTA_VERDICT_CODE)? {
+                NF_DROP => "DROP",
+                NF_ACCEPT => "ACCEPT",
+                _ => text(verdict, NFTA_VERDICT_CHAIN).unwrap_or("RETURN"),
+            }
         }
         _ => return None,
     };
-    Some(Jump { chain: chain.to_owned(), target: target.to_owned(), id })
+    let matches_translated =
+        items(expressions).filter_map(matched_states).any(|states| states & XT_CONNTRACK_STATE_DNAT != 0);
+    Some(Jump { chain: chain.to_owned(), target: target.to_owned(), matches_translated, id })
 }
 
-fn text(attrs: &[u8], kind: u16) -> Option<&str> {
-    std::ffi::CStr::from_bytes_until_nul(find_attr(attrs, kind)?).ok()?.to_str().ok()
+/// The bits of `--ctstate`, if the expression is the match `conntrack`.
+fn matched_states(expression: &[u8]) -> Option<u16> {
+    let data = find_attr(expression, NFTA_EXPR_DATA)?;
+    if text(expression, NFTA_EXPR_NAME)? != "match" || text(data, NFTA_MATCH_NAME)? != "conntrack" {
+        return None;
+    }
+    find_attr(data, NFTA_MATCH_INFO)?.get(STATE_MASK)?.try_into().ok().map(u16::from_ne_bytes)
 }

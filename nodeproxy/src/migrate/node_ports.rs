@@ -1,22 +1,31 @@
-//! Warns when a takeover closes node ports on addresses where the iptables rules served them.
+//! Finds the addresses on which kube-proxy served node ports and this proxy will not.
 
 use std::net::IpAddr;
 
 use service_api::address::Family;
 
-use super::{has_legacy_nat, netlink, plan::Destination};
+use super::{has_legacy_nat, ipvs, netlink, plan::Destination};
 use crate::{
     addresses,
     iptables::{self, Tool},
     sync::Known,
 };
 
-/// Call it before the first sync. `localhost` is whether this proxy serves node ports on 127.0.0.1.
-pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'_>, localhost: bool) {
+pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
+    them, use kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses";
+
+/// The addresses as text, if there are any. `localhost` is whether this proxy serves node ports on 127.0.0.1.
+pub(crate) async fn closed_addresses(
+    families: &[Family],
+    known: Known<'_>,
+    localhost: bool,
+) -> Option<String> {
     let interfaces = addresses::of_interfaces().unwrap_or_default();
+    let of_ipvs = ipvs::usage().unwrap_or_default().node_port_ips;
     let mut lost = Vec::new();
     for &family in families {
         let mut before = netlink::node_port_destinations(family).unwrap_or_default();
+        before.extend(of_ipvs.iter().copied().map(Destination::Address));
         if has_legacy_nat(family) {
             let saved = iptables::parse(&Tool::legacy(family).save_table("nat").await.unwrap_or_default());
             let rules = saved.get("nat").and_then(|chains| chains.get("KUBE-SERVICES")).into_iter().flatten();
@@ -31,13 +40,7 @@ pub(crate) async fn warn_of_closed_addresses(families: &[Family], known: Known<'
             local.filter(|ip| before.iter().any(|to| to.covers(**ip)) && !kept(ip)).map(IpAddr::to_string),
         );
     }
-    if !lost.is_empty() {
-        tracing::warn!(
-            addresses = lost.join(", "),
-            "node ports will stop working on addresses where the previous iptables rules served them; to keep them, use \
-             kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses"
-        );
-    }
+    (!lost.is_empty()).then(|| lost.join(", "))
 }
 
 fn destination(rule: &str) -> Option<Destination> {

@@ -1,38 +1,32 @@
-//! Decides what to remove from one iptables table, and where its rules serve node ports. Pure.
+//! Decides what to remove from one iptables table, whether it is a firewall, and where its rules serve node ports. Pure.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     net::{IpAddr, Ipv4Addr},
 };
 
-use crate::iptables::{is_built_in, is_proxy_chain};
+use crate::iptables::{self, is_built_in, is_proxy_chain};
 
-/// Whether a chain belongs to kube-proxy's mode `iptables` or `ipvs`.
-pub(super) fn is_removable(chain: &str) -> bool {
-    const OF_IPVS: [&str; 5] = [
-        "KUBE-NODE-PORT",
-        "KUBE-LOAD-BALANCER",
-        "KUBE-SOURCE-RANGES-FIREWALL",
-        "KUBE-IPVS-FILTER",
-        "KUBE-IPVS-OUT-FILTER",
-    ];
-    is_proxy_chain(chain) || OF_IPVS.contains(&chain)
-}
+pub(super) const KUBE_FORWARD: &str = "KUBE-FORWARD";
+pub(super) const KUBE_MARK_MASQ: &str = "KUBE-MARK-MASQ";
 
-/// A rule outside kube-proxy's chains; `id` identifies it for deletion.
-#[derive(Debug)]
+/// A rule that has a target; `id` identifies it for deletion.
+#[derive(Debug, Default)]
 pub(super) struct Jump<Id> {
     pub(super) chain: String,
     pub(super) target: String,
+    /// Whether it matches the conntrack state `DNAT`.
+    pub(super) matches_translated: bool,
     pub(super) id: Id,
 }
 
-/// What a table holds.
+/// The part of a table that was read.
 #[derive(Debug, Default)]
 pub(super) struct Inventory<Id> {
     pub(super) chains: Vec<String>,
     pub(super) jumps: Vec<Jump<Id>>,
-    pub(super) forward_policy_drops: bool,
+    /// The built-in chains whose policy is `DROP`.
+    pub(super) dropping: Vec<String>,
 }
 
 /// Steps, in the order in which they must run.
@@ -43,30 +37,89 @@ pub(super) struct Removal<'a, Id> {
     pub(super) delete: Vec<&'a str>,
 }
 
-/// What a removal did and found.
-#[derive(Debug, Default)]
-pub(super) struct Outcome {
-    pub(super) deleted: usize,
-    pub(super) blocks_forwarding: bool,
+impl Inventory<String> {
+    /// The tables in the output of `iptables-save`. The ID of a rule is its text.
+    pub(super) fn parse(saved: &str) -> BTreeMap<String, Self> {
+        let policies = saved.lines().filter_map(|line| line.strip_prefix(':')?.split_once(" DROP "));
+        let dropping: Vec<String> = policies.map(|(chain, _)| chain.to_owned()).collect();
+        let mut tables = BTreeMap::new();
+        for (table, chains) in iptables::parse(saved) {
+            let mut inventory = Self { dropping: dropping.clone(), ..Self::default() };
+            for (chain, rules) in chains {
+                inventory.jumps.extend(rules.into_iter().filter_map(|rule| Jump::parse(&chain, rule)));
+                inventory.chains.push(chain);
+            }
+            tables.insert(table, inventory);
+        }
+        tables
+    }
+}
+
+impl Jump<String> {
+    fn parse(chain: &str, rule: String) -> Option<Self> {
+        let states = rule.split(' ').skip_while(|word| *word != "--ctstate").nth(1);
+        Some(Self {
+            chain: chain.to_owned(),
+            target: iptables::target(&rule)?.to_owned(),
+            matches_translated: states.is_some_and(|states| states.contains("DNAT")),
+            id: rule,
+        })
+    }
 }
 
 impl<Id> Inventory<Id> {
-    pub(super) fn blocks_forwarding(&self) -> bool {
-        let last = self.jumps.iter().rfind(|jump| jump.chain == "FORWARD");
-        self.forward_policy_drops
-            || last.is_some_and(|jump| matches!(jump.target.as_str(), "DROP" | "REJECT"))
+    fn rules_of(&self, chain: &str) -> impl DoubleEndedIterator<Item = &Jump<Id>> {
+        self.jumps.iter().filter(move |jump| jump.chain == chain)
+    }
+
+    /// The rules outside kube-proxy's chains.
+    pub(super) fn foreign_jumps(&self) -> impl Iterator<Item = &Jump<Id>> {
+        self.jumps.iter().filter(|jump| !is_proxy_chain(&jump.chain))
+    }
+
+    pub(super) fn has_jump(&self, chain: &str, target: &str) -> bool {
+        self.rules_of(chain).any(|jump| jump.target == target)
+    }
+
+    /// Whether a firewall drops packets in a built-in chain. Any of its rules counts, because network plugins append theirs.
+    pub(super) fn drops(&self, chain: &str) -> bool {
+        self.dropping.iter().any(|name| name == chain)
+            || self.rules_of(chain).any(|jump| self.ends_in_drop(&jump.target))
+    }
+
+    /// The kernel rejects loops of jumps, so the recursion ends.
+    fn ends_in_drop(&self, target: &str) -> bool {
+        match target {
+            "DROP" | "REJECT" => true,
+            // The chains of kube-proxy and the kubelet are no firewall.
+            chain if is_proxy_chain(chain) || chain == "KUBE-FIREWALL" => false,
+            chain => self.rules_of(chain).next_back().is_some_and(|last| self.ends_in_drop(&last.target)),
+        }
+    }
+
+    /// Whether `FORWARD` accepts translated connections before any rule could drop them.
+    pub(super) fn forwards_translated(&self) -> bool {
+        self.rules_of("FORWARD")
+            .take_while(|jump| !self.ends_in_drop(&jump.target))
+            .any(|jump| jump.matches_translated && jump.target == "ACCEPT")
+    }
+
+    pub(super) fn needs_forward_chain(&self, rewrite: bool) -> bool {
+        let accepting = self.rules_of(KUBE_FORWARD).filter(|jump| jump.target == "ACCEPT").count();
+        let is_complete = self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2;
+        self.drops("FORWARD") && (rewrite || !is_complete)
     }
 
     /// Keeps two chains that name no Service while the node depends on them: `KUBE-MARK-MASQ` if another program jumps to
     /// it, and during a takeover `KUBE-FORWARD` if the firewall would block Service traffic without it.
     pub(super) fn removal(&self, takeover: bool) -> Removal<'_, Id> {
         let (hooks, foreign): (Vec<_>, Vec<_>) =
-            self.jumps.iter().partition(|jump| is_built_in(&jump.chain) && jump.target != "KUBE-MARK-MASQ");
+            self.foreign_jumps().partition(|jump| is_built_in(&jump.chain) && jump.target != KUBE_MARK_MASQ);
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
         let goes = |chain: &str| match chain {
-            "KUBE-MARK-MASQ" => !in_use.contains(chain),
-            "KUBE-FORWARD" => !(takeover && self.blocks_forwarding()),
-            _ => is_removable(chain),
+            KUBE_MARK_MASQ => !in_use.contains(chain),
+            KUBE_FORWARD => !(takeover && self.drops("FORWARD")),
+            _ => is_proxy_chain(chain),
         };
         let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
         Removal {
@@ -98,6 +151,19 @@ impl Destination {
 mod tests {
     use super::*;
 
+    #[rstest::rstest]
+    #[case::open(":FORWARD ACCEPT [0:0]\n:INPUT DROP [0:0]", false, false)]
+    #[case::policy(":FORWARD DROP [0:0]", true, false)]
+    #[case::before_a_plugin("-A FORWARD -j REJECT\n-A FORWARD -j FLANNEL-FWD", true, false)]
+    #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true, false)]
+    #[case::kube_proxy("-A FORWARD -j KUBE-SERVICES\n-A KUBE-SERVICES -j REJECT", false, false)]
+    #[case::remedy("-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT\n-A FORWARD -j DROP", true, true)]
+    #[case::too_late("-A FORWARD -j DROP\n-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", true, false)]
+    fn a_firewall_is_recognized(#[case] rules: &str, #[case] drops: bool, #[case] forwards: bool) {
+        let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
+        assert_eq!((filter.drops("FORWARD"), filter.forwards_translated()), (drops, forwards));
+    }
+
     #[test]
     fn chains_that_others_own_or_need_stay() {
         let jumps = [
@@ -111,9 +177,13 @@ mod tests {
         let inventory = Inventory {
             chains: jumps.map(|(_, target)| target.to_owned()).into(),
             jumps: jumps
-                .map(|(chain, target)| Jump { chain: chain.into(), target: target.into(), id: () })
+                .map(|(chain, target)| Jump {
+                    chain: chain.into(),
+                    target: target.into(),
+                    ..Jump::<()>::default()
+                })
                 .into(),
-            forward_policy_drops: false,
+            dropping: Vec::new(),
         };
         let removal = inventory.removal(true);
         assert_eq!(removal.flush, ["KUBE-SERVICES", "KUBE-SVC-A"]);

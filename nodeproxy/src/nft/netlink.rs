@@ -75,6 +75,11 @@ impl Netlink {
         Self { table: names::table(name), ..self }
     }
 
+    #[must_use]
+    pub(crate) fn for_table(self, table: &str) -> Self {
+        Self { table: table.into(), ..self }
+    }
+
     /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
     #[must_use]
     pub fn with_buffer_size(self, bytes: usize) -> Self {

@@ -160,17 +160,15 @@ async fn a_rule_that_iptables_rejects_affects_only_its_service() {
 async fn what_cannot_be_removed_is_reported() {
     let node = Node::start().await;
     node.ours("--backend=iptables").await.terminate().await.unwrap();
-    sh(
-        "iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES; ip link add kube-ipvs0 type bridge",
-    );
+    sh("iptables -P FORWARD DROP; iptables-legacy -t nat -N KUBE-SERVICES");
     // Like the image, which has no tools.
     let mut ours = node.spawn("env", &format!("PATH=/nonexistent {BINARY} proxy"));
     until_logged(&mut ours, "the rules are in the kernel").await;
-    has(&ours.output(), &["iptables -I FORWARD", "`iptables-legacy-save` shows", "ipvsadm --clear"]);
+    has(&ours.output(), &["`iptables-legacy-save` shows"]);
     assert!(from_client(NODE_PORT).is_some() && !sh("iptables-save").contains("KUBE-SVC"));
 }
 
-/// The test kernel may have no IPVS, so the interface and the chains of that mode are made by hand.
+/// The test kernel may have no IPVS, so the interface and the chains of that mode are made by hand. `guest` has real IPVS.
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn mode_ipvs_replaces_what_that_mode_left() {
@@ -182,7 +180,8 @@ async fn mode_ipvs_replaces_what_that_mode_left() {
         iptables -t nat -A KUBE-SERVICES -j KUBE-NODE-PORT; iptables -t nat -A KUBE-NODE-PORT -j KUBE-MARK-MASQ");
     node.configure("mode: ipvs\nipvs: {scheduler: lc, strictARP: true}", "");
     let ours = node.ours("").await;
-    has(&ours.output(), &["removed kube-ipvs0", "ipvsadm --clear", "ipvs.strictARP", "answering ARP"]);
+    has(&ours.output(), &["removed kube-ipvs0", "answering ARP"]);
+    assert_eq!(sh("cd /proc/sys/net/ipv4/conf/all; cat arp_ignore arp_announce"), "1\n2\n");
     assert_eq!(ours.output().matches("using round robin").count(), 1);
     let left = sh("ip addr; iptables-save");
     assert!(!left.contains("kube-ipvs0") && !left.contains("KUBE-"), "{left}");

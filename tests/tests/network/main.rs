@@ -6,12 +6,14 @@
 mod announce;
 mod api_faults;
 mod drop_in;
+mod guest;
 mod handover;
 mod missing_features;
 mod networked;
 mod node;
 mod node_proxy;
 mod proxy_faults;
+mod reboot;
 mod sandbox;
 mod traffic;
 mod tutorials;

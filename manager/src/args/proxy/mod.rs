@@ -45,7 +45,7 @@ fn any_vmodule(arg: Arg) -> Arg {
 #[derive(Debug, Clone, PartialEq, Args)]
 #[command(args = table::definitions(), args_override_self = true, mut_arg("vmodule", any_vmodule))]
 pub struct ProxyArgs {
-    /// Path to a KubeProxyConfiguration; flags override it, and the proxy exits when it changes.
+    /// Path to a KubeProxyConfiguration; flags override it, and the proxy exits after an edit that passes the preflight.
     #[arg(long, env = "SCM_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Path to a kubeconfig; defaults to $KUBECONFIG, then the pod's service account.
@@ -123,7 +123,7 @@ pub struct RunningArgs {
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(next_help_heading = "One-off actions")]
 pub struct InsteadArgs {
-    /// Remove the nftables and iptables rules of this proxy and of kube-proxy, and exit.
+    /// Remove the nftables, iptables and IPVS rules of this proxy and of kube-proxy, and exit.
     #[arg(long, env = "SCM_CLEANUP", conflicts_with = "dry_run", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = ArgAction::Set, value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub cleanup: bool,
     /// Print the node's rules and exit; does not need root.

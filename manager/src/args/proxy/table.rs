@@ -22,6 +22,9 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("iptables-localhost-nodeports", "BOOL", "iptables.localhostNodePorts", "Serve node ports on 127.0.0.1 in mode iptables [default: true]"),
         ("iptables-masquerade-bit", "BIT", "iptables.masqueradeBit", "Same as --masquerade-bit, in modes iptables and ipvs"),
         ("ipvs-scheduler", "NAME", "ipvs.scheduler", "Default scheduler in mode ipvs: rr and wrr select round-robin, sh selects source-hash, mh and random select random [default: rr]"),
+        ("ipvs-strict-arp", "BOOL", "ipvs.strictARP", "Set the sysctls arp_ignore and arp_announce as kube-proxy does, in mode ipvs"),
+        ("ipvs-exclude-cidrs", "LIST", "ipvs.excludeCIDRs", "Never change or delete the IPVS virtual servers in these ranges"),
+        ("ipvs-drain-timeout", "DURATION", "", "How long the connections of kube-proxy's mode ipvs may continue after a takeover; 0 ends them immediately [default: 1h]"),
     ]),
     ("Running", &[
         ("iptables-sync-period", "DURATION", ".syncPeriod", "Same as --sync-period"),
@@ -53,8 +56,6 @@ const GROUPS: [(&str, &[Row]); 6] = [
         ("feature-gates", "LIST", "featureGates", "Only AllowServiceExternalIPs and KubeProxyNFTablesLocalhostNodePorts have an effect"),
         ("healthz-port", "PORT", "", "Default port of --healthz-bind-address; 0 disables the server"),
         ("metrics-port", "PORT", "", "Default port of --metrics-bind-address; 0 disables the server"),
-        ("ipvs-exclude-cidrs", "LIST", "ipvs.excludeCIDRs", NO_EFFECT),
-        ("ipvs-strict-arp", "BOOL", "ipvs.strictARP", NO_EFFECT),
         ("ipvs-tcp-timeout", "DURATION", "ipvs.tcpTimeout", NO_EFFECT),
         ("ipvs-tcpfin-timeout", "DURATION", "ipvs.tcpFinTimeout", NO_EFFECT),
         ("ipvs-udp-timeout", "DURATION", "ipvs.udpTimeout", NO_EFFECT),

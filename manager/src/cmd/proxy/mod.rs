@@ -129,7 +129,9 @@ pub(super) async fn run(args: ProxyArgs, flags: &[ProxyFlag]) -> Result<(), Comm
             let settings = &resolved.settings;
             match &settings.proxy_name {
                 Some(name) => migrate::remove_named_rules(&settings.families, name, None).await,
-                None => migrate::remove_rules(&settings.families, None, settings.rules.mark).await,
+                None => migrate::remove_rules(&settings.families, None, settings.rules.mark)
+                    .await
+                    .and(migrate::remove_ipvs(&resolved.options.ipvs)),
             }
             .map_err(ProxyError::Cleanup)?;
         }

@@ -31,6 +31,7 @@ const SYNC_PERIOD: Duration = Duration::from_secs(30);
 const IPTABLES: &str = "iptables";
 const NFTABLES: &str = "nftables";
 const IPVS: &str = "ipvs";
+const EXCLUDED: &str = "ipvs.excludeCIDRs";
 
 /// What the command does.
 #[derive(Debug)]
@@ -120,6 +121,17 @@ pub(super) fn resolve(
             ));
         }
         options.sysctls.ip_forward = true;
+        options.sysctls.strict_arp = fields.boolean("ipvs.strictARP", false)?;
+    }
+    options.forward_chain = mode != NFTABLES;
+    options.ipvs.timeout = fields.duration("--ipvs-drain-timeout", "1h")?;
+    // The previous proxy may have used IPVS whatever this one's mode is.
+    if fields.has(EXCLUDED) {
+        match fields.read(EXCLUDED, json!([]), "comma-separated CIDRs", networks) {
+            Ok(ranges) => options.ipvs.excluded = ranges,
+            // kube-proxy ignores the field in its other modes, so a working file can have any value.
+            Err(error) => warnings.push(error.to_string()),
+        }
     }
     let settings = settings(&mut fields, section, node_port_addresses, families)?;
     options.probes = fields.read("--probe-bind-address", "", "IP:PORT", |text| {

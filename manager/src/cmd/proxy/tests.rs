@@ -168,7 +168,17 @@ fn mode_ipvs_has_its_own_periods_and_the_masquerade_settings_of_iptables() {
         (settings.rules.node_port_addresses, options.sysctls.route_localnet),
         (NodePortAddresses::All, false)
     );
-    assert_eq!(ignored, ["--iptables-min-sync-period", "iptables.syncPeriod", "ipvs.strictARP"]);
+    assert_eq!(ignored, ["--iptables-min-sync-period", "iptables.syncPeriod"]);
+    assert!(options.sysctls.strict_arp);
+}
+
+#[test]
+fn the_ipvs_drain_is_configured_in_every_mode() {
+    let found =
+        resolved("--ipvs-drain-timeout=5m", "mode: nftables\nipvs: {excludeCIDRs: [10.0.0.0/8]}").unwrap();
+    assert_eq!(found.options.ipvs.timeout.as_secs(), 300);
+    assert_eq!(found.options.ipvs.excluded, ["10.0.0.0/8".parse::<ipnet::IpNet>().unwrap()]);
+    assert!(resolved("--ipvs-exclude-cidrs=all", "").unwrap().warnings[0].contains("--ipvs-exclude-cidrs"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The loop that takes watch events and timers, syncs the rules and does the work that follows a sync.
 
+mod leftovers;
 mod roles;
 mod takeover;
 
@@ -38,7 +39,7 @@ use crate::{
     handover::{Handover, Role, Search},
     health::{Health, HealthPorts, Wanted},
     metrics::Series,
-    migrate,
+    migrate::{self, Drain},
     sync::{Known, Report},
     track::{Cluster, Seen, Touched},
 };
@@ -85,6 +86,9 @@ pub(super) struct Agent {
     lagging: Vec<Family>,
     /// The families in which rules of a previous proxy may be left.
     unmigrated: Vec<Family>,
+    drain: Option<Drain>,
+    /// When the drain takes its next step.
+    drain_due: Instant,
     sysctls_applied: bool,
 }
 
@@ -131,6 +135,8 @@ impl Agent {
             started: None,
             lagging: Vec::new(),
             unmigrated: settings.families.clone(),
+            drain: None,
+            drain_due: Instant::now(),
             sysctls_applied: false,
             client,
             settings,
@@ -172,6 +178,14 @@ impl Agent {
                 finding = self.handover.wake() => if let Some(finding) = finding {
                     self.handover.decide(finding).await;
                 },
+                () = sleep_until(self.drain_due.into()), if self.drain.is_some() => {
+                    // A step would delete the virtual servers that a returning kube-proxy has just created.
+                    self.handover.look(0);
+                    if self.started.is_some() {
+                        self.handover.look_closely().await;
+                    }
+                    self.step_drain();
+                }
                 _ = resync.tick() => self.resync().await,
                 _ = rebind.tick(), if retries => self.retry_health_ports().await,
             }
@@ -320,14 +334,8 @@ impl Agent {
     async fn sync(&mut self, shutdown: &CancellationToken) {
         let start = Instant::now();
         self.health.queued(start);
-        if self.last_sync.is_none() && self.settings.proxy_name.is_none() {
-            let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
-            migrate::warn_of_closed_addresses(
-                &self.settings.families,
-                known,
-                self.options.sysctls.route_localnet,
-            )
-            .await;
+        if self.last_sync.is_none() {
+            self.log_node_warnings().await;
         }
         let mut report = self.dataplane.overdue();
         self.handover.look(report.transactions);
@@ -377,7 +385,10 @@ impl Agent {
             for _ in 0..3 {
                 self.migrate().await;
             }
+            self.step_drain();
+            self.allow_forwarding(true).await;
         }
+        self.drain_due = self.drain_due.min(Instant::now() + leftovers::DRAIN_DELAY);
         self.after_sync().await;
         if self.lagging.is_empty() {
             self.reporter.settled();
@@ -410,13 +421,7 @@ impl Agent {
         }
         let backend = Some(self.options.backend);
         let result = match &self.settings.proxy_name {
-            None => {
-                // The interface has the addresses of both families.
-                if !self.lagging.iter().any(|family| self.cluster.has_services(*family)) {
-                    migrate::remove_ipvs_interface();
-                }
-                migrate::remove_rules(&families, backend, self.settings.rules.mark).await
-            }
+            None => migrate::remove_rules(&families, backend, self.settings.rules.mark).await,
             Some(name) => {
                 let mut result = migrate::remove_named_rules(&families, name, backend).await;
                 // A named proxy of release 0.1 wrote the main table.
@@ -505,6 +510,7 @@ impl Agent {
         }
         self.handover.look_closely().await;
         self.migrate().await;
+        self.allow_forwarding(false).await;
         self.dataplane.resync();
         let everything = self.see_node();
         self.touch(Touched { everything, ..Touched::default() });

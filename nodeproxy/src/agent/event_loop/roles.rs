@@ -35,8 +35,12 @@ impl Agent {
             self.stand_in = StandIn::default();
             self.full = true;
         }
+        if role == Role::Waiting {
+            self.yield_drain();
+        }
         if role == Role::Serving {
             self.unmigrated.clone_from(&self.settings.families);
+            self.prepare_drain();
             self.reporter.log_repairs();
             self.resync().await;
         }
@@ -107,6 +111,9 @@ impl Agent {
             self.ports.close_all();
         }
         self.handover.finish().await;
+        if self.handover.role() == Role::Waiting {
+            self.yield_drain();
+        }
         if self.handover.role().writes_rules() {
             self.dataplane.finish().await;
             tracing::info!("leaving the rules in place; use --cleanup to remove them");

@@ -1,7 +1,10 @@
 //! Whether this proxy can replace the previous one, and what the probes say if it cannot.
 
 use super::Agent;
-use crate::{agent::preflight::node_warnings, sync::Known};
+use crate::{
+    agent::preflight::{closed_addresses, node_warnings},
+    sync::Known,
+};
 
 /// How far the replacement of the previous proxy has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +21,7 @@ pub(super) enum Takeover {
 impl Agent {
     /// Checks the kernel and the Node while another proxy serves the node. `/startupz` passes only if both are usable.
     pub(super) async fn check_takeover(&mut self) {
+        self.log_node_warnings().await;
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let obstacle = self.dataplane.check_support(known).await.err().map(|error| error.to_string());
         if let Some(obstacle) = &obstacle {
@@ -27,11 +31,17 @@ impl Agent {
         } else if self.node_obstacle().is_some() {
             self.takeover = Takeover::Impossible;
         } else {
+            if self.options.sysctls.are_read_only() {
+                tracing::info!(
+                    "this container cannot set sysctls; unless an init container runs --init-only, set kube-proxy's values in \
+                     /etc/sysctl.d, or a reboot resets them"
+                );
+            }
             self.health.set_started();
             self.takeover = Takeover::Possible;
         }
         self.health.set_obstacle(obstacle);
-        self.log_node_warnings();
+        self.log_kernel_warnings();
     }
 
     /// Updates the state after a sync. Returns whether the previous proxy's rules have just become unnecessary.
@@ -39,7 +49,7 @@ impl Agent {
         let before = self.takeover;
         let mut obstacle = self.dataplane.obstacle().map(|error| error.to_string());
         if before != Takeover::Complete {
-            self.log_node_warnings();
+            self.log_kernel_warnings();
             let rejected = self.dataplane.rejected();
             if let Some(service) = rejected.first().filter(|_| self.handover.has_previous_rules()) {
                 let cause = format!(
@@ -58,8 +68,19 @@ impl Agent {
         before == Takeover::Partial && self.takeover != Takeover::Partial
     }
 
-    fn log_node_warnings(&mut self) {
-        for warning in node_warnings(&self.dataplane, &self.settings) {
+    /// Call this before the first sync, while the previous proxy's rules are on the node.
+    pub(super) async fn log_node_warnings(&mut self) {
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        for warning in node_warnings(known, &self.settings, &self.options).await {
+            self.reporter.warn_once(warning);
+        }
+        if let Some(addresses) = closed_addresses(known, &self.settings, &self.options).await {
+            self.reporter.closed_addresses(&addresses);
+        }
+    }
+
+    fn log_kernel_warnings(&mut self) {
+        for warning in self.dataplane.warnings() {
             self.reporter.warn_once(warning);
         }
     }

@@ -3,6 +3,7 @@
 //! Owns the translation between the model and the kernel's instructions, and the socket. The message format itself is
 //! `netlink-bindings`' (generated from the kernel's specifications). It decides nothing about what the rules are.
 
+pub(crate) mod attributes;
 mod batch;
 mod decode;
 mod digest;
@@ -22,7 +23,7 @@ mod system;
 pub use snapshot::Snapshot;
 pub use socket::SocketError;
 
-pub(crate) use batch::{Kind, OwnNames, message, of_family};
+pub(crate) use batch::{APPEND, Batch, CREATE, Kind, OwnNames, message, of_family};
 pub(crate) use decode::{generation_of, is_our_table};
 pub(crate) use elements::{RawVerdict, address_bytes, raw_element};
 pub(crate) use encode::{container_key_type, encode, encode_trial, fields_type};

@@ -64,6 +64,16 @@ impl Socket {
         Ok(Self::new(system::route()?))
     }
 
+    /// Opens a socket for generic netlink, which IPVS uses.
+    pub(crate) fn generic() -> Result<Self, SocketError> {
+        Ok(Self::new(system::generic()?))
+    }
+
+    /// Opens a socket for requests about other sockets.
+    pub(crate) fn diagnostics() -> Result<Self, SocketError> {
+        Ok(Self::new(system::diagnostics()?))
+    }
+
     /// Opens a socket for nftables and conntrack, in the network namespace of the calling thread.
     pub(crate) fn netfilter() -> Result<Self, SocketError> {
         Self::subscribe(0)

@@ -4,12 +4,20 @@ use std::{io, os::fd::OwnedFd};
 
 use rustix::net::{
     AddressFamily, Protocol, SocketFlags, SocketType, bind, getsockname,
-    netlink::{NETFILTER, SocketAddrNetlink},
+    netlink::{GENERIC, NETFILTER, SOCK_DIAG, SocketAddrNetlink},
     socket_with, sockopt,
 };
 
 pub(super) fn route() -> io::Result<OwnedFd> {
     open(None, 0)
+}
+
+pub(super) fn generic() -> io::Result<OwnedFd> {
+    open(Some(GENERIC), 0)
+}
+
+pub(super) fn diagnostics() -> io::Result<OwnedFd> {
+    open(Some(SOCK_DIAG), 0)
 }
 
 pub(super) fn netfilter(groups: u32) -> io::Result<OwnedFd> {

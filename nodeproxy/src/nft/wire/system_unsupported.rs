@@ -10,6 +10,14 @@ pub(super) fn route() -> io::Result<OwnedFd> {
     unsupported()
 }
 
+pub(super) fn generic() -> io::Result<OwnedFd> {
+    unsupported()
+}
+
+pub(super) fn diagnostics() -> io::Result<OwnedFd> {
+    unsupported()
+}
+
 pub(super) fn netfilter(_groups: u32) -> io::Result<OwnedFd> {
     unsupported()
 }

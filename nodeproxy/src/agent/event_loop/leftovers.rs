@@ -1,0 +1,86 @@
+//! When the loop drains IPVS, and when it maintains the firewall rules that kube-proxy had.
+
+use std::time::{Duration, Instant};
+
+use super::{Agent, takeover::Takeover};
+use crate::{
+    config::Backend,
+    handover::Role,
+    migrate::{self, Drain, DrainError},
+    sync::Known,
+};
+
+/// The time between two steps of a drain.
+const DRAIN_PERIOD: Duration = Duration::from_secs(5);
+/// How soon a step follows a sync. Each step reads all virtual servers, so changes are batched.
+pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
+
+impl Agent {
+    /// Call this before the first sync, which can already remove kube-proxy's protection of the Service addresses.
+    pub(super) fn prepare_drain(&mut self) {
+        if self.settings.proxy_name.is_some() {
+            return;
+        }
+        match Drain::find(&self.options.ipvs, self.drain.as_ref()) {
+            Ok(drain) => self.drain = drain,
+            Err(error) => self.report_drain(Err(error)),
+        }
+        self.step_drain();
+    }
+
+    pub(super) fn step_drain(&mut self) {
+        let Some(drain) = &mut self.drain else { return };
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        let is_replaced = self.handover.role() == Role::Serving
+            && self.takeover != Takeover::Partial
+            && self.started.is_some()
+            && !self.unmigrated.iter().any(|family| self.cluster.has_services(*family));
+        let protected = drain.protect(known);
+        let ended = if is_replaced { drain.advance(known) } else { Ok(false) };
+        if matches!(ended, Ok(true)) {
+            self.drain = None;
+        }
+        self.report_drain(ended.and(protected));
+        self.drain_due = Instant::now() + DRAIN_PERIOD;
+    }
+
+    /// Call this once another proxy serves the node.
+    pub(super) fn yield_drain(&mut self) {
+        let result = match (self.drain.take(), self.handover.kube_proxy_may_use_ipvs()) {
+            // In mode `iptables`, kube-proxy would leave the virtual servers for good.
+            (Some(drain), Some(false)) => drain.end(),
+            (drain, Some(true)) => {
+                if drain.is_some() {
+                    tracing::info!("kube-proxy has returned; cancelling the IPVS drain");
+                }
+                Drain::cancel()
+            }
+            _ => Ok(()),
+        };
+        self.report_drain(result);
+    }
+
+    fn report_drain(&mut self, result: Result<(), DrainError>) {
+        if let Err(error) = result {
+            self.reporter.warn_once(format!(
+                "a step of the IPVS drain failed: {error}; if kube-ipvs0 stays, reboot the node"
+            ));
+        }
+    }
+
+    /// The iptables back end has these rules among its own.
+    pub(super) async fn allow_forwarding(&mut self, rewrite: bool) {
+        let is_main_proxy = self.settings.proxy_name.is_none();
+        if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {
+            return;
+        }
+        for &family in &self.settings.families {
+            if let Err(error) = migrate::allow_forwarding(family, self.settings.rules.mark, rewrite).await {
+                self.reporter.warn_once(format!(
+                    "cannot maintain KUBE-FORWARD for {family}: {error}; if the FORWARD chain drops packets, make the node's \
+                     firewall accept those with the conntrack state DNAT"
+                ));
+            }
+        }
+    }
+}

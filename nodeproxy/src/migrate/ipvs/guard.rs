@@ -1,0 +1,112 @@
+//! The nftables table that makes local Service addresses safe during a drain, and records when the drain began.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use jiff::Timestamp;
+use service_api::address::Family;
+
+use crate::{
+    endpoint::Protocol,
+    migrate::netlink::has_chain,
+    nft::{
+        model::{
+            Base, BaseKind, Chain, Container, Element, Hook, Key, Op, PRIORITY_SRCNAT, Rule, Side, Statement,
+            Verdict,
+        },
+        netlink::Netlink,
+        run::{Kernel as _, RunError},
+    },
+};
+
+const TABLE: &str = "ipvs-drain";
+const INPUT: &str = "input";
+/// An empty chain. Going to it accepts the packet.
+const ALLOW: &str = "allow";
+/// The prefix of an empty chain whose name ends with a Unix time.
+const SINCE: &str = "since-";
+/// IPVS takes its packets at priority 99. Before that, a UDP flow without replies would be rejected as new.
+const AFTER_IPVS: i32 = 200;
+
+/// The contents of the table.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Guard {
+    pub(super) service_ips: BTreeSet<IpAddr>,
+    /// Some load balancers send health checks to their own address.
+    pub(super) health_ports: BTreeSet<u16>,
+    pub(super) since: Option<Timestamp>,
+}
+
+impl Guard {
+    /// The IPv4 table always exists, because it has the time.
+    fn families(&self) -> impl Iterator<Item = Family> {
+        [Family::V4].into_iter().chain(self.service_ips.iter().any(IpAddr::is_ipv6).then_some(Family::V6))
+    }
+
+    pub(super) fn is_in_kernel(&self) -> bool {
+        self.families().all(|family| has_chain(family, TABLE, INPUT))
+    }
+
+    /// Replaces each family's table atomically.
+    pub(super) fn write(&self) -> Result<(), RunError> {
+        let mut kernel = Netlink::open()?.for_table(TABLE);
+        self.families().try_for_each(|family| kernel.apply(&self.operations(family), family).map(drop))
+    }
+
+    fn operations(&self, family: Family) -> Vec<Op> {
+        let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable];
+        ops.extend([Container::ClusterIps, Container::ServiceNodePorts].map(Op::AddContainer));
+        let time = self.since.map(|since| Chain::new(format!("{SINCE}{}", since.as_second()), []));
+        for chain in chains().into_iter().chain(time) {
+            ops.push(Op::AddChain(chain.clone()));
+            ops.extend(chain.rules.into_iter().map(|rule| Op::AddRule { chain: chain.name.clone(), rule }));
+        }
+        let add =
+            |container, key, verdict| Op::AddElement(Element { container, key, verdict, comment: None });
+        for ip in self.service_ips.iter().filter(|ip| Family::of(**ip) == family) {
+            ops.push(add(Container::ClusterIps, Key::Address(*ip), None));
+        }
+        for port in &self.health_ports {
+            let allow = Verdict::Goto(ALLOW.into());
+            ops.push(add(Container::ServiceNodePorts, Key::Port(Protocol::Tcp, *port), Some(allow)));
+        }
+        ops
+    }
+}
+
+fn chains() -> [Chain; 3] {
+    let is_service_ip = |side| Statement::AddressInSet { side, set: Container::ClusterIps.name().into() };
+    let health_checks = Rule::new([Statement::ByPort(Container::ServiceNodePorts.name().into())]);
+    let reject = Rule::new([Statement::ConnectionIsNew, is_service_ip(Side::Destination), Statement::Reject])
+        .because("close the node's ports on Service addresses");
+    let masquerade =
+        Rule::new([Statement::ConnectionIsRewritten, is_service_ip(Side::Source), Statement::Masquerade])
+            .because("other nodes cannot reply to a Service address");
+    [
+        Chain::new(ALLOW, []),
+        Chain {
+            base: Some(Base { kind: BaseKind::Filter, hook: Hook::Input, priority: AFTER_IPVS }),
+            ..Chain::new(INPUT, [health_checks, reject])
+        },
+        Chain {
+            // The proxy's own rules go first, because they also clear the masquerade mark.
+            base: Some(Base { kind: BaseKind::Nat, hook: Hook::Postrouting, priority: PRIORITY_SRCNAT + 1 }),
+            ..Chain::new("postrouting", [masquerade])
+        },
+    ]
+}
+
+/// When a previous process began the drain.
+pub(super) fn recorded_start() -> Option<Timestamp> {
+    let table = Netlink::open().ok()?.for_table(TABLE).read(Family::V4).ok()?;
+    let seconds = table.chains.keys().find_map(|name| name.strip_prefix(SINCE)?.parse().ok())?;
+    Timestamp::from_second(seconds).ok()
+}
+
+pub(super) fn remove() -> Result<(), RunError> {
+    for family in [Family::V4, Family::V6] {
+        if has_chain(family, TABLE, INPUT) {
+            Netlink::open()?.for_table(TABLE).apply(&[Op::DeleteTable], family)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! kube-proxy's ipsets. They list the frontends that it served last, and so identify its virtual servers.
+
+use std::collections::HashSet;
+
+use netlink_bindings::{nftables::Nfgenmsg, utils::find_attr};
+use service_api::address::Family;
+
+use super::plan::Frontend;
+use crate::{
+    addresses::{ACKNOWLEDGED, DUMP, from_bytes},
+    conntrack::Front,
+    endpoint::Protocol,
+    nft::wire::{
+        Socket, SocketError,
+        attributes::{fixed, items, push, push_text},
+        message, of_family,
+    },
+};
+
+// From `linux/netfilter/ipset/ip_set.h`, without the prefix `IPSET_`.
+const SUBSYSTEM: u16 = 6;
+const PROTOCOL_MIN: u8 = 6;
+const MAXNAMELEN: usize = 32;
+const CMD_DESTROY: u16 = 3;
+const CMD_FLUSH: u16 = 4;
+const CMD_LIST: u16 = 7;
+const ATTR_PROTOCOL: u16 = 1;
+const ATTR_SETNAME: u16 = 2;
+const ATTR_ADT: u16 = 8;
+const ATTR_IP: u16 = 1;
+const ATTR_PORT: u16 = 4;
+const ATTR_PROTO: u16 = 7;
+
+/// The sets of frontends. A set with a protocol holds only port numbers.
+const FRONTENDS: [(&str, Option<Protocol>); 7] = [
+    ("CLUSTER-IP", None),
+    ("EXTERNAL-IP", None),
+    ("EXTERNAL-IP-LOCAL", None),
+    ("LOAD-BALANCER", None),
+    ("NODE-PORT-SCTP-HASH", None),
+    ("NODE-PORT-TCP", Some(Protocol::Tcp)),
+    ("NODE-PORT-UDP", Some(Protocol::Udp)),
+];
+/// Network policy controllers use the prefix `KUBE-` too, so every set is named.
+const OTHERS: [&str; 10] = [
+    "HEALTH-CHECK-NODE-PORT",
+    "IPVS-IPS",
+    "LOAD-BALANCER-FW",
+    "LOAD-BALANCER-LOCAL",
+    "LOAD-BALANCER-SOURCE-CIDR",
+    "LOAD-BALANCER-SOURCE-IP",
+    "LOOP-BACK",
+    "NODE-PORT-LOCAL-SCTP-HASH",
+    "NODE-PORT-LOCAL-TCP",
+    "NODE-PORT-LOCAL-UDP",
+];
+
+pub(super) fn frontends() -> Result<HashSet<Frontend>, SocketError> {
+    let (mut socket, mut found) = (Socket::netfilter()?, HashSet::new());
+    for family in [Family::V4, Family::V6] {
+        for (set, protocol) in FRONTENDS {
+            request(&mut socket, CMD_LIST, family, set, |entry| {
+                found.extend(frontend(entry, family, protocol));
+            })?;
+        }
+    }
+    Ok(found)
+}
+
+/// Deletes the sets. One that a rule still uses is only emptied.
+pub(super) fn remove() -> Result<(), SocketError> {
+    let mut socket = Socket::netfilter()?;
+    for family in [Family::V4, Family::V6] {
+        for set in FRONTENDS.into_iter().map(|(set, _)| set).chain(OTHERS) {
+            request(&mut socket, CMD_FLUSH, family, set, |_| {})?;
+            request(&mut socket, CMD_DESTROY, family, set, |_| {})?;
+        }
+    }
+    Ok(())
+}
+
+fn frontend(entry: &[u8], family: Family, protocol: Option<Protocol>) -> Option<Frontend> {
+    let port = u16::from_be_bytes(fixed(entry, ATTR_PORT)?);
+    if let Some(protocol) = protocol {
+        return Some((protocol, Front::NodePort(family, port)));
+    }
+    let ip = from_bytes(items(find_attr(entry, ATTR_IP)?).next()?)?;
+    let [protocol] = fixed(entry, ATTR_PROTO)?;
+    Some((Protocol::by_number(protocol)?, Front::Address(ip, port)))
+}
+
+/// Sends a command about one set, and passes the entries of the response to `each`.
+fn request(
+    socket: &mut Socket,
+    command: u16,
+    family: Family,
+    set: &str,
+    mut each: impl FnMut(&[u8]),
+) -> Result<(), SocketError> {
+    let mut name = format!("KUBE-{}{set}", if family == Family::V6 { "6-" } else { "" });
+    name.truncate(MAXNAMELEN - 1);
+    let flags = if command == CMD_LIST { DUMP } else { ACKNOWLEDGED };
+    let mut buffer = Vec::new();
+    message(&mut buffer, SUBSYSTEM << 8 | command, flags, 0, &of_family(0), |attrs| {
+        push(attrs, ATTR_PROTOCOL, &[PROTOCOL_MIN]);
+        push_text(attrs, ATTR_SETNAME, &name);
+    });
+    let result = socket.ask(&buffer, |_, body| {
+        let entries = body.get(Nfgenmsg::len()..).and_then(|attrs| find_attr(attrs, ATTR_ADT));
+        items(entries.unwrap_or_default()).for_each(&mut each);
+    });
+    match result {
+        // The set is missing or in use, or the kernel has no ipsets.
+        Err(SocketError::Refused { .. }) => Ok(()),
+        result => result,
+    }
+}

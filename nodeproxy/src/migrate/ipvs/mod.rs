@@ -1,0 +1,224 @@
+//! Drains what kube-proxy's mode `ipvs` left: its virtual servers, their addresses and its ipsets.
+//!
+//! The proxy's rules translate new connections before IPVS sees them. Only IPVS can translate those that it already has, so each
+//! virtual server stays until it is idle. `docs/decisions/0048-draining-ipvs.md` has the reasons.
+
+mod guard;
+mod interface;
+mod ipsets;
+mod plan;
+mod servers;
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    io,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use ipnet::IpNet;
+use jiff::Timestamp;
+use service_api::address::Family;
+
+use super::{has_nftables, netlink::has_chain};
+use crate::{
+    names::IPVS_CANARY,
+    nft::{run::RunError, wire::SocketError},
+    sync::Known,
+};
+use guard::Guard;
+use interface::Interface;
+pub(crate) use interface::has_ipvs_interface;
+use plan::{Change, Frontend, Services, VirtualServer};
+use servers::Ipvs;
+
+const LOG_PERIOD: Duration = Duration::from_mins(5);
+
+/// How the virtual servers of kube-proxy's mode `ipvs` are removed.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DrainSettings {
+    /// How long their connections may continue.
+    pub timeout: Duration,
+    /// Virtual servers in these ranges are never changed.
+    pub excluded: Vec<IpNet>,
+}
+
+impl Default for DrainSettings {
+    fn default() -> Self {
+        Self { timeout: Duration::from_hours(1), excluded: Vec::new() }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DrainError {
+    #[error("cannot read or change IPVS, its ipsets or kube-ipvs0: {0}")]
+    Kernel(#[from] SocketError),
+    #[error("cannot write the table ipvs-drain: {0}")]
+    Guard(#[from] RunError),
+}
+
+/// A drain in progress. All that a restart needs is in the kernel.
+#[derive(Debug)]
+pub(crate) struct Drain {
+    settings: DrainSettings,
+    /// The frontends whose virtual servers are kube-proxy's.
+    frontends: HashSet<Frontend>,
+    since: Option<Timestamp>,
+    written: Option<Guard>,
+    logged: Option<Instant>,
+}
+
+impl Drain {
+    /// Returns `None` if the node has nothing to drain. `interrupted` is the drain that this process had before.
+    pub(crate) fn find(
+        settings: &DrainSettings,
+        interrupted: Option<&Self>,
+    ) -> Result<Option<Self>, DrainError> {
+        let frontends = if servers::is_loaded() { ipsets::frontends()? } else { HashSet::new() };
+        if frontends.is_empty() && !has_ipvs_interface() {
+            guard::remove()?;
+            return Ok(None);
+        }
+        let kube_proxy_has_run =
+            [Family::V4, Family::V6].into_iter().any(|family| has_chain(family, "nat", IPVS_CANARY));
+        let since = interrupted
+            .map_or_else(guard::recorded_start, |drain| drain.since)
+            .filter(|_| !kube_proxy_has_run);
+        Ok(Some(Self { settings: settings.clone(), frontends, since, written: None, logged: None }))
+    }
+
+    /// Writes or repairs the rules that the addresses of `kube-ipvs0` need.
+    pub(crate) fn protect(&mut self, known: Known<'_>) -> Result<(), DrainError> {
+        let guard = Guard {
+            service_ips: Interface::read()?.service_ips,
+            health_ports: known.cluster.services().filter_map(|(_, service)| service.health_port).collect(),
+            since: self.since,
+        };
+        let is_current = self.written.as_ref() == Some(&guard) && guard.is_in_kernel();
+        if !is_current && has_nftables() {
+            guard.write()?;
+            self.written = Some(guard);
+        }
+        Ok(())
+    }
+
+    /// Removes what no connection needs, and returns whether the drain has ended. The proxy's rules must be complete.
+    pub(crate) fn advance(&mut self, known: Known<'_>) -> Result<bool, DrainError> {
+        let now = Timestamp::now();
+        let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
+        let left = self.settings.timeout.saturating_sub(elapsed);
+        let interface = Interface::read()?;
+        let (connections, used) = self.drain_servers(known, &interface)?;
+        let connections = connections + interface.release(&used)?;
+        // Without the guard, the node's ports would be open on the Service addresses.
+        if connections == 0 || left.is_zero() || self.written.is_none() {
+            if connections > 0 {
+                tracing::warn!(
+                    connections,
+                    "ending the IPVS drain before all connections have closed; their clients must reconnect"
+                );
+            }
+            self.end()?;
+            return Ok(true);
+        }
+        self.protect(known)?;
+        if self.logged.is_none_or(|logged| logged.elapsed() >= LOG_PERIOD) {
+            self.logged = Some(Instant::now());
+            tracing::info!(
+                connections,
+                seconds_left = left.as_secs(),
+                "draining IPVS; new connections use this proxy's rules"
+            );
+        }
+        Ok(false)
+    }
+
+    /// Returns the number of connections that remain, and their virtual addresses.
+    fn drain_servers(
+        &mut self,
+        known: Known<'_>,
+        interface: &Interface,
+    ) -> Result<(usize, BTreeSet<IpAddr>), SocketError> {
+        let (mut total, mut used) = (0, BTreeSet::new());
+        if !servers::is_loaded() {
+            return Ok((total, used));
+        }
+        let services = Services::new(known);
+        // kube-proxy may have stopped between creating a virtual server and adding it to an ipset.
+        self.frontends.extend(services.frontends());
+        let mut ipvs = Ipvs::open()?;
+        for server in self.own_servers(&mut ipvs, interface)? {
+            let reals = ipvs.real_servers(server)?;
+            let (changes, connections) = plan::drain(server.protocol, &reals, &services.endpoints(server));
+            if !self.is_excluded(server) {
+                changes.into_iter().try_for_each(|change| ipvs.apply(server, change))?;
+            }
+            if connections > 0 {
+                total += connections as usize;
+                used.insert(server.address.ip);
+            }
+        }
+        Ok((total, used))
+    }
+
+    /// Removes everything, whether or not it has connections.
+    pub(crate) fn end(&self) -> Result<(), DrainError> {
+        let interface = Interface::read()?;
+        if servers::is_loaded() {
+            let mut ipvs = Ipvs::open()?;
+            for server in self.own_servers(&mut ipvs, &interface)? {
+                if !self.is_excluded(server) {
+                    ipvs.apply(server, Change::DeleteVirtualServer)?;
+                }
+            }
+        }
+        interface.delete()?;
+        guard::remove()?;
+        ipsets::remove()?;
+        tracing::info!("removed {} and kube-proxy's virtual servers", interface::NAME);
+        Ok(())
+    }
+
+    /// Leaves IPVS to a kube-proxy that has returned, which recreates whatever was removed.
+    pub(crate) fn cancel() -> Result<(), DrainError> {
+        Ok(guard::remove()?)
+    }
+
+    fn own_servers(&self, ipvs: &mut Ipvs, interface: &Interface) -> Result<Vec<VirtualServer>, SocketError> {
+        let mut servers = ipvs.virtual_servers()?;
+        servers.retain(|server| server.is_among(&self.frontends, &interface.node_ips));
+        Ok(servers)
+    }
+
+    fn is_excluded(&self, server: VirtualServer) -> bool {
+        self.settings.excluded.iter().any(|range| range.contains(&server.address.ip))
+    }
+}
+
+/// Removes kube-proxy's virtual servers, its ipsets and `kube-ipvs0` without waiting for connections.
+pub fn remove_ipvs(settings: &DrainSettings) -> io::Result<()> {
+    let drain = Drain::find(settings, None).map_err(io::Error::other)?;
+    drain.map_or(Ok(()), |drain| drain.end().map_err(io::Error::other))
+}
+
+/// What IPVS does on a node that kube-proxy has set up.
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    pub(super) node_port_ips: BTreeSet<IpAddr>,
+    pub(super) has_foreign_servers: bool,
+}
+
+pub(super) fn usage() -> Result<Usage, SocketError> {
+    let mut usage = Usage::default();
+    if servers::is_loaded() && has_ipvs_interface() {
+        let (frontends, node_ips) = (ipsets::frontends()?, Interface::read()?.node_ips);
+        for server in Ipvs::open()?.virtual_servers()? {
+            usage.has_foreign_servers |= !server.is_among(&frontends, &node_ips);
+            usage
+                .node_port_ips
+                .extend(server.is_node_port(&frontends, &node_ips).then_some(server.address.ip));
+        }
+    }
+    Ok(usage)
+}

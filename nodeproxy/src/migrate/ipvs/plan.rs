@@ -1,0 +1,153 @@
+//! Decides which virtual servers are kube-proxy's, and what to remove from each. Pure.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    net::IpAddr,
+};
+
+use service_api::address::Family;
+
+use crate::{
+    conntrack::Front,
+    endpoint::{Place, Protocol, ServiceKey},
+    plan::of_port,
+    sync::Known,
+    track::PortInfo,
+};
+
+pub(super) type Frontend = (Protocol, Front);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct VirtualServer {
+    pub(super) protocol: Protocol,
+    pub(super) address: Place,
+}
+
+impl VirtualServer {
+    fn as_address(self) -> Frontend {
+        (self.protocol, Front::Address(self.address.ip, self.address.port))
+    }
+
+    fn as_node_port(self) -> Frontend {
+        (self.protocol, Front::NodePort(self.address.family(), self.address.port))
+    }
+
+    pub(super) fn is_node_port(self, frontends: &HashSet<Frontend>, node_ips: &BTreeSet<IpAddr>) -> bool {
+        frontends.contains(&self.as_node_port()) && node_ips.contains(&self.address.ip)
+    }
+
+    pub(super) fn is_among(self, frontends: &HashSet<Frontend>, node_ips: &BTreeSet<IpAddr>) -> bool {
+        frontends.contains(&self.as_address()) || self.is_node_port(frontends, node_ips)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RealServer {
+    pub(super) address: Place,
+    pub(super) weight: u32,
+    /// Includes UDP flows and closed connections until they expire.
+    pub(super) connections: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Change {
+    DeleteVirtualServer,
+    DeleteRealServer(Place),
+    /// Sets the weight to zero, so that the real server keeps its connections and gets no new ones.
+    Quiesce(Place),
+}
+
+/// The Service ports by their frontends.
+pub(super) struct Services<'a> {
+    known: Known<'a>,
+    ports: HashMap<Frontend, Vec<(&'a ServiceKey, &'a PortInfo)>>,
+}
+
+impl<'a> Services<'a> {
+    pub(super) fn new(known: Known<'a>) -> Self {
+        let mut ports: HashMap<Frontend, Vec<_>> = HashMap::new();
+        for (key, service) in known.cluster.services() {
+            for port in &service.ports {
+                let ips = service.cluster_ips.iter().chain(&service.external_ips).chain(&service.vips);
+                let families = service.cluster_ips.iter().copied().map(Family::of);
+                let node_ports = families.filter_map(|family| Some(Front::NodePort(family, port.node_port?)));
+                for front in ips.map(|ip| Front::Address(*ip, port.port)).chain(node_ports) {
+                    ports.entry((port.protocol, front)).or_default().push((key, port));
+                }
+            }
+        }
+        Self { known, ports }
+    }
+
+    pub(super) fn frontends(&self) -> impl Iterator<Item = Frontend> {
+        self.ports.keys().copied()
+    }
+
+    /// The endpoints that still serve the address of a virtual server.
+    pub(super) fn endpoints(&self, server: VirtualServer) -> BTreeSet<Place> {
+        let Known { cluster, node, settings } = self.known;
+        let family = server.address.family();
+        let ports = self.ports.get(&server.as_address()).or_else(|| {
+            let is_served =
+                node.node_port_ips(settings, family).is_none_or(|ips| ips.contains(&server.address.ip));
+            self.ports.get(&server.as_node_port()).filter(|_| is_served)
+        });
+        let endpoints =
+            ports.into_iter().flatten().flat_map(|(key, port)| of_port(cluster.slices(key), port, family));
+        endpoints.filter(|(_, endpoint)| endpoint.serving).map(|(address, _)| address).collect()
+    }
+}
+
+/// The changes to one virtual server, and the connections that it has afterwards.
+///
+/// A current endpoint keeps its weight, because kube-proxy restores weights only in its first sync.
+pub(super) fn drain(
+    protocol: Protocol,
+    reals: &[RealServer],
+    endpoints: &BTreeSet<Place>,
+) -> (Vec<Change>, u32) {
+    let (mut changes, mut connections) = (Vec::new(), 0);
+    for real in reals {
+        let is_removed = !endpoints.contains(&real.address);
+        // A UDP flow never ends by itself, so it must leave a removed endpoint.
+        if is_removed && (protocol == Protocol::Udp || real.connections == 0) {
+            changes.push(Change::DeleteRealServer(real.address));
+            continue;
+        }
+        if is_removed && real.weight > 0 {
+            changes.push(Change::Quiesce(real.address));
+        }
+        connections += real.connections;
+    }
+    if connections == 0 {
+        changes = vec![Change::DeleteVirtualServer];
+    }
+    (changes, connections)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    const CURRENT: Place = Place { ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), port: 80 };
+    const REMOVED: Place = Place { port: 81, ..CURRENT };
+
+    #[rstest::rstest]
+    #[case::idle(Protocol::Tcp, [0, 0], Change::DeleteVirtualServer, 0)]
+    #[case::idle_endpoint(Protocol::Tcp, [2, 0], Change::DeleteRealServer(REMOVED), 2)]
+    #[case::tcp_continues(Protocol::Tcp, [2, 3], Change::Quiesce(REMOVED), 5)]
+    #[case::udp_moves(Protocol::Udp, [2, 3], Change::DeleteRealServer(REMOVED), 2)]
+    #[case::last_udp_flow(Protocol::Udp, [0, 3], Change::DeleteVirtualServer, 0)]
+    fn only_connections_keep_a_server(
+        #[case] protocol: Protocol,
+        #[case] connections: [u32; 2],
+        #[case] change: Change,
+        #[case] left: u32,
+    ) {
+        let reals = [(CURRENT, connections[0]), (REMOVED, connections[1])]
+            .map(|(address, connections)| RealServer { address, weight: 1, connections });
+        assert_eq!(drain(protocol, &reals, &[CURRENT].into()), (vec![change], left));
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds what works only because of kube-proxy, and would fail after the takeover or after the next reboot.
+
+use std::path::Path;
+
+use service_api::address::Family;
+
+use super::{
+    firewall::read_legacy,
+    has_nftables,
+    ipvs::{self, has_ipvs_interface},
+    netlink,
+    plan::{Inventory, KUBE_MARK_MASQ},
+};
+use crate::{config::Backend, iptables::Tool, sync::Known, sysctl::Sysctls};
+
+/// What the proxy that replaces kube-proxy provides.
+#[derive(Clone, Copy)]
+pub(crate) struct Replacement<'a> {
+    pub(crate) known: Known<'a>,
+    pub(crate) families: &'a [Family],
+    pub(crate) backend: Backend,
+    pub(crate) sysctls: &'a Sysctls,
+    pub(crate) writes_forward_chain: bool,
+}
+
+impl Replacement<'_> {
+    /// Each warning has its remedy. Call this while kube-proxy's rules are still on the node.
+    pub(crate) async fn warnings(self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if has_ipvs_interface() {
+            warnings.extend(self.about_ipvs());
+        }
+        for &family in self.families {
+            if self.known.cluster.has_services(family) {
+                warnings.extend(self.about_iptables_nft(family));
+                warnings.extend(self.about_legacy_iptables(family).await);
+            }
+        }
+        warnings
+    }
+
+    fn about_ipvs(self) -> Vec<String> {
+        let checks = [
+            (
+                true,
+                "a takeover drains and removes kube-ipvs0: the node then stops answering ARP for external IPs, which need a route \
+                 or an announcer instead, and it reaches cluster IPs only if it has a default route or a route to them",
+            ),
+            (
+                !has_nftables(),
+                "IPVS cannot be drained on a kernel without nftables, so a takeover ends its connections; drain the node first",
+            ),
+            (
+                !self.sysctls.ip_forward,
+                "kube-proxy's mode ipvs sets net.ipv4.ip_forward, and with strictARP also arp_ignore and arp_announce; to keep \
+                 them after a reboot, use kube-proxy's configuration file, or set them in /etc/sysctl.d",
+            ),
+            (
+                ipvs::usage().is_ok_and(|usage| usage.has_foreign_servers),
+                "another program has IPVS virtual servers; if it relies on the net.ipv4.vs sysctls that kube-proxy sets, such as \
+                 conntrack=1, set them in /etc/sysctl.d and list ip_vs in /etc/modules-load.d before the next reboot",
+            ),
+            (
+                // The first rule with this match makes the kernel load br_netfilter.
+                Path::new("/sys/module/xt_physdev").exists(),
+                "kube-proxy's rules for external IPs may have loaded br_netfilter; if pods are attached to a bridge, list that \
+                 module in /etc/modules-load.d before the next reboot",
+            ),
+        ];
+        let firewalls = netlink::dropping_forward_chains().unwrap_or_default().into_iter().map(|chain| {
+            format!(
+                "the nftables chain {chain} drops forwarded packets by default, which IPVS bypasses and this proxy cannot; unless \
+                 it accepts pod traffic, add `ct status dnat accept` to it in the node's firewall"
+            )
+        });
+        checks
+            .into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, text)| text.to_owned())
+            .chain(firewalls)
+            .collect()
+    }
+
+    fn about_iptables_nft(self, family: Family) -> Vec<String> {
+        let tool = Tool::system(family).name();
+        let [forward, input] =
+            ["FORWARD", "INPUT"].map(|chain| netlink::read_filter_chain(family, chain).unwrap_or_default());
+        let mut warnings = Vec::from_iter(self.about_forwarding(tool, &forward));
+        warnings.extend(self.about_health_checks(tool, &input));
+        if netlink::has_chain(family, "nat", KUBE_MARK_MASQ) {
+            warnings.extend(self.about_masquerading(tool, &netlink::read_nat(family).unwrap_or_default()));
+        }
+        warnings
+    }
+
+    async fn about_legacy_iptables(self, family: Family) -> Vec<String> {
+        let tool = Tool::legacy(family).name();
+        let mut warnings = Vec::new();
+        match read_legacy(family, "filter").await {
+            Ok(Some(filter)) => {
+                warnings.extend(self.about_forwarding(tool, &filter));
+                warnings.extend(self.about_health_checks(tool, &filter));
+            }
+            Ok(None) => {}
+            Err(error) => warnings.push(format!(
+                "cannot check the firewall in legacy iptables ({error}), and kube-proxy's rules there last only until a reboot; if \
+                 `{tool} -S` shows that FORWARD or INPUT drops packets, open the health check node ports, and {}",
+                forwarding_remedy(tool)
+            )),
+        }
+        if let Ok(Some(nat)) = read_legacy(family, "nat").await {
+            warnings.extend(self.about_masquerading(tool, &nat));
+        }
+        warnings
+    }
+
+    fn about_forwarding<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
+        if !filter.drops("FORWARD") || filter.forwards_translated() {
+            return None;
+        }
+        let consequence = if has_ipvs_interface() {
+            "IPVS bypasses it and this proxy cannot, so Services can fail after the takeover"
+        } else if self.writes_forward_chain || self.backend == Backend::Iptables {
+            return None;
+        } else {
+            "mode nftables does not write KUBE-FORWARD, so node ports can fail, at the latest after a reboot"
+        };
+        Some(format!(
+            "the FORWARD chain drops packets: {consequence}; unless the network plugin accepts all traffic to and from pods, {}",
+            forwarding_remedy(tool)
+        ))
+    }
+
+    fn about_health_checks<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
+        let kube_proxy_opens_them =
+            ["KUBE-NODEPORTS", "KUBE-NODE-PORT"].iter().any(|chain| filter.has_jump("INPUT", chain));
+        (self.backend == Backend::Nftables && kube_proxy_opens_them && filter.drops("INPUT")).then(|| {
+            format!(
+                "the INPUT chain of {tool} drops packets, and a takeover removes kube-proxy's rules that accept health check node \
+                 ports; if load balancers check them, open the node port range for TCP in the node's firewall"
+            )
+        })
+    }
+
+    fn about_masquerading<Id>(self, tool: &str, nat: &Inventory<Id>) -> Option<String> {
+        let user = nat.foreign_jumps().find(|jump| jump.target == KUBE_MARK_MASQ)?;
+        (self.backend == Backend::Nftables).then(|| {
+            format!(
+                "the {tool} chain {:?} jumps to {KUBE_MARK_MASQ}, which will not exist after a reboot; make its program use a chain \
+                 of its own, for example by removing externalSetMarkChain from the CNI plugin portmap",
+                user.chain
+            )
+        })
+    }
+}
+
+/// At the top of the chain, this rule would exempt Services from network policies.
+fn forwarding_remedy(tool: &str) -> String {
+    format!(
+        "add `{tool} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT` to the node's firewall, after the rules for network policies \
+         and before any rule that rejects the rest"
+    )
+}

@@ -1,0 +1,119 @@
+//! Servers that reply with the client's address, and clients that keep one connection or UDP flow busy.
+
+use std::{
+    fs::File,
+    io::{self, ErrorKind, Read as _, Write as _},
+    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    os::fd::OwnedFd,
+    sync::{Arc, Mutex},
+    thread,
+    time::Duration,
+};
+
+use super::until;
+use crate::node::inside;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Tcp,
+    Udp,
+}
+
+fn on<T: Send + 'static>(host: &str, run: impl FnOnce() -> T + Send + 'static) -> T {
+    if host == "node" { run() } else { inside(host, run).join().unwrap() }
+}
+
+pub(super) fn serve(host: &str, address: &'static str) {
+    let (tcp, udp) =
+        on(host, move || (TcpListener::bind(address).unwrap(), UdpSocket::bind(address).unwrap()));
+    thread::spawn(move || {
+        while let Ok((mut stream, peer)) = tcp.accept() {
+            thread::spawn(move || {
+                while stream.read_exact(&mut [0]).is_ok() {
+                    let _ = stream.write_all(peer.ip().to_string().as_bytes());
+                }
+            });
+        }
+    });
+    thread::spawn(move || {
+        while let Ok((_, peer)) = udp.recv_from(&mut [0]) {
+            let _ = udp.send_to(peer.ip().to_string().as_bytes(), peer);
+        }
+    });
+}
+
+fn open(host: &str, protocol: Protocol, to: &str) -> io::Result<File> {
+    let to: SocketAddr = to.parse().unwrap();
+    on(host, move || {
+        let socket = if protocol == Protocol::Tcp {
+            let stream = TcpStream::connect_timeout(&to, PATIENCE)?;
+            stream.set_read_timeout(Some(PATIENCE))?;
+            OwnedFd::from(stream)
+        } else {
+            // A socket of this family reaches IPv4 too, as Java's do.
+            let socket = UdpSocket::bind("[::]:0")?;
+            socket.connect(to)?;
+            socket.set_read_timeout(Some(PATIENCE))?;
+            OwnedFd::from(socket)
+        };
+        Ok(socket.into())
+    })
+}
+
+fn exchange(mut socket: &File) -> io::Result<String> {
+    let mut reply = [0; 64];
+    socket.write_all(b"?")?;
+    match socket.read(&mut reply)? {
+        0 => Err(ErrorKind::UnexpectedEof.into()),
+        length => Ok(String::from_utf8_lossy(&reply[..length]).into_owned()),
+    }
+}
+
+/// Makes a new connection, and returns the source address that the server sees.
+pub(super) fn request(host: &str, protocol: Protocol, to: &str) -> Result<String, ErrorKind> {
+    open(host, protocol, to).and_then(|socket| exchange(&socket)).map_err(|error| error.kind())
+}
+
+/// A client that runs until its first error or lost reply, or until it is dropped.
+pub(super) struct Flow {
+    name: String,
+    replies: Arc<Mutex<Result<usize, ErrorKind>>>,
+}
+
+impl Flow {
+    pub(super) fn start(host: &str, protocol: Protocol, to: &str) -> Self {
+        let name = format!("{protocol:?} from {host} to {to}");
+        let socket = open(host, protocol, to).expect(&name);
+        exchange(&socket).expect(&name);
+        let replies = Arc::new(Mutex::new(Ok(0)));
+        let shared = Arc::downgrade(&replies);
+        thread::spawn(move || {
+            for count in 1..usize::MAX {
+                thread::sleep(INTERVAL);
+                let Some(replies) = shared.upgrade() else { break };
+                let result = exchange(&socket).map(|_| count).map_err(|error| error.kind());
+                *replies.lock().unwrap() = result;
+                if result.is_err() {
+                    break;
+                }
+            }
+        });
+        Self { name, replies }
+    }
+
+    fn replies(&self) -> Result<usize, ErrorKind> {
+        *self.replies.lock().unwrap()
+    }
+}
+
+/// Waits until each flow has failed or has sent another request successfully. A flow that hangs fails with `WouldBlock`.
+pub(super) async fn failures(flows: &[Flow]) -> Vec<(&str, ErrorKind)> {
+    let before: Vec<usize> = flows.iter().map(|flow| flow.replies().unwrap_or(0)).collect();
+    for (flow, before) in flows.iter().zip(before) {
+        until(&flow.name, || !flow.replies().is_ok_and(|count| count < before + 2)).await;
+    }
+    flows.iter().filter_map(|flow| Some((flow.name.as_str(), flow.replies().err()?))).collect()
+}

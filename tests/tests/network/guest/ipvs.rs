@@ -1,0 +1,311 @@
+//! Takeovers from a real kube-proxy in mode `ipvs`, on a dual-stack node.
+
+use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
+
+use rstest::rstest;
+use serde_json::{Value, json};
+use service_tests::{person::has, process::Process};
+
+use super::{
+    flows::{
+        Flow,
+        Protocol::{Tcp, Udp},
+        failures, request, serve,
+    },
+    require_guest, until,
+};
+use crate::node::{BINARY, Node, SERVING, WAITING, get, inside, sh, until_logged, until_status};
+
+const NETWORK: &str = "
+    modprobe nf_conntrack; sysctl -qw net.ipv6.conf.default.accept_dad=0 net.ipv6.conf.all.forwarding=1 net.ipv4.icmp_ratelimit=0
+    attach() {
+        ip netns add $1; ip netns exec $1 sysctl -qw net.ipv6.conf.default.accept_dad=0
+        ip link add to-$1 up type veth peer eth0 netns $1; ip -n $1 link set eth0 up
+        ip addr add $2.1/24 dev to-$1; ip -n $1 addr add $2.2/24 dev eth0; ip -n $1 route add default via $2.1
+        ip addr add $3::1/64 dev to-$1; ip -n $1 addr add $3::2/64 dev eth0; ip -n $1 route add default via $3::1
+    }
+    attach server 10.244.1 fd00:244:0:1; attach pod 10.244.2 fd00:244:0:2; attach outside 192.0.2 2001:db8
+    ip route add default via 192.0.2.2; ip route add default via 2001:db8::2";
+/// Without `clusterCIDR`, the proxy's own rules masquerade no connection to a cluster IP.
+const MODE: &str = "mode: ipvs\nipvs: {strictARP: true}";
+const DRAINING: &str = "draining IPVS";
+const DRAINED: &str = "removed kube-ipvs0";
+const WEB: &str = "10.96.0.77:80";
+const OTHER: &str = "10.96.0.78:80";
+/// The clients of the Service `web`, and the addresses that they use.
+const PATHS: [(&str, &str); 10] = [
+    ("pod", WEB),
+    ("pod", "[fd00:10:96::77]:80"),
+    ("node", WEB),
+    ("node", "[fd00:10:96::77]:80"),
+    ("server", WEB),
+    ("server", "[fd00:10:96::77]:80"),
+    ("outside", "192.0.2.1:30077"),
+    ("outside", "[2001:db8::1]:30077"),
+    ("outside", "198.51.100.77:80"),
+    ("outside", "[2001:db8:1::77]:80"),
+];
+
+/// A Service and its slices. `number` ends its addresses and its node port.
+fn service(name: &str, number: u16) -> Vec<Value> {
+    let protocols = [("t", "TCP"), ("u", "UDP")];
+    let ports = protocols.map(|(name, protocol)| json!({"name": name, "protocol": protocol, "port": 80, "nodePort": 30000 + number}));
+    let mut objects = vec![
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": {
+        "type": "LoadBalancer", "ipFamilyPolicy": "RequireDualStack", "ports": ports, "externalIPs": [format!("203.0.113.{number}")],
+        "clusterIP": format!("10.96.0.{number}"), "clusterIPs": [format!("10.96.0.{number}"), format!("fd00:10:96::{number}")]}}),
+    ];
+    for (version, ip) in [(4, "10.244.1.2"), (6, "fd00:244:0:1::2")] {
+        objects.push(json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+            "metadata": {"name": format!("{name}-{version}"), "labels": {"kubernetes.io/service-name": name}},
+            "addressType": format!("IPv{version}"), "endpoints": [{"addresses": [ip], "nodeName": "n1"}],
+            "ports": protocols.map(|(name, protocol)| json!({"name": name, "protocol": protocol, "port": 8080}))}));
+    }
+    objects
+}
+
+async fn start_node() -> Node {
+    require_guest();
+    let mut objects = [service("web", 77), service("other", 78), service("idle", 79)].concat();
+    let addresses =
+        ["192.0.2.1", "2001:db8::1"].map(|address| json!({"type": "InternalIP", "address": address}));
+    objects.push(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}, "status": {"addresses": addresses}}));
+    let node = Node::with(NETWORK, &objects.iter().map(Value::to_string).collect::<String>()).await;
+    let status =
+        json!({"status": {"loadBalancer": {"ingress": [{"ip": "198.51.100.77"}, {"ip": "2001:db8:1::77"}]}}});
+    node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
+    serve("server", "10.244.1.2:8080");
+    serve("server", "[fd00:244:0:1::2]:8080");
+    serve("node", "[::]:22");
+    node.configure(MODE, "");
+    node
+}
+
+/// In this mode kube-proxy logs no sync, so this waits for its metrics.
+async fn kube_proxy(node: &Node) -> Process {
+    let mut process = node.spawn_kube_proxy();
+    until_logged(&mut process, "Caches are synced").await;
+    until("kube-proxy has its port", || get("127.0.0.1:10249/proxyMode").starts_with("ipvs")).await;
+    until("kube-proxy has synced", || {
+        get("127.0.0.1:10249/metrics").matches("rules_last_timestamp_seconds{").count() == 2
+    })
+    .await;
+    process
+}
+
+async fn waiting_proxy(node: &Node, flags: &str) -> Process {
+    let ours = node.spawn(BINARY, &format!("proxy --probe-bind-address=127.0.0.1:10300 {flags}"));
+    until_status("127.0.0.1:10300/startupz", "200").await;
+    ours
+}
+
+async fn take_over(node: &Node, upstream: Process, flags: &str) -> Process {
+    let mut ours = waiting_proxy(node, flags).await;
+    upstream.terminate().await.unwrap();
+    until_logged(&mut ours, SERVING).await;
+    ours
+}
+
+fn start_flows() -> Vec<Flow> {
+    PATHS
+        .into_iter()
+        .flat_map(|(host, to)| [Tcp, Udp].map(|protocol| Flow::start(host, protocol, to)))
+        .collect()
+}
+
+fn assert_new_connections_work() {
+    for (host, to) in PATHS {
+        for protocol in [Tcp, Udp] {
+            let source = request(host, protocol, to);
+            // A pod on another node could not reply to a Service address.
+            assert!(
+                source.as_ref().is_ok_and(|ip| !ip.ends_with("77")),
+                "{protocol:?} from {host} to {to}: {source:?}"
+            );
+        }
+    }
+}
+
+fn assert_node_is_closed_on_service_addresses() {
+    for to in ["10.96.0.77:22", "[fd00:10:96::77]:22", "198.51.100.77:22", "[2001:db8:1::77]:22"] {
+        assert_eq!(request("outside", Tcp, to), Err(ConnectionRefused), "{to}");
+    }
+    request("outside", Tcp, "192.0.2.1:22").unwrap();
+}
+
+fn assert_nothing_is_left(foreign_servers: &str) {
+    assert_eq!(sh("ipvsadm -Sn | sort"), foreign_servers);
+    assert_eq!(sh("ipset list -n"), "");
+    let left = sh("ip link; nft list tables");
+    assert!(!left.contains("ipvs"), "{left}");
+}
+
+fn seconds_left(proxy: &Process) -> u32 {
+    let log = proxy.output();
+    log.split_once("seconds_left=").expect(&log).1.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
+    let node = start_node().await;
+    let upstream = kube_proxy(&node).await;
+    let mut flows = start_flows();
+    flows.extend([OTHER, "192.0.2.1:30078"].map(|to| Flow::start("pod", Tcp, to)));
+    let to_deleted = [Flow::start("node", Udp, OTHER)];
+    let first = take_over(&node, upstream, "--rule-layout=shared").await;
+    assert_eq!(failures(&flows).await, []);
+    assert_new_connections_work();
+    assert_node_is_closed_on_service_addresses();
+    assert!(!sh("ip addr; ipvsadm -Sn").contains("10.96.0.79"), "an idle Service leaves IPVS immediately");
+
+    // These are another program's: on the node's address, on a Service's address, and with the number of a node port.
+    sh("for server in 192.0.2.1:6443 198.51.100.77:6443 192.0.2.50:30077; do
+        ipvsadm -A -t $server -s rr; ipvsadm -a -t $server -r 10.244.1.2:8080 -m; done");
+    let foreign = sh("ipvsadm -Sn | grep -e :6443 -e 192.0.2.50 | sort");
+
+    // The next process never sees this Service.
+    let limit = seconds_left(&first);
+    first.kill().await.unwrap();
+    node.lab.ok("delete service other").await;
+    let second = node.ours("").await;
+    assert!(seconds_left(&second) < limit, "a restart does not extend the drain");
+    for (host, to) in [("node", OTHER), ("node", "192.0.2.1:30078"), ("outside", "192.0.2.1:30078")] {
+        assert!(request(host, Tcp, to).is_err(), "from {host} to {to}");
+    }
+    assert_eq!(failures(&to_deleted).await.len(), 1);
+    assert_eq!(failures(&flows).await, []);
+
+    flows.truncate(PATHS.len() * 2);
+    second.terminate().await.unwrap();
+    let third = node.ours("--ipvs-drain-timeout=1s").await;
+    has(&third.output(), &["before all connections have closed", DRAINED]);
+    let ended = failures(&flows).await;
+    assert!(ended.iter().all(|(_, error)| matches!(error, ConnectionReset | ConnectionAborted)), "{ended:?}");
+    assert_nothing_is_left(&foreign);
+    assert_new_connections_work();
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
+    let node = start_node().await;
+    let upstream = kube_proxy(&node).await;
+    sh("ipvsadm --set 900 5 10");
+    let flows = [
+        Flow::start("pod", Udp, WEB),
+        Flow::start("outside", Udp, "198.51.100.77:80"),
+        Flow::start("node", Tcp, OTHER),
+    ];
+    let excluded = sh("ipvsadm -Sn | grep 203.0.113.79 | sort");
+    let mut ours = take_over(&node, upstream, "--ipvs-exclude-cidrs=203.0.113.79/32").await;
+
+    node.lab.ok("delete endpointslice other-4").await;
+    until("the empty Service is refused", || request("node", Tcp, OTHER) == Err(ConnectionRefused)).await;
+    node.lab
+        .ok(r#"patch service idle -p {"spec":{"externalTrafficPolicy":"Local","healthCheckNodePort":30100}}"#)
+        .await;
+    until("a health check on a load balancer address", || {
+        inside("outside", || get("198.51.100.77:30100")).join().unwrap().ends_with("200")
+    })
+    .await;
+    sh("nft delete table ip ipvs-drain");
+    until("the guard is restored", || request("outside", Tcp, "10.96.0.77:22").is_err()).await;
+    assert_eq!(failures(&flows).await, []);
+
+    // IPVS does not carry this connection, but its source address is on kube-ipvs0.
+    let late = [Flow::start("node", Tcp, WEB)];
+    drop(flows);
+    // IPVS remembers a closed connection for two minutes. The guest's clock skips idle time.
+    tokio::time::sleep(std::time::Duration::from_mins(2)).await;
+    until("IPVS is idle", || sh("ipvsadm -Sn | sort") == excluded).await;
+    assert_eq!(failures(&late).await, []);
+    drop(late);
+    until_logged(&mut ours, DRAINED).await;
+    assert!(!ours.output().contains("before all connections"), "{}", ours.output());
+    assert_nothing_is_left(&excluded);
+}
+
+#[rstest]
+#[case::nftables("", "nft")]
+#[case::iptables("--backend=iptables", "nft")]
+#[case::legacy("--backend=iptables --sync-period=5s", "legacy")]
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn starting_kube_proxy_reverses_the_drain(#[case] flags: &str, #[case] variant: &str) {
+    let node = start_node().await;
+    node.use_iptables(variant);
+    node.configure("mode: ipvs\nipvs: {syncPeriod: 10s}", "");
+    let upstream = kube_proxy(&node).await;
+    let servers = sh("ipvsadm -Sn | sort");
+    let mut flows = start_flows();
+    let ours = take_over(&node, upstream, flags).await;
+    has(&ours.output(), &[DRAINING]);
+    assert_node_is_closed_on_service_addresses();
+    flows.extend(start_flows());
+
+    let upstream = kube_proxy(&node).await;
+    until("the proxy waits again", || ours.output().matches(WAITING).count() == 2).await;
+    until("our tables are gone", || sh("nft list tables | grep -e kube-proxy -e ipvs || true").is_empty())
+        .await;
+    assert_eq!(sh("ipvsadm -Sn | sort"), servers);
+    assert_new_connections_work();
+    assert_eq!(failures(&flows).await, []);
+    assert!(!ours.output().contains("firewall restored"), "{}", ours.output());
+
+    upstream.terminate().await.unwrap();
+    until("a new drain", || ours.output().matches("seconds_left=3600").count() == 2).await;
+    assert_eq!(failures(&flows).await, []);
+    ours.terminate().await.unwrap();
+    assert!(node.spawn(BINARY, "proxy --cleanup").ended().await.unwrap().0.success());
+    assert_eq!(sh("ipvsadm -Sn; (ip link; nft list tables) | grep ipvs || true"), "");
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn what_only_ipvs_provides_is_named_before_the_takeover() {
+    let node = start_node().await;
+    sh("iptables -P FORWARD DROP
+        nft 'add table inet own; add chain inet own through { type filter hook forward priority 0; policy drop; }
+            add rule inet own through ct state established accept'");
+    let upstream = kube_proxy(&node).await;
+    request("pod", Tcp, WEB).unwrap();
+    let ours = waiting_proxy(&node, "--proxy-mode=nftables").await;
+    let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
+    has(&ours.output(), &[remedy, "inet own through", "br_netfilter", "ip_forward", "10.244.2.1"]);
+    ours.terminate().await.unwrap();
+
+    sh(&format!("{remedy}; nft add rule inet own through ct status dnat accept"));
+    let flows = start_flows();
+    let ours = take_over(&node, upstream, "").await;
+    assert!(!ours.output().contains(remedy), "{}", ours.output());
+    assert_new_connections_work();
+    assert_eq!(failures(&flows).await, []);
+}
+
+/// Release 0.3.0 deleted only the interface.
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn virtual_servers_without_their_interface_are_removed() {
+    let node = start_node().await;
+    kube_proxy(&node).await.terminate().await.unwrap();
+    sh("ip link delete kube-ipvs0");
+    node.lab.ok("delete service other").await;
+    let _ours = node.ours("").await;
+    assert_nothing_is_left("");
+}
+
+/// The control: these flows do not survive by themselves.
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn kube_proxy_breaks_connections_when_it_changes_its_own_mode() {
+    let node = start_node().await;
+    let upstream = kube_proxy(&node).await;
+    let flows = start_flows();
+    upstream.terminate().await.unwrap();
+    node.configure("mode: nftables", "");
+    let _upstream = node.kube_proxy().await;
+    let broken = failures(&flows).await;
+    println!("kube-proxy interrupted {} of {} flows: {broken:?}", broken.len(), flows.len());
+    assert!(!broken.is_empty());
+}
