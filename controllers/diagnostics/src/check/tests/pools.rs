@@ -305,7 +305,7 @@ fn a_true_condition_supersedes_only_its_own_events(#[case] reason: &str, #[case]
 }
 
 #[rstest]
-#[case(super::ENDPOINTS, "an endpoint in Endpoints web of Service default/web")]
+#[case(crate::check::tests::ENDPOINTS, "an endpoint in Endpoints web of Service default/web")]
 #[case(
     "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web-1, labels: {kubernetes.io/service-name: web}}, \
      addressType: IPv4, endpoints: [{addresses: [192.0.2.1], conditions: {ready: false}}]}",
