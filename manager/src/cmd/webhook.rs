@@ -98,10 +98,13 @@ pub(super) async fn run(
     let certificate = keeper.current();
     let service = &args.webhook_service;
     let (replica, deciding) = Replica::new(webhook, client.clone(), &service.namespace, &service.name);
-    tokio::spawn(deciding);
+    let deciding = tokio::spawn(deciding);
     let keeping = keeper.keep(client, trusted, shutdown.clone());
     let serving = server::serve(listener, replica, certificate, signal, shutdown.clone());
-    tokio::join!(feeding, keeping, serving);
+    tokio::select! {
+        _ = async { tokio::join!(feeding, keeping, serving) } => {}
+        Err(error) = deciding => std::panic::resume_unwind(error.into_panic()),
+    }
     shutdown.cancel();
     if let Err(error) = admin.await {
         std::panic::resume_unwind(error.into_panic());
