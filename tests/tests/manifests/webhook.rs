@@ -60,10 +60,7 @@ fn the_configurations_lead_to_the_webhook() {
             (&service.namespace, &service.name, service.path.as_deref()),
             (&namespace, &name, Some(path))
         );
-        assert_eq!(
-            (failure.as_deref(), effects.as_str()),
-            (Some("Ignore"), if path == "/mutate" { "NoneOnDryRun" } else { "None" })
-        );
+        assert_eq!((failure.as_deref(), effects.as_str()), (Some("Ignore"), "NoneOnDryRun"));
     }
     let port = &service.spec.unwrap().ports.unwrap()[0];
     let container = &stateful_set().spec.template.spec.unwrap().containers[0];
