@@ -3,7 +3,7 @@
 //! Reads, watches, Leases and protobuf writes share one HTTP/2 connection, checked with pings. Other writes
 //! use a pool of HTTP/1.1 connections. All have TCP keepalive. See `docs/decisions/0010-api-connections.md`.
 
-use std::{sync::Arc, time::Duration};
+use std::{error::Error, sync::Arc, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::{HeaderValue, Method, Request, Response, Uri, Version, header};
@@ -62,6 +62,8 @@ const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
 /// Concurrent writes on the HTTP/2 connection. A server may allow only 100 streams, and slow writes must not delay the Lease.
 const MULTIPLEXED_WRITES: usize = 32;
+/// How often a request is sent again because its connection closed before the server accepted it.
+const RESENDS: usize = 5;
 
 /// Sends requests to one server, adding its base URL and credentials.
 pub(super) type Transport = BoxService<Request<Body>, Response<Box<DynBody>>, BoxError>;
@@ -243,10 +245,11 @@ impl Connections {
         let multiplexed = stream.is_some() || is_lease || request.method() == Method::GET;
         let is_watch =
             request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "watch=true"));
-        let (response, generation, first_trusted) = {
+        let (generation, first_trusted) = {
             let state = self.state.lock();
-            ((state.pool)(request, multiplexed), state.generation, state.first_trusted)
+            (state.generation, state.first_trusted)
         };
+        let response = until_accepted(request, |request| (self.state.lock().pool)(request, multiplexed));
         let mut waiting = Waiting { connections: &self, generation, since: Some(Instant::now()) };
         let Ok(response) = timeout(HEADERS, response).await else {
             return Err(format!("timed out after {HEADERS:?}").into());
@@ -295,6 +298,30 @@ impl Connections {
     }
 }
 
+/// Repeats a request that the server has certainly not processed, as Go's HTTP client does. That is safe even for a create.
+async fn until_accepted(
+    request: Request<Body>,
+    send: impl Fn(Request<Body>) -> ResponseFuture,
+) -> <ResponseFuture as Future>::Output {
+    let (parts, body) = request.into_parts();
+    for _ in 0..RESENDS {
+        let Some(copy) = body.try_clone() else { break };
+        match send(Request::from_parts(parts.clone(), copy)).await {
+            Err(error) if is_unprocessed(&error) => {}
+            response => return response,
+        }
+    }
+    send(Request::from_parts(parts, body)).await
+}
+
+/// A graceful `GOAWAY` fails only the streams after the last one that the server accepted. kube-apiserver sends one when it
+/// shuts down, and at random with `--goaway-chance`.
+fn is_unprocessed(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |&error| error.source())
+        .filter_map(|error| error.downcast_ref::<h2::Error>())
+        .any(|error| error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR))
+}
+
 /// A request without a response. Callers have their own timeouts, which show here only as a drop.
 struct Waiting<'a> {
     connections: &'a Connections,
@@ -307,5 +334,50 @@ impl Drop for Waiting<'_> {
         if self.since.is_some_and(|since| since.elapsed() >= SUSPECT) {
             self.connections.distrust_pool(self.generation);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Ends the first connection with a `GOAWAY` once its request has arrived, and responds on the second.
+    async fn serve(listener: TcpListener, last_accepted_stream: u8) {
+        let (mut first, _) = listener.accept().await.unwrap();
+        let mut received = Vec::new();
+        while !received.ends_with(b"object") {
+            received.push(first.read_u8().await.unwrap());
+        }
+        let settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let go_away = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_accepted_stream, 0, 0, 0, 0];
+        first.write_all(&[&settings[..], &go_away[..]].concat()).await.unwrap();
+        first.shutdown().await.unwrap();
+
+        let mut second = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        while let Some(Ok((_, mut sender))) = second.accept().await {
+            sender.send_response(Response::new(()), true).unwrap();
+        }
+    }
+
+    #[rstest::rstest]
+    #[case::not_accepted(0, true)]
+    #[case::possibly_stored(1, false)]
+    #[tokio::test]
+    async fn a_create_is_repeated_only_if_the_server_did_not_accept_it(
+        #[case] last_accepted_stream: u8,
+        #[case] is_repeated: bool,
+    ) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(serve(listener, last_accepted_stream));
+        let client = Client::builder(TokioExecutor::new()).http2_only(true).build_http::<Body>();
+        let request = Request::post(url).body(Body::from(b"object".to_vec())).unwrap();
+        let response = until_accepted(request, |request| client.request(request)).await;
+        assert_eq!(response.is_ok(), is_repeated, "{response:?}");
     }
 }

@@ -118,7 +118,7 @@ impl Relists {
         });
     }
 
-    /// The cache for which a reconcile has to wait. `stored` returns the highest resource version of the objects that it manages.
+    /// The cache for which a reconcile has to wait. `stored` returns the resource version that its source has to pass.
     pub(crate) fn blocker(
         &self,
         controller: Controller,

@@ -12,6 +12,7 @@ use service_client::text::Text;
 use service_client::watch::health::{WatchFailure, WatchHealth};
 use service_controllers_runtime::cache::{Hints, Node, Pod};
 use service_controllers_runtime::controller::Controller;
+use service_controllers_runtime::startup::Watch;
 
 use crate::context::Context;
 
@@ -19,11 +20,12 @@ use crate::context::Context;
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Keeps `State::nodes_are_stale` current. Never returns.
-pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth) {
+pub(crate) async fn follow(context: Arc<Context>, health: WatchHealth, nodes: Watch) {
     let mut was_failing = false;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_failing = health.failures().iter().any(hides_new_nodes);
+        // A new leader's list can fail while its watch still works.
+        let is_failing = !nodes.is_steady() && health.failures().iter().any(hides_new_nodes);
         let is_stale = was_failing && is_failing;
         was_failing = is_failing;
         context.update(|state| {

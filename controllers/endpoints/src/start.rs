@@ -65,11 +65,11 @@ impl EndpointControllers {
         if slices || endpoints {
             this.context.state.lock().lacks_nodes = true;
             let health = runtime.metrics().watches().health().clone();
-            runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health));
-            this.watch(runtime, |state, node| {
+            let nodes = this.watch(runtime, |state, node| {
                 state.apply_node(&node);
                 false
             });
+            runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
             this.watch(runtime, |state, pod: EndpointPodWire| {
                 state.apply_pod(&pod.0);
                 false
@@ -91,7 +91,7 @@ impl EndpointControllers {
     }
 
     /// Starts the watch of a kind. `apply` returns whether the object shows that the API server was restored.
-    fn watch<K: Watched>(&mut self, runtime: &mut Runtime, apply: fn(&mut State, K) -> bool) {
+    fn watch<K: Watched>(&mut self, runtime: &mut Runtime, apply: fn(&mut State, K) -> bool) -> Watch {
         let context = Arc::clone(&self.context);
         let kind = K::KIND;
         let watch = runtime.watch(kind);
@@ -142,7 +142,8 @@ impl EndpointControllers {
                 }
             });
         });
-        self.watches.push(watch);
+        self.watches.push(watch.clone());
+        watch
     }
 
     /// Whether the cached slices or Endpoints are newer than the cached pods, so that they may have been planned from newer pods.

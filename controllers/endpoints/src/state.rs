@@ -59,6 +59,8 @@ pub(crate) struct KeyState {
     pub(crate) is_orphaned: bool,
     /// Whether the Service may only be missing from a cache that has yet to be relisted.
     pub(crate) is_orphaned_unconfirmed: bool,
+    /// The highest resource version of our own writes. Those came from our caches, so they cannot be ahead of them.
+    pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
     pub(crate) deferral: Deferral,
     /// When to merge slices.
@@ -96,9 +98,12 @@ impl State {
 
     /// The cache for whose relist a key has to wait.
     pub(crate) fn blocker(&self, key: &Key, urgency: Urgency) -> Option<&Awaited> {
-        self.relists.blocker(key.controller, urgency == Urgency::Out, || match key.controller {
-            Controller::Endpoints => self.endpoints(key).map(|object| object.version),
-            _ => self.slices(key).iter().map(|slice| slice.version).max(),
+        self.relists.blocker(key.controller, urgency == Urgency::Out, || {
+            let stored = match key.controller {
+                Controller::Endpoints => self.endpoints(key).map(|object| object.version),
+                _ => self.slices(key).iter().map(|slice| slice.version).max(),
+            };
+            stored.filter(|version| self.keys.get(key).is_none_or(|state| state.last_written != *version))
         })
     }
 

@@ -1,5 +1,6 @@
 //! Describes a withheld write by the fields that it would change. Pure.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use http::Method;
@@ -79,13 +80,12 @@ fn remove_metadata(object: &mut Value, map: &str, key: &str) {
 /// Sorts the lists whose order has no meaning, and which upstream orders by a hash.
 fn sort_lists(object: &mut Value) {
     let port = |port: &Value| format!("{} {}", port["name"], port["port"]);
-    for list in ["subsets", "ports", "addresses", "notReadyAddresses"] {
+    for list in ["subsets", "ports"] {
         let Some(Value::Array(items)) = object.get_mut(list) else { continue };
         items.iter_mut().for_each(sort_lists);
         items.sort_by_cached_key(|item| match list {
             "subsets" => item["ports"].as_array().into_iter().flatten().map(port).collect(),
-            "ports" => port(item),
-            _ => item["ip"].to_string(),
+            _ => port(item),
         });
     }
 }
@@ -104,8 +104,42 @@ fn operations(live: &Value, patch: &Value, fields: &mut Vec<String>) {
     }
 }
 
+/// The endpoints of a slice or the addresses of a subset, by their address and their pod.
+type Endpoints<'a> = BTreeMap<(&'a str, Option<&'a str>), &'a Value>;
+
+/// Returns `None` if the value is anything else, or has duplicates. An absent list is empty.
+fn endpoints(list: &Value) -> Option<Endpoints<'_>> {
+    let mut found = Endpoints::new();
+    if list.is_null() {
+        return Some(found);
+    }
+    for item in list.as_array()? {
+        let address = item["ip"].as_str().or(item["addresses"][0].as_str())?;
+        if found.insert((address, item["targetRef"]["name"].as_str()), item).is_some() {
+            return None;
+        }
+    }
+    Some(found)
+}
+
+/// Names endpoints by their address, because a difference must stay the same while other endpoints come and go.
+fn compare_endpoints(path: &str, old: &Endpoints<'_>, new: &Endpoints<'_>, fields: &mut Vec<String>) {
+    for (id @ (address, _), before) in old {
+        match new.get(id) {
+            Some(after) => compare(&format!("{path}[{address}]"), before, after, false, fields),
+            None => fields.push(format!("{path}[]: {before} -> nothing")),
+        }
+    }
+    let added = new.iter().filter(|(id, _)| !old.contains_key(*id));
+    fields.extend(added.map(|(_, after)| format!("{path}[]: {after}")));
+}
+
 /// The fields in which `new` differs from `old`; of a patch, what it leaves out stays.
 fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec<String>) {
+    if !partial && let Some((old, new)) = endpoints(old).zip(endpoints(new)) {
+        compare_endpoints(path, &old, &new, fields);
+        return;
+    }
     let set_by_server = |key: &str| path == ".metadata" && OF_THE_SERVER.contains(&key);
     match (old, new) {
         (_, Value::Object(after)) if !after.is_empty() => {
@@ -114,7 +148,9 @@ fn compare(path: &str, old: &Value, new: &Value, partial: bool, fields: &mut Vec
             }
             let gone = old.as_object().filter(|_| !partial).into_iter().flatten();
             for (key, value) in gone.filter(|(key, _)| !after.contains_key(*key)) {
-                if !set_by_server(key) {
+                if let Some(removed) = endpoints(value) {
+                    compare_endpoints(&format!("{path}.{key}"), &removed, &Endpoints::new(), fields);
+                } else if !set_by_server(key) {
                     fields.push(format!("{path}.{key}: {value} -> nothing"));
                 }
             }
@@ -156,7 +192,7 @@ mod tests {
         let write = Withheld { method: Method::PUT, path: "/s".into(), body };
         assert_eq!(
             describe(&write, Some(&live), None),
-            "would update /s\n  .endpoints[0].conditions.ready: true -> false\n  .metadata.labels: {\"a\":\"1\"} -> nothing"
+            "would update /s\n  .endpoints[10.0.0.1].conditions.ready: true -> false\n  .metadata.labels: {\"a\":\"1\"} -> nothing"
         );
     }
 

@@ -20,7 +20,7 @@ pub(super) type WriteId = (String, usize);
 #[derive(Debug, Default)]
 pub(super) struct Plan(pub(super) BTreeMap<WriteId, Difference>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Difference {
     pub(super) write: Withheld,
     /// The first and the latest of the consecutive plans that had this write.
@@ -39,12 +39,21 @@ impl Plan {
     /// Replaces the writes. Those that the previous plan also had keep their age.
     pub(super) fn replace(&mut self, writes: Vec<Withheld>, now: Instant) {
         let mut previous = std::mem::take(&mut self.0);
+        // A missing endpoint is planned for whichever slice is written anyway, so a difference can move to another object.
+        // The next comparison shows whether it is still the same.
+        let moved = previous
+            .values()
+            .filter(|known| known.write.method == Method::PUT)
+            .filter(|known| writes.iter().all(|write| write.path != known.write.path))
+            .min_by_key(|known| known.first)
+            .cloned();
         for write in writes {
             let mut id = (format!("{} {}", write.method, write.path), 0);
             while self.0.contains_key(&id) {
                 id.1 += 1;
             }
-            let difference = match previous.remove(&id) {
+            let inherit = || moved.clone().filter(|_| write.method == Method::PUT);
+            let difference = match previous.remove(&id).or_else(inherit) {
                 Some(known) => Difference {
                     replanned: known.replanned || known.write != write,
                     write,

@@ -93,7 +93,8 @@ fn reports(state: impl Fn(u64) -> (Value, Value)) -> u64 {
     let (differences, grace, start) = (Differences::default(), Duration::from_secs(10), Instant::now());
     for second in 0..60 {
         let ((body, live), now) = (state(second), start + Duration::from_secs(second));
-        differences.replace("web", vec![Withheld { body, ..write("/slice") }], now);
+        let path = format!("/{}", body["name"].as_str().unwrap_or("slice"));
+        differences.replace("web", vec![Withheld { body, ..write(&path) }], now);
         for (key, id, write) in differences.take_unverified(grace) {
             differences.plans.lock().get_mut(&key).unwrap().compare(&id, write, &live);
         }
@@ -118,6 +119,57 @@ fn a_persistent_difference_in_a_busy_object_is_reported_once() {
         reports(|second| (json!({"pod": second + 1, "port": 1}), json!({"pod": second, "port": 2}))),
         1
     );
+}
+
+fn endpoint(number: u64, ready: bool) -> Value {
+    json!({"addresses": [format!("10.0.0.{number}")], "nodeName": "node",
+        "conditions": {"ready": ready, "serving": ready, "terminating": false},
+        "targetRef": {"kind": "Pod", "namespace": "shop", "name": format!("web-{number}"), "uid": "u"}})
+}
+
+#[test]
+fn a_wrong_endpoint_is_reported_although_its_position_changes() {
+    let slice = |first: u64, ready| {
+        let others = (first..70).map(|number| endpoint(number, true));
+        json!({"endpoints": others.chain([endpoint(99, ready)]).collect::<Value>()})
+    };
+    assert_eq!(reports(|second| (slice(second + second % 2, false), slice(second, true))), 1);
+}
+
+#[test]
+fn a_missing_endpoint_is_reported_although_its_slice_changes() {
+    let missing = |second: u64, number| {
+        let name = format!("slice-{}", second % 3);
+        (json!({"name": name, "endpoints": [endpoint(number, true)]}), json!({"name": name}))
+    };
+    assert_eq!(reports(|second| missing(second, 99)), 1);
+    assert_eq!(reports(|second| missing(second, second)), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slices_that_could_be_merged_are_not_a_difference() {
+    let pod = |number: u64| {
+        let address = format!("10.0.0.{number}");
+        json!({"metadata": {"namespace": "shop", "name": format!("web-{number}"), "uid": "u", "labels": {"app": "web"}},
+            "spec": {"nodeName": "node"},
+            "status": {"podIP": address, "podIPs": [{"ip": address}], "conditions": [{"type": "Ready", "status": "True"}]}})
+    };
+    let slice = |number: u64| {
+        json!({"metadata": {"namespace": "shop", "name": format!("web-{number}"), "uid": "u",
+                "labels": {"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+                    "kubernetes.io/service-name": "web"},
+                "ownerReferences": [{"apiVersion": "v1", "kind": "Service", "name": "web", "uid": "u", "controller": true}]},
+            "addressType": "IPv4", "ports": [{"name": "", "port": 80, "protocol": "TCP"}], "endpoints": [endpoint(number, true)]})
+    };
+    let service = json!({"metadata": {"namespace": "shop", "name": "web", "uid": "u"},
+        "spec": {"selector": {"app": "web"}, "clusterIP": "10.96.0.9", "ipFamilies": ["IPv4"],
+            "ports": [{"port": 80, "targetPort": 80, "protocol": "TCP"}]}});
+    let (differences, _) = shadow(json!({"services": [service], "nodes": [{"metadata": {"name": "node"}}],
+        "pods": [pod(1), pod(2)], "endpointslices": [slice(1), slice(2)]}));
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    let lasting = differences.lasting(OVER, Instant::now());
+    let paths: Vec<&str> = lasting.iter().map(|write| write.path.as_str()).collect();
+    assert_eq!(paths, ["/api/v1/namespaces/shop/endpoints"]);
 }
 
 #[tokio::test]

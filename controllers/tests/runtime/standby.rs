@@ -74,6 +74,10 @@ struct Server {
     is_published: bool,
     /// Whether the watch of pods does not deliver it.
     lags: bool,
+    /// Whether the pod was also deleted, which its watch delivers only after the new leader's first write.
+    is_deleted: bool,
+    /// Whether the pod's Node does not exist.
+    lacks_node: bool,
     /// Affects one resource once the other replica has left.
     fault: Option<(&'static str, Fault)>,
     has_left: AtomicBool,
@@ -127,7 +131,14 @@ impl Server {
                 sleep(Duration::from_millis(100)).await;
                 Ok(Frame::data(Bytes::from(event)))
             };
-            let events = stream::once(after_takeover).take(delivers.into());
+            let deletion = stream::once(async {
+                sleep(Duration::from_secs(2)).await;
+                let event = format!("{}\n", json!({"type": "DELETED", "object": pod(false)}));
+                Ok(Frame::data(Bytes::from(event)))
+            });
+            let events = stream::once(after_takeover)
+                .take(delivers.into())
+                .chain(deletion.take((delivers && self.is_deleted).into()));
             return Response::new(UnsyncBoxBody::new(StreamBody::new(events.chain(stream::pending()))));
         }
         if has_left && query != "limit=1" {
@@ -137,6 +148,7 @@ impl Server {
             "services" => service(),
             "pods" => pod(!has_left),
             "endpointslices" => slice(!(has_left && self.is_published)),
+            _ if self.lacks_node => json!({"metadata": {"name": "other", "resourceVersion": "1"}}),
             _ => json!({"metadata": {"name": "node", "resourceVersion": "1"}}),
         };
         reply(
@@ -202,4 +214,20 @@ async fn a_new_leader_that_cannot_read_pods_does_not_publish_its_old_ones() {
     let (lists, writes) = server.take_over(120).await;
     assert_eq!(lists, ["endpointslices", "nodes", "services"]);
     assert!(writes.is_empty(), "{writes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_wait_for_its_pods_to_pass_its_own_write() {
+    let server =
+        Server { is_deleted: true, fault: Some(("pods", Fault::ListsAreThrottled)), ..Server::default() };
+    let (_, writes) = server.take_over(4).await;
+    assert_eq!(writes, [json!(false), Value::Null]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_list_of_nodes_does_not_bring_back_the_pod_of_a_deleted_node() {
+    let server =
+        Server { lacks_node: true, fault: Some(("nodes", Fault::ListsAreThrottled)), ..Server::default() };
+    let (_, writes) = server.take_over(20).await;
+    assert_eq!(writes, [Value::Null]);
 }

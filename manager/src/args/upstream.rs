@@ -6,7 +6,7 @@ use clap::{ArgAction, Args, Command, error::ErrorKind};
 
 /// The flags of kube-controller-manager that `run` does not have. `*` stands for any ending.
 const INAPPLICABLE: &str = "
-    allocate-node-cidrs allow-metric-* attach-detach-reconcile-sync-period authentication-*
+    allocate-node-cidrs allow-metric-* allow-untagged-cloud attach-detach-reconcile-sync-period authentication-*
     authorization-kubeconfig authorization-webhook-* cert-dir cidr-allocator-type client-ca-file cloud-*
     cluster-* concurrent-cron-job-syncs concurrent-daemonset-syncs concurrent-deployment-syncs
     concurrent-ephemeralvolume-syncs concurrent-gc-syncs concurrent-horizontal-pod-autoscaler-syncs
@@ -175,6 +175,7 @@ mod tests {
         "--tls-cert-file=a --client-ca-file=b --tls-private-key-file=c",
         "--tls-cert-file=a --tls-private-key-file=c"
     )]
+    #[case("--allow-untagged-cloud=true --v=2", "--v=2")]
     fn one_correction_is_enough(#[case] given: &str, #[case] corrected: &str) {
         let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
         let message = correction(&Program::command(), &arguments).unwrap();

@@ -180,8 +180,9 @@ fn record(state: &mut State, key: &Key, job: &Job, response: Answer<MetaWire>) -
         (Job::Put { new, .. }, Ok(metadata)) => {
             // The metadata comes from the response, because admission may have added to it.
             let stored = EndpointsObject::read_metadata(&metadata, &mut state.index.shared);
+            let state = state.of(key);
+            state.last_written = stored.version;
             state
-                .of(key)
                 .endpoints
                 .stored(&key.name, EndpointsObject { digest: new.digest, ready: new.ready, ..stored });
         }

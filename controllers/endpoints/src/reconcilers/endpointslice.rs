@@ -180,7 +180,9 @@ impl SliceController {
         state.synced(key);
         let service =
             state.index.service(&key.namespace, &key.name).filter(|service| service.has_slices())?;
-        let can_merge = repack(service, &state.slices(key), self.0.max_per_slice).is_some();
+        // A merge changes no endpoint, so it is not a difference.
+        let can_merge =
+            !self.0.api.is_shadow() && repack(service, &state.slices(key), self.0.max_per_slice).is_some();
         let repack_at = &mut state.of(key).repack_at;
         *repack_at = can_merge.then(|| {
             if was_repack { now + REPACK_INTERVAL } else { repack_at.unwrap_or(now + REPACK_AFTER) }
@@ -191,9 +193,8 @@ impl SliceController {
 
 impl Job {
     fn new(plan: SlicePlan, service: &Service) -> Self {
-        let SlicePlan { writes, added, removed, changed: updated, readied, unready, .. } = plan;
-        let planned =
-            Planned { added, updated, readied, unready, removed, skipped: 0, hinting: service.hinting() };
+        let SlicePlan { writes, added, removed, changed: updated, .. } = plan;
+        let planned = Planned { added, updated, removed, hinting: service.hinting(), ..Planned::default() };
         Self { writes, planned, ..Self::default() }
     }
 }

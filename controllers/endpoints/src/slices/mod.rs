@@ -147,7 +147,9 @@ impl Context {
                     Slice::read(SliceWire { metadata, ..SliceWire::default() }, &mut state.index.shared);
                 let (family, ports, endpoints) = (new.family, new.ports.clone(), Arc::clone(&new.endpoints));
                 let name = stored.name.clone();
-                state.of(key).slices.stored(&name, Arc::new(Slice { family, ports, endpoints, ..stored }));
+                let state = state.of(key);
+                state.last_written = state.last_written.max(stored.version);
+                state.slices.stored(&name, Arc::new(Slice { family, ports, endpoints, ..stored }));
             }
             // A conflict means that the name now belongs to another object.
             (SliceWrite::Delete(old), Ok(_) | Err(RequestError::NotFound(_) | RequestError::Conflict(_))) => {
