@@ -4,7 +4,7 @@
 # Usage: hack/test-real.sh [STAGE...]     (default: the first four, as in CI)
 #   ignored      the #[ignore] tests, except those of the guest and the cluster
 #   any-server   the tests that use the lab by default, on kube-apiserver instead
-#   guest        the main tests on Debian's kernel, in an emulator
+#   guest        a takeover from IPVS on Debian's kernel, in an emulator
 #   cluster      the tests on a cluster with real kubelets
 #   extended     the slow variants that those stages omit, and more seeds
 # shellcheck disable=SC2317 # `step` calls the functions.
@@ -127,7 +127,7 @@ for stage; do
             if ((${#modules[@]})); then step run --test="$binary" -- "${modules[@]}"; fi
         done
         ;;
-    guest) step guest guest::boot:: guest::ipvs::connections_survive ;;
+    guest) step guest guest::ipvs::connections_survive ;;
     cluster) step cluster ;;
     extended)
         step guest guest::

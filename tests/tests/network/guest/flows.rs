@@ -5,7 +5,10 @@ use std::{
     io::{self, ErrorKind, Read as _, Write as _},
     net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
     os::fd::OwnedFd,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Duration,
 };
@@ -80,6 +83,7 @@ pub(super) fn request(host: &str, protocol: Protocol, to: &str) -> Result<String
 /// A client that runs until its first error or lost reply, or until it is dropped.
 pub(super) struct Flow {
     name: String,
+    paused: Arc<AtomicBool>,
     replies: Arc<Mutex<Result<usize, ErrorKind>>>,
 }
 
@@ -89,11 +93,16 @@ impl Flow {
         let socket = open(host, protocol, to).expect(&name);
         exchange(&socket).expect(&name);
         let replies = Arc::new(Mutex::new(Ok(0)));
+        let paused = Arc::new(AtomicBool::new(false));
+        let is_paused = Arc::clone(&paused);
         let shared = Arc::downgrade(&replies);
         thread::spawn(move || {
             for count in 1..usize::MAX {
                 thread::sleep(INTERVAL);
                 let Some(replies) = shared.upgrade() else { break };
+                if is_paused.load(Ordering::Relaxed) {
+                    continue;
+                }
                 let result = exchange(&socket).map(|_| count).map_err(|error| error.kind());
                 *replies.lock().unwrap() = result;
                 if result.is_err() {
@@ -101,7 +110,12 @@ impl Flow {
                 }
             }
         });
-        Self { name, replies }
+        Self { name, paused, replies }
+    }
+
+    /// Sends nothing until the next call of [`failures`].
+    pub(super) fn pause(&self) {
+        self.paused.store(true, Ordering::Relaxed);
     }
 
     fn replies(&self) -> Result<usize, ErrorKind> {
@@ -112,6 +126,9 @@ impl Flow {
 /// Waits until each flow has failed or has sent another request successfully. A flow that hangs fails with `WouldBlock`.
 pub(super) async fn failures(flows: &[Flow]) -> Vec<(&str, ErrorKind)> {
     let before: Vec<usize> = flows.iter().map(|flow| flow.replies().unwrap_or(0)).collect();
+    for flow in flows {
+        flow.paused.store(false, Ordering::Relaxed);
+    }
     for (flow, before) in flows.iter().zip(before) {
         until(&flow.name, || !flow.replies().is_ok_and(|count| count < before + 2)).await;
     }

@@ -1,6 +1,6 @@
 //! Takeovers from a real kube-proxy in mode `ipvs`, on a dual-stack node.
 
-use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
+use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, WouldBlock};
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -177,11 +177,17 @@ async fn connections_survive_until_the_time_limit_and_then_none_hangs() {
     assert_eq!(failures(&flows).await, []);
 
     flows.truncate(PATHS.len() * 2);
+    // A datagram can be lost at the moment at which its virtual server is deleted.
+    flows.iter().for_each(Flow::pause);
     second.terminate().await.unwrap();
     let third = node.ours("--ipvs-drain-timeout=1s").await;
     has(&third.output(), &["before all connections have closed", DRAINED]);
-    let ended = failures(&flows).await;
-    assert!(ended.iter().all(|(_, error)| matches!(error, ConnectionReset | ConnectionAborted)), "{ended:?}");
+    for (flow, error) in failures(&flows).await {
+        let was_reset = matches!(error, ConnectionReset | ConnectionAborted);
+        // An aborted UDP socket is no longer connected, and that error has no kind of its own.
+        let cannot_send = flow.starts_with("Udp from node") && error != WouldBlock;
+        assert!(was_reset || cannot_send, "{flow}: {error}");
+    }
     assert_nothing_is_left(&foreign);
     assert_new_connections_work();
 }
