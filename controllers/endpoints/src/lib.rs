@@ -15,6 +15,7 @@
 mod compat;
 mod contested;
 mod context;
+mod deferral;
 pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;

@@ -16,11 +16,11 @@ use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
+use crate::deferral::Deferral;
 use crate::endpointslice::events::ServiceEvents;
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
 use crate::repairs::Repairs;
-use crate::slices::deferral::Deferral;
 use crate::trigger_times::{TriggerTimes, sooner};
 
 /// Everything behind the controllers' one lock.

@@ -1,6 +1,5 @@
 //! Reads and writes slices, for the EndpointSlice and the mirroring controller.
 
-pub(crate) mod deferral;
 mod order;
 mod summary;
 
