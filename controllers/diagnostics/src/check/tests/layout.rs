@@ -93,6 +93,10 @@ fn flux() -> String {
     object("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "{path: ./apps/shop/, targetNamespace: shop}")
 }
 
+fn workload(name: &str, label: &str) -> String {
+    DEPLOYMENT.replace("name: web", &format!("name: {name}")).replace("app: web", &format!("app: {label}"))
+}
+
 fn relabeled() -> String {
     DEPLOYMENT.replace("app: web", "app: v2")
 }
@@ -108,6 +112,15 @@ fn relabeled() -> String {
 )]
 #[case::a_later_workload(&[("a/a", app("web")), ("b/a", relabeled())], 1, &[])]
 #[case::a_service_between_two_workloads(&[("a/a", relabeled()), ("b/a", DEPLOYMENT.into()), ("c/a", SERVICE.into())], 1, &["Problem NoPods c/a"])]
+#[case::workloads_named_after_their_environments(
+    &[("common/a", SERVICE.into()), ("dev/a", workload("web-dev", "web")), ("prod/a", workload("web-prod", "wbe"))],
+    1, &["Problem NoPods common/a"]
+)]
+#[case::a_selector_that_chooses_an_environment(
+    &[("common/a", SERVICE.replace("web", "web-prod")), ("dev/a", workload("web-dev", "web-dev")), ("prod/a", workload("web-prod", "web-prod"))],
+    1, &[]
+)]
+#[case::capitalized_environments(&[("Dev/a", node_port("a")), ("PROD/a", node_port("b"))], 2, &[])]
 #[case::a_shared_workload(
     &[("base/a", DEPLOYMENT.into()), ("dev/a", SERVICE.into()), ("prod/a", typo(SERVICE))],
     2, &["Problem NoPods prod/a", "Note DuplicateService prod/a"]

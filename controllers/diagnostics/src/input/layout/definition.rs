@@ -5,6 +5,7 @@ use serde::Deserialize as _;
 use serde_json::Value;
 use service_allocators::pools;
 
+use super::file::{File, environment_in};
 use crate::explain::pools::PoolObjects;
 use crate::explain::profile::{Profile, Settings, text};
 use crate::explain::related::{Key, ObjectId};
@@ -106,6 +107,21 @@ fn labels(map: &Value) -> Vec<String> {
 impl Definition {
     pub(super) fn value(&self) -> Value {
         strict::parse(&self.json).unwrap_or_default()
+    }
+
+    /// What its alternatives have in common. Workloads `web-dev` in `dev/` and `web-prod` in `prod/` are alternatives,
+    /// unless their pod labels let a selector choose the environment.
+    pub(super) fn identity(&self, file: &File) -> ObjectId {
+        let mut id = self.id.clone();
+        if self.role == Role::Workload
+            && let Some(environment) = environment_in(&id.key.1)
+            && file.environment.as_deref() == Some(environment)
+            && self.links().labels.iter().all(|label| environment_in(label).is_none())
+        {
+            let words = self.id.key.1.split('-').map(|word| environment_in(word).map_or(word, |_| "*"));
+            id.key.1 = words.collect::<Vec<_>>().join("-");
+        }
+        id
     }
 
     fn local(&self, name: &str) -> Key {

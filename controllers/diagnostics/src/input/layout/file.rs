@@ -48,15 +48,20 @@ pub(super) fn assign_environments(files: &mut [File]) {
 
 fn environment(path: &[String], depth: usize) -> Option<String> {
     let name = path[depth].as_str();
-    let known = name.split(['-', '_', '.']).find_map(|word| match word {
-        "dev" | "development" => Some("dev"),
-        "stage" | "staging" | "stg" => Some("staging"),
-        "prd" | "prod" | "production" => Some("prod"),
-        "qa" | "uat" => Some(word),
-        _ => None,
-    });
     let is_listed = (1..path.len() - 1).contains(&depth)
         && PARENTS.contains(&path[depth - 1].as_str())
         && !matches!(name, "base" | "common" | "shared");
-    known.or(is_listed.then_some(name)).map(ToOwned::to_owned)
+    environment_in(name).or(is_listed.then_some(name)).map(ToOwned::to_owned)
+}
+
+/// The first well-known environment among the words of a name.
+pub(super) fn environment_in(name: &str) -> Option<&'static str> {
+    name.to_lowercase().split(['-', '_', '.', '=']).find_map(|word| match word {
+        "dev" | "development" => Some("dev"),
+        "stage" | "staging" | "stg" => Some("staging"),
+        "prd" | "prod" | "production" => Some("prod"),
+        "qa" => Some("qa"),
+        "uat" => Some("uat"),
+        _ => None,
+    })
 }

@@ -182,7 +182,7 @@ impl Layout {
                 return position;
             }
             // A manifest is applied on top of a stored object, so it is no alternative to it.
-            *first.entry((&own.id, own.is_stored)).or_insert_with(|| {
+            *first.entry((own.identity(&self.files[own.file]), own.is_stored)).or_insert_with(|| {
                 // Services of different types that expose the same pods on the same node port are variants of one.
                 let value = if own.role == Role::Service { own.value() } else { Value::Null };
                 let spec = &value["spec"];
