@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{Namespace, NodeAddress, NodeSpec, Service};
+use k8s_openapi::api::core::v1::{Namespace, NodeAddress, NodeSpec, Service, Taint};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
@@ -67,10 +67,16 @@ struct NodeInfo {
 }
 
 impl Node {
-    /// Whether it is neither cordoned nor tainted by Kubernetes itself, as an unready node is.
+    /// Whether it is neither cordoned nor tainted by Kubernetes itself, as unready nodes and control plane nodes are.
     pub(crate) fn is_schedulable(&self) -> bool {
-        self.spec.unschedulable != Some(true)
-            && !self.spec.taints.iter().flatten().any(|taint| taint.key.starts_with("node.kubernetes.io/"))
+        let repels = |taint: &Taint| {
+            taint.effect != "PreferNoSchedule"
+                && matches!(
+                    taint.key.split_once('/'),
+                    Some(("node.kubernetes.io" | "node-role.kubernetes.io", _))
+                )
+        };
+        self.spec.unschedulable != Some(true) && !self.spec.taints.iter().flatten().any(repels)
     }
 
     /// Whether it is a node of the lab.

@@ -37,17 +37,19 @@ impl Scheduler {
         owner.and_then(|owner| owner.split_once(' ')).unwrap_or(("Pod", ""))
     }
 
-    /// Marks the pods that have to leave a drained or deleted node as terminating, and returns them as they were.
-    pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str) -> Pods {
-        let is_lost = !snapshot.index.nodes.contains_key(node);
-        let evicted = current(snapshot, |key, pod| {
+    /// Marks the pods that have to leave a drained or lost node as terminating, and returns the models for their replacements.
+    pub(super) fn evict(&self, snapshot: &mut Snapshot, node: &str, is_lost: bool) -> Pods {
+        let is_healthy = snapshot.index.nodes.get(node).is_some_and(|node| node.ready);
+        let mut evicted = current(snapshot, |key, pod| {
             // A Node owns its static pods.
             pod.node.as_deref() == Some(node)
                 && (is_lost || !matches!(self.owner(snapshot, key).0, "DaemonSet" | "Node"))
         });
         report_outages(snapshot, node, &evicted);
-        for ((namespace, _), (pod, labels)) in &evicted {
+        for ((namespace, _), (pod, labels)) in &mut evicted {
             put(snapshot, namespace, Pod { terminating: true, ..pod.clone() }, labels);
+            // A pod that fails on a healthy node would fail on the next one too.
+            pod.ready |= !is_healthy || pod.terminating;
         }
         evicted
     }
@@ -108,7 +110,6 @@ impl Scheduler {
             uid: format!("sim-pod-{number}").as_str().into(),
             node: Some(Arc::clone(node)),
             ips: model.ips.iter().map(|ip| pod_address(number, ip.is_ipv6() == Some(true)).into()).collect(),
-            ready: true,
             terminating: false,
             ..model.clone()
         }

@@ -39,16 +39,16 @@ pub(super) fn run(edit: &Edit, world: &mut World<'_>) -> Result<(), String> {
         }
         Edit::Drain(name) => {
             world.scheduler.drained.insert(name.as_str().into());
-            let evicted = world.scheduler.evict(snapshot, name);
+            let evicted = world.scheduler.evict(snapshot, name, false);
             world.step(&format!("node {name} drained: its pods terminate"), Manifests::default());
             world.scheduler.replace(&mut world.snapshot, evicted);
             format!("node {name} drained: its pods are rescheduled")
         }
         Edit::NodeGone(name) => {
+            let evicted = world.scheduler.evict(snapshot, name, true);
             snapshot.index.delete_node(name);
             snapshot.related.pools.nodes.remove(name);
             world.scheduler.drained.remove(name.as_str());
-            let evicted = world.scheduler.evict(snapshot, name);
             world.scheduler.replace(snapshot, evicted);
             format!("node {name} lost: its pods are rescheduled")
         }

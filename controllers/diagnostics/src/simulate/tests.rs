@@ -190,3 +190,39 @@ fn each_edit_starts_from_the_current_pods_and_nodes(
     nodes.sort_unstable();
     assert_eq!(nodes.join(" "), expected);
 }
+
+fn ready_at_the_end(simulator: Simulator) -> usize {
+    let (_, world) = simulator.simulate(&Asked::default(), 0, &|| {});
+    ready_pods(&world.snapshot, &("demo".into(), "web".into())).len()
+}
+
+#[rstest]
+#[case("NoSchedule", 0)]
+#[case("PreferNoSchedule", 6)]
+fn a_control_plane_taint_keeps_replacements_away(#[case] effect: &str, #[case] ready: usize) {
+    let mut simulator = cluster(&["node.n1=drained", "node.n2=gone", "node.n3=drained"]);
+    let mut last = node("n4", "z1", 4000);
+    last["spec"] = json!({"taints": [{"key": "node-role.kubernetes.io/control-plane", "effect": effect}]});
+    add(&mut simulator, "", "Node", &last);
+    assert_eq!(ready_at_the_end(simulator), ready);
+}
+
+#[rstest]
+#[case("True", 6)]
+#[case("Unknown", 7)]
+fn an_unready_pod_recovers_only_by_leaving_an_unready_node(
+    #[case] node_status: &str,
+    #[case] ready: usize,
+    #[values("node.n4=drained", "node.n4=gone")] edit: &str,
+) {
+    let mut simulator = cluster(&[edit]);
+    let mut host = node("n4", "z1", 4000);
+    host["status"]["conditions"] = json!([{"type": "Ready", "status": node_status}]);
+    add(&mut simulator, "", "Node", &host);
+    let mut pod = json!({"metadata": {"namespace": "demo", "labels": {"app": "web"}, "ownerReferences": [
+        {"kind": "ReplicaSet", "name": "web", "uid": "rs", "apiVersion": "apps/v1", "controller": true}]}});
+    place(&mut pod, "unready", "n4", 200, &[false]);
+    pod["status"]["conditions"] = json!([]);
+    add(&mut simulator, "", "Pod", &pod);
+    assert_eq!(ready_at_the_end(simulator), ready);
+}
