@@ -182,6 +182,11 @@ impl Pods {
         })?
     }
 
+    /// Whether the pod runs, and has no container with this name.
+    pub(crate) fn lacks_container(&self, namespace: &str, name: &str, container: &str) -> bool {
+        self.of(namespace, name, |pod| pod.container(container).is_none()).unwrap_or_default()
+    }
+
     /// Calls `read` with a pod's container, or with its first one if the name is empty.
     pub(crate) fn with_container<T>(
         &self,

@@ -27,6 +27,8 @@ const NO_TERMINAL: &str = "the lab has no terminals; omit -t and run one command
     kubectl exec POD -- curl -s http://SERVICE/";
 const NOTHING_RUNS: &str = "the lab runs neither images nor interactive shells, so there is nothing to attach to; create a pod with \
     \"kubectl run POD --image=busybox\", then use: kubectl exec POD -- curl -s http://SERVICE/";
+const UNKNOWN_CONTAINER: &str = "the pod has no such container, or it is an ephemeral one, which the lab does not run; \
+    use: kubectl exec POD -- curl -s http://SERVICE/";
 
 impl Pods {
     /// Rejects an attach request that would leave the client waiting forever, and returns the reason.
@@ -35,10 +37,11 @@ impl Pods {
         self.with_container(pod, container, |container| {
             let reason = match container.workload {
                 Workload::Nothing => NOTHING_RUNS,
+                Workload::Servers if container.stdin_once => NOTHING_RUNS,
                 Workload::Command | Workload::Servers => tty.then_some(NO_TERMINAL)?,
             };
             // After a failed attach, `kubectl run -i` prints the log and waits for the container to terminate.
-            if container.stdin_once && container.workload != Workload::Command {
+            if container.stdin_once {
                 log.write(reason.to_owned());
                 self.report_not_started(pod, &container.name);
             }
@@ -64,6 +67,7 @@ impl PodServer for Pods {
             let log = pods.log(&namespace, &name);
             let tty = query.flag("tty");
             let rejection = match verb {
+                _ if pods.lacks_container(&namespace, &name, container) => Some(UNKNOWN_CONTAINER),
                 PodVerb::Exec => tty.then_some(NO_TERMINAL),
                 PodVerb::Attach => pods.reject_attach((&namespace, &name), container, tty),
                 PodVerb::PortForward | PodVerb::Proxy | PodVerb::Log => None,

@@ -121,6 +121,8 @@ async fn a_container_keeps_its_files_and_processes_until_it_terminates() {
     create_pod(&lab, "other", json!({"image": "nginx"})).await;
     has(&lab.refused(&format!("exec other -- ls {dir}"), "").await, &["No such file"]);
 
+    has(&lab.refused("exec other -- absent-program", "").await, &["absent-program: No such file"]);
+
     lab.ok(&format!("exec web -- rm {dir}/ready")).await;
     until_status(&lab, "web", "ready", "false").await;
     fs::write(scratch.path().join("source"), "copied").unwrap();
@@ -173,6 +175,10 @@ async fn interactive_sessions_fail_with_an_alternative() {
     for line in [
         "exec -it client -- sh",
         "attach client",
+        "debug -it client --image=busybox",
+        "exec client -c absent -- true",
+        "run -i --rm --restart=Never server --image=nginx --port=80 -- bash",
+        "run -it --rm --restart=Never command --image=busybox -- sleep 600",
         "run -it --rm --restart=Never shell --image=busybox",
         "run -it --rm --restart=Never named --image=busybox sh",
         "run -i --rm --restart=Never curl --image=curlimages/curl -- curl http://web/",

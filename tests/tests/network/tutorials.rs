@@ -145,9 +145,8 @@ async fn a_service_can_be_debugged_layer_by_layer() {
     assert_eq!(exec(&lab, "client", &format!("wget -T2 -qO- {pod}:9376")).await, "names\n");
     lab.ok("expose pod names --port=80 --target-port=9376").await;
     let ip = field(&lab, "service names", ".spec.clusterIP").await;
-    // Only `grep` decides, because BusyBox's nslookup fails if any search domain lacks the name.
-    for name in ["names", "names.default.svc.cluster.local"] {
-        exec(&lab, "client", &format!("sh -c 'nslookup {name} | grep -F {ip}'")).await;
+    for name in ["names", "names.default", "names.default.svc.cluster.local"] {
+        has(&exec(&lab, "client", &format!("nslookup {name}")).await, &[&ip]);
     }
     assert_eq!(exec(&lab, "client", "wget -T2 -qO- names.default").await, "names\n");
     assert_eq!(exec(&lab, "names", &format!("curl -s -m2 {ip}")).await, "names\n", "hairpin traffic");

@@ -92,7 +92,7 @@ async fn work(job: Job, input: Input, outputs: Outputs) -> Value {
         Job::Command(place, wanted) => {
             let status = match sandbox::spawn(*place, command(&wanted)).await {
                 Ok(child) => attend(child, input, outputs.clone()).await,
-                Err(error) => failure(&format!("command not started: {error}"), None),
+                Err(error) => failure(&format!("command not started: {}: {error}", wanted.program), None),
             };
             if let Some(hint) = wanted.hint.filter(|_| status != succeeded()) {
                 let _ = outputs.send((Output::Stderr, hint.into_bytes())).await;

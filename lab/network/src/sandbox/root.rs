@@ -137,10 +137,12 @@ fn add_programs(root: &Path, image: &str) -> io::Result<()> {
     if name_of_image(image) == BUSYBOX {
         link(&ours, wget::NAME)?;
     }
+    // Since version 1.29, the applet does not search for a name with a dot, such as `kubernetes.default`.
+    link(&ours, nslookup::NAME)?;
     if let Some((busybox, names)) = APPLETS.get_or_init(find_busybox) {
         names.iter().try_for_each(|name| link(busybox, name))?;
     }
-    link(&ours, nslookup::NAME)
+    Ok(())
 }
 
 /// The host's busybox and the names of its applets.

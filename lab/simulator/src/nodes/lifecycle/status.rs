@@ -40,6 +40,9 @@ pub(super) fn render(pod: &Value, members: &Members<'_>, place: &Place<'_>, now:
     if !init.is_empty() {
         status["initContainerStatuses"] = json!(init);
     }
+    if let Some(containers) = pod["spec"]["ephemeralContainers"].as_array().filter(|all| !all.is_empty()) {
+        status["ephemeralContainerStatuses"] = containers.iter().map(ephemeral_status).collect();
+    }
     if let Some((reason, message)) = &members.ended_for {
         (status["reason"], status["message"]) = (json!(reason), json!(message));
     }
@@ -206,4 +209,13 @@ impl Members<'_> {
     fn has_init(&self) -> bool {
         self.all.iter().any(|member| member.role != Role::Main)
     }
+}
+
+/// Reports a failed start, because `kubectl debug` waits until its container runs or has terminated.
+fn ephemeral_status(container: &Value) -> Value {
+    json!({
+        "name": container["name"], "image": container["image"], "imageID": "", "ready": false, "restartCount": 0, "lastState": {},
+        "state": {"terminated": {"exitCode": 128, "reason": "StartError", "startedAt": null, "finishedAt": null,
+            "message": "the lab does not run ephemeral containers"}},
+    })
 }
