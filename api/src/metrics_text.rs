@@ -2,9 +2,24 @@
 
 /// Suffixes of upstream's counters that lack `_total`.
 const WITHOUT_TOTAL: [&str; 2] = ["_controller_changes", "_controller_syncs"];
+/// Upstream has added `_total` to this counter, and serves it under both names.
+const RENAMED: &str = "endpoint_slice_controller_changes";
 
 /// Converts a whole scrape, giving counters their upstream names.
 pub fn plain(open: &str) -> String {
+    let text = convert(open);
+    let renamed = text.lines().filter(|line| family_of(line) == Some(RENAMED));
+    let copy: String =
+        renamed.map(|line| line.replacen(RENAMED, &format!("{RENAMED}_total"), 1) + "\n").collect();
+    text + copy.as_str()
+}
+
+/// The name in a comment or a sample.
+fn family_of(line: &str) -> Option<&str> {
+    line.trim_start_matches("# HELP ").trim_start_matches("# TYPE ").split([' ', '{']).next()
+}
+
+fn convert(open: &str) -> String {
     let mut text = String::with_capacity(open.len());
     let mut put = |parts: &[&str]| {
         for part in parts {
@@ -58,7 +73,8 @@ mod tests {
             plain(open),
             "# HELP endpoint_slice_controller_changes Writes.\n# TYPE endpoint_slice_controller_changes counter\nendpoint_slice_controller_changes{operation=\"create\"} 3\n\
             # HELP workqueue_adds_total Keys.\n# TYPE workqueue_adds_total counter\nworkqueue_adds_total{name=\"endpoint\"} 4\n\
-            # HELP workqueue_depth Keys.\n# TYPE workqueue_depth gauge\nworkqueue_depth{name=\"a_total\"} 1\n"
+            # HELP workqueue_depth Keys.\n# TYPE workqueue_depth gauge\nworkqueue_depth{name=\"a_total\"} 1\n\
+            # HELP endpoint_slice_controller_changes_total Writes.\n# TYPE endpoint_slice_controller_changes_total counter\nendpoint_slice_controller_changes_total{operation=\"create\"} 3\n"
         );
     }
 }
