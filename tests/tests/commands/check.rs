@@ -101,7 +101,7 @@ const ESCAPE: [&str; 2] = ["selector: {app: web}", "selector: {app: \"\\e[31mred
 #[case("explain node-port 30080", NO_SERVICE, 0, "Unknown: the input has no Services.")]
 #[case("explain ip 10.0.0.1 -o json", UNCHANGED, 0, "\"holding\": \"Unknown\"")]
 #[case("explain web", TYPO, 0, "Verdict: broken (NoPods)")]
-#[case("ranges", ["apps/v1\nkind: Deployment", "service-control-plane.io/v1alpha1\nkind: NODEPORTRANGE"], 0, "Did you mean kind NodePortRange")]
+#[case("ranges", ["apps/v1\nkind: Deployment", "service-control-plane.io/v1alpha1\nkind: NODEPORTRANGE"], 0, "Did you mean kind NodePortRange with apiVersion service-control-plane.io/v1alpha1?\n")]
 #[case("simulate -n shop", UNCHANGED, 0, "Create EndpointSlice shop/web-")]
 #[case("simulate", TYPO, 0, "Problem NoPods")]
 #[case("simulate --fail-on problem", TYPO, 1, "Problem NoPods")]

@@ -111,10 +111,14 @@ fn sentences(full: &FullReport) -> Vec<String> {
         }
     }
     for pool in &report.pools {
-        lines.extend(pool.faults.iter().map(|fault| format!("ServicePool {}: {fault}.", pool.name)));
+        lines.extend(
+            pool.faults.iter().map(|fault| punctuated(format!("ServicePool {}: {fault}", pool.name))),
+        );
     }
     for pool in &full.load_balancer_pools {
-        lines.extend(pool.faults.iter().map(|fault| format!("{} {}: {fault}.", pool.kind, pool.name)));
+        lines.extend(
+            pool.faults.iter().map(|fault| punctuated(format!("{} {}: {fault}", pool.kind, pool.name))),
+        );
     }
     for found in &full.violations.first {
         let label = if found.fallback { "Fallback" } else { "Violation" };
@@ -130,15 +134,19 @@ fn sentences(full: &FullReport) -> Vec<String> {
         lines.extend(effects(outlook, full.knows("Service")));
         lines.extend(outlook.clashes.iter().map(|clash| format!("{} {clash}.", outlook.range)));
     }
-    lines.extend(report.notes.iter().map(|note| format!("Note: {note}.")));
+    lines.extend(report.notes.iter().map(|note| punctuated(format!("Note: {note}"))));
     lines
+}
+
+/// Adds a period, unless the text ends with a question.
+fn punctuated(text: String) -> String {
+    if text.ends_with('?') { text } else { text + "." }
 }
 
 fn effects(outlook: &Outlook, knows_services: bool) -> Vec<String> {
     let range = &outlook.range;
     if let Some(fault) = &outlook.fault {
-        let end = if fault.ends_with('?') { "" } else { "." };
-        return vec![format!("{range} is not a valid range: {fault}{end}")];
+        return vec![punctuated(format!("{range} is not a valid range: {fault}"))];
     }
     if !knows_services {
         return vec![format!("With {range}: the effect on Services is unknown.")];
