@@ -330,14 +330,11 @@ impl CheckReport {
 
 fn unknown(snapshot: &Snapshot, without_pods: usize, only_manifests: bool) -> Vec<Unknown> {
     let mut unknown = Vec::new();
-    let why_not =
-        |kind: Kind| snapshot.missing().find(|(missing, _)| *missing == kind).map(|(_, why)| why.to_owned());
     if without_pods > 0 {
-        let why = why_not(Kind::Pod).filter(|_| snapshot.of_server);
-        let why = why.unwrap_or_else(|| {
-            format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"))
-        });
-        unknown.push(Unknown::of_kind(Kind::Pod, &why));
+        let denied = snapshot.missing().find(|(kind, _)| *kind == Kind::Pod && snapshot.of_server);
+        let absent =
+            format!("the input has no pods or workload manifests for {}", counted(without_pods, "Service"));
+        unknown.push(Unknown::of_kind(Kind::Pod, denied.map_or(absent.as_str(), |(_, why)| why)));
     }
     if only_manifests && !snapshot.of_server {
         unknown.push(Unknown {

@@ -1,20 +1,14 @@
 //! Which values a Service has.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::pools::Value;
 use service_api::service::{cluster_ips, ports, spec_of};
 
-/// Whether a Service has an address as a cluster IP.
-pub(super) fn has_address(service: &Service, ip: IpAddr) -> bool {
-    values(service).contains(&Value::Address(ip))
-}
-
-/// Whether a Service has a node port, of its ports or for its health check.
-pub(super) fn has_port(service: &Service, port: u16) -> bool {
-    values(service).contains(&Value::Port(port))
+/// Whether a Service has a cluster IP or node port, including that of its health check.
+pub(super) fn has(service: &Service, value: Value) -> bool {
+    values(service).contains(&value)
 }
 
 /// The cluster IPs and node ports of a Service.

@@ -10,7 +10,7 @@ use service_allocators::{ClusterFamilies, Family, Ledger, NodePortRange, Service
 use service_api::crds::{Role, nodeport};
 use service_api::service::{cluster_ips, ports, spec_of};
 
-use super::claims::{has_address, has_port};
+use super::claims;
 use super::kind::Kind;
 use super::report::{AddressFacts, LedgerFacts, Origin, PortFacts};
 use super::snapshot::Snapshot;
@@ -64,14 +64,14 @@ impl<'a> Origins<'a> {
         let pool = self.pools.pool_of(Value::Address(ip)).map(ToOwned::to_owned);
         let ledger = self.snapshot.addresses.get(&ip).map(|object| {
             let parent = &object.spec.parent_ref;
-            let text = |field: &Option<String>| field.clone().unwrap_or_default();
-            let key = (text(&parent.namespace), parent.name.clone());
+            let key = (parent.namespace.clone().unwrap_or_default(), parent.name.clone());
+            let service = self.snapshot.services.get(&key);
             LedgerFacts {
                 kind: Kind::IpAddress.name(),
                 name: object.metadata.name.clone().unwrap_or_default(),
                 holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
                 created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
-                agrees: self.snapshot.services.get(&key).is_some_and(|service| has_address(service, ip)),
+                agrees: service.is_some_and(|own| claims::has(own, Value::Address(ip))),
             }
         });
         let (range, span) =
@@ -168,7 +168,7 @@ impl<'a> Origins<'a> {
             name: name.clone(),
             holder: format!("{}/{}/{}", parent.resource, key.0, key.1),
             created: object.metadata.creation_timestamp.as_ref().map(|time| time.0.to_string()),
-            agrees: self.snapshot.services.get(&key).is_some_and(|service| has_port(service, port)),
+            agrees: self.snapshot.services.get(&key).is_some_and(|own| claims::has(own, Value::Port(port))),
         })
     }
 

@@ -1,7 +1,6 @@
 //! Explains an address, a node port or a ServiceCIDR: its holder, and how to free it.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Service;
 use service_allocators::NodePortRange;
@@ -12,7 +11,7 @@ use service_api::crds::Role;
 use service_api::service::{ports, spec_of};
 
 use super::Question;
-use super::claims::{has_address, has_port};
+use super::claims;
 use super::findings::balancers::Balancers;
 use super::kind::Kind;
 use super::origin::Origins;
@@ -49,7 +48,7 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
         let all = snapshot.services.iter().filter(move |(_, service)| role(service, ip));
         all.map(|((namespace, name), _)| format!("{namespace}/{name}")).collect::<Vec<_>>()
     };
-    let holders = having(has_address);
+    let holders = having(|service, address| claims::has(service, Value::Address(address)));
     let pods = snapshot.pods_with(ip);
     let (holding, message, frees) =
         held(snapshot, &origin, &holders, "IPAddress", "cluster IP", &|service| {
@@ -88,11 +87,9 @@ pub fn address(snapshot: &Snapshot, ip: IpAddr) -> AddressExplanation {
             let advice = "Choose another address. `ranges` lists the ServiceCIDRs.";
             (Holding::Unavailable, format!("cannot be allocated: {}", origin.message), advice.to_owned())
         }
-        Holding::Free => (
-            holding,
-            format!("not used by any Service; {}", origin.message),
-            "This address is free. Request it with spec.clusterIP.".to_owned(),
-        ),
+        Holding::Free => {
+            (holding, message, "This address is free. Request it with spec.clusterIP.".to_owned())
+        }
         _ => (holding, message, frees),
     };
     if is_unused
@@ -236,7 +233,7 @@ fn held(
     };
     let recorded = origin.ledger.as_ref();
     match (holders, recorded) {
-        ([], None) => (Holding::Free, String::new(), String::new()),
+        ([], None) => (Holding::Free, format!("not used by any Service; {}", origin.message), String::new()),
         ([], Some(facts)) if !snapshot.knows(Kind::Service) => (
             Holding::Held,
             format!("allocated to {} according to {object} {}", facts.holder, facts.name),
@@ -288,7 +285,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
     let range_unknown = origins.is_widened() && origin.span.is_none();
     let mut unknown = unknown(snapshot, "", &port.to_string());
     let role = origins.port_range(port).map(|(_, _, role, _)| role);
-    let having = snapshot.services.iter().filter(|(_, service)| has_port(service, port));
+    let having = snapshot.services.iter().filter(|(_, service)| claims::has(service, Value::Port(port)));
     let holders: Vec<(String, &Service)> =
         having.map(|((namespace, name), service)| (format!("{namespace}/{name}"), service)).collect();
     let names: Vec<String> = holders.iter().map(|(name, _)| name.clone()).collect();
@@ -310,7 +307,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
                 why,
                 means: "see kube-apiserver's --service-node-port-range",
             });
-            (holding, format!("not used by any Service; {}", origin.message), String::new())
+            (holding, message, String::new())
         }
         (Holding::Free, None | Some(Role::Excluded)) => (
             Holding::Unavailable,
@@ -319,7 +316,7 @@ pub fn node_port(snapshot: &Snapshot, port: u16) -> NodePortExplanation {
         ),
         (Holding::Free, Some(_)) => (
             holding,
-            format!("not used by any Service; {}", origin.message),
+            message,
             format!("This port is free. Request it with spec.ports[].nodePort. {LEAKED_PORT}"),
         ),
         _ => (holding, message, frees),
@@ -403,7 +400,7 @@ pub fn cidr(snapshot: &Snapshot, name: &str, question: &Question) -> Option<Cidr
             (format!("Terminating. Addresses still in use: {count}."), free_of(&blockers))
         }
         (Some(_), Hold::Notice(left)) => (
-            format!("Terminating. The grace period ends in {} s.", left.max(&Duration::ZERO).as_secs()),
+            format!("Terminating. The grace period ends in {} s.", left.as_secs()),
             "It will be removed automatically.".to_owned(),
         ),
         (Some(_), Hold::Free) => {

@@ -263,15 +263,13 @@ impl Input {
             }
             // An edited dump may have nulls, which kubectl accepts.
             return self.snapshot.add(kind, object.json).or_else(|error| {
-                let mut value: Value = serde_json::from_slice(object.json)?;
-                strict::drop_nulls(&mut value);
+                let value = strict::parse(object.json)?;
                 let is_read =
                     value["metadata"]["name"].is_string() && self.read_stored(kind, &value, false).is_ok();
                 if is_read { Ok(()) } else { Err(error) }
             });
         }
-        let mut value: Value = serde_json::from_slice(object.json)?;
-        strict::drop_nulls(&mut value);
+        let mut value = strict::parse(object.json)?;
         let id = self.locate(object, &value);
         if kind == Kind::Service && value["spec"]["selector"]["matchLabels"].is_object() {
             return Err(Error::custom(

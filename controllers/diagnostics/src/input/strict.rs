@@ -49,10 +49,7 @@ pub(super) fn misspelled_kind(group: &str, kind: &str) -> Option<String> {
     // Old clusters served workloads and Ingresses from `extensions`.
     let right_group = group == version.split_once('/').map_or("", |(group, _)| group)
         || (group == "extensions" && version != "v1");
-    (name != kind || !right_group).then(|| {
-        let group = if group.is_empty() { "core" } else { group };
-        format!("The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {version}?")
-    })
+    (name != kind || !right_group).then(|| did_you_mean(group, kind, name, version))
 }
 
 /// A message for a kind that our API group does not have, or if the kind or its group is a near miss of a custom
@@ -65,12 +62,15 @@ pub fn misspelled_custom_kind(group: &str, kind: &str) -> Option<String> {
     let distance = |name: &str| strsim::osa_distance(&name.to_lowercase(), &kind.to_lowercase());
     let (name, own_group, version) = candidates.min_by_key(|(name, ..)| distance(name))?;
     let is_meant = group == crds::GROUP || distance(name) <= 1;
-    (is_meant && (name, own_group) != (kind, group)).then(|| {
-        let group = if group.is_empty() { "core" } else { group };
-        format!(
-            "The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {own_group}/{version}?"
-        )
-    })
+    (is_meant && (name, own_group) != (kind, group))
+        .then(|| did_you_mean(group, kind, name, &format!("{own_group}/{version}")))
+}
+
+fn did_you_mean(group: &str, kind: &str, name: &str, version: &str) -> String {
+    let group = if group.is_empty() { "core" } else { group };
+    format!(
+        "The {group} API group has no kind \"{kind}\". Did you mean kind {name} with apiVersion {version}?"
+    )
 }
 
 /// Whether a document of the kind Service is for another tool. It is assumed to be `v1` if it has no `apiVersion`.

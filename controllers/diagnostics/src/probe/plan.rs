@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{self as core, Service, ServicePort, ServiceSpec, Toleration};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use service_allocators::load_balancer::ingress;
 use service_api::names::dns_subdomain;
 use service_api::service::{cluster_ips, families, ports, protocol, spec_of, type_of};
 
@@ -366,10 +367,8 @@ impl Plan {
 
     fn choose_external(&mut self, index: usize) -> Vec<Target> {
         let route = &self.routes[index];
-        let ingress =
-            self.service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
         let balancers =
-            ingress.into_iter().flatten().filter_map(|entry| entry.ip.as_ref().or(entry.hostname.as_ref()));
+            ingress(&self.service).iter().filter_map(|entry| entry.ip.as_ref().or(entry.hostname.as_ref()));
         let external_ips = self.spec().external_ips.iter().flatten().map(|ip| (TargetKind::ExternalIP, ip));
         let is_primary = families(self.spec()).first().is_some_and(|family| (family == "IPv6") == route.ipv6);
         let mut chosen: Vec<Target> = (balancers

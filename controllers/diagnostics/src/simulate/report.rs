@@ -38,7 +38,7 @@ pub struct Step {
 }
 
 /// A write.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Write {
     /// `Create`, `Update` or `Delete`.

@@ -17,14 +17,10 @@ pub(super) fn allocation(snapshot: &Snapshot, (namespace, name): &Key, value: Va
     Write {
         verb: "Create",
         kind: kind.name(),
-        namespace: String::new(),
         name: value.to_string(),
         service: format!("{namespace}/{name}"),
         message: format!("{how} {what} for {namespace}/{name}"),
-        lines: Vec::new(),
-        bytes: 0,
-        event_bytes: 0,
-        nodes: 0,
+        ..Write::default()
     }
 }
 

@@ -109,21 +109,19 @@ pub(crate) fn of_slice(snapshot: &Snapshot, key: &Key) -> Vec<Finding> {
     let latest = |reasons: &[&str]| latest(snapshot, key, slice, reasons);
     let quoted =
         |event: &EventFacts| format!("EndpointSlice {name}, as of {}: {}.", event.time, event.message);
+    let not_probed = |reason: &str| {
+        latest(&[reason, "HealthCheckResumed"]).map(|event| Code::EndpointNotProbed.warning(quoted(event)))
+    };
 
     let mut found = unchecked_copies(snapshot, key, slice);
     if refused.is_empty() {
-        let event = latest(&["HealthCheckAddressNotAllowed", "HealthCheckResumed"]);
-        found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
+        found.extend(not_probed("HealthCheckAddressNotAllowed"));
     } else {
         found
             .push(Code::EndpointNotProbed.warning(format!("EndpointSlice {name}: never probed: {refused}.")));
     }
-    let event = latest(&["HealthCheckLimited", "HealthCheckResumed"]);
-    found.extend(event.map(|event| Code::EndpointNotProbed.warning(quoted(event))));
-    let event = latest(&["HealthCheckImpossible", "HealthCheckResumed"]);
-    found.extend(
-        event.map(|event| Code::EndpointNotProbed.warning(quoted(event)).with_fix(Fix::HealthControllerPod)),
-    );
+    found.extend(not_probed("HealthCheckLimited"));
+    found.extend(not_probed("HealthCheckImpossible").map(|own| own.with_fix(Fix::HealthControllerPod)));
     let has_unready =
         endpoints().any(|one| one.conditions.as_ref().is_some_and(|own| own.ready == Some(false)));
     match latest(&["EndpointUnhealthy", "AllEndpointsUnhealthy", "EndpointsHealthy"]) {

@@ -343,8 +343,8 @@ impl Snapshot {
             self.index.apply_service(&wire);
             // The Service's history is also the history of its addresses and node ports.
             let told = match self.subject {
-                Subject::Address(ip) => claims::has_address(&object, ip).then(|| ip.to_string()),
-                Subject::NodePort(port) => claims::has_port(&object, port).then(|| port.to_string()),
+                Subject::Address(ip) => claims::has(&object, Value::Address(ip)).then(|| ip.to_string()),
+                Subject::NodePort(port) => claims::has(&object, Value::Port(port)).then(|| port.to_string()),
                 _ => None,
             };
             if let Some(told) = told {

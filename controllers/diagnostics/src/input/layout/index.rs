@@ -156,7 +156,7 @@ impl<'a> Index<'a> {
                             // The addresses in a ConfigMap are those of the workload that reads it.
                             Name::ConfigMap(_) => pending.push(to),
                             Name::Pods(_) | Name::Service(_) | Name::AnyService(_) => {
-                                hints.extend(self.surroundings(to))
+                                hints.extend(self.surroundings(to));
                             }
                             _ => {}
                         }
