@@ -45,7 +45,7 @@ pub(crate) async fn all(client: &Client, run: &Arc<Run>) {
     tracing::error!(%error, "a watch of the web UI panicked (this is a bug); its tables are no longer updated");
     for kind in Kind::ALL {
         run.change(|tables| {
-            tables.set_state(kind, State::Failing("a watch panicked; see the log".to_owned()))
+            tables.set_state(kind, State::Failing("a watch panicked; see the log".to_owned()));
         });
     }
     std::future::pending::<()>().await;

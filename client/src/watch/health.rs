@@ -219,7 +219,7 @@ impl Tracker {
         let missing = format!("the API server does not serve {name} ({group}/{version})");
         match kind.if_not_served().filter(|_| watch == kind.resource()) {
             Some((effect, remedy)) if is_expected => {
-                tracing::info!(watch, "{missing}, so {effect}; {remedy}")
+                tracing::info!(watch, "{missing}, so {effect}; {remedy}");
             }
             Some((effect, remedy)) => tracing::warn!(watch, "{missing}, so {effect}; {remedy}"),
             // A load balancer needs only one kind of pool.

@@ -118,7 +118,7 @@ impl EndpointControllers {
                         state.relists.list_begins(kind);
                     }
                     WatchEvent::Seen(Lenient { read: Read::Whole(object), .. }) => {
-                        is_restored |= apply(state, *object)
+                        is_restored |= apply(state, *object);
                     }
                     WatchEvent::Seen(object) => {
                         let object = object.identity();

@@ -70,7 +70,7 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
         match run.try_get_matches_from_mut(["run", flag.as_str()]).map_err(|error| error.kind()) {
             Ok(_) | Err(ErrorKind::MissingRequiredArgument) => keep(&mut kept, flag, &run),
             Err(ErrorKind::UnknownArgument) if is_inapplicable(name(&flag)) => {
-                inapplicable.push(format!("'{}'", name(&flag)))
+                inapplicable.push(format!("'{}'", name(&flag)));
             }
             Err(_) => invalid.push(format!("'{}'", name(&flag))),
         }

@@ -141,7 +141,7 @@ fn start_hint(error: &BuildError) -> String {
 
 /// Runs a command to its end.
 pub async fn run(command: Command) -> Result<(), CommandError> {
-    run_with(command, AddedFlags::default()).await
+    Box::pin(run_with(command, AddedFlags::default())).await
 }
 
 pub(crate) async fn run_with(command: Command, flags: AddedFlags) -> Result<(), CommandError> {

@@ -151,7 +151,7 @@ fn apply(endpoints: &mut Vec<Endpoint>, write: &Value) {
     for line in each(&write["lines"]).map(text) {
         match line.split([' ', ',']).collect::<Vec<_>>()[..] {
             ["+", address, _, "on", node, ..] => {
-                endpoints.push((service.clone(), address.into(), node.into()))
+                endpoints.push((service.clone(), address.into(), node.into()));
             }
             ["-", address, ..] => {
                 let position = endpoints.iter().position(|own| own.0 == service && own.1 == address);

@@ -30,7 +30,7 @@ pub(super) enum Batch {
     /// All objects of `-f`, as they were read.
     Whole(Box<Input>),
     /// Some objects, and the definitions that they refer to.
-    Part(Set),
+    Part(Box<Set>),
 }
 
 /// The objects of `-f` and `-k`.
@@ -81,7 +81,7 @@ impl<'a> Sources<'a> {
         let sets = std::mem::take(&mut self.layout).sets(self.namespace, is_chosen);
         match whole {
             Some(whole) if self.rendered.is_empty() && sets.iter().all(Set::is_plain) => batches.push(whole),
-            _ => batches.extend(sets.into_iter().map(Batch::Part)),
+            _ => batches.extend(sets.into_iter().map(Box::new).map(Batch::Part)),
         }
         Ok(batches)
     }
@@ -98,7 +98,7 @@ impl<'a> Sources<'a> {
                 let mut input = self.new_input();
                 let items: Vec<&OwnedItem> =
                     set.objects().iter().map(|position| &self.objects[*position]).collect();
-                input.arrange(set);
+                input.arrange(*set);
                 for item in items {
                     // Only objects that could be added the first time were kept.
                     let _ = self.add(&mut input, item.as_item());
