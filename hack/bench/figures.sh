@@ -4,6 +4,7 @@
 # Usage: hack/bench/figures.sh [GROUP...]    (default: all)
 #
 #   controllers    cost, backlog, change of leader and rollout, next to kube-controller-manager
+#   admission      a create with the webhook, next to a bare kube-apiserver
 #   faults         the fault matrix, next to kube-controller-manager
 #   proxy          5,000 Services, next to kube-proxy
 #   load-balancer  failover, next to keepalived
@@ -16,7 +17,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(controllers faults proxy load-balancer packet-loss health check)
+groups=(controllers admission faults proxy load-balancer packet-loss health check)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -46,6 +47,7 @@ for group; do
         hack/bench/controllers.sh
         hack/bench/controllers.sh large-takeover
         ;;
+    admission) hack/bench/admission.sh ;;
     faults) hack/bench/faults.sh ;;
     proxy)
         printf 'Four endpoints a Service:\n\n'
