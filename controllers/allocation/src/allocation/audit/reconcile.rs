@@ -238,7 +238,10 @@ impl Audit {
         }
         for entry in &verdict.frees {
             if self.server.release(attempt, entry).await? {
-                self.ledger.with(|known| forget(known, entry));
+                self.ledger.with(|known| {
+                    forget(known, entry);
+                    known.deleted_by_audit(entry);
+                });
             }
         }
         Ok(())

@@ -86,6 +86,11 @@ impl Known {
         self.entries.lost.contains(&(kind, name.into()))
     }
 
+    /// An entry that the audit deleted is not lost, even if its Service took the value again while the deletion was in flight.
+    pub(crate) fn deleted_by_audit(&mut self, entry: &Entry) {
+        self.entries.lost.remove(&(entry.kind, entry.name.clone()));
+    }
+
     /// Whether users have created NodePorts to keep ports from Services.
     pub(crate) fn has_manual_ports(&self) -> bool {
         !self.entries.manual_ports.is_empty()
