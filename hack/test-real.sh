@@ -73,7 +73,9 @@ ignored() {
     case $1 in
     gaps) run --test=network -- "${arguments[@]}" "${gaps[@]}" ;;
     network) run --test=network -- "${arguments[@]}" "${gaps[@]/#/--skip=}" --skip=guest:: ;;
-    allocation) ORDER_SEEDS=${ORDER_SEEDS:-60} run --test=allocation -- "${arguments[@]}" ;;
+    allocation) ORDER_SEEDS=${ORDER_SEEDS:-60} run --test=allocation -- "${arguments[@]}" --skip=admission::control:: ;;
+    # This runs alone, because an overloaded server's requests outlast the webhook's claims.
+    control) run --test=allocation -- "${arguments[@]}" admission::control:: ;;
     lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
     interfaces) niceness=10 run --test={commands,manifests,page} -- "${arguments[@]}" ;;
     remaining)
@@ -118,6 +120,7 @@ for stage; do
         step side_by_side allocation lab
         step side_by_side controllers interfaces
         step side_by_side network remaining
+        step ignored control
         step ignored gaps
         ;;
     any-server)
