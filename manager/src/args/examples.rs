@@ -91,7 +91,7 @@ Examples:
 
 pub(super) const ANNOUNCE: &str = "\
 Examples:
-  # Run on every node, as root with the capability NET_RAW
+  # Run on every node as root, with NET_RAW and, to keep connections, NET_ADMIN
   service-controller-manager announce --node-name node-1
   # Tolerate longer stalls, at the price of a slower failover
   service-controller-manager announce --node-name node-1 --heartbeat-interval 500ms --failover-timeout 2s";
