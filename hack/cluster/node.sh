@@ -19,13 +19,22 @@ start_node() {
     wait_for 60 on "$node" test -e /run/sysctl-panic -a -S /run/containerd/containerd.sock
 }
 
+# runc briefly freezes a container to signal or update it. If runc is killed meanwhile, the container cannot die until it is thawed.
+thaw_and_check_off() {
+    local group
+    while read -r group; do
+        find "$group" -name freezer.state -exec tee {} + <<<THAWED || true
+    done <"$state/nodes/$1/cgroups"
+    is_off "$1"
+}
+
 stop_node() {
     local node=$1 dir=$state/nodes/$1 pid group
     # Remove the link first, so that no peer receives a FIN or RST.
     ip -n "$CLUSTER_NAME-net" link delete "$node" 2>/dev/null || true
     if pid=$(init_pid "$node"); then
         kill -KILL "$pid"
-        wait_for 60 is_off "$node"
+        wait_for 60 thaw_and_check_off "$node"
     fi
     if [ -e "$dir/cgroups" ]; then
         while read -r group; do

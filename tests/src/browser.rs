@@ -13,8 +13,8 @@ use tokio::{process::Command, time::sleep};
 
 use crate::{
     http::{Client, HttpError, Target},
-    launch::{LaunchError, announced},
-    process::Process,
+    launch::{LaunchError, STARTS, announced},
+    process::{Process, ProcessError},
     tls,
 };
 
@@ -79,15 +79,25 @@ pub async fn is_there() -> bool {
     command.status().await.is_ok_and(|status| status.success())
 }
 
+/// chromedriver picks a free IPv6 port, and exits if the same port is in use for IPv4.
+async fn start_driver(log: &Path) -> Result<(Process, u16), LaunchError> {
+    let mut tries = 1;
+    loop {
+        let mut command = Command::new("chromedriver");
+        command.arg("--port=0");
+        let mut process = Process::start(command, log)?;
+        match announced(&mut process, &[LISTENS]).await {
+            Err(LaunchError::Process(ProcessError::Ended { .. })) if tries < STARTS => tries += 1,
+            result => return Ok((process, result?)),
+        }
+    }
+}
+
 impl Browser {
     /// Starts one that trusts the certificates of tests.
     pub async fn start() -> Result<Self, BrowserError> {
         let profile = tempfile::tempdir().map_err(LaunchError::from)?;
-        let mut command = Command::new("chromedriver");
-        command.arg("--port=0");
-        let mut process =
-            Process::start(command, &profile.path().join("driver.log")).map_err(LaunchError::from)?;
-        let port = announced(&mut process, &[LISTENS]).await?;
+        let (process, port) = start_driver(&profile.path().join("driver.log")).await?;
         let tls = tls::trusting_anyone().map_err(LaunchError::from)?;
         let client = Client::new(Target::new(&format!("http://127.0.0.1:{port}"), Arc::clone(&tls), None)?);
         let data = format!("--user-data-dir={}", profile.path().join("profile").display());

@@ -22,14 +22,15 @@ spec:
   addresses: [10.96.200.0/24]
   nodePorts: [{firstPort: 32000, lastPort: 32099}]
 END";
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+/// Holds the number of the current cluster. Each has its own name, so that the remains of one cannot fail the next test.
+static ONE_AT_A_TIME: Mutex<u32> = Mutex::new(0);
 
 /// Nodes `n1` (control plane) and `n2`, without kube-proxy. Dropping it removes the cluster.
 pub(crate) struct Cluster {
     /// The working directory of scripts, with editable copies of `manifests`, `charts` and `hack`.
     checkout: TempDir,
     started: Instant,
-    _turn: MutexGuard<'static, ()>,
+    number: MutexGuard<'static, u32>,
 }
 
 impl Cluster {
@@ -40,11 +41,9 @@ impl Cluster {
 
     /// Starts a cluster whose kube-controller-manager has this `--controllers` value.
     pub(crate) fn start_with_controllers(controllers: &str) -> Self {
-        let cluster = Self {
-            _turn: ONE_AT_A_TIME.lock(),
-            checkout: tempfile::tempdir().unwrap(),
-            started: Instant::now(),
-        };
+        let mut number = ONE_AT_A_TIME.lock();
+        *number += 1;
+        let cluster = Self { number, checkout: tempfile::tempdir().unwrap(), started: Instant::now() };
         let checkout = cluster.checkout.path();
         succeed(
             Command::new("cp").args(["-a", "manifests", "charts", "hack"]).arg(checkout).current_dir(ROOT),
@@ -69,7 +68,7 @@ impl Cluster {
             if std::env::var_os("SCM_TEST_KIND_CLUSTER").is_some() { "kind.sh" } else { "cluster.sh" };
         let mut command = Command::new(self.checkout.path().join("hack/cluster").join(script));
         command.args(arguments).current_dir(&self.checkout);
-        command.env("CLUSTER_NAME", format!("test-{}", std::process::id()));
+        command.env("CLUSTER_NAME", format!("test-{}-{}", std::process::id(), *self.number));
         command
     }
 
