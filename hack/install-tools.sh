@@ -12,6 +12,7 @@
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
+#   dhcpcd          dhcpcd from Debian, without its service
 #   keepalived      keepalived from Debian, for the benchmarks
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
 #                   Biome and TypeScript from npm
@@ -202,6 +203,10 @@ install_group() {
                 path_prefix+=$cache/promtool/bin:
             fi
             ;;
+        dhcpcd)
+            once "$cache/dhcpcd" unpack "$cache/dhcpcd" dhcpcd-base
+            path_prefix+=$cache/dhcpcd/usr/sbin:
+            ;;
         linters)
             apt_install shellcheck:shellcheck
             pip_install ruff "$ruff"
@@ -217,7 +222,7 @@ install_group() {
     esac
 }
 
-[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser promtool linters
+[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser dhcpcd promtool linters
 mkdir -p "$cache"
 exec 4>"$cache/.lock"
 flock 4

@@ -29,10 +29,19 @@ extended=(
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
     the_lab_does_what_was_predicted::case_2_more_seeds
+    # CI restarts the hosts next to three nodes with addresses, and upgrades announcers that forward.
+    restarting_hosts_keep_their_addresses::case_2_one_node
+    restarting_hosts_keep_their_addresses::case_3_nodes_without_an_address
+    addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_rollback
+    # This tests the guide's advice on a kernel setting.
+    an_interface_without_an_address_works_with_the_settings_of_the_guide
     # This tests our expectations, not our proxy.
     the_same_session_on_kube_proxy
     # Two other tests install the same components on a cluster, with Helm.
     installs_carries_traffic_survives_power_cuts_and_uninstalls
+    # The test of the move has one installation, one bad upgrade and one good one.
+    traffic_survives_single_components_and_a_failed_installation
+    traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
 )
 skip_extended=("${extended[@]/#/--skip=}")
 # The network tests that measure gaps in traffic, or that race a heartbeat or a grace period. No other binary runs alongside them.

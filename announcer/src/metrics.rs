@@ -15,6 +15,8 @@ pub struct AnnouncerMetrics {
     addresses: Gauges,
     announced: Gauges,
     takeovers: Counter,
+    forwarding: Gauges,
+    forwarded_packets: Family<[(&'static str, &'static str); 1], Counter>,
     pub(crate) malformed_packets: Counter,
     pub(crate) peers: Gauge,
     pub(crate) blocked_peers: Gauge,
@@ -53,6 +55,13 @@ impl AnnouncerMetrics {
             "Unannounced addresses whose Services have the Local policy and no endpoints",
             new.without_endpoints.clone(),
         );
+        registry.register("forwarding", "1 for each previous holder to which this node forwards the established connections of an address", new.forwarding.clone());
+        registry.register(
+            "forwarded_packets",
+            "Packets of moved connections that this node sent to another node, or received and served",
+            new.forwarded_packets.clone(),
+        );
+        new.count_forwarded(0, 0);
         for state in ["announced", "standby", "conflict", "unannounced"] {
             new.count(state, 0);
         }
@@ -86,6 +95,21 @@ impl AnnouncerMetrics {
                     self.announced.remove(&labels);
                 }
             }
+        }
+    }
+
+    pub(crate) fn set_forwarding(&self, address: IpAddr, target: &str, is_active: bool) {
+        let labels = vec![("address", address.to_string()), ("target", target.to_owned())];
+        if is_active {
+            self.forwarding.get_or_create(&labels).set(1);
+        } else {
+            self.forwarding.remove(&labels);
+        }
+    }
+
+    pub(crate) fn count_forwarded(&self, sent: u64, received: u64) {
+        for (direction, packets) in [("sent", sent), ("received", received)] {
+            self.forwarded_packets.get_or_create(&[("direction", direction)]).inc_by(packets);
         }
     }
 

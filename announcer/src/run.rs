@@ -74,9 +74,13 @@ pub async fn run(client: kube::Client, settings: Settings, shutdown: Cancellatio
     let (inputs, input_receiver) = mpsc::unbounded_channel();
     let (report_sender, reports) = mpsc::unbounded_channel();
     let identity = (cluster_id, NodeId::of(&settings.node_name));
-    let malformed = settings.metrics.malformed_packets.clone();
-    let packets =
-        node::start(identity, settings.timers, malformed, (&inputs, input_receiver), report_sender)?;
+    let packets = node::start(
+        identity,
+        settings.timers,
+        settings.metrics.clone(),
+        (&inputs, input_receiver),
+        report_sender,
+    )?;
 
     // The watches outlive `shutdown`, because the handover needs them.
     let stop = CancellationToken::new();

@@ -51,7 +51,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-              # NET_ADMIN is optional. With it, established connections survive when an address moves as planned.
+              # NET_ADMIN is optional. With it, established connections survive when an address moves away from a running node.
               add: [NET_RAW, NET_ADMIN]
           livenessProbe:
             httpGet: {host: 127.0.0.1, path: /livez, port: 10267, scheme: HTTPS}

@@ -42,7 +42,7 @@ pub(super) struct ServiceFacts {
     pub(super) announced: Option<Condition>,
 }
 
-/// The endpoints of a slice that can take traffic.
+/// The endpoints of a slice, by node.
 #[derive(Debug, PartialEq)]
 pub(super) struct SliceFacts {
     pub(super) service: ObjectName,
@@ -107,16 +107,16 @@ pub(super) fn slice(slice: EndpointSlice) -> Option<SliceFacts> {
         "IPv6" => false,
         _ => return None,
     };
-    let usable = slice.endpoints.into_iter().flatten().filter_map(|endpoint| {
+    let on_nodes = slice.endpoints.into_iter().flatten().filter_map(|endpoint| {
         let conditions = endpoint.conditions.unwrap_or_default();
         let state = match (conditions.ready, conditions.serving, conditions.terminating) {
             (None | Some(true), ..) => Endpoint::Ready,
             (_, None | Some(true), Some(true)) => Endpoint::Terminating,
-            _ => return None,
+            _ => Endpoint::NotServing,
         };
         Some((NodeId::of(&endpoint.node_name?), state))
     });
-    let mut endpoints: Vec<_> = usable.collect();
+    let mut endpoints: Vec<_> = on_nodes.collect();
     endpoints.sort_unstable();
     endpoints.dedup();
     let service = ObjectName::new(slice.metadata.namespace.unwrap_or_default(), service);

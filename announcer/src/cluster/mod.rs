@@ -93,6 +93,7 @@ impl Cluster {
                         }
                         self.0.lock().set_membership(membership);
                     }
+                    Some(Report::Forwarding(targets)) => self.0.lock().set_forwarding(&targets),
                     Some(Report::NewEndpoints(address, ports)) => {
                         endpoint_checks.spawn(async move {
                             until_endpoints_are_served(&ports).await;

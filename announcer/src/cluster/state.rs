@@ -1,12 +1,12 @@
 //! The caches. A watch event marks the addresses that it affects, and only their candidates are computed again.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{Advertisement, Pool};
 use service_api::crds::LoadBalancerPool;
 use service_api::crds::metallb::{IPAddressPool, L2Advertisement};
@@ -52,6 +52,13 @@ pub(super) struct Written {
     pub(super) time: Instant,
 }
 
+/// A true condition that this process has sent for a Service. The response and the watch event may both be outstanding.
+pub(super) struct Sent {
+    /// The resource version that the patch replaces.
+    pub(super) replaces: Option<String>,
+    pub(super) message: String,
+}
+
 /// What the condition of a Service should be.
 pub(super) enum Wanted {
     /// This process has no say.
@@ -77,6 +84,9 @@ pub(super) struct State {
     tracked: BTreeMap<IpAddr, Tracked>,
     membership: Membership,
     pub(super) written: BTreeMap<ObjectName, Written>,
+    pub(super) sent: BTreeMap<ObjectName, Sent>,
+    /// The previous holders to which this node forwards, with their names.
+    forwarding: BTreeMap<(IpAddr, NodeId), String>,
     /// The Nodes as the election knows them.
     node_ids: Option<BTreeSet<NodeId>>,
     have_nodes_changed: bool,
@@ -105,6 +115,8 @@ impl State {
             tracked: BTreeMap::new(),
             membership: Membership::default(),
             written: BTreeMap::new(),
+            sent: BTreeMap::new(),
+            forwarding: BTreeMap::new(),
             node_ids: None,
             have_nodes_changed: true,
             outdated: BTreeSet::new(),
@@ -119,6 +131,7 @@ impl State {
             let new = self.services.get(&name);
             if old.as_ref().map(|old| &old.uid) != new.map(|new| &new.uid) {
                 self.written.remove(&name);
+                self.sent.remove(&name);
             }
             for address in old.into_iter().flat_map(|old| old.addresses) {
                 self.services_by_address.remove(&(address, name.clone()));
@@ -357,15 +370,44 @@ impl State {
         self.enqueue_all(Event::NodeChanged);
     }
 
-    /// Whether a Service still says that this process announces an address that it has abandoned.
+    /// Logs the start and the end of forwarding, and updates its metric.
+    pub(super) fn set_forwarding(&mut self, targets: &BTreeSet<(IpAddr, NodeId)>) {
+        let ended = self.forwarding.extract_if(.., |key, _| !targets.contains(key));
+        let mut changes: Vec<_> = ended.map(|((address, _), name)| (address, name, false)).collect();
+        for &(address, id) in targets {
+            if let Entry::Vacant(entry) = self.forwarding.entry((address, id))
+                && let Some((name, _)) = self.nodes.iter().find(|(_, node)| node.id == id)
+            {
+                changes.push((address, entry.insert(name.to_string()).clone(), true));
+            }
+        }
+        for (address, to, is_active) in changes {
+            self.metrics.set_forwarding(address, &to, is_active);
+            let user = self.users(address).next();
+            let (namespace, service) = user.map(|(name, _)| (&*name.namespace, &*name.name)).unzip();
+            if is_active {
+                tracing::info!(namespace, service, %address, to, "forwarding established connections");
+            } else {
+                tracing::info!(namespace, service, %address, to, "no longer forwarding");
+            }
+        }
+    }
+
+    /// Whether a Service says, or is about to say, that this process announces an address that it has abandoned.
     pub(super) fn has_outdated_condition(&self) -> bool {
-        self.written.iter().any(|(name, written)| {
-            let Some(service) = self.services.get(name) else { return false };
+        self.services.iter().any(|(name, service)| {
             let first = service.addresses.iter().find_map(|address| self.tracked.get(address));
-            let is_own =
-                |stored: &Condition| stored.status == "True" && stored.message == written.verdict.message;
-            first.is_some_and(|first| first.standing == Standing::Abandoned)
-                && service.announced.as_ref().is_some_and(is_own)
+            let sent = self.sent.get(name);
+            let is_in_flight = sent.is_some_and(|sent| sent.replaces == service.resource_version);
+            let own = [
+                sent.map(|sent| &sent.message),
+                self.written.get(name).map(|written| &written.verdict.message),
+            ];
+            let is_stored = service
+                .announced
+                .as_ref()
+                .is_some_and(|stored| stored.status == "True" && own.contains(&Some(&stored.message)));
+            first.is_some_and(|first| first.standing == Standing::Abandoned) && (is_in_flight || is_stored)
         })
     }
 
@@ -403,7 +445,10 @@ impl State {
             let is_held_for_others = service.is_local
                 && holder.is_some_and(|holder| {
                     eligible.iter().flat_map(|eligible| &eligible.candidates).any(|one| one.node == holder)
-                        && !self.endpoints(name, address).contains_key(&holder)
+                        && !self
+                            .endpoints(name, address)
+                            .get(&holder)
+                            .is_some_and(|endpoint| endpoint.serves())
                 });
             Some(AddressState { address, obstacle: eligible.as_ref().err(), standing, is_held_for_others })
         });

@@ -16,7 +16,7 @@ use service_controllers_runtime::report::note::ObjectEvent;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
-use super::state::{State, Wanted, Written};
+use super::state::{Sent, State, Wanted, Written};
 use crate::plan::condition::{ANNOUNCED, Verdict};
 
 /// The shortest time between two writes of a Service.
@@ -111,6 +111,11 @@ impl ConditionWriter {
                     "message": verdict.message,
                     "lastTransitionTime": since,
                 });
+                if verdict.reason == ANNOUNCED {
+                    let sent =
+                        Sent { replaces: service.resource_version.clone(), message: verdict.message.clone() };
+                    state.sent.insert(name.clone(), sent);
+                }
                 (condition, Some(verdict))
             }
         };

@@ -3,7 +3,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use netlink_bindings::builtin::Nlmsghdr;
 use rustix::io::Errno;
@@ -14,15 +15,33 @@ use rustix::net::{
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::messages::Input;
-use crate::plan::model::{Families, Forward};
-use crate::wire::nftables::Table;
+use crate::metrics::AnnouncerMetrics;
+use crate::plan::model::{Families, Forward, NodeId};
+use crate::wire::nftables::{DIVERTED, RECEIVED, SENT, Table, packets};
 
 /// The kernel takes a transaction in one piece. This is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
+/// The time between two readings of the counters.
+const POLL: Duration = Duration::from_millis(500);
+/// If this many packets were diverted but not sent, the firewall drops them. Fewer may still be on their way.
+const BLOCKED_PACKETS: u64 = 3;
+/// For how long nothing is forwarded after a failure.
+const SUSPENSION: Duration = Duration::from_mins(1);
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("cannot update the nftables rules: {0}")]
+    Rules(#[from] io::Error),
+    #[error(
+        "forwarded packets do not leave this node; let its firewall allow output to the pools' addresses"
+    )]
+    Blocked,
+}
 
 /// Starts the thread, which takes complete lists of rules. Its rules disappear when the returned sender or the process does.
 pub(super) fn start(
     instance: u32,
+    metrics: AnnouncerMetrics,
     inputs: WeakUnboundedSender<Input>,
 ) -> io::Result<mpsc::Sender<Vec<Forward>>> {
     let (sender, lists) = mpsc::channel::<Vec<Forward>>();
@@ -32,7 +51,8 @@ pub(super) fn start(
         let name = format!("service-announcer-{instance:08x}");
         let mut ipv4 = Writer::open(&name, Ipv4Addr::UNSPECIFIED.into());
         let mut ipv6 = Writer::open(&name, Ipv6Addr::UNSPECIFIED.into());
-        notify(Input::CanForward(Families { ipv4: ipv4.is_ok(), ipv6: ipv6.is_ok() }));
+        let mut families = Families { ipv4: ipv4.is_ok(), ipv6: ipv6.is_ok() };
+        notify(Input::CanForward(families));
         // The capability may be withheld on purpose, so this is no warning.
         if let (Err(error), _) | (_, Err(error)) = (&ipv4, &ipv6) {
             let families = if ipv4.is_ok() {
@@ -44,18 +64,30 @@ pub(super) fn start(
             };
             tracing::info!(
                 %error,
-                "planned moves to this node will reset established connections over {families}; to keep them, grant the \
+                "moves to this node will reset established connections over {families}; to keep them, grant the \
                  capability NET_ADMIN, on Linux 5.12 or later with CONFIG_NFT_DUP_IPV4 and CONFIG_NFT_DUP_IPV6"
             );
         }
-        while let Ok(first) = lists.recv() {
-            let forwards = lists.try_iter().last().unwrap_or(first);
-            for writer in [&mut ipv4, &mut ipv6].into_iter().flatten() {
-                if let Err(error) = writer.set(&forwards) {
-                    tracing::warn!(%error, "cannot update the rules that keep connections during a planned move");
+        let mut forwards = Vec::new();
+        loop {
+            let is_new = match lists.recv_timeout(POLL) {
+                Ok(first) => {
+                    forwards = lists.try_iter().last().unwrap_or(first);
+                    true
                 }
+                Err(RecvTimeoutError::Timeout) => false,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+            let working = Families {
+                ipv4: ipv4.as_mut().is_ok_and(|writer| writer.maintain(&forwards, &metrics)),
+                ipv6: ipv6.as_mut().is_ok_and(|writer| writer.maintain(&forwards, &metrics)),
+            };
+            if std::mem::replace(&mut families, working) != working {
+                notify(Input::CanForward(working));
             }
-            notify(Input::Installed(forwards));
+            if is_new {
+                notify(Input::Installed(forwards.clone()));
+            }
         }
     };
     std::thread::Builder::new().name("forwarder".to_owned()).spawn(run)?;
@@ -67,6 +99,16 @@ struct Writer {
     socket: OwnedFd,
     table: Table,
     installed: Vec<Forward>,
+    counts: Counts,
+    suspended_until: Instant,
+}
+
+/// The last reading of a table's counters.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    diverted: u64,
+    sent: u64,
+    received: u64,
 }
 
 impl Writer {
@@ -78,17 +120,63 @@ impl Writer {
         let _ = sockopt::set_socket_send_buffer_size_force(&socket, SEND_BUFFER)
             .or_else(|_| sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER));
         let table = Table { name: name.to_owned(), is_ipv4: unspecified.is_ipv4() };
-        let mut writer = Self { socket, table, installed: Vec::new() };
-        writer.set(&[Forward { address: unspecified, link: 0, next_hop: unspecified }])?;
+        let mut writer = Self {
+            socket,
+            table,
+            installed: Vec::new(),
+            counts: Counts::default(),
+            suspended_until: Instant::now(),
+        };
+        writer.set(&[Forward {
+            address: unspecified,
+            link: 0,
+            previous: vec![(NodeId(0), unspecified)],
+            holder: None,
+        }])?;
         writer.set(&[])?;
         Ok(writer)
     }
 
+    /// Reads the counters and updates the rules. Returns whether forwarding works.
+    fn maintain(&mut self, forwards: &[Forward], metrics: &AnnouncerMetrics) -> bool {
+        if Instant::now() >= self.suspended_until {
+            let Err(error) = self.count(metrics).and_then(|()| Ok(self.set(forwards)?)) else { return true };
+            let family = if self.table.is_ipv4 { "IPv4" } else { "IPv6" };
+            tracing::warn!(%error, family, "forwarding is suspended for a minute, so connections that have moved are reset");
+            self.suspended_until = Instant::now() + SUSPENSION;
+        }
+        // If this fails too, the next call tries again.
+        let _ = self.set(&[]);
+        false
+    }
+
+    fn count(&mut self, metrics: &AnnouncerMetrics) -> Result<(), Failure> {
+        if self.installed.is_empty() {
+            self.counts = Counts::default();
+            return Ok(());
+        }
+        let new =
+            Counts { diverted: self.read(DIVERTED)?, sent: self.read(SENT)?, received: self.read(RECEIVED)? };
+        let old = std::mem::replace(&mut self.counts, new);
+        metrics.count_forwarded(new.sent.saturating_sub(old.sent), new.received.saturating_sub(old.received));
+        if new.diverted > old.diverted && new.sent == old.sent && new.diverted >= new.sent + BLOCKED_PACKETS {
+            return Err(Failure::Blocked);
+        }
+        Ok(())
+    }
+
+    fn read(&self, counter: &str) -> io::Result<u64> {
+        send(&self.socket, &self.table.get_counter(counter), SendFlags::empty())?;
+        let mut reply = [0; 512];
+        let (length, _) = recv(&self.socket, &mut reply[..], RecvFlags::DONTWAIT)?;
+        packets(&reply[..length]).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
     fn set(&mut self, all: &[Forward]) -> io::Result<()> {
-        let wanted: Vec<_> =
-            all.iter().copied().filter(|one| one.address.is_ipv4() == self.table.is_ipv4).collect();
-        if wanted != self.installed {
-            self.transact(&self.table.replace(&wanted))?;
+        let wanted = all.iter().filter(|one| one.address.is_ipv4() == self.table.is_ipv4);
+        if wanted.clone().ne(&self.installed) {
+            let wanted: Vec<_> = wanted.cloned().collect();
+            self.transact(&self.table.replace(&wanted, !self.installed.is_empty()))?;
             self.installed = wanted;
         }
         Ok(())

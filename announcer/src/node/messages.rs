@@ -35,6 +35,8 @@ pub(crate) enum Input {
 pub(crate) enum Report {
     Standings(Vec<(IpAddr, Standing)>),
     Membership(Membership),
+    /// Each address with each previous holder to which this node forwards its connections.
+    Forwarding(BTreeSet<(IpAddr, NodeId)>),
     /// No planned move brings this address here until these health check node ports report the new local endpoints.
     NewEndpoints(IpAddr, Vec<SocketAddr>),
     /// An interface cannot be used, or not fully.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::mpsc;
 use std::task::Poll;
 use std::time::Duration;
@@ -18,13 +18,14 @@ use super::forwarder;
 use super::link::{Link, MAX_FRAME_BYTES, station};
 use super::messages::{Input, Report};
 use crate::error::Error;
+use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::Eligible;
 use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Forward, Heartbeat, Lack, LinkId, NodeId, ProcessId, Standing};
+use crate::plan::model::{ClusterId, Forward, Heartbeat, Lack, LinkId, Mac, NodeId, ProcessId, Standing};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
-use crate::wire::frame::{Question, Statement, solicited_node};
+use crate::wire::frame::{Question, Statement, Station, solicited_node};
 
 /// How many frames of a link are read before the election advances, so that a flood cannot stop the heartbeats.
 const BATCH: usize = 2000;
@@ -33,13 +34,15 @@ const BATCH: usize = 2000;
 pub(crate) fn start(
     (cluster, node): (ClusterId, NodeId),
     timers: Timers,
-    malformed: Counter,
+    metrics: AnnouncerMetrics,
     (input_sender, inputs): (&UnboundedSender<Input>, UnboundedReceiver<Input>),
     reports: UnboundedSender<Report>,
 ) -> Result<impl Future<Output = Result<(), Error>>, Error> {
     let [.., r0, r1, r2, r3] = RandomState::new().hash_one(node.0).to_be_bytes();
     let own = ProcessId { node, instance: u32::from_be_bytes([r0, r1, r2, r3]) };
-    let forwarder = forwarder::start(own.instance, input_sender.downgrade()).map_err(Error::Thread)?;
+    let malformed = metrics.malformed_packets.clone();
+    let forwarder =
+        forwarder::start(own.instance, metrics, input_sender.downgrade()).map_err(Error::Thread)?;
     let (done, result) = oneshot::channel();
     let run = move || {
         let responder = Responder {
@@ -156,6 +159,9 @@ impl Responder {
                         self.election.hear_gateway(index);
                     }
                 }
+                if let Some(check) = received.question.filter(|question| question.is_check && is_remote) {
+                    self.election.hear_check(index, check.address, check.asker_mac, now);
+                }
                 questions.extend(received.question.map(|question| (index, question)));
             }
         }
@@ -173,21 +179,26 @@ impl Responder {
             self.broadcast(heartbeat);
         }
         for interface in output.gateway_probes.iter().filter_map(|index| self.interface(*index)) {
-            let Some(link) = self.links.get(&interface.index) else { continue };
             for gateway in interface.gateways.iter().filter(|gateway| !gateway.is_unspecified()) {
-                link.send(&link.station.probe(*gateway, None));
+                self.resolve(interface, *gateway, None);
             }
         }
         for (index, address, notice) in output.notices {
-            let Some(link) = self.links.get(&index) else { continue };
-            link.send(&match notice {
-                Notice::Probe => link.station.probe(address, None),
-                Notice::ProbeHost(mac) => link.station.probe(address, Some(mac)),
-                Notice::Announce(holder) => link.station.announcement(address, holder),
-            });
+            let Some((link, interface)) = self.links.get(&index).zip(self.interface(index)) else { continue };
+            // A host may ignore a request from another subnet, and would then lose its address. It must answer an ARP probe.
+            let prober = Station {
+                ipv4: interface.ipv4_next_to(address).unwrap_or(Ipv4Addr::UNSPECIFIED),
+                ..link.station
+            };
+            match notice {
+                Notice::Probe => link.send(&prober.probe(address, None)),
+                Notice::ProbeHost(mac) => link.send(&prober.probe(address, Some(mac))),
+                Notice::Resolve(mac) => self.resolve(interface, address, Some(mac)),
+                Notice::Announce(holder) => link.send(&link.station.announcement(address, holder)),
+            }
         }
         if let Some(forwards) = output.forwards {
-            // If the thread has failed, planned moves proceed without their rules after a timeout.
+            // If the thread has failed, moves proceed without their rules after a timeout.
             let _ = self.forwarder.send(forwards);
         }
         if !output.standings.is_empty() {
@@ -203,6 +214,17 @@ impl Responder {
         }
         if let Some(membership) = output.membership {
             self.report(Report::Membership(membership));
+        }
+    }
+
+    /// Asks for the address of a gateway or a node as the kernel would, and never from the unspecified address.
+    fn resolve(&self, interface: &Interface, address: IpAddr, host: Option<Mac>) {
+        let Some(link) = self.links.get(&interface.index) else { return };
+        let station =
+            Station { ipv4: interface.ipv4_next_to(address).unwrap_or(link.station.ipv4), ..link.station };
+        let source: IpAddr = if address.is_ipv4() { station.ipv4.into() } else { station.ipv6.into() };
+        if !source.is_unspecified() {
+            link.send(&station.probe(address, host));
         }
     }
 
@@ -252,7 +274,13 @@ impl Responder {
                 self.set_up(address);
             }
             Input::CanForward(families) => self.election.set_can_forward(families),
-            Input::Installed(forwards) => self.election.set_installed(&forwards),
+            Input::Installed(forwards) => {
+                self.election.set_installed(&forwards);
+                let targets = forwards
+                    .iter()
+                    .flat_map(|rule| rule.previous.iter().map(|(node, _)| (rule.address, *node)));
+                self.report(Report::Forwarding(targets.collect()));
+            }
             Input::Leave => self.election.leave(self.now()),
         }
     }
@@ -282,7 +310,9 @@ impl Responder {
             }
         }
         self.update_links();
-        self.election.set_links(&self.links.keys().copied().collect(), self.now());
+        let open = self.interfaces.iter().filter(|one| self.links.contains_key(&one.index));
+        let links = open.map(|one| (one.index, !one.gateways.is_empty())).collect();
+        self.election.set_links(&links, self.now());
         for address in changed {
             self.set_up(*address);
         }
@@ -297,6 +327,7 @@ impl Responder {
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
             was_announced: known.eligible.was_announced,
             awaits_proxy: known.awaits_proxy,
+            local_endpoints: known.eligible.local_endpoints.clone(),
         };
         self.election.set_address(address, setup, self.now());
     }

@@ -26,9 +26,17 @@ pub(crate) struct NodeFacts {
 /// The best endpoint of a Service on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Endpoint {
+    /// It gets no new connections, but may still have some.
+    NotServing,
     /// It is terminating, but still serves.
     Terminating,
     Ready,
+}
+
+impl Endpoint {
+    pub(crate) fn serves(self) -> bool {
+        self != Self::NotServing
+    }
 }
 
 /// One of the Services that have an address.
@@ -63,6 +71,8 @@ pub(crate) struct Eligible {
     pub(crate) health_checks: Vec<SocketAddr>,
     /// Whether an announcer had held the address when this process first saw it.
     pub(crate) was_announced: bool,
+    /// Under the `Local` policy, the nodes with an endpoint in any state. Of several Services, the worst served one counts.
+    pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
 }
 
 /// The candidates for an address. Addresses with the same `seed` have the same order, so they tend to stay together.
@@ -92,6 +102,7 @@ pub(crate) fn eligible<'a>(
         }
         let Some(weight) = weight else { continue };
         let endpoints = users.iter().filter_map(|user| user.local_endpoints.as_ref()?.get(&node.id));
+        let endpoints = endpoints.filter(|endpoint| endpoint.serves());
         let ready = endpoints.clone().filter(|endpoint| **endpoint == Endpoint::Ready).count();
         let placement = Placement {
             is_node_ready: node.is_ready,
@@ -105,8 +116,10 @@ pub(crate) fn eligible<'a>(
     // take a shared address away from the others.
     let most = selected.iter().map(|(served, _)| *served).max().ok_or(Obstacle::NoEligibleNode)?;
     if most == 0 && users.iter().all(|user| user.local_endpoints.is_some()) {
-        let is_on_ineligible_node =
-            users.iter().flat_map(|user| &user.local_endpoints).any(|all| !all.is_empty());
+        let is_on_ineligible_node = users
+            .iter()
+            .flat_map(|user| &user.local_endpoints)
+            .any(|all| all.values().any(|endpoint| endpoint.serves()));
         return Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node });
     }
     let mut candidates: Vec<_> =
@@ -114,5 +127,14 @@ pub(crate) fn eligible<'a>(
     candidates.sort_by_cached_key(|candidate| {
         (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });
-    Ok(Eligible { candidates, interfaces, ..Eligible::default() })
+    Ok(Eligible { candidates, interfaces, local_endpoints: local_endpoints(users), ..Eligible::default() })
+}
+
+fn local_endpoints(users: &[User<'_>]) -> Option<BTreeMap<NodeId, Endpoint>> {
+    let services: Vec<_> = users.iter().flat_map(|user| &user.local_endpoints).collect();
+    let worst = |node: &NodeId| {
+        let endpoints = services.iter().map(|service| service.get(node).copied());
+        (*node, endpoints.min().flatten().unwrap_or(Endpoint::NotServing))
+    };
+    (!services.is_empty()).then(|| services.iter().flat_map(|service| service.keys()).map(worst).collect())
 }

@@ -1,6 +1,6 @@
 //! Chooses the interfaces on which an address is announced.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::IpNet;
 
@@ -40,6 +40,14 @@ impl Interface {
 
     fn has_subnet_of(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
+    }
+
+    /// Its own IPv4 address in the subnet of another one.
+    pub(crate) fn ipv4_next_to(&self, address: IpAddr) -> Option<Ipv4Addr> {
+        self.subnets.iter().find_map(|subnet| match subnet {
+            IpNet::V4(own) if subnet.contains(&address) => Some(own.addr()),
+            _ => None,
+        })
     }
 
     /// Whether an address is the broadcast address of one of its subnets. A /31 has none.

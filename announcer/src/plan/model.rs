@@ -52,12 +52,28 @@ pub(crate) struct Neighbour {
     pub(crate) ipv6: Ipv6Addr,
 }
 
-/// A rule that passes packets of unknown TCP connections on to the previous holder of their destination address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+impl Neighbour {
+    /// Its own address in the family of `address`.
+    pub(crate) fn next_hop(self, address: IpAddr) -> Option<IpAddr> {
+        let own: IpAddr = if address.is_ipv4() { self.ipv4.into() } else { self.ipv6.into() };
+        (!own.is_unspecified()).then_some(own)
+    }
+}
+
+/// Where this node sends the packets for an address that arrive on a link and belong to no connection that it knows.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Forward {
     pub(crate) address: IpAddr,
     pub(crate) link: LinkId,
-    pub(crate) next_hop: IpAddr,
+    /// On the holder: the previous holders that are tried in turn, each with its own address.
+    pub(crate) previous: Vec<(NodeId, IpAddr)>,
+    /// On a previous holder: the holder's own address.
+    pub(crate) holder: Option<IpAddr>,
+}
+
+impl Forward {
+    /// A packet's TTL has room to count this many previous holders.
+    pub(crate) const MAX_PREVIOUS: usize = 6;
 }
 
 /// The IP families for which this process can install a [`Forward`].
@@ -65,6 +81,12 @@ pub(crate) struct Forward {
 pub(crate) struct Families {
     pub(crate) ipv4: bool,
     pub(crate) ipv6: bool,
+}
+
+impl Families {
+    pub(crate) const fn includes(self, address: IpAddr) -> bool {
+        if address.is_ipv4() { self.ipv4 } else { self.ipv6 }
+    }
 }
 
 /// A process that answers for an address. Of two holders, the greater one keeps it.
@@ -98,6 +120,15 @@ pub(crate) enum Claim {
     Conflict(Mac),
 }
 
+/// Who had an address before its holder. The holder lists them, so that its successors know them too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Predecessor {
+    /// A previous holder, which may still have connections.
+    Node(NodeId),
+    /// Another host, which gets the address back when it returns.
+    Host(Mac),
+}
+
 /// The stage of a process's life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
@@ -114,6 +145,8 @@ pub(crate) struct Heartbeat {
     pub(crate) stage: Stage,
     /// `None` from an announcer of release 0.2.
     pub(crate) health: Option<Health>,
+    /// The families in which the sender forwards and returns packets. Releases before 0.4 report none.
+    pub(crate) can_forward: Families,
     /// How long the sender counts as alive.
     pub(crate) lifetime: Millis,
     /// The receivers should reply with their claims.
@@ -131,10 +164,11 @@ pub(crate) struct Page {
     pub(crate) index: u16,
     pub(crate) count: u16,
     pub(crate) claims: Vec<(IpAddr, Claim)>,
+    pub(crate) predecessors: Vec<(IpAddr, Predecessor)>,
 }
 
 impl Page {
-    /// With IPv6 addresses, this many claims make a packet of less than 1,280 bytes.
+    /// With IPv6 addresses, this many claims or predecessors make a packet of less than 1,280 bytes.
     pub(crate) const CAPACITY: usize = 40;
 }
 

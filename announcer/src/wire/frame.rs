@@ -39,7 +39,9 @@ pub(crate) struct Received {
 pub(crate) struct Question {
     pub(crate) address: IpAddr,
     asker: IpAddr,
-    asker_mac: Mac,
+    pub(crate) asker_mac: Mac,
+    /// Whether the host wants the address for itself, and would give it up after an answer.
+    pub(crate) is_check: bool,
 }
 
 /// A host says that it has an address.
@@ -56,7 +58,7 @@ pub(crate) struct Statement {
 pub(crate) struct Station {
     pub(crate) cluster: ClusterId,
     pub(crate) mac: Mac,
-    /// The source of heartbeats. It may be unspecified.
+    /// The source of heartbeats and ARP requests. It may be unspecified.
     pub(crate) ipv4: Ipv4Addr,
     /// The source of neighbour solicitations. It may be unspecified.
     pub(crate) ipv6: Ipv6Addr,
@@ -106,13 +108,14 @@ impl Station {
         if arp.operation != ArpOperation::REQUEST && arp.operation != ArpOperation::REPLY {
             return Ok(());
         }
+        let trailer = payload.get(ArpEthIpv4Packet::LEN..).unwrap_or_default();
         if arp.operation == ArpOperation::REQUEST && sender != target {
             require(!is_multicast(mac))?;
+            let is_check = sender.is_unspecified() && !trailer.starts_with(&self.cluster.0.to_be_bytes());
             received.question =
-                Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac });
+                Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac, is_check });
         }
-        let holder =
-            heartbeat::signer(self.cluster, payload.get(ArpEthIpv4Packet::LEN..).unwrap_or_default());
+        let holder = heartbeat::signer(self.cluster, trailer);
         received.statement =
             (!sender.is_unspecified()).then_some(Statement { address: sender.into(), mac, holder });
         Ok(())
@@ -148,7 +151,12 @@ impl Station {
                 let is_duplicate_check = mac.is_none() && header.destination_addr() == solicited_node(target);
                 let asker_mac = mac.unwrap_or(received.source);
                 require((is_duplicate_check || !asker.is_unspecified()) && !is_multicast(asker_mac))?;
-                received.question = Some(Question { address, asker: asker.into(), asker_mac });
+                received.question = Some(Question {
+                    address,
+                    asker: asker.into(),
+                    asker_mac,
+                    is_check: asker.is_unspecified(),
+                });
             }
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
@@ -184,14 +192,19 @@ impl Station {
     }
 
     /// Asks one host or all hosts who has an address, without changing what any neighbour has cached for it.
+    ///
+    /// Without a source address this is an ARP probe, which a host that is checking the same address takes for a conflict.
     pub(crate) fn probe(&self, address: IpAddr, host: Option<Mac>) -> Vec<u8> {
         match address {
-            IpAddr::V4(address) => self.arp(
-                ArpOperation::REQUEST,
-                Ipv4Addr::UNSPECIFIED,
-                (host.unwrap_or(BROADCAST), address),
-                None,
-            ),
+            IpAddr::V4(address) => {
+                let mut frame =
+                    self.arp(ArpOperation::REQUEST, self.ipv4, (host.unwrap_or(BROADCAST), address), None);
+                if self.ipv4.is_unspecified() {
+                    // This distinguishes it from the probe of a host that wants the address.
+                    frame.extend(self.cluster.0.to_be_bytes());
+                }
+                frame
+            }
             IpAddr::V6(address) => {
                 let group = solicited_node(address);
                 let body = [&address.octets()[..], &[SOURCE_MAC_OPTION, 1], &self.mac.0].concat();

@@ -2,27 +2,33 @@
 //!
 //! ```text
 //! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
-//!            [rank... ipv6:16]
+//!            [rank... ipv6:16 [predecessors:1 predecessor...]]
 //! claim:     family:1 address:4|16 kind:1 (term:4 | mac:6)
+//! predecessor: family:1 address:4|16 kind:1 (node:8 | mac:6)
 //! rank:      attachment:1 flags:1 ready_services:1 weight:4
 //! signature: cluster:8 node:8 instance:4 term:4
 //! ```
 //!
 //! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat. Release 0.2 thus ignores
-//! the last line, which the flag `RANKED` announces. It has one rank for each held address, and the sender's IPv6 address.
+//! the second line, which the flag `RANKED` announces. It has one rank for each held address, and the sender's IPv6 address.
+//! Release 0.3 ignores the predecessors.
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use bytes::{Buf as _, BufMut as _};
 
 use super::{Malformed, require, take};
-use crate::plan::model::{Claim, ClusterId, Heartbeat, Holder, Intent, Mac, NodeId, Page, ProcessId, Stage};
+use crate::plan::model::{
+    Claim, ClusterId, Families, Heartbeat, Holder, Intent, Mac, NodeId, Page, Predecessor, ProcessId, Stage,
+};
 use crate::plan::rank::{Attachment, Health, Placement, Rank};
 
 const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
 const RANKED: u8 = 4;
+const FORWARDS_IPV4: u8 = 32;
+const FORWARDS_IPV6: u8 = 64;
 /// These two flags appear both in a heartbeat and in a rank.
 const HAS_PROXY: u8 = 8;
 const IS_FRESH: u8 = 16;
@@ -78,7 +84,14 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
         Stage::Leaving => 2,
     });
     let health = heartbeat.health.map_or(0, |health| RANKED | health_flags(health));
-    out.put_u8(flag(heartbeat.wants_reply, WANTS_REPLY) | flag(heartbeat.has_yielded, HAS_YIELDED) | health);
+    let forwards =
+        flag(heartbeat.can_forward.ipv4, FORWARDS_IPV4) | flag(heartbeat.can_forward.ipv6, FORWARDS_IPV6);
+    out.put_u8(
+        flag(heartbeat.wants_reply, WANTS_REPLY)
+            | flag(heartbeat.has_yielded, HAS_YIELDED)
+            | health
+            | forwards,
+    );
     out.put_u32(heartbeat.lifetime.try_into().unwrap_or(MAX_LIFETIME));
     out.put_u32(heartbeat.generation);
     out.put_u16(heartbeat.page.as_ref().map_or(0, |page| page.count));
@@ -92,8 +105,46 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
             }
         }
         out.extend(ipv6.octets());
+        if let Some(page) = &heartbeat.page {
+            put_predecessors(&mut out, &page.predecessors);
+        }
     }
     out
+}
+
+fn put_address(out: &mut Vec<u8>, address: IpAddr) {
+    match address {
+        IpAddr::V4(address) => out.extend([4].into_iter().chain(address.octets())),
+        IpAddr::V6(address) => out.extend([6].into_iter().chain(address.octets())),
+    }
+}
+
+fn get_address(input: &mut &[u8]) -> Result<IpAddr, Malformed> {
+    match input.try_get_u8()? {
+        4 => Ok(take::<4>(input)?.into()),
+        6 => Ok(take::<16>(input)?.into()),
+        _ => Err(Malformed),
+    }
+}
+
+fn put_predecessors(out: &mut Vec<u8>, predecessors: &[(IpAddr, Predecessor)]) {
+    out.put_u8(predecessors.len().try_into().unwrap_or(u8::MAX));
+    for (address, predecessor) in predecessors {
+        put_address(out, *address);
+        match predecessor {
+            Predecessor::Node(node) => out.extend([0].into_iter().chain(node.0.to_be_bytes())),
+            Predecessor::Host(mac) => out.extend([1].into_iter().chain(mac.0)),
+        }
+    }
+}
+
+fn get_predecessor(input: &mut &[u8]) -> Result<(IpAddr, Predecessor), Malformed> {
+    let address = get_address(input)?;
+    match input.try_get_u8()? {
+        0 => Ok((address, Predecessor::Node(NodeId(input.try_get_u64()?)))),
+        1 => Ok((address, Predecessor::Host(Mac(take(input)?)))),
+        _ => Err(Malformed),
+    }
 }
 
 fn put_rank(out: &mut Vec<u8>, rank: Rank) {
@@ -132,10 +183,7 @@ fn put_page(out: &mut Vec<u8>, page: &Page) {
     out.put_u16(page.index);
     out.put_u8(page.claims.len().try_into().unwrap_or(u8::MAX));
     for (address, claim) in &page.claims {
-        match address {
-            IpAddr::V4(address) => out.extend([4].into_iter().chain(address.octets())),
-            IpAddr::V6(address) => out.extend([6].into_iter().chain(address.octets())),
-        }
+        put_address(out, *address);
         match claim {
             Claim::Holds { term, intent, .. } => {
                 out.put_u8(match intent {
@@ -182,11 +230,16 @@ pub(super) fn decode(
             }
         }
         ipv6 = take::<16>(input)?.into();
+        if let Some(page) = &mut page {
+            let count = input.try_get_u8().unwrap_or(0);
+            page.predecessors = (0..count).map(|_| get_predecessor(input)).collect::<Result<_, _>>()?;
+        }
     }
     let heartbeat = Heartbeat {
         sender,
         stage,
         health,
+        can_forward: Families { ipv4: flags & FORWARDS_IPV4 != 0, ipv6: flags & FORWARDS_IPV6 != 0 },
         lifetime: lifetime.into(),
         wants_reply: flags & WANTS_REPLY != 0,
         has_yielded: flags & HAS_YIELDED != 0,
@@ -199,15 +252,16 @@ pub(super) fn decode(
 fn page(input: &mut &[u8], count: u16) -> Result<Page, Malformed> {
     let (index, claims) = (input.try_get_u16()?, input.try_get_u8()?);
     require(index < count)?;
-    Ok(Page { index, count, claims: (0..claims).map(|_| claim(input)).collect::<Result<_, _>>()? })
+    Ok(Page {
+        index,
+        count,
+        claims: (0..claims).map(|_| claim(input)).collect::<Result<_, _>>()?,
+        predecessors: Vec::new(),
+    })
 }
 
 fn claim(input: &mut &[u8]) -> Result<(IpAddr, Claim), Malformed> {
-    let address = match input.try_get_u8()? {
-        4 => take::<4>(input)?.into(),
-        6 => take::<16>(input)?.into(),
-        _ => return Err(Malformed),
-    };
+    let address = get_address(input)?;
     let intent = match input.try_get_u8()? {
         0 => Intent::Keep,
         1 => Intent::Offer,

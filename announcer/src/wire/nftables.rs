@@ -3,18 +3,31 @@
 //! ```text
 //! table ip service-announcer-1f2e3d4c { flags owner
 //!     chain prerouting { type filter hook prerouting priority -150
-//!         meta l4proto tcp  tcp flags & (syn | ack) != syn  ct state new,invalid  jump stray }
-//!     chain stray { iif LINK  ip daddr ADDRESS  dup to NEXT_HOP device LINK  drop }
+//!         meta l4proto tcp  tcp flags & (syn | ack) != syn  ct state new,invalid  jump stray
+//!         icmp type 3-12  ct state invalid  jump stray
+//!         OFFERED  ct state established  counter name received }
+//!     chain postrouting { type filter hook postrouting priority 2147483646
+//!         MARKED  ct state untracked  counter name sent }
+//!     chain stray {  # Each rule begins with `iif LINK  ip daddr ADDRESS`, and ends with `device LINK  drop`.
+//!         # On a previous holder:
+//!         OFFERED  counter name diverted  dup to HOLDER
+//!         ip ttl > 1  dup to HOLDER
+//!         # On the holder:
+//!         not MARKED  ip ttl set 192  counter name diverted  dup to FIRST
+//!         ip ttl >= 188  ip ttl set 188  counter name diverted  dup to SECOND }
 //! }
 //! ```
 //!
-//! A stray packet is in the middle of a connection that this node does not know. The numbers are those of the kernel's
-//! `linux/netfilter/nf_tables.h`.
+//! A stray packet belongs to a connection that this node does not know. Its TTL records which previous holders have seen it.
+//! Hosts start at 64, 128 or 255, so no client's packet arrives with 160 to 191 (`MARKED`). Each previous holder has four of these
+//! values, and gets the packet with the highest (`OFFERED`). `dup` subtracts one. A marked TTL only falls, so there is no loop.
+//!
+//! The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
 
 use std::net::IpAddr;
 
 use netlink_bindings::builtin::Nlmsghdr;
-use netlink_bindings::utils::{align, finalize_nested_header, push_nested_header, write_header};
+use netlink_bindings::utils::{align, chop_header, finalize_nested_header, push_nested_header, write_header};
 
 use crate::plan::model::Forward;
 
@@ -25,12 +38,18 @@ const NEW_TABLE: u16 = 0xa00;
 const DELETE_TABLE: u16 = 0xa02;
 const NEW_CHAIN: u16 = 0xa03;
 const NEW_RULE: u16 = 0xa06;
+const DELETE_RULES: u16 = 0xa08;
+const NEW_OBJECT: u16 = 0xa12;
+const GET_OBJECT: u16 = 0xa13;
+const COUNTER_OBJECT: u32 = 1;
 const REQUEST: u16 = 1;
 const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
 /// The kernel deletes such a table when the socket that created it closes, and lets no other socket change it.
 const OWNER: u32 = 2;
 const PREROUTING: u32 = 0;
+const POSTROUTING: u32 = 4;
+const AFTER_FIREWALLS: i32 = i32::MAX - 1;
 /// After connection tracking, and before the proxy rewrites the destination.
 const PRIORITY: i32 = -150;
 const STRAY: &str = "stray";
@@ -44,15 +63,34 @@ const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 const EQUAL: u32 = 0;
 const DIFFERENT: u32 = 1;
+const AT_MOST: u32 = 3;
+const AT_LEAST: u32 = 5;
 const DROP: i32 = 0;
 const JUMP: i32 = -3;
 const TCP: u8 = 6;
+const ICMP: u8 = 1;
+const ICMPV6: u8 = 58;
 const TCP_FLAGS_OFFSET: u32 = 13;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 const CT_STATE: u32 = 0;
 const CT_INVALID: u32 = 1;
+const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
+const CT_UNTRACKED: u32 = 64;
+
+const FIRST_TTL: u8 = 192;
+const TTL_STEP: usize = 4;
+/// Sets of TTLs, each as a mask and the value under it.
+const MARKED: (u8, u8) = (0b1110_0000, 0b1010_0000);
+const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
+
+/// Counts the packets that the rules have tried to send to another node.
+pub(crate) const DIVERTED: &str = "diverted";
+/// Counts those of them that have passed this node's firewall.
+pub(crate) const SENT: &str = "sent";
+/// Counts the packets that a holder has offered and that belong to a connection of this node.
+pub(crate) const RECEIVED: &str = "received";
 
 /// The table of one IP family.
 #[derive(Debug)]
@@ -63,20 +101,28 @@ pub(crate) struct Table {
 
 impl Table {
     /// A transaction that replaces the table's rules. Without rules, it deletes the table.
-    pub(crate) fn replace(&self, forwards: &[Forward]) -> Vec<u8> {
+    pub(crate) fn replace(&self, forwards: &[Forward], exists: bool) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, BATCH_BEGIN, 0, [0, 0, 0, SUBSYSTEM], |_| {});
-        // Creating the table first makes the deletion succeed even if there was none.
-        self.create(&mut out);
-        self.message(&mut out, DELETE_TABLE, 0, |_| {});
-        if !forwards.is_empty() {
+        if !exists {
             self.create(&mut out);
-            self.add_chains(&mut out);
-            for forward in forwards {
-                self.add_forward(&mut out, *forward);
-            }
+        }
+        if forwards.is_empty() {
+            self.message(&mut out, DELETE_TABLE, 0, |_| {});
+        } else {
+            self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, STRAY));
+        }
+        for forward in forwards {
+            self.add_forward(&mut out, forward);
         }
         message(&mut out, BATCH_END, 0, [0, 0, 0, SUBSYSTEM], |_| {});
+        out
+    }
+
+    /// A request for a counter. [`packets`] reads the reply.
+    pub(crate) fn get_counter(&self, name: &str) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.message(&mut out, GET_OBJECT, 0, |object| _ = object.text(2, name).number(3, COUNTER_OBJECT));
         out
     }
 
@@ -88,33 +134,97 @@ impl Table {
 
     fn create(&self, out: &mut Vec<u8>) {
         self.message(out, NEW_TABLE, CREATE, |table| _ = table.number(2, OWNER));
-    }
-
-    fn add_chains(&self, out: &mut Vec<u8>) {
+        for name in [DIVERTED, SENT, RECEIVED] {
+            self.message(out, NEW_OBJECT, CREATE, |object| {
+                object.text(2, name).number(3, COUNTER_OBJECT).nested(4, |values| values);
+            });
+        }
         self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, STRAY));
-        self.message(out, NEW_CHAIN, CREATE, |chain| {
-            chain.text(3, "prerouting").text(7, "filter");
-            chain.nested(4, |hook| hook.number(1, PREROUTING).number(2, PRIORITY.cast_unsigned()));
-        });
+        for (name, number, priority) in
+            [("prerouting", PREROUTING, PRIORITY), ("postrouting", POSTROUTING, AFTER_FIREWALLS)]
+        {
+            self.message(out, NEW_CHAIN, CREATE, |chain| {
+                chain.text(3, name).text(7, "filter");
+                chain.nested(4, |hook| hook.number(1, number).number(2, priority.cast_unsigned()));
+            });
+        }
         self.add_rule(out, "prerouting", |rule| {
             rule.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]);
             rule.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)
                 .mask(&[SYN | ACK])
                 .compare(DIFFERENT, &[SYN]);
-            rule.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_STATE));
-            rule.mask(&(CT_NEW | CT_INVALID).to_ne_bytes()).compare(DIFFERENT, &[0; 4]);
-            rule.verdict(|verdict| verdict.number(1, JUMP.cast_unsigned()).text(2, STRAY))
+            rule.match_state(CT_NEW | CT_INVALID).jump(STRAY)
+        });
+        let (icmp, first_error, last_error) = if self.is_ipv4 { (ICMP, 3, 12) } else { (ICMPV6, 1, 4) };
+        self.add_rule(out, "prerouting", |rule| {
+            rule.load_meta(META_L4PROTO).compare(EQUAL, &[icmp]);
+            rule.load_payload(TRANSPORT_HEADER, 0, 1)
+                .compare(AT_LEAST, &[first_error])
+                .compare(AT_MOST, &[last_error]);
+            rule.match_state(CT_INVALID).jump(STRAY)
+        });
+        self.add_rule(out, "prerouting", |rule| {
+            self.load_ttl(rule).compare_masked(EQUAL, OFFERED).match_state(CT_ESTABLISHED).count(RECEIVED)
+        });
+        self.add_rule(out, "postrouting", |rule| {
+            self.load_ttl(rule).compare_masked(EQUAL, MARKED).match_state(CT_UNTRACKED).count(SENT)
         });
     }
 
-    fn add_forward(&self, out: &mut Vec<u8>, forward: Forward) {
+    const fn ttl_offset(&self) -> u32 {
+        if self.is_ipv4 { 8 } else { 7 }
+    }
+
+    fn load_ttl<'a>(&self, rule: &'a mut Attributes) -> &'a mut Attributes {
+        rule.load_payload(NETWORK_HEADER, self.ttl_offset(), 1)
+    }
+
+    fn add_forward(&self, out: &mut Vec<u8>, forward: &Forward) {
+        if let Some(holder) = forward.holder {
+            self.add_diversion(out, forward, holder, |ttl| {
+                ttl.compare_masked(EQUAL, OFFERED).count(DIVERTED)
+            });
+            if forward.previous.is_empty() {
+                // These come from senders that have not noticed the move yet. `dup` would let their TTL wrap around.
+                self.add_diversion(out, forward, holder, |ttl| ttl.compare(AT_LEAST, &[2]));
+            }
+        }
+        for ((_, next_hop), ttl) in forward.previous.iter().zip((0..=FIRST_TTL).rev().step_by(TTL_STEP)) {
+            self.add_diversion(out, forward, *next_hop, |rule| {
+                if ttl == FIRST_TTL {
+                    rule.compare_masked(DIFFERENT, MARKED);
+                } else {
+                    rule.compare(AT_LEAST, &[ttl]);
+                }
+                // The kernel computes the header's checksum when it sends the copy.
+                rule.load(REGISTER, &[ttl]).expression("payload", |payload| {
+                    payload
+                        .number(5, REGISTER)
+                        .number(2, NETWORK_HEADER)
+                        .number(3, self.ttl_offset())
+                        .number(4, 1)
+                });
+                rule.count(DIVERTED)
+            });
+        }
+    }
+
+    /// Adds a rule that sends stray packets to another node. `condition` finds their TTL in the register.
+    fn add_diversion(
+        &self,
+        out: &mut Vec<u8>,
+        forward: &Forward,
+        next_hop: IpAddr,
+        condition: impl FnOnce(&mut Attributes) -> &mut Attributes,
+    ) {
         let link = forward.link.to_ne_bytes();
         let (destination_offset, length) = if self.is_ipv4 { (16, 4) } else { (24, 16) };
         self.add_rule(out, STRAY, |rule| {
             rule.load_meta(META_IIF).compare(EQUAL, &link);
             rule.load_payload(NETWORK_HEADER, destination_offset, length)
                 .compare(EQUAL, &octets(forward.address));
-            rule.load(REGISTER, &octets(forward.next_hop)).load(SECOND_REGISTER, &link);
+            condition(self.load_ttl(rule));
+            rule.load(REGISTER, &octets(next_hop)).load(SECOND_REGISTER, &link);
             rule.expression("dup", |dup| dup.number(1, REGISTER).number(2, SECOND_REGISTER));
             rule.verdict(|verdict| verdict.number(1, DROP.cast_unsigned()))
         });
@@ -128,6 +238,18 @@ impl Table {
     ) {
         self.message(out, NEW_RULE, CREATE | APPEND, |rule| _ = rule.text(2, chain).nested(4, expressions));
     }
+}
+
+/// The number of packets in the reply to [`Table::get_counter`].
+pub(crate) fn packets(reply: &[u8]) -> Option<u64> {
+    let object = reply.get(Nlmsghdr::len() + 4..)?;
+    Some(u64::from_be_bytes(*attribute(attribute(object, 4)?, 2)?.first_chunk()?))
+}
+
+fn attribute(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let mut position = 0;
+    std::iter::from_fn(|| chop_header(attributes, &mut position))
+        .find_map(|(header, value)| (header.r#type == kind).then_some(value))
 }
 
 fn octets(address: IpAddr) -> Vec<u8> {
@@ -207,6 +329,23 @@ impl Attributes {
 
     fn compare(&mut self, operator: u32, value: &[u8]) -> &mut Self {
         self.expression("cmp", |cmp| cmp.number(1, REGISTER).number(2, operator).value(3, value))
+    }
+
+    fn compare_masked(&mut self, operator: u32, (mask, value): (u8, u8)) -> &mut Self {
+        self.mask(&[mask]).compare(operator, &[value])
+    }
+
+    fn match_state(&mut self, states: u32) -> &mut Self {
+        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_STATE));
+        self.mask(&states.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
+    }
+
+    fn count(&mut self, counter: &str) -> &mut Self {
+        self.expression("objref", |reference| reference.number(1, COUNTER_OBJECT).text(2, counter))
+    }
+
+    fn jump(&mut self, chain: &str) -> &mut Self {
+        self.verdict(|verdict| verdict.number(1, JUMP.cast_unsigned()).text(2, chain))
     }
 
     fn verdict(&mut self, verdict: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {

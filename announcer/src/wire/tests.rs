@@ -8,7 +8,8 @@ use super::frame::{Statement, Station};
 use super::{Malformed, heartbeat};
 use crate::plan::election::{Election, Setup};
 use crate::plan::model::{
-    Claim, ClusterId, Heartbeat, Holder, Intent, Mac, Neighbour, NodeId, Page, ProcessId, Stage,
+    Claim, ClusterId, Families, Heartbeat, Holder, Intent, Mac, Neighbour, NodeId, Page, Predecessor,
+    ProcessId, Stage,
 };
 use crate::plan::rank::{Attachment, Health, Placement, Rank};
 use crate::plan::timers::Timers;
@@ -63,17 +64,33 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
         }),
         any::<[u8; 6]>().prop_map(|mac| Claim::Conflict(Mac(mac))),
     ];
-    let pages = (0..3_u16, 1..3_u16, prop::collection::vec((addresses(), claims), 0..=Page::CAPACITY))
-        .prop_map(|(index, more, claims)| Page { index, count: index + more, claims });
+    let predecessors = prop_oneof![
+        any::<u64>().prop_map(|node| Predecessor::Node(NodeId(node))),
+        any::<[u8; 6]>().prop_map(|mac| Predecessor::Host(Mac(mac))),
+    ];
+    let claims = prop::collection::vec((addresses(), claims), 0..=Page::CAPACITY);
+    let predecessors = prop::collection::vec((addresses(), predecessors), 0..5);
+    let pages =
+        (0..3_u16, 1..3_u16, claims, predecessors).prop_map(|(index, more, claims, mut predecessors)| {
+            predecessors.truncate(Page::CAPACITY - claims.len());
+            Page { index, count: index + more, claims, predecessors }
+        });
     let stages = prop_oneof![Just(Stage::Starting), Just(Stage::Running), Just(Stage::Leaving)];
-    (any::<(u64, u32, bool, bool, u32)>(), stages, 0..=60_000_u64, prop::option::of(pages), healths())
+    (any::<(u64, u32, [bool; 4], u32)>(), stages, 0..=60_000_u64, prop::option::of(pages), healths())
         .prop_map(
-            |((node, instance, wants_reply, has_yielded, generation), stage, lifetime, page, health)| {
+            |(
+                (node, instance, [wants_reply, has_yielded, ipv4, ipv6], generation),
+                stage,
+                lifetime,
+                page,
+                health,
+            )| {
                 let sender = ProcessId { node: NodeId(node), instance };
                 Heartbeat {
                     sender,
                     stage,
                     health: Some(health),
+                    can_forward: Families { ipv4, ipv6 },
                     lifetime,
                     wants_reply,
                     has_yielded,
@@ -102,7 +119,7 @@ fn damage(mut bytes: Vec<u8>, edits: &[(Index, u8)], length: Option<Index>) -> V
 }
 
 #[test]
-fn a_heartbeat_of_release_0_2_is_read_and_ranks_only_add_a_flag_and_a_trailer() {
+fn heartbeats_of_earlier_releases_are_read_and_later_ones_only_add_flags_and_trailers() {
     let released: &[&[u8]] = &[
         b"SCA1",
         &[0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 9],
@@ -123,6 +140,20 @@ fn a_heartbeat_of_release_0_2_is_read_and_ranks_only_add_a_flag_and_a_trailer() 
     read.health = Some(health);
     released[25] |= 4;
     assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&released));
+
+    // Release 0.3 ends with the rank and the IPv6 address.
+    released.extend([2, 1].into_iter().chain([0; 5 + 16]));
+    assert_eq!(heartbeat::decode(CLUSTER, &released), Ok(Some((read.clone(), ipv6))));
+    read.page.as_mut().unwrap().predecessors.push(([192, 0, 2, 100].into(), Predecessor::Node(NodeId(1))));
+    assert!(heartbeat::encode(CLUSTER, &read, ipv6).starts_with(&released));
+}
+
+#[test]
+fn the_arp_probe_of_a_peer_is_not_the_check_of_another_host() {
+    let frame = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..station(1) }.probe([192, 0, 2, 100].into(), None);
+    let is_check = |frame| station(2).read(frame).unwrap().question.unwrap().is_check;
+    assert!(!is_check(&frame));
+    assert!(is_check(&frame[..42]));
 }
 
 #[test]
@@ -148,7 +179,8 @@ proptest! {
         let frame = station(1).probe(address, is_unicast.then_some(station(2).mac));
         prop_assert_eq!(station(3).read(&frame).unwrap().question.is_none(), is_unicast);
         let probe = station(2).read(&frame).unwrap();
-        prop_assert_eq!(probe.statement, None);
+        prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| station(1).ipv4.into()));
+        prop_assert!(!probe.question.unwrap().is_check);
         let answer = station(2).answer(probe.question.unwrap(), HOLDER);
         let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER) };
         for frame in [answer, station(2).announcement(address, HOLDER)] {

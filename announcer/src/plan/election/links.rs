@@ -1,12 +1,19 @@
 //! Whether frames from other hosts arrive on the links of this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::plan::model::LinkId;
 use crate::plan::timers::{Millis, Timers};
 
+/// How long a switch port with carrier may drop all frames. The spanning tree protocol takes up to 50 s.
+const PORT_START: Millis = 60_000;
+
 #[derive(Debug, Default)]
 struct Link {
+    opened: Millis,
+    has_gateway: bool,
+    /// When the switch was first seen to forward. If there is a gateway to ask, only its frames and those of other nodes count.
+    first_heard: Option<Millis>,
     last_heard: Option<Millis>,
     /// When another node or the gateway was last heard. Other frames may come from a guest on this node's own bridge.
     last_witnessed: Option<Millis>,
@@ -23,11 +30,16 @@ pub(super) struct Links(BTreeMap<LinkId, Link>);
 
 impl Links {
     /// Replaces the links, and returns whether one is new.
-    pub(super) fn set(&mut self, links: &BTreeSet<LinkId>, now: Millis) -> bool {
-        self.0.retain(|id, _| links.contains(id));
+    pub(super) fn set(&mut self, links: &BTreeMap<LinkId, bool>, now: Millis) -> bool {
+        self.0.retain(|id, _| links.contains_key(id));
         let has_new = self.0.len() < links.len();
-        for id in links {
-            self.0.entry(*id).or_insert_with(|| Link { quiet_since: now, ..Link::default() });
+        for (id, has_gateway) in links {
+            let link = self.0.entry(*id).or_insert_with(|| Link {
+                opened: now,
+                quiet_since: now,
+                ..Link::default()
+            });
+            link.has_gateway = *has_gateway;
         }
         has_new
     }
@@ -38,6 +50,9 @@ impl Links {
 
     pub(super) fn hear(&mut self, id: LinkId, now: Millis) {
         if let Some(link) = self.0.get_mut(&id) {
+            if !link.has_gateway {
+                link.first_heard.get_or_insert(now);
+            }
             link.last_heard = Some(now);
             link.quiet_since = now;
         }
@@ -45,7 +60,10 @@ impl Links {
 
     /// Records that the last frame came from another node or from the gateway.
     pub(super) fn hear_witness(&mut self, id: LinkId) {
-        self.0.entry(id).and_modify(|link| link.last_witnessed = link.last_heard);
+        self.0.entry(id).and_modify(|link| {
+            link.last_witnessed = link.last_heard;
+            link.first_heard = link.first_heard.or(link.last_heard);
+        });
     }
 
     pub(super) fn hear_gateway(&mut self, id: LinkId) {
@@ -96,6 +114,22 @@ impl Links {
     /// Whether another node or the gateway has been heard on one of these links since a time.
     pub(super) fn is_witnessed_since(&self, ids: &[LinkId], time: Millis) -> bool {
         self.of(ids).any(|link| link.last_witnessed >= Some(time))
+    }
+
+    /// Whether an answer could have arrived since a time. Without a gateway, nothing can show otherwise.
+    pub(super) fn has_worked_since(&self, id: LinkId, time: Millis) -> bool {
+        self.of(&[id]).any(|link| link.last_heard >= Some(time) || !link.has_gateway_answered)
+    }
+
+    /// Since when one of these links has had carrier.
+    pub(super) fn opened(&self, ids: &[LinkId]) -> Option<Millis> {
+        self.of(ids).map(|link| link.opened).min()
+    }
+
+    /// By when the nodes that got their carrier together with this one should have been heard.
+    pub(super) fn settled_at(&self, ids: &[LinkId], timers: Timers) -> Option<Millis> {
+        let forwards_at = |link: &Link| link.first_heard.unwrap_or(Millis::MAX).min(link.opened + PORT_START);
+        self.of(ids).map(|link| forwards_at(link) + timers.timeout + timers.silence()).min()
     }
 
     pub(super) fn receives(&self, ids: &[LinkId]) -> bool {

@@ -4,6 +4,7 @@
 //! nothing changes, it only sends heartbeats and does not look at the addresses.
 
 mod address;
+mod hops;
 mod links;
 mod peers;
 mod round;
@@ -15,14 +16,15 @@ use std::net::IpAddr;
 
 use address::Address;
 pub(crate) use address::Setup;
+use hops::Hops;
 use links::Links;
 use peers::Peers;
 pub(crate) use round::Notice;
 use round::Round;
 
 use super::model::{
-    Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId, Page, ProcessId,
-    Stage, Standing,
+    Claim, Families, Forward, Heartbeat, Holder, LinkId, Mac, Membership, Neighbour, NodeId, Page,
+    Predecessor, ProcessId, Stage, Standing,
 };
 use super::rank::{Health, ProxyState};
 use super::timers::{Millis, Timers};
@@ -42,7 +44,7 @@ pub(crate) struct Output {
     pub(crate) heartbeats: Vec<Heartbeat>,
     pub(crate) notices: Vec<(LinkId, IpAddr, Notice)>,
     /// The links on which to probe the gateway, whose answer shows that this node is not cut off.
-    pub(crate) gateway_probes: Vec<LinkId>,
+    pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
     pub(crate) forwards: Option<Vec<Forward>>,
     pub(crate) standings: Vec<(IpAddr, Standing<LinkId>)>,
@@ -66,6 +68,7 @@ pub(crate) struct Election {
     peers: Peers,
     addresses: BTreeMap<IpAddr, Address>,
     links: Links,
+    hops: Hops,
     membership: Membership,
     /// Until then, this process only listens.
     listens_until: Millis,
@@ -82,6 +85,7 @@ pub(crate) struct Election {
 #[derive(Debug, Default)]
 struct Sender {
     claims: Vec<(IpAddr, Claim)>,
+    predecessors: Vec<(IpAddr, Predecessor)>,
     generation: u32,
     next_beat: Millis,
     next_list: Millis,
@@ -105,6 +109,7 @@ impl Election {
             peers: Peers::default(),
             addresses: BTreeMap::new(),
             links: Links::default(),
+            hops: Hops::default(),
             membership: Membership::default(),
             listens_until: now + timers.timeout,
             leaves_at: None,
@@ -116,8 +121,8 @@ impl Election {
         }
     }
 
-    /// Sets the links with carrier on which heartbeats are exchanged.
-    pub(crate) fn set_links(&mut self, links: &BTreeSet<LinkId>, now: Millis) {
+    /// Sets the links with carrier on which heartbeats are exchanged, each with whether it has a gateway.
+    pub(crate) fn set_links(&mut self, links: &BTreeMap<LinkId, bool>, now: Millis) {
         if self.links.set(links, now) {
             self.listens_until = now + self.timers.timeout;
             self.sender.wants_reply = true;
@@ -156,8 +161,9 @@ impl Election {
 
     /// Records that the kernel has these rules, so that the moves that wait for them can proceed.
     pub(crate) fn set_installed(&mut self, rules: &[Forward]) {
+        self.addresses.values_mut().for_each(|known| known.installed_mut().clear());
         for rule in rules {
-            self.addresses.entry(rule.address).and_modify(|known| known.set_installed(*rule));
+            self.addresses.entry(rule.address).and_modify(|known| known.installed_mut().push(rule.clone()));
         }
         self.changed();
     }
@@ -281,6 +287,9 @@ impl Election {
         signer: Option<Holder>,
         now: Millis,
     ) {
+        if self.hops.hear(link, address, now) {
+            self.changed();
+        }
         let holder = signer.filter(|holder| self.is_node(holder.process.node));
         let Some(known) = self.addresses.get_mut(&address).filter(|known| known.is_on(link)) else { return };
         match holder {
@@ -292,10 +301,26 @@ impl Election {
             None => {
                 // The announcer of a deleted Node still yields to a higher term.
                 known.remember_term(signer.map_or(0, |signer| signer.term));
-                known.hear_rival(mac, now);
+                known.hear_rival(self.peers.host(mac), now);
             }
         }
         self.changed();
+    }
+
+    /// Records that a host is checking whether it may use an address, by an ARP probe or duplicate address detection.
+    pub(crate) fn hear_check(&mut self, link: LinkId, address: IpAddr, mac: Mac, now: Millis) {
+        let host = self.peers.host(mac);
+        // The probes of announcers before release 0.4 look like such a check. Those announcers never report that they forward.
+        let may_be_old_announcer = host.node.is_some_and(|node| {
+            self.peers.on(node, Stage::Running).next().is_some()
+                && self.peers.contact(node, link).is_some_and(|contact| !contact.forwards_at(address, now))
+        });
+        if !may_be_old_announcer
+            && let Some(known) = self.addresses.get_mut(&address).filter(|known| known.is_on(link))
+        {
+            known.hear_check(host, now);
+            self.changed();
+        }
     }
 
     /// When to call [`Self::advance`] again, if nothing arrives before.
@@ -320,11 +345,11 @@ impl Election {
             self.changed();
         }
         if self.holds_any() {
-            output.gateway_probes = self.links.take_quiet(self.timers, now);
+            output.gateway_probes.extend(self.links.take_quiet(self.timers, now));
         }
         if now >= self.next_refresh {
             self.next_refresh = now + REFRESH;
-            self.addresses.values_mut().for_each(Address::refresh);
+            self.addresses.values_mut().for_each(|known| known.refresh(&self.peers));
             self.changed();
         }
         if now >= self.next_round {
@@ -347,19 +372,22 @@ impl Election {
     fn round(&mut self, now: Millis, output: &mut Output) {
         let is_listening = self.stage == Stage::Running && now < self.listens_until;
         let awaits_replacement = self.awaits_replacement(now);
+        let health = self.health();
         let mut round = Round {
             now,
             own: self.own,
             timers: self.timers,
             peers: &self.peers,
             stage: if is_listening { Stage::Starting } else { self.stage },
-            health: self.health(),
+            health,
             proxy: self.proxy,
             trusts_cache: !self.is_stale && now >= self.recovers_until,
             can_forward: self.can_forward,
             awaits_replacement,
             connected_since: self.peers.connected_since(self.own.node),
             links: &self.links,
+            hops: &mut self.hops,
+            gateway_probes: BTreeSet::new(),
             budget: ROUND_BUDGET,
             notices: Vec::new(),
             next: match (is_listening, awaits_replacement) {
@@ -372,14 +400,18 @@ impl Election {
         };
         round.is_due(self.recovers_until);
         let mut claims = Vec::new();
+        let mut predecessors = Vec::new();
         let mut forwards = Vec::new();
         for (&address, known) in &mut self.addresses {
             output.standings.extend(known.advance(address, &mut round).map(|standing| (address, standing)));
             claims.extend(known.claim().map(|claim| (address, claim)));
-            forwards.extend(known.forward());
+            predecessors.extend(known.predecessors().map(|one| (address, one)));
+            forwards.extend_from_slice(known.forwards());
         }
-        let Round { stage, notices, next, wants_witness, has_yielded, .. } = round;
+        let Round { stage, notices, gateway_probes, next, wants_witness, has_yielded, .. } = round;
         output.notices = notices;
+        output.gateway_probes.extend(gateway_probes);
+        self.hops.forget_unused();
         self.last_round = now;
         self.next_round = next.max(now + ROUND_GAP);
         if forwards != self.forwards {
@@ -409,7 +441,8 @@ impl Election {
             self.sender.wants_reply = true;
             self.send_list_soon();
         }
-        if claims != self.sender.claims {
+        if claims != self.sender.claims || predecessors != self.sender.predecessors {
+            self.sender.predecessors = predecessors;
             self.sender.claims = claims;
             self.sender.generation = self.sender.generation.wrapping_add(1);
             self.send_list_soon();
@@ -441,6 +474,8 @@ impl Election {
                 stage => stage,
             },
             health: Some(self.health()),
+            // Without its caches, it knows no address whose packets it could return.
+            can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
             lifetime: self.pace().1,
             wants_reply: self.sender.wants_reply,
             has_yielded: now < self.sender.yielded_until,
@@ -461,10 +496,19 @@ impl Election {
         }
         self.sender.last_list = now;
         self.sender.next_list = now + self.timers.idle_interval();
-        let count = self.sender.claims.len().div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
-        let mut chunks = self.sender.claims.chunks(Page::CAPACITY);
-        let pages =
-            (0..count).map(|index| Page { index, count, claims: chunks.next().unwrap_or_default().to_vec() });
+        let Sender { claims, predecessors, .. } = &self.sender;
+        let count = (claims.len() + predecessors.len())
+            .div_ceil(Page::CAPACITY)
+            .max(1)
+            .try_into()
+            .unwrap_or(u16::MAX);
+        let mut chunks = claims.chunks(Page::CAPACITY);
+        let mut predecessors = predecessors.iter().copied();
+        let pages = (0..count).map(|index| {
+            let claims = chunks.next().unwrap_or_default().to_vec();
+            let predecessors = predecessors.by_ref().take(Page::CAPACITY - claims.len()).collect();
+            Page { index, count, claims, predecessors }
+        });
         pages.map(|page| Heartbeat { page: Some(page), ..heartbeat.clone() }).collect()
     }
 }

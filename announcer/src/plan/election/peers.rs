@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::plan::model::{
-    Claim, Heartbeat, Holder, Intent, LinkId, Mac, Neighbour, NodeId, Page, ProcessId, Stage,
+    Claim, Heartbeat, Holder, Host, Intent, LinkId, Mac, Neighbour, NodeId, Page, Predecessor, ProcessId,
+    Stage,
 };
 use crate::plan::rank::{Attachment, Health, Rank};
 use crate::plan::timers::Millis;
@@ -36,7 +37,24 @@ struct Peer {
     pages: BTreeMap<u16, Page>,
     /// Its last complete list, and whether that is of `generation`.
     claims: BTreeMap<IpAddr, Claim>,
+    predecessors: BTreeMap<IpAddr, Vec<Predecessor>>,
     is_current: bool,
+}
+
+/// What the heartbeats of a node on one link have shown.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Contact {
+    pub(super) neighbour: Neighbour,
+    pub(super) heard: Millis,
+    /// When the last heartbeat of a process that forwards expires, for IPv4 and for IPv6.
+    forwards_until: [Millis; 2],
+}
+
+impl Contact {
+    /// Whether a process on the node was known to forward and return the packets of an address at a time.
+    pub(super) fn forwards_at(self, address: IpAddr, time: Millis) -> bool {
+        time < self.forwards_until[usize::from(address.is_ipv6())]
+    }
 }
 
 /// A peer's claim to hold an address.
@@ -74,22 +92,34 @@ pub(super) struct News {
 #[derive(Debug, Default)]
 pub(super) struct Peers {
     alive: BTreeMap<ProcessId, Peer>,
-    /// The interfaces of other nodes, and when each sent its last heartbeat. They stay known after it has expired.
-    neighbours: BTreeMap<(NodeId, LinkId), (Neighbour, Millis)>,
+    /// The interfaces of other nodes. They stay known after their heartbeats have expired.
+    neighbours: BTreeMap<(NodeId, LinkId), Contact>,
     /// The first and the latest answer of each node since its last heartbeat.
     answering: BTreeMap<NodeId, (Millis, Millis)>,
 }
 
 impl Peers {
     pub(super) fn hear(&mut self, link: LinkId, from: Neighbour, heartbeat: Heartbeat, now: Millis) -> News {
-        let Heartbeat { sender, stage, health, lifetime, has_yielded, generation, page, .. } = heartbeat;
+        let Heartbeat { sender, stage, health, can_forward, lifetime, has_yielded, generation, page, .. } =
+            heartbeat;
         if self.alive.len() >= MAX_PEERS && !self.alive.contains_key(&sender) {
             return News::default();
         }
         if self.neighbours.len() >= MAX_PEERS {
             self.neighbours.pop_first();
         }
-        self.neighbours.insert((sender.node, link), (from, now));
+        // During an upgrade, either process of a node may have the rules.
+        let has_other_process = [Stage::Running, Stage::Leaving]
+            .into_iter()
+            .any(|stage| self.on(sender.node, stage).any(|process| process != sender));
+        let known = self.contact(sender.node, link).filter(|_| has_other_process);
+        let mut forwards_until = known.map_or([0; 2], |known| known.forwards_until);
+        for (until, forwards) in forwards_until.iter_mut().zip([can_forward.ipv4, can_forward.ipv6]) {
+            if forwards {
+                *until = (now + lifetime).max(*until);
+            }
+        }
+        self.neighbours.insert((sender.node, link), Contact { neighbour: from, heard: now, forwards_until });
         self.answering.remove(&sender.node);
         let peer = self.alive.entry(sender).or_insert_with(|| Peer {
             stage,
@@ -100,6 +130,7 @@ impl Peers {
             generation,
             pages: BTreeMap::new(),
             claims: BTreeMap::new(),
+            predecessors: BTreeMap::new(),
             is_current: false,
         });
         let since = peer.links.get(&link).map_or(now, |known| known.since);
@@ -120,6 +151,10 @@ impl Peers {
             let count = usize::from(page.count);
             peer.pages.insert(page.index, page);
             if peer.pages.len() >= count {
+                peer.predecessors.clear();
+                for (address, predecessor) in peer.pages.values().flat_map(|page| &page.predecessors) {
+                    peer.predecessors.entry(*address).or_default().push(*predecessor);
+                }
                 peer.claims =
                     std::mem::take(&mut peer.pages).into_values().flat_map(|page| page.claims).collect();
                 peer.is_current = true;
@@ -151,14 +186,27 @@ impl Peers {
         self.neighbours.retain(|(node, _), _| nodes.contains(node));
     }
 
-    /// A node's interface on a link, and when it sent its last heartbeat.
-    pub(super) fn neighbour(&self, node: NodeId, link: LinkId) -> Option<(Neighbour, Millis)> {
+    /// Who had an address before a holder, according to that holder.
+    pub(super) fn predecessors(&self, holder: ProcessId, address: IpAddr) -> &[Predecessor] {
+        self.alive.get(&holder).and_then(|peer| peer.predecessors.get(&address)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The links on which a node has been heard.
+    pub(super) fn contacts(&self, node: NodeId) -> impl Iterator<Item = (LinkId, Contact)> {
+        self.neighbours.range((node, 0)..=(node, LinkId::MAX)).map(|((_, link), contact)| (*link, *contact))
+    }
+
+    pub(super) fn contact(&self, node: NodeId, link: LinkId) -> Option<Contact> {
         self.neighbours.get(&(node, link)).copied()
     }
 
     /// The node that has sent heartbeats from a MAC address.
     pub(super) fn node_of(&self, mac: Mac) -> Option<NodeId> {
-        self.neighbours.iter().find(|(_, (neighbour, _))| neighbour.mac == mac).map(|((node, _), _)| *node)
+        self.neighbours.iter().find(|(_, contact)| contact.neighbour.mac == mac).map(|((node, _), _)| *node)
+    }
+
+    pub(super) fn host(&self, mac: Mac) -> Host {
+        Host { mac, node: self.node_of(mac) }
     }
 
     /// Forgets expired heartbeats, and returns whether there were any.

@@ -1,10 +1,12 @@
 //! What all addresses share in one pass over them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::hops::{HopState, Hops};
 use super::links::Links;
 use super::peers::Peers;
-use crate::plan::model::{Families, Forward, Holder, LinkId, Mac, NodeId, ProcessId, Stage};
+use crate::plan::model::{Families, Holder, LinkId, Mac, NodeId, ProcessId, Stage};
 use crate::plan::rank::{Health, ProxyState};
 use crate::plan::timers::{Millis, Timers};
 
@@ -15,6 +17,8 @@ pub(crate) enum Notice {
     Probe,
     /// Asks one host. Wi-Fi and storm control drop broadcasts long before unicast.
     ProbeHost(Mac),
+    /// Asks a node's kernel for the node's own address.
+    Resolve(Mac),
     /// Tells the neighbours that this process answers for it.
     Announce(Holder),
 }
@@ -25,6 +29,7 @@ pub(super) struct Round<'a> {
     pub(super) timers: Timers,
     pub(super) peers: &'a Peers,
     pub(super) links: &'a Links,
+    pub(super) hops: &'a mut Hops,
     /// `Starting` also while this process listens before it takes part.
     pub(super) stage: Stage,
     pub(super) health: Health,
@@ -38,6 +43,7 @@ pub(super) struct Round<'a> {
     /// How many more addresses may send frames.
     pub(super) budget: usize,
     pub(super) notices: Vec<(LinkId, IpAddr, Notice)>,
+    pub(super) gateway_probes: BTreeSet<LinkId>,
     pub(super) next: Millis,
     pub(super) wants_witness: bool,
     pub(super) has_yielded: bool,
@@ -71,8 +77,8 @@ impl Round<'_> {
     /// Probes a node by unicast, on the links where it has been heard.
     pub(super) fn probe_node(&mut self, address: IpAddr, links: &[LinkId], node: NodeId) {
         for link in links {
-            if let Some((neighbour, _)) = self.peers.neighbour(node, *link) {
-                self.notices.push((*link, address, Notice::ProbeHost(neighbour.mac)));
+            if let Some(contact) = self.peers.contact(node, *link) {
+                self.notices.push((*link, address, Notice::ProbeHost(contact.neighbour.mac)));
             }
         }
     }
@@ -83,17 +89,51 @@ impl Round<'_> {
         others.map(|process| self.peers.health(process).unwrap_or(self.health)).max()
     }
 
-    /// The rule that passes an address's connections on to another node, if this process can install one.
-    pub(super) fn forward_to(&self, address: IpAddr, links: &[LinkId], node: NodeId) -> Option<Forward> {
-        let is_supported = if address.is_ipv4() { self.can_forward.ipv4 } else { self.can_forward.ipv6 };
-        if !is_supported || node == self.own.node {
-            return None;
+    /// Whether this process could forward an address's connections to another node.
+    pub(super) fn can_forward_to(&self, address: IpAddr, links: &[LinkId], node: NodeId) -> bool {
+        let mut contacts = links.iter().filter_map(|link| self.peers.contact(node, *link));
+        self.can_forward.includes(address)
+            && node != self.own.node
+            && contacts.any(|contact| contact.neighbour.next_hop(address).is_some())
+    }
+
+    /// Keeps checking a node, and returns its own address in the family of `address`, with its state.
+    /// Only what was heard from `since` on confirms it.
+    pub(super) fn check_hop(
+        &mut self,
+        address: IpAddr,
+        link: LinkId,
+        node: NodeId,
+        since: Millis,
+    ) -> Option<(IpAddr, HopState)> {
+        let contact = self.peers.contact(node, link).filter(|_| self.can_forward.includes(address))?;
+        let hop = contact.neighbour.next_hop(address)?;
+        // After a restart of the switch, the node's port may take longer than this one.
+        let settled_at = self.links.settled_at(&[link], self.timers).unwrap_or(Millis::MAX);
+        let check = self.hops.check(link, hop);
+        if self.now >= check.next_request(since) {
+            let unanswered = check.unanswered();
+            let has_missed = unanswered.is_some_and(|asked| {
+                asked >= settled_at.max(since) && self.links.has_worked_since(link, asked)
+            });
+            check.ask(has_missed, self.now);
+            self.notices.push((link, hop, Notice::Resolve(contact.neighbour.mac)));
+            // The gateway's answer shows whether the link is to blame.
+            self.gateway_probes.extend(unanswered.map(|_| link));
         }
-        links.iter().find_map(|&link| {
-            let (neighbour, _) = self.peers.neighbour(node, link)?;
-            let next_hop: IpAddr =
-                if address.is_ipv4() { neighbour.ipv4.into() } else { neighbour.ipv6.into() };
-            (!next_hop.is_unspecified()).then_some(Forward { address, link, next_hop })
-        })
+        self.next = self.next.min(check.next_request(since));
+
+        // Missing heartbeats only show that the announcer has stopped if the node is heard otherwise.
+        let heard = contact.heard.max(check.answered.unwrap_or(0));
+        let state = if check.has_failed() {
+            HopState::Gone
+        } else if heard < since {
+            HopState::Unconfirmed
+        } else if contact.forwards_at(address, if heard < settled_at { contact.heard } else { heard }) {
+            HopState::Returns
+        } else {
+            HopState::Keeps
+        };
+        Some((hop, state))
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::lan::{V4, V6, answering, only_answering, reached};
 use super::site::{POOLS, SERVICES, Server, Site, condition_of, until_metric};
-use crate::node::{inside, sh};
+use crate::node::{inside, sh, until};
 
 /// Waits until nothing is written for longer than the periods of heartbeats, probes and health checks.
 async fn until_idle(site: &Site) {
@@ -121,10 +121,12 @@ async fn case_17_an_address_of_another_host_is_reported_and_a_working_service_ke
 
     other_host("del");
     let first = site.holder("web", address).await;
-    // Its first holder would give the address back.
-    site.announcers.remove(&first).unwrap().kill().await.unwrap();
+    // The same host would get the address back. The probe of a failover finds the new one.
+    let mac = "02:00:00:00:00:01";
+    sh(&format!("ip -n router link set eth0 address {mac}"));
     other_host("add");
-    site.until_condition("web", &format!("but the host {} answers for it too", mac.trim())).await;
+    site.announcers.remove(&first).unwrap().kill().await.unwrap();
+    site.until_condition("web", &format!("but the host {mac} answers for it too")).await;
     assert!(site.condition("web").await.starts_with("True Announced"));
     eventually("two answers", async || (answering(address).await.len() == 2).then_some(())).await;
 }
@@ -203,4 +205,28 @@ async fn malformed_heartbeats_are_counted_and_a_missing_capability_is_named() {
     let (status, output) = powerless.ended().await.unwrap();
     assert_eq!(status.code(), Some(1));
     has(&output, &["cannot open a packet socket", "NET_RAW"]);
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn the_last_announcer_corrects_a_condition_that_it_has_not_seen_yet() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32")]})).await;
+    site.create_service("web", json!({})).await;
+    let port = site.proxy.url().rsplit(':').next().unwrap().to_owned();
+    // Once a segment begins with "PATC", the responses and watch events of the API server are held back.
+    sh(&format!(
+        "ip netns exec n1 nft 'table ip delay {{ set ports {{ type inet_service; flags dynamic; }}; \
+         chain in {{ type filter hook input priority 0; tcp dport {port} @th,256,32 0x50415443 add @ports {{ tcp dport }}; \
+         tcp sport @ports ip length > 100 drop; }}; }}'"
+    ));
+    site.replace_announcer("n1").await;
+    site.until_condition("web", "True Announced").await;
+    has(&sh("ip netns exec n1 nft list set ip delay ports"), &[&port]);
+    let announcer = site.announcers.remove("n1").unwrap();
+    announcer.signal("TERM").await.unwrap();
+    until("the end of the election", || announcer.output().contains("no longer announcing")).await;
+    sh("ip netns exec n1 nft delete table ip delay");
+    assert!(announcer.ended().await.unwrap().0.success());
+    assert!(site.condition("web").await.starts_with("False NoAnnouncer"));
 }

@@ -14,18 +14,21 @@ use super::site::{Server, Site};
 use crate::node::{BINARY, inside, sh, until};
 
 const CONNECTIONS_PER_ADDRESS: usize = 50;
-const PORT: u16 = 81;
+pub(super) const PORT: u16 = 81;
+pub(super) const LARGE_REPLY: usize = 200_000;
 const LOCAL: [&str; 2] = [V4, V6];
 const CLUSTER: [&str; 2] = ["192.0.2.101", "fd00:1::101"];
 
-/// Responds to each line with the host's name, for as long as the connection lasts.
-fn serve_lines(host: &'static str) {
+/// Responds to each line with the host's name, and to `!` with a large reply.
+pub(super) fn serve_lines(host: &'static str) {
     let listener = inside(host, || TcpListener::bind("[::]:8080").unwrap()).join().unwrap();
     let respond = move |mut stream: TcpStream| {
         let mut buffer = [0; 4096];
         while let Ok(length @ 1..) = stream.read(&mut buffer) {
             if buffer[..length].contains(&b'\n') {
                 let _ = stream.write_all(&host.as_bytes()[..2]);
+            } else if buffer[0] == b'!' {
+                let _ = stream.write_all(&vec![0; LARGE_REPLY]);
             }
         }
     };
@@ -37,7 +40,7 @@ fn serve_lines(host: &'static str) {
 }
 
 /// Sends a line of this length, and returns the first two letters of the name of the host that responds.
-fn ask(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
+pub(super) fn ask(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
     stream.write_all(&[vec![b'x'; length], vec![b'\n']].concat())?;
     let mut name = [0; 2];
     stream.read_exact(&mut name)?;
@@ -45,7 +48,7 @@ fn ask(mut stream: &TcpStream, length: usize) -> std::io::Result<String> {
 }
 
 /// Retries until a new connection reaches a host.
-async fn connect(address: &str, host: &str) -> TcpStream {
+pub(super) async fn connect(from: &'static str, address: &str, host: &str) -> TcpStream {
     let target = SocketAddr::new(address.parse().unwrap(), PORT);
     let attempt = move || {
         let stream = TcpStream::connect_timeout(&target, Duration::from_secs(1)).ok()?;
@@ -55,20 +58,13 @@ async fn connect(address: &str, host: &str) -> TcpStream {
     };
     eventually(&format!("a connection to {host} through {address}"), async || {
         let (name, stream) =
-            tokio::task::spawn_blocking(move || inside("client", attempt).join().unwrap()).await.unwrap()?;
+            tokio::task::spawn_blocking(move || inside(from, attempt).join().unwrap()).await.unwrap()?;
         host.starts_with(&name).then_some(stream)
     })
     .await
 }
 
-#[rstest]
-#[case::our_proxy(Server::Lab, false)]
-#[case::kube_proxy(Server::KubeApiserver, true)]
-#[tokio::test]
-#[ignore = "needs root, kube-apiserver, kube-proxy and network tools"]
-async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[case] is_kube_proxy: bool) {
-    let mut site = Site::without_announcers(server, 2).await;
-    site.has_net_admin = true;
+pub(super) fn start_proxies(site: &mut Site, is_kube_proxy: bool) {
     for node in site.nodes.clone() {
         let (program, mode) = if is_kube_proxy {
             (require::variable("KUBE_PROXY_BINARY"), "--proxy-mode=nftables")
@@ -79,6 +75,17 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
         let proxy = site.spawn_program(&node, &program, &flags);
         site.control_plane.push(Box::new(proxy));
     }
+}
+
+#[rstest]
+#[case::our_proxy(Server::Lab, false)]
+#[case::kube_proxy(Server::KubeApiserver, true)]
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver, kube-proxy and network tools"]
+async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[case] is_kube_proxy: bool) {
+    let mut site = Site::without_announcers(server, 2).await;
+    site.has_net_admin = true;
+    start_proxies(&mut site, is_kube_proxy);
     site.start_announcers("--proxy-healthz-address=127.0.0.1:10256").await;
     site.create_pool(json!({"addresses": ["192.0.2.100/31", "fd00:1::100/127"]})).await;
     ["n1", "n2", "router"].into_iter().for_each(serve_lines);
@@ -92,20 +99,20 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     let mut streams = Vec::new();
     for (addresses, host) in [(LOCAL, "n1"), (CLUSTER, "router")] {
         for address in addresses.repeat(CONNECTIONS_PER_ADDRESS) {
-            streams.push((address, host, connect(address, host).await));
+            streams.push((address, host, connect("client", address, host).await));
         }
     }
 
     site.set_endpoints("local", &[("n1", "terminating"), ("n2", "ready")]).await;
     for address in LOCAL {
-        connect(address, "n2").await;
+        connect("client", address, "n2").await;
     }
     let first = site.holder("cluster", CLUSTER[0]).await;
     site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;
     for address in CLUSTER {
         let is_moved = async || (sole_answer(address).await? != first).then_some(());
         eventually("the move after the cordon", is_moved).await;
-        connect(address, "router").await;
+        connect("client", address, "router").await;
     }
     let check = move || {
         for (index, (address, host, stream)) in streams.iter().enumerate() {

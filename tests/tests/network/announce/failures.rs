@@ -137,18 +137,23 @@ async fn case_07_service_continues_when_kube_apiserver_and_then_the_holder_stop(
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn case_09_announcements_resume_after_a_restart_of_the_switch() {
+async fn case_09_a_restart_of_the_switch_moves_nothing() {
     let site = Site::start(Server::Lab, 2).await;
-    site.holder("web", V4).await;
+    let holder = site.holder("web", V4).await;
+    let standby = site.nodes.iter().find(|node| **node != holder).unwrap();
     sh("for port in n1 n2; do ip link set $port down; done; ip link del lan");
     site.until_condition("web", "False NoInterface").await;
     // Only an announcement can correct these entries.
     sh(&format!(
         "for address in {V4} {V6}; do ip -n router neigh replace $address lladdr 02:00:00:00:00:01 dev eth0 nud reachable; done
-        ip link add lan up type bridge; for port in n1 n2 router client; do ip link set $port master lan up; done"
+        ip link add lan up type bridge; ip link set {standby} up"
     ));
+    // The standby gets its carrier first, and no port forwards yet.
+    sleep(Duration::from_secs(3)).await;
+    sh(&format!("for port in {holder} router client; do ip link set $port master lan up; done"));
+    sh(&format!("ip link set {standby} master lan"));
     reached_everywhere(|_| true).await;
-    site.holder("web", V4).await;
+    assert_eq!(site.holder("web", V4).await, holder);
 }
 
 #[tokio::test]

@@ -2,7 +2,10 @@
 
 mod conditions;
 mod connections;
+mod experiment;
 mod failures;
+mod forwarding;
+mod hosts;
 mod lan;
 mod moves;
 mod ranks;

@@ -14,10 +14,7 @@ async fn an_upgrade_moves_nothing_and_a_drain_or_a_stop_loses_no_new_connection(
     let first = site.holder("web", V4).await;
     let traffic = Traffic::start(V4, 80);
 
-    let mut new = site.announcer(&first, "").await;
-    until_logged(&mut new, "joined the election").await;
-    let old = site.announcers.insert(first.clone(), new).unwrap();
-    assert!(old.terminate().await.unwrap().success());
+    site.replace_announcer(&first).await;
     until_metric(&first, "addresses{state=\"announced\"} 2").await;
 
     site.patch_node(&first, json!({"spec": {"unschedulable": true}})).await;

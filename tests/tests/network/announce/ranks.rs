@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::lan::{V4, V6, build, only_answering, reached};
 use super::site::{POOLS, Server, Site, until_metric};
-use crate::node::{inside, sh, until_logged};
+use crate::node::{exchange, inside, sh, until_logged};
 
 const SIDE: &str = "203.0.113.100";
 
@@ -153,4 +153,30 @@ async fn a_holder_without_the_api_server_is_replaced_when_its_pod_moves() {
     site.set_endpoints("web", &[("n2", "ready")]).await;
     only_answering(V4, "n2").await;
     site.until_condition("web", "node n2 announces").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn an_interface_without_an_address_works_with_the_settings_of_the_guide() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    add_side_network("1");
+    build(
+        "ip -n n1 -4 addr flush dev eth1; plug router eth2 side router-eth2 203.0.113.1/24 fd00:3::1/64
+        ip netns exec n1 nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.11:8000
+        ip netns exec router sh -c 'echo 0 | tee /proc/sys/net/ipv4/conf/*/rp_filter'",
+    );
+    let set_filter = |mode| {
+        sh(&format!(
+            "ip netns exec n1 sh -c 'cd /proc/sys/net/ipv4/conf; echo {mode} | tee all/rp_filter eth1/rp_filter'"
+        ))
+    };
+    set_filter(2);
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{SIDE}/32")], "interfaces": ["eth1"]})).await;
+    site.create_service("web", json!({})).await;
+    only_answering(SIDE, "n1-eth1").await;
+    let attempt = inside("far", || exchange(&format!("{SIDE}:80"), "", 1));
+    assert_eq!(attempt.join().unwrap().unwrap_err().kind(), std::io::ErrorKind::TimedOut);
+    set_filter(0);
+    reached("far", SIDE, |node| node == "n1").await;
 }

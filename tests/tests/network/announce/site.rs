@@ -23,10 +23,10 @@ use super::lan;
 use crate::node::{BINARY, inside, sh, until_logged};
 
 pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
-const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(super) const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
 /// Slower than the default, so that a stall of a loaded machine is not taken for a failure.
-const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
+pub(super) const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
 
 #[derive(Clone, Copy)]
 pub(super) enum Server {
@@ -39,6 +39,8 @@ pub(super) struct Site {
     pub(super) announcers: BTreeMap<String, Process>,
     /// Whether new announcers get the capability that keeps connections in a planned move.
     pub(super) has_net_admin: bool,
+    /// The program of new announcers.
+    pub(super) announcer_binary: String,
     client: Client,
     /// The announcers reach the API server through it, also while their link is cut.
     pub(super) proxy: Proxy,
@@ -86,6 +88,7 @@ impl Site {
             nodes,
             announcers: BTreeMap::new(),
             has_net_admin: false,
+            announcer_binary: BINARY.to_owned(),
             client: Client::new(target),
             proxy,
             control_plane,
@@ -155,7 +158,8 @@ impl Site {
         let (capabilities, mask) =
             if self.has_net_admin { ("+net_raw,+net_admin", 3) } else { ("+net_raw", 2) };
         let prefix = format!("setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");
-        let mut process = self.spawn(node, &prefix, &arguments);
+        let mut process =
+            self.spawn_program(node, &format!("{prefix} {}", self.announcer_binary), &arguments);
         until_logged(&mut process, "metrics and readiness").await;
         let status = std::fs::read_to_string(format!("/proc/{}/status", process.id().unwrap())).unwrap();
         assert!(status.contains(&format!("CapPrm:\t000000000000{mask}000")), "{status}");
@@ -168,6 +172,15 @@ impl Site {
             self.announcers.insert(node, process);
         }
         self.until_all_are_heard().await;
+    }
+
+    /// Starts a node's announcer, and then stops the one that it replaces, as the DaemonSet does.
+    pub(super) async fn replace_announcer(&mut self, node: &str) {
+        let mut new = self.announcer(node, "").await;
+        until_logged(&mut new, "joined the election").await;
+        if let Some(old) = self.announcers.insert(node.to_owned(), new) {
+            assert!(old.terminate().await.unwrap().success());
+        }
     }
 
     pub(super) async fn until_all_are_heard(&self) {
@@ -204,11 +217,12 @@ impl Site {
         self.send("POST", SERVICES, service).await;
     }
 
-    /// Sets the endpoints of a Service in both IP families, each as a host and "ready" or "terminating". They use its port 8080.
+    /// Sets the endpoints of a Service in both IP families, each as a host and "ready", "terminating" or "stopping", which
+    /// no longer serves. They use its port 8080.
     pub(super) async fn set_endpoints(&self, service: &str, endpoints: &[(&str, &str)]) {
         for (family, prefix) in [("IPv4", "192.0.2.1"), ("IPv6", "fd00:1::1")] {
             let endpoint = |(host, state): &(&str, &str)| {
-                let conditions = json!({"ready": *state == "ready", "serving": true, "terminating": *state == "terminating"});
+                let conditions = json!({"ready": *state == "ready", "serving": *state != "stopping", "terminating": *state != "ready"});
                 let address = format!("{prefix}{}", host.strip_prefix('n').unwrap_or_default());
                 json!({"addresses": [address], "nodeName": host, "conditions": conditions})
             };

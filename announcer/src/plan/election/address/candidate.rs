@@ -1,9 +1,10 @@
 //! The step of a process that does not hold an address: it fills a vacancy, or replaces a holder that it outranks.
+//! The two differ only in what they check first. Both end in `take`.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-use super::{Address, Forwarding, Hold, PROBE_AGAIN, Phase, RIVAL_PROBE, should_offer};
+use super::{Address, Hold, PROBE_AGAIN, Phase, RIVAL_PROBE, should_offer};
 use crate::plan::election::peers::PeerClaim;
 use crate::plan::election::round::{Notice, Round};
 use crate::plan::model::{Holder, Intent, ProcessId, Stage};
@@ -14,10 +15,27 @@ use crate::plan::timers::Millis;
 const LAST_TURN: usize = 10;
 /// How many candidates probe a new address concurrently. The others wait for the outcome.
 const EARLY_TURNS: usize = 3;
-/// For how long a host that had an address before the announcers gets it back.
-const PROBATION: Millis = 300_000;
-/// How long a planned move waits for its forwarding rule.
-const INSTALLATION: Millis = 2000;
+
+/// The result of checking whether this process may take an address.
+struct Progress {
+    /// Its phase until it does.
+    phase: Phase,
+    term: Option<Term>,
+}
+
+/// The term with which an address may be taken now.
+#[derive(Clone, Copy)]
+enum Term {
+    Next,
+    /// This node may be cut off, and its return must displace no holder.
+    Lowest,
+}
+
+impl From<Phase> for Progress {
+    fn from(phase: Phase) -> Self {
+        Self { phase, term: None }
+    }
+}
 
 /// How an address is checked for another user before it is taken.
 #[derive(Debug, Clone, Copy)]
@@ -46,6 +64,17 @@ impl Address {
         claim: Option<PeerClaim>,
         round: &mut Round<'_>,
     ) -> Phase {
+        let installing_since = self.installing_since.take().unwrap_or(round.now);
+        let Progress { phase, term } = self.check(address, claim, round);
+        let Some(term) = term else { return phase };
+        if !self.is_ready_to_forward(address, installing_since, round) {
+            self.installing_since = Some(installing_since);
+            return phase;
+        }
+        self.take(term, claim.map(|claim| claim.holder), round)
+    }
+
+    fn check(&mut self, address: IpAddr, claim: Option<PeerClaim>, round: &mut Round<'_>) -> Progress {
         let outranked = self.outranks.take();
         let competing_since = self.competing_since.take();
         if round.stage != Stage::Running || self.setup.links.is_empty() || self.answered.is_some() {
@@ -68,7 +97,7 @@ impl Address {
                 // A stale cache may lack the best candidates, so nodes with a fresh one go first.
                 let handicap = if round.health.is_fresh || delay == 0 { 0 } else { round.timers.vacancy() };
                 if round.is_due(since + delay + handicap) {
-                    self.replace(address, rank, claim, round)
+                    self.check_holder(address, claim, round)
                 } else {
                     self.stand_by()
                 }
@@ -78,20 +107,35 @@ impl Address {
             {
                 self.stand_by()
             }
-            _ => self.fill_vacancy(address, rank, claim, competing_since.unwrap_or(round.now), round),
+            None if self.awaits_last_holder(round) => Phase::Waiting { since: round.now }.into(),
+            _ => self.check_vacancy(address, rank, claim, competing_since.unwrap_or(round.now), round),
         }
     }
 
-    const fn stand_by(&mut self) -> Phase {
+    fn stand_by(&mut self) -> Progress {
         self.rival = None;
-        Phase::Standby
+        Phase::Standby.into()
+    }
+
+    /// If this node has lost its carrier since it heard the holder, the switch may have restarted. The holder then gets time to return.
+    fn awaits_last_holder(&mut self, round: &mut Round<'_>) -> bool {
+        let links = &self.setup.links;
+        let is_awaited =
+            self.last_holder.is_some_and(|node| node != round.own.node && self.placement(node).is_some())
+                && self.last_claim.max(self.last_answer) < round.links.opened(links)
+                && round.links.settled_at(links, round.timers).is_some_and(|time| !round.is_due(time));
+        if is_awaited && round.may_send_at(self.next_check) {
+            round.wants_witness = true;
+            self.next_check = round.now + PROBE_AGAIN;
+        }
+        is_awaited
     }
 
     /// Without any heartbeats, only a probe can show that the address has a holder.
     fn look_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
         if is_alone && !self.setup.candidates.is_empty() && round.may_send_at(self.next_check) {
-            round.send(address, &self.setup.links, Notice::Probe);
+            round.send(address, &self.setup.links, self.blocked_by.map_or(Notice::Probe, Notice::ProbeHost));
             self.next_check = round.now + PROBE_AGAIN;
         }
     }
@@ -106,7 +150,7 @@ impl Address {
             return None;
         }
         let node = claim.holder.process.node;
-        let can_forward = round.forward_to(address, &self.setup.links, node).is_some();
+        let can_forward = round.can_forward_to(address, &self.setup.links, node);
         let compare = |mut held: Rank| {
             // The holder may be about to recover from the same outage of the API server.
             held.health.is_fresh |= rank.health.is_fresh && !round.trusts_cache;
@@ -132,7 +176,7 @@ impl Address {
     }
 
     /// A planned move. The holder answers until it hears this process.
-    fn replace(&mut self, address: IpAddr, rank: Rank, claim: PeerClaim, round: &mut Round<'_>) -> Phase {
+    fn check_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &mut Round<'_>) -> Progress {
         self.rival = None;
         let node = claim.holder.process.node;
         let (since, mut next_probe) = match self.phase {
@@ -141,7 +185,7 @@ impl Address {
                 let since = if let Phase::Waiting { since } = phase { since } else { round.now };
                 let turn = since + self.turn(Some(claim.holder.process), 0, round);
                 if !round.is_due(turn) {
-                    return Phase::Waiting { since };
+                    return Phase::Waiting { since }.into();
                 }
                 (round.now, round.now)
             }
@@ -156,45 +200,32 @@ impl Address {
             _ if has_answered => {
                 self.outranks = None;
                 round.next = round.now;
-                return Phase::Standby;
+                return Phase::Standby.into();
             }
             _ => round.is_due(since + round.timers.timeout),
         };
-        if !may_proceed {
-            if round.may_send_at(next_probe) {
-                round.probe_node(address, &self.setup.links, node);
-                next_probe = round.now + PROBE_AGAIN;
-            }
-            return Phase::Preparing { since, next_probe };
+        if !may_proceed && round.may_send_at(next_probe) {
+            round.probe_node(address, &self.setup.links, node);
+            next_probe = round.now + PROBE_AGAIN;
         }
-        if let Some(rule) = round.forward_to(address, &self.setup.links, node).filter(|_| holder_receives) {
-            let new = Forwarding { node, rule, since: round.now, is_installed: false, is_used: false };
-            let known = self.forwarding.filter(|known| known.rule == rule);
-            let forwarding = self.forwarding.insert(known.unwrap_or(new));
-            if !forwarding.is_installed && !round.is_due(forwarding.since + INSTALLATION) {
-                return Phase::Preparing { since, next_probe };
-            }
-            forwarding.is_used = true;
-        }
-        let term = self.next_term(Some(claim.holder));
-        self.take(term, rank, round)
+        Progress { phase: Phase::Preparing { since, next_probe }, term: may_proceed.then_some(Term::Next) }
     }
 
-    /// Takes an address that no announcer holds on this link, unless a host answers its probes.
-    fn fill_vacancy(
+    /// An address that no announcer holds on this link may be taken, unless a host answers its probes.
+    fn check_vacancy(
         &mut self,
         address: IpAddr,
         rank: Rank,
         elsewhere: Option<PeerClaim>,
         competing_since: Millis,
         round: &mut Round<'_>,
-    ) -> Phase {
+    ) -> Progress {
         self.competing_since = Some(competing_since);
         self.rival = self.rival.filter(|rival| round.now < rival.heard + RIVAL_PROBE);
         // A peer on the address's own link may have found a host that this node cannot hear.
         let is_reported = self.rival.is_none() && round.peers.conflicts(address).next().is_some();
         if is_reported && rank.attachment != Attachment::Attached && !self.is_established(round.now) {
-            return Phase::Standby;
+            return Phase::Standby.into();
         }
         let probes = self.probes(round);
         let holder: Option<Holder> = elsewhere.map(|claim| claim.holder);
@@ -205,15 +236,23 @@ impl Address {
                 let probing = if self.is_new() { probes.duration() } else { 0 };
                 let turn = since + self.turn(holder.map(|holder| holder.process), probing, round);
                 if !round.is_due(turn) {
-                    return Phase::Waiting { since };
+                    return Phase::Waiting { since }.into();
                 }
                 (0, round.now)
             }
         };
+        if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
+            // Its kernel is asked during the probes, so that the wait for the answer does not delay the failover.
+            for link in &self.setup.links {
+                round.check_hop(address, *link, node, competing_since);
+            }
+        }
         if sent < probes.count && round.may_send_at(next) {
-            // A switch that suppresses ARP answers broadcasts in the name of an earlier holder, so a node must confirm its answer.
-            let blocking_node = self.blocked_by.filter(|mac| round.peers.node_of(*mac).is_some());
-            round.send(address, &self.setup.links, blocking_node.map_or(Notice::Probe, Notice::ProbeHost));
+            // A known host is asked directly, and the last probe looks for a different one. For a node it does not, because a switch
+            // that suppresses ARP answers broadcasts in the name of an earlier holder.
+            let host =
+                self.blocked_by.filter(|mac| sent + 1 < probes.count || round.peers.node_of(*mac).is_some());
+            round.send(address, &self.setup.links, host.map_or(Notice::Probe, Notice::ProbeHost));
             if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
                 round.probe_node(address, &self.setup.links, node);
             }
@@ -222,26 +261,25 @@ impl Address {
             next = round.now + if sent < probes.count { probes.interval } else { probes.wait };
         }
         if sent < probes.count || !round.is_due(next) {
-            return Phase::Probing { sent, next };
+            return Phase::Probing { sent, next }.into();
         }
         let has_received = round.links.is_heard_since(&self.setup.links, competing_since);
         let is_held_elsewhere = elsewhere.is_some_and(|claim| !claim.is_less_attached_than(rank.attachment));
         if (is_held_elsewhere && !has_received) || (self.blocked_by.is_some() && !rank.receives) {
             // The address is in use, so the silence may only mean that this node is cut off.
             round.next = round.now;
-            return Phase::Waiting { since: round.now + PROBE_AGAIN };
+            return Phase::Waiting { since: round.now + PROBE_AGAIN }.into();
         }
         self.rival =
             self.rival.filter(|rival| rival.heard >= competing_since && self.is_established(round.now));
-        // A node that may be cut off serves with the lowest term, so that its return displaces no holder.
         let is_witnessed = round.links.is_witnessed_since(&self.setup.links, competing_since);
         let is_holder_unfit = elsewhere.is_some_and(|claim| !is_held_elsewhere || !claim.seems_to_serve());
-        let term = if is_witnessed || is_holder_unfit { self.next_term(holder) } else { 0 };
-        self.take(term, rank, round)
+        let term = if is_witnessed || is_holder_unfit { Term::Next } else { Term::Lowest };
+        Progress { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
     /// Whether another host may be using the address, as far as this process knows.
-    const fn is_new(&self) -> bool {
+    pub(super) const fn is_new(&self) -> bool {
         self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.was_announced)
     }
 
@@ -291,14 +329,18 @@ impl Address {
         handicap + head_start + turn as Millis * interval + if turn >= EARLY_TURNS { probing } else { 0 }
     }
 
-    fn take(&mut self, term: u32, rank: Rank, round: &mut Round<'_>) -> Phase {
+    fn take(&mut self, term: Term, replaced: Option<Holder>, round: &mut Round<'_>) -> Phase {
+        self.record_move(round.own.node, round.now);
         round.next = round.now;
         self.outranks = None;
         self.competing_since = None;
         Phase::Holding(Hold {
-            term,
+            term: match term {
+                Term::Next => self.next_term(replaced),
+                Term::Lowest => 0,
+            },
             intent: Intent::Keep,
-            rank,
+            rank: self.rank(round),
             taken: round.now,
             releasing_since: None,
             series_began: round.now,
@@ -308,7 +350,6 @@ impl Address {
             probed: round.now,
             beaten_by: None,
             ignored_since: None,
-            earlier_user: self.blocked_by.map(|mac| (mac, round.now + PROBATION)),
         })
     }
 }

@@ -106,11 +106,11 @@ impl Address {
     /// Finds out whether a second host still answers, or the earlier user of the address has returned.
     fn probe_rivals(&mut self, address: IpAddr, hold: &mut Hold, round: &mut Round<'_>) {
         self.rival = self.rival.filter(|rival| round.now < rival.heard + 3 * RIVAL_PROBE);
-        hold.earlier_user = hold.earlier_user.filter(|(_, until)| round.now < *until);
-        if (self.rival.is_some() || hold.earlier_user.is_some())
-            && round.may_send_at(hold.probed + RIVAL_PROBE)
-        {
-            round.send(address, &self.setup.links, Notice::Probe);
+        let hosts = [self.rival.map(|rival| rival.mac), self.absent_host(round.peers)];
+        if hosts.iter().any(Option::is_some) && round.may_send_at(hold.probed + RIVAL_PROBE) {
+            for mac in hosts.into_iter().flatten() {
+                round.send(address, &self.setup.links, Notice::ProbeHost(mac));
+            }
             hold.probed = round.now;
         }
     }

@@ -1,19 +1,26 @@
 //! The election of one address. `holder` has the step of the process that answers for it, and `candidate` that of the others.
 //!
 //! ```text
-//! Standby -> Waiting (for its turn) -> Probing (nobody holds it) -----> Holding
+//! Standby -> Waiting (for its turn) -> Probing (nobody holds it) -----> `take` -> Holding
 //!                                   `> Preparing (a planned move) --^
 //! ```
 
 mod candidate;
+mod forwarding;
 mod holder;
+mod hosts;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+use forwarding::Forwarding;
 
 use super::peers::{PeerClaim, Peers};
 use super::round::Round;
+use crate::plan::candidates::Endpoint;
 use crate::plan::model::{
-    Candidate, Claim, Forward, Holder, Host, Intent, Lack, LinkId, Mac, NodeId, ProcessId, Stage, Standing,
+    Candidate, Claim, Forward, Holder, Intent, Lack, LinkId, Mac, NodeId, Predecessor, ProcessId, Stage,
+    Standing,
 };
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
@@ -24,10 +31,6 @@ const ESTABLISHED: Millis = 30_000;
 const PROBE_AGAIN: Millis = 1000;
 /// The time between two probes of a host that answers for a held address. It is forgotten after three.
 const RIVAL_PROBE: Millis = 3000;
-/// The shortest time between two defences of an address against such a host, as in RFC 5227.
-const DEFEND: Millis = 10_000;
-/// For how long after a planned move its connections are passed on to the previous holder.
-const FORWARDING: Millis = 3_600_000;
 /// Real terms stay far below this. A higher one is not remembered, because no term could follow it for long.
 const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 
@@ -43,6 +46,8 @@ pub(crate) struct Setup {
     pub(crate) was_announced: bool,
     /// Whether this node's proxy has yet to show that it has rules for a new local endpoint.
     pub(crate) awaits_proxy: bool,
+    /// Under the `Local` policy, the nodes with an endpoint in any state.
+    pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -81,8 +86,6 @@ struct Hold {
     beaten_by: Option<Holder>,
     /// Since when a weaker holder has ignored this one.
     ignored_since: Option<Millis>,
-    /// The host that had the address before this process took it, and until when it gets the address back.
-    earlier_user: Option<(Mac, Millis)>,
 }
 
 impl Hold {
@@ -99,17 +102,6 @@ struct Rival {
     heard: Millis,
 }
 
-/// The connections that a previous holder still serves.
-#[derive(Debug, Clone, Copy)]
-struct Forwarding {
-    node: NodeId,
-    rule: Forward,
-    since: Millis,
-    is_installed: bool,
-    /// Whether the planned move took place.
-    is_used: bool,
-}
-
 /// What one process knows about one address.
 #[derive(Debug, Default)]
 pub(super) struct Address {
@@ -118,6 +110,10 @@ pub(super) struct Address {
     phase: Phase,
     highest_term: u32,
     last_holder: Option<NodeId>,
+    /// The last holder with a term above 0, which was therefore not cut off.
+    last_connected_holder: Option<NodeId>,
+    /// When a heartbeat with a claim to it last arrived on its links.
+    last_claim: Option<Millis>,
     last_attachment: Attachment,
     /// Since when no announcer holds it.
     vacant_since: Option<Millis>,
@@ -125,6 +121,8 @@ pub(super) struct Address {
     electing_since: Option<Millis>,
     /// Since when this process has tried to fill a vacancy.
     competing_since: Option<Millis>,
+    /// Since when only its forwarding rules have kept this process from taking it.
+    installing_since: Option<Millis>,
     /// The holder that this process outranks, and since when.
     outranks: Option<(ProcessId, Millis)>,
     /// Whether this process has lost the address since its candidates last changed, so that its cache may be wrong.
@@ -132,12 +130,14 @@ pub(super) struct Address {
     /// A peer that answered for it, and until when that counts as holding it.
     answered: Option<(Holder, Millis)>,
     last_answer: Option<Millis>,
-    /// When this process may probe again although it is no candidate.
+    /// When this process may probe again although it does not compete.
     next_check: Millis,
     rival: Option<Rival>,
     /// The host that kept the announcers from taking it.
     blocked_by: Option<Mac>,
-    forwarding: Option<Forwarding>,
+    /// The last such host. It gets the address back whenever it returns.
+    earlier_user: Option<Mac>,
+    forwarding: Forwarding,
 }
 
 impl Address {
@@ -148,6 +148,12 @@ impl Address {
         }
         if setup.links.iter().any(|link| !self.is_on(*link)) {
             self.announce_again(now);
+        }
+        if !setup.links.is_empty() {
+            self.forwarding.links.clone_from(&setup.links);
+        } else if let Some(node) = self.last_connected_holder.filter(|_| self.term() == Some(0)) {
+            // The kernel can report a loss of carrier so late that this process has taken it for a failure of the holder.
+            self.record_move(node, now);
         }
         self.is_overruled &= setup.candidates == self.setup.candidates;
         self.setup = setup;
@@ -174,15 +180,19 @@ impl Address {
         }
     }
 
-    pub(super) fn forward(&self) -> Option<Forward> {
-        self.forwarding.map(|forwarding| forwarding.rule)
+    /// Who had the address earlier, if this process holds it.
+    pub(super) fn predecessors(&self) -> impl Iterator<Item = Predecessor> {
+        let nodes = self.forwarding.previous_holders().map(Predecessor::Node);
+        nodes.chain(self.earlier_user.map(Predecessor::Host)).filter(|_| self.term().is_some())
     }
 
-    /// Records that the kernel has a rule.
-    pub(super) fn set_installed(&mut self, rule: Forward) {
-        if let Some(forwarding) = &mut self.forwarding {
-            forwarding.is_installed |= forwarding.rule == rule;
-        }
+    pub(super) fn forwards(&self) -> &[Forward] {
+        &self.forwarding.rules
+    }
+
+    /// Its rules that the kernel has.
+    pub(super) const fn installed_mut(&mut self) -> &mut Vec<Forward> {
+        &mut self.forwarding.installed
     }
 
     /// Makes the next round report the standing even if it is unchanged.
@@ -198,8 +208,11 @@ impl Address {
     }
 
     /// Sends one announcement, if this process holds the address and would have heard of a successor.
-    pub(super) const fn refresh(&mut self) {
-        if let Phase::Holding(hold) = &mut self.phase {
+    pub(super) fn refresh(&mut self, peers: &Peers) {
+        // A returning host would take it for a conflict, even before it has sent anything.
+        if self.absent_host(peers).is_none()
+            && let Phase::Holding(hold) = &mut self.phase
+        {
             hold.must_repeat |= hold.rank.receives;
         }
     }
@@ -231,29 +244,6 @@ impl Address {
         let was_asked = matches!(self.phase, Phase::Probing { .. });
         let valid = if was_asked { PROBE_AGAIN.max(timers.timeout) } else { timers.timeout };
         self.answered = Some((other, now + valid));
-    }
-
-    /// A host that is no announcer has answered for the address.
-    pub(super) fn hear_rival(&mut self, mac: Mac, now: Millis) {
-        if let Phase::Holding(hold) = &mut self.phase {
-            if hold.earlier_user.is_some_and(|(user, until)| user == mac && now < until) {
-                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
-                self.last_holder = None;
-                self.rival = None;
-            } else if now >= hold.defended + DEFEND {
-                hold.defended = now;
-                hold.must_repeat = true;
-            }
-        }
-        // Of several hosts, always the same one is reported.
-        let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
-        self.rival = known.or(Some(Rival { mac, heard: now }));
-        if !self.is_established(now) {
-            self.blocked_by = Some(mac);
-            if matches!(self.phase, Phase::Probing { .. }) {
-                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
-            }
-        }
     }
 
     fn is_established(&self, now: Millis) -> bool {
@@ -302,38 +292,35 @@ impl Address {
             self.phase = self.hold(address, hold, &claims, round).map_or(Phase::Standby, Phase::Holding);
         }
         if !matches!(self.phase, Phase::Holding(_)) {
-            self.notice_return_to_host(address, claim, round);
+            match claim {
+                Some(claim) => self.learn_from_holder(address, claim, round),
+                None => self.learn_of_conflict(address, round),
+            }
             self.phase = self.compete(address, claim, round);
         }
-        self.forwarding = self.forwarding.filter(|forwarding| self.is_needed(*forwarding, claim, round));
         let standing = self.current_standing(address, claim, round);
+        self.update_forwarding(address, round);
         (self.standing.as_ref() != Some(&standing)).then(|| self.standing.insert(standing).clone())
     }
 
-    /// If the last holder reports a conflict, it has given the address back. That is no failure that calls for a successor.
-    fn notice_return_to_host(&mut self, address: IpAddr, claim: Option<PeerClaim>, round: &Round<'_>) {
-        if claim.is_none()
-            && let Some((_, mac)) =
-                round.peers.conflicts(address).find(|(node, _)| Some(*node) == self.last_holder)
-        {
-            self.last_holder = None;
-            self.blocked_by = Some(mac);
+    /// Keeps what this process needs to know as the holder's successor, or as one of its predecessors.
+    fn learn_from_holder(&mut self, address: IpAddr, claim: PeerClaim, round: &Round<'_>) {
+        let is_fallback = !self.setup.links.is_empty() && claim.is_less_attached_than(self.setup.attachment);
+        if !claim.is_current || self.answered.is_some() || is_fallback {
+            return;
         }
-    }
-
-    /// A rule stays when the address moves on, so that connections survive a second move. It goes when its target holds the
-    /// address again, so rules never form a cycle.
-    fn is_needed(&self, forwarding: Forwarding, claim: Option<PeerClaim>, round: &mut Round<'_>) -> bool {
-        let is_target_holding = claim.is_some_and(|claim| claim.holder.process.node == forwarding.node);
-        let has_purpose = match self.phase {
-            Phase::Preparing { .. } => true,
-            Phase::Holding(_) => forwarding.is_used,
-            _ => forwarding.is_used && !is_target_holding,
-        };
-        // Packets for a node that is gone would vanish, and their clients would hang instead of getting a reset.
-        let heard = round.peers.neighbour(forwarding.node, forwarding.rule.link).map(|(_, heard)| heard);
-        let end = heard.map(|heard| (heard + round.timers.silence()).min(forwarding.since + FORWARDING));
-        has_purpose && self.is_on(forwarding.rule.link) && end.is_some_and(|end| !round.is_due(end))
+        let holder = claim.holder.process;
+        let contacts = self.setup.links.iter().filter_map(|link| round.peers.contact(holder.node, *link));
+        self.last_claim = contacts.map(|contact| contact.heard).max();
+        self.last_holder = Some(holder.node);
+        let mut nodes = Vec::new();
+        for predecessor in round.peers.predecessors(holder, address) {
+            match *predecessor {
+                Predecessor::Node(node) => nodes.push(node),
+                Predecessor::Host(mac) => self.earlier_user = Some(mac),
+            }
+        }
+        self.forwarding.adopt(nodes.into_iter(), round.now);
     }
 
     fn current_standing(
@@ -343,10 +330,10 @@ impl Address {
         round: &mut Round<'_>,
     ) -> Standing<LinkId> {
         let peers = round.peers;
-        let host = |mac| Host { mac, node: peers.node_of(mac) };
+        let host = |mac| peers.host(mac);
         let rival = self.rival.map(|rival| rival.mac);
-        if let Phase::Holding(Hold { rank, .. }) = self.phase {
-            self.set_holder(round.own.node, rank.attachment);
+        if let Phase::Holding(Hold { rank, term, .. }) = self.phase {
+            self.set_holder(Holder { term, process: round.own }, rank.attachment, round.now);
             let is_attached = rank.attachment == Attachment::Attached;
             let lack = if round.links.is_cut_off(&self.setup.links) {
                 Some(Lack::Reception)
@@ -360,14 +347,14 @@ impl Address {
             return Standing::Held { interfaces, rival: rival.map(host), lack, is_doubtful };
         }
         let holder = claim.map(|claim| claim.holder).max(self.answered.map(|(holder, _)| holder));
-        if let Some(Holder { process, .. }) = holder {
+        if let Some(holder) = holder {
             let attachment = claim.and_then(|claim| claim.rank).map(|rank| rank.attachment);
             self.electing_since = None;
             // A holder that fell back to its default route is no evidence that the address is free on its own link.
             if !claim.is_some_and(|claim| claim.is_less_attached_than(self.setup.attachment)) {
-                self.set_holder(process.node, attachment.unwrap_or(self.setup.attachment));
+                self.set_holder(holder, attachment.unwrap_or(self.setup.attachment), round.now);
             }
-            return Standing::HeldBy(process.node);
+            return Standing::HeldBy(holder.process.node);
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
@@ -389,12 +376,15 @@ impl Address {
         self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(_))).unwrap_or(Standing::Electing)
     }
 
-    const fn set_holder(&mut self, node: NodeId, attachment: Attachment) {
-        self.last_holder = Some(node);
+    fn set_holder(&mut self, holder: Holder, attachment: Attachment, now: Millis) {
+        self.record_move(holder.process.node, now);
+        if holder.term > 0 {
+            self.last_connected_holder = self.last_holder;
+        }
         self.last_attachment = attachment;
         self.vacant_since = None;
         self.electing_since = None;
-        self.blocked_by = None;
+        self.earlier_user = self.blocked_by.take().or(self.earlier_user);
     }
 }
 

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use rand::RngExt as _;
 
 use super::world::{LAN, RIVAL, SETTLE, SIDE, Service, World, ipv4, neighbour};
-use crate::plan::candidates::Endpoint::{Ready, Terminating};
+use crate::plan::candidates::Endpoint::{NotServing, Ready, Terminating};
 use crate::plan::election::REFRESH;
 use crate::plan::model::{
-    Claim, Forward, Heartbeat, Host, Intent, Lack, NodeId, Page, ProcessId, Stage, Standing,
+    Claim, Families, Forward, Heartbeat, Host, Intent, Lack, Mac, NodeId, Page, ProcessId, Stage, Standing,
 };
 
 fn first_address() -> IpAddr {
@@ -168,8 +168,12 @@ fn planned_moves_leave_no_gap_and_pass_connections_on_before_they_announce() {
     ];
     for (index, begin) in moves.into_iter().enumerate() {
         let (mut world, holder) = with_holder(3);
-        let rule =
-            Forward { address: first_address(), link: LAN, next_hop: neighbour(holder, LAN).ipv4.into() };
+        let rule = Forward {
+            address: first_address(),
+            link: LAN,
+            previous: vec![(NodeId(holder), neighbour(holder, LAN).ipv4.into())],
+            holder: None,
+        };
         begin(&mut world, holder);
         world.run_checking(500, |world| {
             assert!(!world.holders(first_address()).is_empty(), "move {index}");
@@ -177,30 +181,138 @@ fn planned_moves_leave_no_gap_and_pass_connections_on_before_they_announce() {
             for process in
                 successors.filter(|process| process.election.answer(LAN, first_address()).is_some())
             {
-                assert_eq!(process.forwards, [rule], "move {index}");
+                assert_eq!(process.forwards, std::slice::from_ref(&rule), "move {index}");
             }
         });
         assert!(world.is_consistent(), "move {index}");
         assert_eq!(world.moves, 1, "move {index}");
         world.kill(holder);
-        world.run(5000);
+        world.edit_node(holder, |node| node.is_cut = true);
+        world.run(3000);
         assert!(world.processes.values().all(|process| process.forwards.is_empty()), "move {index}");
     }
 }
 
+/// The nodes to which the holder offers the packets that it does not know.
+fn targets(world: &mut World) -> Vec<u64> {
+    let rules = world.on(world.cache[&first_address()]).flat_map(|process| &process.forwards);
+    rules.flat_map(|rule| &rule.previous).map(|(node, _)| node.0).collect()
+}
+
 #[test]
-fn forwarding_rules_follow_a_chain_of_moves_but_form_no_cycle() {
+fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_reset_them() {
     let mut world = World::new(0, 3, 1);
     world.set_endpoints(first_address(), &[(0, Ready)]);
     world.settle();
-    let mut move_to = |node| {
-        world.set_endpoints(first_address(), &[(node, Ready)]);
+    for (holder, expected) in [(1, &[0][..]), (2, &[0, 1]), (1, &[0, 2])] {
+        world.set_endpoints(
+            first_address(),
+            &[0, 1, 2].map(|node| (node, if node == holder { Ready } else { Terminating })),
+        );
         world.run_without_gap(1000);
-        world.processes.values().map(|process| process.forwards.len()).collect::<Vec<_>>()
-    };
-    assert_eq!([move_to(1), move_to(2), move_to(0)], [[0, 1, 0], [0, 1, 1], [1, 0, 1]]);
+        assert_eq!(targets(&mut world), expected);
+        for node in expected {
+            assert_eq!(
+                world.on(*node).next().unwrap().forwards[0].holder,
+                Some(neighbour(holder, LAN).ipv4.into())
+            );
+        }
+    }
+    // Without its announcer, a node returns nothing.
+    world.kill(0);
+    world.run(5000);
+    assert_eq!(targets(&mut world), [2, 0]);
+    world.set_endpoints(first_address(), &[(0, NotServing), (1, Ready), (2, NotServing)]);
+    world.run(100);
+    assert_eq!(targets(&mut world), [2]);
+    world.settle();
+    assert_eq!(targets(&mut world), [0, 2]);
+    world.set_endpoints(first_address(), &[(0, NotServing), (1, Ready)]);
+    world.run(100);
+    assert_eq!(targets(&mut world), [0]);
     world.run(3_600_000);
     assert!(world.processes.values().all(|process| process.forwards.is_empty()));
+}
+
+#[test]
+fn a_failover_forwards_only_to_a_kernel_that_answers() {
+    for has_power in [true, false] {
+        let (mut world, holder) = with_holder(3);
+        world.kill(holder);
+        world.edit_node(holder, |node| node.is_cut = !has_power);
+        world.run(400);
+        assert!(world.is_consistent());
+        assert_eq!(targets(&mut world), has_power.then_some(holder).as_slice());
+    }
+}
+
+#[test]
+fn a_restart_of_the_switch_moves_nothing_and_keeps_the_forwarding_rules() {
+    for seed in 0..48 {
+        let mut world = World::settled(seed, 3, 6);
+        let first = world.cache[&first_address()];
+        for is_cordoned in [true, false] {
+            world.edit_node(first, |node| node.is_cordoned = is_cordoned);
+            world.settle();
+        }
+        let holder = world.cache[&first_address()];
+        let run = |world: &mut World, times: &[u64]| {
+            let time = times[world.random.random_range(0..times.len())];
+            world.run_checking(time, |world| {
+                let processes = world.processes.values().filter(|process| process.node == holder);
+                let mut rules = processes.flat_map(|process| &process.forwards);
+                assert!(
+                    rules.any(|rule| rule.address == first_address() && !rule.previous.is_empty()),
+                    "seed {seed}"
+                );
+            });
+        };
+        // The loss of carrier may be reported late, and the ports may forward long after its return, one after the other.
+        world.edit_nodes(|node| (node.is_deaf, node.is_mute) = (true, true));
+        run(&mut world, &[0, 1000]);
+        world.edit_nodes(|node| node.lacks_carrier = true);
+        run(&mut world, &[100, 5000, 90_000]);
+        world.edit_nodes(|node| node.lacks_carrier = false);
+        run(&mut world, &[0, 4000, 30_000]);
+        for node in 0..3 {
+            world.edit_node((node + seed) % 3, |node| (node.is_deaf, node.is_mute) = (false, false));
+            run(&mut world, &[0, 1500]);
+        }
+        run(&mut world, &[SETTLE]);
+        assert!(world.is_consistent(), "seed {seed}");
+        assert_eq!(world.moves, 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_holder_that_does_not_return_with_the_switch_is_replaced() {
+    let (mut world, holder) = with_holder(2);
+    world.edit_nodes(|node| node.lacks_carrier = true);
+    world.kill(holder);
+    world.run(5000);
+    world.edit_node(1 - holder, |node| node.lacks_carrier = false);
+    world.run(6000);
+    assert!(world.is_consistent());
+}
+
+#[test]
+fn the_earlier_user_gets_its_address_back_after_every_announcer_has_restarted() {
+    let mut world = World::new(0, 3, 1);
+    for has_rival in [true, false] {
+        set_rival(&mut world, has_rival);
+        world.settle();
+    }
+    for node in 0..3 {
+        world.kill(node);
+        world.settle();
+    }
+    world.run(400_000);
+    for (mac, holders) in [(Mac([2; 6]), 1), (RIVAL, 0)] {
+        for process in world.processes.values_mut() {
+            process.election.hear_check(LAN, first_address(), mac, world.now);
+        }
+        world.run_checking(8000, |world| assert_eq!(world.holders(first_address()).len(), holders));
+    }
 }
 
 #[test]
@@ -330,11 +442,17 @@ fn a_claim_from_another_link_or_from_a_host_that_is_no_node_moves_nothing() {
             sender: ProcessId { node: NodeId(sender), instance: 0 },
             stage: Stage::Running,
             health: None,
+            can_forward: Families::default(),
             lifetime: 3000,
             wants_reply: false,
             has_yielded: false,
             generation: 0,
-            page: Some(Page { index: 0, count: 1, claims: vec![(first_address(), claim)] }),
+            page: Some(Page {
+                index: 0,
+                count: 1,
+                claims: vec![(first_address(), claim)],
+                predecessors: Vec::new(),
+            }),
         };
         for process in world.processes.values_mut() {
             process.election.set_nodes((0..3).map(NodeId).collect());
@@ -385,17 +503,20 @@ fn another_host_blocks_a_new_address_but_not_a_working_one() {
     world.run(4000);
     world.run_checking(60_000, |world| assert!(world.holders(first_address()).is_empty()));
     set_rival(&mut world, false);
-    world.run(SETTLE + 300_000);
+    world.run(SETTLE);
 
+    // A different host does not get it.
+    world.rival = Mac([2; 6]);
+    let host = Host { mac: world.rival, node: None };
     set_rival(&mut world, true);
     world.kill(world.cache[&first_address()]);
     world.run(SETTLE);
     assert!(world.is_consistent());
     assert_eq!(rivals(&world), [Some(host)]);
-    // RFC 5227 allows one defence in 10 s. The other notices are probes, one in 3 s.
+    // RFC 5227 allows one defence in 10 s. The other notices are probes, one for each host in 3 s.
     let notices = world.notices;
     world.run_without_gap(30_000);
-    assert!(world.notices - notices <= 10 + 3 + 1, "{}", world.notices - notices);
+    assert!(world.notices - notices <= 2 * 10 + 3 + 1, "{}", world.notices - notices);
     set_rival(&mut world, false);
     world.run_without_gap(15_000);
     assert_eq!(rivals(&world), [None]);
@@ -440,6 +561,7 @@ fn a_lone_holder_on_a_silent_link_announces_once_a_client_asks() {
     world.has_gateway = false;
     world.edit_node(1 - holder, |node| node.is_mute = true);
     world.kill(holder);
+    world.edit_node(holder, |node| node.is_cut = true);
     world.run(SETTLE);
     world.edit_node(1 - holder, |node| node.is_mute = false);
     // Its announcements could take the traffic from a holder that it cannot hear.

@@ -70,6 +70,7 @@ pub(super) struct Node {
     pub(super) is_cut: bool,
     /// Its bridge on the first link has lost its uplink. It keeps its carrier, and a guest on it keeps sending.
     pub(super) lacks_uplink: bool,
+    pub(super) lacks_carrier: bool,
     /// It neither sends nor reads ranks, like release 0.2.
     pub(super) is_unranked: bool,
     pub(super) cannot_forward: bool,
@@ -188,7 +189,7 @@ impl World {
     pub(super) fn spawn(&mut self, node: u64) -> usize {
         let own = ProcessId { node: NodeId(node), instance: self.random.random() };
         let mut election = Election::new(own, Timers::default(), self.now);
-        election.set_links(&[LAN].into(), self.now);
+        election.set_links(&[(LAN, true)].into(), self.now);
         self.started += 1;
         let process = Process {
             node,
@@ -286,7 +287,11 @@ impl World {
                 gateways: if link == LAN { vec![ipv4(LAN, 0xfffe)] } else { Vec::new() },
             }
         };
-        [LAN, SIDE].into_iter().filter(|link| *link == LAN || node.has_side_link).map(interface).collect()
+        [LAN, SIDE]
+            .into_iter()
+            .filter(|link| !node.lacks_carrier && (*link == LAN || node.has_side_link))
+            .map(interface)
+            .collect()
     }
 
     /// Passes the state of its node and of the cluster to a process.
@@ -300,7 +305,7 @@ impl World {
             process.candidates = current;
         }
         let election = &mut process.election;
-        election.set_links(&interfaces.iter().map(|interface| interface.index).collect(), self.now);
+        election.set_links(&interfaces.iter().map(|one| (one.index, one.index == LAN)).collect(), self.now);
         election.set_stale(node.is_stale && !node.seems_fresh, self.now);
         election.set_proxy(if node.has_dead_proxy { ProxyState::Failed } else { ProxyState::Healthy });
         election.set_can_forward(Families { ipv4: !node.cannot_forward, ipv6: !node.cannot_forward });
@@ -312,6 +317,7 @@ impl World {
                 attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
                 was_announced: self.cache.contains_key(address),
                 awaits_proxy: false,
+                local_endpoints: self.services[address].endpoints.clone(),
             };
             election.set_address(*address, setup, self.now);
         }
@@ -381,6 +387,8 @@ impl World {
         if let Some(forwards) = output.forwards {
             election.set_installed(&forwards);
             process.forwards = forwards;
+            // The report of the installation wakes the process.
+            process.inbox.push((LAN, Some(number), Frame::Request));
         }
         process.standings.extend(output.standings);
         process.blocked_peers = output.membership.map_or(process.blocked_peers, |now| now.blocked_peers);
@@ -390,8 +398,14 @@ impl World {
         if output.gateway_probes.contains(&LAN) && self.has_gateway && gets_replies {
             replies.push((LAN, None, Frame::Gateway));
         }
-        self.notices += output.notices.len();
         for (link, address, notice) in output.notices {
+            if let Notice::Resolve(mac) = notice {
+                if gets_replies && self.is_connected(mac.0[5].into()) {
+                    replies.push((link, None, Frame::Rival(address, mac)));
+                }
+                continue;
+            }
+            self.notices += 1;
             let service = &self.services[&address];
             match notice {
                 Notice::Probe => {
@@ -405,7 +419,7 @@ impl World {
                     frames.push((link, None, Frame::Probe(id, address)));
                 }
                 Notice::ProbeHost(mac) => {
-                    if gets_replies && service.has_rival && mac == self.rival {
+                    if gets_replies && service.has_rival && link == service.link && mac == self.rival {
                         replies.push((link, None, Frame::Rival(address, mac)));
                     }
                     let addressed =
@@ -416,6 +430,7 @@ impl World {
                         Frame::Probe(id, address),
                     ));
                 }
+                Notice::Resolve(_) => {}
                 Notice::Announce(holder) => {
                     let is_lost = self.random.random_bool(self.loss.max(self.broadcast_loss));
                     if reaches_hosts && link == service.link && !is_lost {
@@ -529,6 +544,8 @@ impl World {
 
 fn remove_ranks(heartbeat: &mut Heartbeat) {
     heartbeat.health = None;
+    heartbeat.can_forward = Families::default();
+    heartbeat.page.iter_mut().for_each(|page| page.predecessors.clear());
     for (_, claim) in heartbeat.page.iter_mut().flat_map(|page| &mut page.claims) {
         if let Claim::Holds { rank, .. } = claim {
             *rank = None;

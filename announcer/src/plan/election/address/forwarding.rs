@@ -1,0 +1,173 @@
+//! Which nodes may still have connections of an address, and the rules that bring their packets there.
+//!
+//! The holder offers a packet that it does not know to each previous holder in turn. One that does not know it either returns
+//! it, and in the end the holder treats it as it would without forwarding. The holder's heartbeats list the previous holders.
+
+use std::net::IpAddr;
+
+use super::{Address, Phase};
+use crate::plan::candidates::Endpoint;
+use crate::plan::election::hops::HopState;
+use crate::plan::election::round::Round;
+use crate::plan::model::{Forward, LinkId, NodeId, Stage};
+use crate::plan::timers::Millis;
+
+/// For how long a node counts as a previous holder.
+const LIFETIME: Millis = 3_600_000;
+/// How long a move waits for its rules while the last holder's node still serves the clients.
+const INSTALLATION: Millis = 2000;
+/// For how long after a move the last holder may still offer packets, because it has yet to replace its rules.
+const OVERLAP: Millis = 2000;
+
+#[derive(Debug, Clone, Copy)]
+struct Previous {
+    node: NodeId,
+    expiry: Millis,
+    /// It gets packets once it has been heard at this time or later.
+    confirm_from: Millis,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Forwarding {
+    /// The oldest comes first, because the newest is the last to install its rule for returning packets.
+    previous: Vec<Previous>,
+    /// The address's links when it last had any. Rules outlast a loss of carrier, because packets arrive before its return is reported.
+    pub(super) links: Vec<LinkId>,
+    pub(super) rules: Vec<Forward>,
+    pub(super) installed: Vec<Forward>,
+}
+
+impl Forwarding {
+    pub(super) fn previous_holders(&self) -> impl Iterator<Item = NodeId> {
+        self.previous.iter().map(|previous| previous.node)
+    }
+
+    /// Replaces the previous holders by those that the holder lists.
+    pub(super) fn adopt(&mut self, listed: impl Iterator<Item = NodeId>, now: Millis) {
+        let adopted = listed.take(Forward::MAX_PREVIOUS).map(|node| {
+            let known = self.previous.iter().find(|known| known.node == node);
+            Previous { node, expiry: known.map_or(now + LIFETIME, |known| known.expiry), confirm_from: 0 }
+        });
+        self.previous = adopted.collect();
+    }
+}
+
+impl Address {
+    /// The previous holders once a node has taken the address.
+    fn previous_after_move(&self, to: NodeId, now: Millis) -> Vec<Previous> {
+        let mut all = self.forwarding.previous.clone();
+        all.retain(|previous| previous.node != to && Some(previous.node) != self.last_holder);
+        if let Some(node) = self.last_holder.filter(|node| *node != to) {
+            all.push(Previous {
+                node,
+                expiry: now + LIFETIME,
+                confirm_from: self.competing_since.unwrap_or(0),
+            });
+        }
+        all.split_off(all.len().saturating_sub(Forward::MAX_PREVIOUS))
+    }
+
+    pub(super) fn record_move(&mut self, to: NodeId, now: Millis) {
+        self.forwarding.previous = self.previous_after_move(to, now);
+        self.last_holder = Some(to);
+    }
+
+    /// Whether the kernel has the rules that this node needs as the holder, or the move has waited long enough for them.
+    pub(super) fn is_ready_to_forward(&self, address: IpAddr, since: Millis, round: &mut Round<'_>) -> bool {
+        let rules =
+            self.holder_rules(address, &mut self.previous_after_move(round.own.node, round.now), round);
+        let is_installed = |rule: &Forward| {
+            self.forwarding
+                .installed
+                .iter()
+                .any(|known| known.link == rule.link && known.previous == rule.previous)
+        };
+        let mut targets = rules.iter().flat_map(|rule| &rule.previous);
+        let is_served =
+            self.vacant_since.is_none() || targets.any(|(node, _)| Some(*node) == self.last_holder);
+        let patience = if is_served { INSTALLATION } else { round.timers.probe() };
+        rules.iter().all(is_installed) || round.is_due(since + patience)
+    }
+
+    pub(super) fn update_forwarding(&mut self, address: IpAddr, round: &mut Round<'_>) {
+        let own = round.own.node;
+        self.forwarding.previous.retain(|previous| !round.is_due(previous.expiry));
+        let mut rules = Vec::new();
+        // A new process has not heard all nodes yet, so its rules would differ from those of the process that it replaces.
+        let is_new = round.stage == Stage::Starting && self.forwarding.rules.is_empty();
+        if (self.last_holder == Some(own) && !is_new) || self.installing_since.is_some() {
+            let mut previous = self.previous_after_move(own, round.now);
+            rules = self.holder_rules(address, &mut previous, round);
+            if self.last_holder == Some(own) {
+                self.forwarding.previous = previous;
+            }
+        }
+        if matches!(self.phase, Phase::Holding(hold) if !round.is_due(hold.taken + OVERLAP)) {
+            for rule in &mut rules {
+                rule.holder =
+                    self.forwarding.rules.iter().find(|old| old.link == rule.link).and_then(|old| old.holder);
+            }
+        }
+        if let Some(holder) = self.last_holder
+            && round.can_forward.includes(address)
+            && self.forwarding.previous_holders().any(|node| node == own)
+        {
+            // A holder of release 0.3 would forward a returned packet again.
+            for (link, contact) in round
+                .peers
+                .contacts(holder)
+                .filter(|(_, contact)| contact.forwards_at(address, contact.heard))
+            {
+                // A holder without an address of its own still answers for this one.
+                let holder = Some(contact.neighbour.next_hop(address).unwrap_or(address));
+                match rules.iter_mut().find(|rule| rule.link == link) {
+                    Some(rule) => rule.holder = holder,
+                    None => rules.push(Forward { address, link, previous: Vec::new(), holder }),
+                }
+            }
+        }
+        self.forwarding.rules = rules;
+    }
+
+    /// The rules of the holder. The nodes that cannot have connections any more are removed from `previous`.
+    fn holder_rules(
+        &self,
+        address: IpAddr,
+        previous: &mut Vec<Previous>,
+        round: &mut Round<'_>,
+    ) -> Vec<Forward> {
+        previous.retain(|one| self.endpoint_behind(one.node).is_some());
+        let mut rules = Vec::new();
+        let mut states = Vec::new();
+        for &link in &self.forwarding.links {
+            let mut targets = Vec::new();
+            let mut last = None;
+            for &Previous { node, confirm_from, .. } in &*previous {
+                let Some((hop, state)) = round.check_hop(address, link, node, confirm_from) else { continue };
+                states.push((node, state));
+                match state {
+                    HopState::Returns => targets.push((node, hop)),
+                    // Without an endpoint that serves, its proxy would drop an unknown packet, and the client would get no reset.
+                    HopState::Keeps if self.endpoint_behind(node) > Some(Endpoint::NotServing) => {
+                        last = Some((node, hop))
+                    }
+                    HopState::Keeps | HopState::Unconfirmed | HopState::Gone => {}
+                }
+            }
+            targets.extend(last);
+            if !targets.is_empty() {
+                rules.push(Forward { address, link, previous: targets, holder: None });
+            }
+        }
+        previous.retain(|one| {
+            !states.contains(&(one.node, HopState::Gone))
+                || states.iter().any(|(node, state)| *node == one.node && *state != HopState::Gone)
+        });
+        rules
+    }
+
+    /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, all nodes are alike.
+    fn endpoint_behind(&self, node: NodeId) -> Option<Endpoint> {
+        self.setup.local_endpoints.as_ref().map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())
+    }
+}

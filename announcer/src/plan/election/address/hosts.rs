@@ -1,0 +1,67 @@
+//! Other hosts that use an address. One that had it before the announcers never loses it to them.
+
+use std::net::IpAddr;
+
+use super::{Address, PROBE_AGAIN, Phase, RIVAL_PROBE, Rival};
+use crate::plan::election::peers::Peers;
+use crate::plan::election::round::Round;
+use crate::plan::model::{Host, Mac};
+use crate::plan::timers::Millis;
+
+/// The shortest time between two defences of an address, as in RFC 5227.
+const DEFEND: Millis = 10_000;
+/// Under RFC 5227, a host sends its next probe or begins to use the address within 2 s.
+const HOST_CHECK: Millis = 2500;
+
+impl Address {
+    /// A host that is not an announcer has answered for the address.
+    pub(in crate::plan::election) fn hear_rival(&mut self, Host { mac, node }: Host, now: Millis) {
+        // A switch that suppresses ARP answers in the name of a node, so that is not the return of a host.
+        if self.earlier_user == Some(mac) && node.is_none() && self.last_holder.is_some() {
+            self.leave_to(mac, now, PROBE_AGAIN);
+        } else if let Phase::Holding(hold) = &mut self.phase
+            && now >= hold.defended + DEFEND
+        {
+            hold.defended = now;
+            hold.must_repeat = true;
+        }
+        // Of several hosts, always the same one is reported.
+        let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
+        self.rival = known.or(Some(Rival { mac, heard: now }));
+        if !self.is_established(now) {
+            self.blocked_by = Some(mac);
+            if matches!(self.phase, Phase::Probing { .. }) {
+                self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
+            }
+        }
+    }
+
+    /// A host is checking the address before it uses it. An answer or an ARP probe would make it give up.
+    pub(in crate::plan::election) fn hear_check(&mut self, Host { mac, node }: Host, now: Millis) {
+        if self.earlier_user == Some(mac) || (self.is_new() && node.is_none()) {
+            self.leave_to(mac, now, HOST_CHECK);
+        }
+    }
+
+    /// The earlier user, unless it is a node. There it was most likely another load balancer, which is not expected back.
+    pub(super) fn absent_host(&self, peers: &Peers) -> Option<Mac> {
+        self.earlier_user.filter(|mac| peers.node_of(*mac).is_none())
+    }
+
+    fn leave_to(&mut self, mac: Mac, now: Millis, pause: Millis) {
+        self.phase = Phase::Waiting { since: now + pause };
+        self.last_holder = None;
+        self.blocked_by = Some(mac);
+        self.rival = Some(Rival { mac, heard: now });
+    }
+
+    /// Learns of a host that a peer has found. If that peer is the last holder, it has given the address back, and needs no successor.
+    pub(super) fn learn_of_conflict(&mut self, address: IpAddr, round: &Round<'_>) {
+        for (node, mac) in round.peers.conflicts(address) {
+            if self.last_holder.is_none_or(|holder| holder == node) {
+                self.last_holder = None;
+                self.blocked_by.get_or_insert(mac);
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Whether the kernels of previous holders answer ARP or NDP. A kernel serves its connections even without an announcer.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::plan::model::LinkId;
+use crate::plan::timers::Millis;
+
+/// The time to the next request after one that was answered, and after one that was not.
+const INTERVAL: Millis = 1000;
+const RETRY: Millis = 250;
+/// After this many unanswered requests, a node is gone.
+const MAX_MISSES: u8 = 4;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Check {
+    asked: Option<Millis>,
+    pub(super) answered: Option<Millis>,
+    misses: u8,
+    is_used: bool,
+}
+
+/// The checks of the nodes' own addresses. All load balancer addresses share them.
+#[derive(Debug, Default)]
+pub(super) struct Hops(BTreeMap<(LinkId, IpAddr), Check>);
+
+/// What a node would do with a forwarded packet of a connection that it does not know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HopState {
+    Returns,
+    /// Its proxy gets the packet, because its announcer is not running or cannot forward.
+    Keeps,
+    /// It has not been heard since it failed.
+    Unconfirmed,
+    Gone,
+}
+
+impl Hops {
+    /// Starts or continues a check.
+    pub(super) fn check(&mut self, link: LinkId, address: IpAddr) -> &mut Check {
+        let check = self.0.entry((link, address)).or_default();
+        check.is_used = true;
+        check
+    }
+
+    /// Records an ARP or NDP message from an address, and returns whether that address is being checked.
+    pub(super) fn hear(&mut self, link: LinkId, address: IpAddr, now: Millis) -> bool {
+        let Some(check) = self.0.get_mut(&(link, address)) else { return false };
+        check.answered = Some(now);
+        check.misses = 0;
+        true
+    }
+
+    /// Ends the checks that no address has used since the last call.
+    pub(super) fn forget_unused(&mut self) {
+        self.0.retain(|_, check| std::mem::take(&mut check.is_used));
+    }
+}
+
+impl Check {
+    /// When the last request was sent, if it has no answer.
+    pub(super) fn unanswered(&self) -> Option<Millis> {
+        self.asked.filter(|_| self.answered < self.asked)
+    }
+
+    /// When the next request is due. One from before `since` does not count.
+    pub(super) fn next_request(&self, since: Millis) -> Millis {
+        let pause = if self.unanswered().is_some() { RETRY } else { INTERVAL };
+        self.asked.filter(|asked| *asked >= since).map_or(0, |asked| asked + pause)
+    }
+
+    /// Records a request, and whether the previous one counts as missed.
+    pub(super) fn ask(&mut self, has_missed: bool, now: Millis) {
+        self.misses = self.misses.saturating_add(has_missed.into());
+        self.asked = Some(now);
+    }
+
+    pub(super) const fn has_failed(&self) -> bool {
+        self.misses >= MAX_MISSES
+    }
+}

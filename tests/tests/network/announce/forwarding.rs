@@ -1,0 +1,173 @@
+//! A connection whose address has moved survives or is reset. It never hangs.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
+
+use serde_json::json;
+use service_tests::eventually::eventually;
+
+use super::connections::{LARGE_REPLY, PORT, ask, connect, serve_lines, start_proxies};
+use super::lan::{V4, V6};
+use super::site::{Server, Site, fetch, until_metric};
+use crate::node::{BINARY, sh, until_logged};
+
+/// Three nodes with proxies, and a dual-stack `Local` Service whose only pod is on n1.
+async fn start(binary: &str) -> Site {
+    let mut site = Site::without_announcers(Server::Lab, 3).await;
+    site.has_net_admin = true;
+    binary.clone_into(&mut site.announcer_binary);
+    start_proxies(&mut site, false);
+    ["n1", "n2", "n3"].into_iter().for_each(serve_lines);
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
+    site.set_endpoints("web", &[("n1", "ready")]).await;
+    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local", "ports": [{"port": PORT}]});
+    site.create_service("web", json!({"spec": spec})).await;
+    site.start_announcers("").await;
+    site
+}
+
+/// One connection in each IP family, from behind the router to the pod on a node.
+struct Connections {
+    node: &'static str,
+    streams: [TcpStream; 2],
+}
+
+impl Connections {
+    async fn to(node: &'static str) -> Self {
+        Self { node, streams: [connect("far", V4, node).await, connect("far", V6, node).await] }
+    }
+
+    /// Makes a node's pod the only ready one, and connects to it.
+    async fn after_move(site: &Site, node: &'static str) -> Self {
+        let endpoints =
+            ["n1", "n2", "n3"].map(|one| (one, if one == node { "ready" } else { "terminating" }));
+        site.set_endpoints("web", &endpoints).await;
+        Self::to(node).await
+    }
+
+    #[track_caller]
+    fn assert_work(&self) {
+        for stream in &self.streams {
+            assert_eq!(ask(stream, 1).map_err(|error| error.kind()), Ok(self.node.to_owned()), "{stream:?}");
+        }
+    }
+
+    #[track_caller]
+    fn assert_reset(self) {
+        for stream in &self.streams {
+            assert_eq!(
+                ask(stream, 1).map_err(|error| error.kind()),
+                Err(ErrorKind::ConnectionReset),
+                "{stream:?}"
+            );
+        }
+    }
+}
+
+async fn until_packets(node: &str, direction: &str) {
+    let series = format!("service_announcer_forwarded_packets_total{{direction=\"{direction}\"}} ");
+    eventually(&format!("packets {direction} on {node}"), async || {
+        let metrics = fetch(node, "/metrics").await;
+        metrics.lines().filter_map(|line| line.strip_prefix(&series)).any(|count| count != "0").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn connections_survive_a_vacancy_a_smaller_mtu_a_flush_further_moves_and_an_upgrade() {
+    let mut site = start(BINARY).await;
+    let first = Connections::to("n1").await;
+    site.set_endpoints("web", &[("n1", "stopping")]).await;
+    until_metric("n2", "addresses{state=\"unannounced\"} 2").await;
+    site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready")]).await;
+    let second = Connections::to("n2").await;
+    first.assert_work();
+    until_logged(site.announcers.get_mut("n2").unwrap(), "forwarding established connections").await;
+    until_metric("n2", &format!("forwarding{{address=\"{V4}\",target=\"n1\"}} 1")).await;
+    until_packets("n2", "sent").await;
+    until_packets("n1", "received").await;
+
+    sh("for host in 198.51.100.2 fd00:2::2; do ip -n router route add $host dev eth1 mtu lock 1420; done");
+    for mut stream in &first.streams {
+        stream.write_all(b"!").unwrap();
+        stream.read_exact(&mut vec![0; LARGE_REPLY]).unwrap();
+    }
+
+    // The proxy on n1 would drop these packets.
+    sh("ip netns exec n2 conntrack -F");
+    second.assert_work();
+
+    let third = Connections::after_move(&site, "n3").await;
+    Connections::after_move(&site, "n2").await;
+    for node in ["n2", "n1"] {
+        site.replace_announcer(node).await;
+        for connections in [&first, &second, &third] {
+            connections.assert_work();
+        }
+    }
+
+    site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready"), ("n3", "terminating")]).await;
+    sh("ip link set n3 down");
+    third.assert_reset();
+    first.assert_work();
+    until_logged(site.announcers.get_mut("n2").unwrap(), "no longer forwarding").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn connections_survive_a_stall_and_a_crash_of_the_holder() {
+    let mut site = start(BINARY).await;
+    let first = Connections::to("n1").await;
+    site.set_endpoints("web", &[("n1", "ready"), ("n2", "ready")]).await;
+    site.announcers["n1"].signal("STOP").await.unwrap();
+    let second = Connections::to("n2").await;
+    first.assert_work();
+    site.announcers["n1"].signal("CONT").await.unwrap();
+    until_metric("n1", "addresses{state=\"standby\"} 2").await;
+    first.assert_work();
+
+    // The rules disappear with the process, so even a delayed ACK can reset the connections that it forwarded.
+    drop(first);
+    site.announcers.remove("n2").unwrap().kill().await.unwrap();
+    Connections::to("n1").await;
+    second.assert_work();
+    site.replace_announcer("n2").await;
+    second.assert_work();
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_firewall_that_drops_forwarded_packets_causes_a_reset_and_a_warning() {
+    let mut site = start(BINARY).await;
+    let first = Connections::to("n1").await;
+    sh(&format!(
+        "ip netns exec n2 nft 'table inet firewall {{ chain out {{ type filter hook output priority 0; \
+         ip daddr {V4} drop; ip6 daddr {V6} drop; }}; }}'"
+    ));
+    Connections::after_move(&site, "n2").await;
+    first.assert_reset();
+    until_logged(site.announcers.get_mut("n2").unwrap(), "allow output to the pools' addresses").await;
+}
+
+/// `SCM_OLD_BINARY` names the release to upgrade from. By default, that is this build.
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_rollback() {
+    let previous = std::env::var("SCM_OLD_BINARY").unwrap_or_else(|_| BINARY.to_owned());
+    let mut site = start(&previous).await;
+    for binary in [BINARY, &previous] {
+        binary.clone_into(&mut site.announcer_binary);
+        for (node, next) in [("n1", "n2"), ("n2", "n3"), ("n3", "n1")] {
+            let own = Connections::after_move(&site, node).await;
+            site.replace_announcer(node).await;
+            assert_eq!(site.holder("web", V4).await, node);
+            own.assert_work();
+            let other = Connections::after_move(&site, next).await;
+            own.assert_work();
+            Connections::after_move(&site, node).await;
+            own.assert_work();
+            other.assert_work();
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Other hosts keep their addresses. They check them with dhcpcd for IPv4, and with the kernel for IPv6.
+
+use std::time::Duration;
+
+use rstest::rstest;
+use serde_json::json;
+use service_tests::{process::Process, require};
+use tokio::process::Command;
+
+use super::lan::{V4, V6, build, only_answering};
+use super::site::{Server, Site, until_metric};
+use crate::node::{sh, until};
+
+fn remove_addresses(host: &str) {
+    sh(&format!("ip -n {host} addr flush dev eth0 scope global"));
+}
+
+/// Restarts a host's network, and returns its dhcpcd once both addresses have passed their checks.
+async fn restart(host: &str, ipv4: &str, ipv6: &str) -> Process {
+    remove_addresses(host);
+    // dhcpcd runs no hooks, writes only to private mounts, and ends with its PID namespace.
+    let script = format!(
+        "mount -t tmpfs tmpfs /run; mount -t tmpfs tmpfs /var/lib
+        echo 1 >/proc/sys/net/ipv6/conf/eth0/accept_dad; echo 3 >/proc/sys/net/ipv6/conf/eth0/dad_transmits
+        echo 0 >/proc/sys/net/ipv6/conf/eth0/router_solicitation_delay
+        ip addr add {ipv6}/64 dev eth0
+        dhcpcd --config /dev/null --script /bin/true --nobackground --ipv4only --noipv4ll --nodev --static ip_address={ipv4}/24 eth0"
+    );
+    let mut command = Command::new("ip");
+    command.args([
+        "netns",
+        "exec",
+        host,
+        "unshare",
+        "--mount",
+        "--pid",
+        "--kill-child",
+        "sh",
+        "-ec",
+        &script,
+    ]);
+    let dir = tempfile::tempdir().unwrap();
+    let dhcpcd = Process::start(command, &dir.path().join("log")).unwrap();
+    until(&format!("both addresses on {host}"), || {
+        let addresses = sh(&format!("ip -n {host} addr show dev eth0"));
+        let log = dhcpcd.output();
+        assert!(!log.contains("claims") && !addresses.contains("dadfailed"), "{host}: {log}\n{addresses}");
+        addresses.contains(&format!("{ipv4}/24")) && !addresses.contains("tentative")
+    })
+    .await;
+    dhcpcd
+}
+
+async fn restart_router_and_server() -> (Process, Process) {
+    tokio::join!(restart("router", "192.0.2.1", "fd00:1::1"), restart("server", V4, V6))
+}
+
+#[rstest]
+#[case::three_nodes(3, true)]
+#[case::one_node(1, true)]
+#[case::nodes_without_an_address(3, false)]
+#[tokio::test]
+#[ignore = "needs root, dhcpcd and network tools"]
+async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has_address: bool) {
+    require::programs(&["dhcpcd", "unshare"]);
+    let mut site = Site::without_announcers(Server::Lab, nodes).await;
+    build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
+    site.nodes.iter().filter(|_| !has_address).for_each(|node| remove_addresses(node));
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")], "interfaces": ["eth0"]}))
+        .await;
+    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
+    let until_conflicts = async || until_metric("n1", "addresses{state=\"conflict\"} 2").await;
+    until_conflicts().await;
+    let (router, server) = restart_router_and_server().await;
+    router.kill().await.unwrap();
+    server.kill().await.unwrap();
+
+    // The server stays away until its addresses are announced, and returns to a process that has never seen it.
+    remove_addresses("server");
+    let holder = site.holder("web", V4).await;
+    site.replace_announcer(&holder).await;
+    // The announcements of a move last 5 s, and could arrive before the server has sent anything.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let _running = restart_router_and_server().await;
+    until_conflicts().await;
+    site.until_condition("web", "False AddressConflict").await;
+    for address in [V4, V6] {
+        only_answering(address, "server").await;
+    }
+}
