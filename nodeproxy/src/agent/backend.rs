@@ -45,6 +45,25 @@ impl Dataplane {
         })
     }
 
+    /// Reads the kernel's rules and builds the first sync. Writes nothing.
+    pub(super) async fn rehearse(
+        known: Known<'_>,
+        settings: &Settings,
+        options: &Options,
+    ) -> Result<(), RunError> {
+        match options.backend {
+            Backend::Nftables => {
+                let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref()).dry_run();
+                let mut syncer = Syncer::new(kernel, &settings.families).with_layout(options.layout);
+                syncer.step(known, Instant::now()).stopped.map_or(Ok(()), Err)
+            }
+            Backend::Iptables => {
+                IptablesSyncer::open(&settings.families).await?.rehearse(known).await;
+                Ok(())
+            }
+        }
+    }
+
     /// Fails if the kernel cannot take the rules that these settings need. Writes nothing.
     pub(super) async fn check_support(&mut self, known: Known<'_>) -> Result<(), RunError> {
         match self {

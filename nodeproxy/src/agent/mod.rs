@@ -8,6 +8,7 @@ mod messages;
 mod node_problem;
 mod pod_ranges;
 mod preflight;
+mod rehearsal;
 mod report;
 mod schedulers;
 mod stand_in;
@@ -44,6 +45,7 @@ use crate::{
 use event_loop::Agent;
 use listeners::Listeners;
 pub use preflight::{PreflightError, preflight};
+pub use rehearsal::rehearse;
 pub(crate) use schedulers::SchedulerProblem;
 
 /// How a proxy runs.

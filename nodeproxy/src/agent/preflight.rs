@@ -106,11 +106,8 @@ pub async fn preflight(
     }
     let mut dataplane = Dataplane::open(settings, options).await?;
     let cluster = read_cluster(client, settings, options).await?;
-    let mut info =
-        cluster.node().cloned().ok_or_else(|| PreflightError::NoNode(settings.node_name.clone()))?;
-    info.addresses.splice(0..0, options.node_ip);
-    let rules = options.rules(&settings.rules, &info);
-    let node = NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() };
+    let node = node_view(&cluster, settings, options)?;
+    let rules = options.rules(&settings.rules, &node.info);
     let known = Known { cluster: &cluster, node: &node, settings: &rules };
     dataplane.check_support(known).await?;
     // These depend on the node that the check happens to run on, so they must not stop an upgrade.
@@ -122,6 +119,17 @@ pub async fn preflight(
     Ok(warnings)
 }
 
+pub(super) fn node_view(
+    cluster: &Cluster,
+    settings: &Settings,
+    options: &Options,
+) -> Result<NodeView, PreflightError> {
+    let mut info =
+        cluster.node().cloned().ok_or_else(|| PreflightError::NoNode(settings.node_name.clone()))?;
+    info.addresses.splice(0..0, options.node_ip);
+    Ok(NodeView { info, interfaces: addresses::of_interfaces().unwrap_or_default() })
+}
+
 /// What will not work on this node, although the proxy does.
 pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
@@ -131,6 +139,7 @@ pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options
             families: &settings.families,
             backend: options.backend,
             sysctls: &options.sysctls,
+            drain: &options.ipvs,
             writes_forward_chain: options.forward_chain,
         };
         warnings.extend(replacement.warnings().await);

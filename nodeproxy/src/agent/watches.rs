@@ -59,6 +59,16 @@ pub(super) struct Synced {
 }
 
 impl Synced {
+    pub(super) const fn record(&mut self, input: &Input) {
+        match input {
+            Input::Service(seen) => self.services |= ends(seen),
+            Input::Slice(seen) => self.slices |= ends(seen),
+            Input::Node(seen) => self.node |= ends(seen),
+            Input::Cidr(seen) => self.cidrs |= ends(seen),
+            Input::NoCidrs { lasting } => self.cidrs |= *lasting || self.services,
+        }
+    }
+
     /// Whether rules can be made: ones from half a list would take endpoints out.
     pub(super) const fn complete(self) -> bool {
         self.services && self.slices && self.node && self.cidrs
@@ -66,7 +76,7 @@ impl Synced {
 }
 
 /// Whether a list ends.
-pub(super) const fn ends<K>(seen: &Seen<K>) -> bool {
+const fn ends<K>(seen: &Seen<K>) -> bool {
     matches!(seen, Seen::ListEnds)
 }
 

@@ -165,6 +165,16 @@ impl IptablesSyncer {
         Ok(())
     }
 
+    /// Reads the kernel's rules and builds the script of the first sync, without running it.
+    pub(crate) async fn rehearse(mut self, known: Known<'_>) {
+        for tables in &mut self.families {
+            let tool = Tool::system(tables.family).for_proxy(known.cluster.proxy_name());
+            let (saved, _) = tables.read(tool).await;
+            tables.written = parse(&render(known, tables.family, self.variant, &self.rejected));
+            std::hint::black_box(diff::script(&saved, &tables.written));
+        }
+    }
+
     pub(crate) fn touch(&mut self, services: &BTreeSet<ServiceKey>) {
         self.rejected.retain(|key| !services.contains(key));
         self.pending = true;

@@ -44,6 +44,7 @@ pub struct Netlink {
     /// The families in which an element could not be added. Only a dump is sure to find the one that is in its way.
     conflicted: HashSet<Family>,
     dumped_bytes: usize,
+    is_dry_run: bool,
 }
 
 fn request_error(error: SocketError) -> RunError {
@@ -66,6 +67,7 @@ impl Netlink {
             route_localnet: Switch::route_localnet(),
             conflicted: HashSet::new(),
             dumped_bytes: 0,
+            is_dry_run: false,
         })
     }
 
@@ -78,6 +80,12 @@ impl Netlink {
     #[must_use]
     pub(crate) fn for_table(self, table: &str) -> Self {
         Self { table: table.into(), ..self }
+    }
+
+    /// Encodes each transaction, and discards it.
+    #[must_use]
+    pub(crate) fn dry_run(self) -> Self {
+        Self { is_dry_run: true, ..self }
     }
 
     /// Limits the socket's send and receive buffers, as `net.core.wmem_max` and `rmem_max` do in a user namespace.
@@ -182,6 +190,9 @@ impl Kernel for Netlink {
     fn commit(&mut self, Transaction(steps): Transaction<'_>, family: Family) -> Result<usize, RunError> {
         let names = self.names.entry(family).or_insert_with(|| OwnNames::beside(&std::iter::empty()));
         let (buffer, step_of_message) = encode(steps, family, &self.table, names);
+        if self.is_dry_run {
+            return Ok(buffer.len());
+        }
         let result = self.socket.transact(&buffer);
         self.drain_notifications(result.is_ok());
         result.map(|()| buffer.len()).map_err(|error| {

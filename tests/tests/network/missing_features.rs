@@ -183,6 +183,7 @@ async fn the_preflight_names_the_cause_and_changes_nothing() {
     for (missing, flags, passes, text) in [
         ("nothing", "--rule-layout=shared", true, "the proxy can run on node n1"),
         ("nothing", "--backend=iptables", true, "the proxy can run on node n1"),
+        ("nothing", "--masquerade-all", true, "built the rules"),
         ("redir", "", true, "CONFIG_NFT_REDIR"),
         ("fib", "--nodeport-addresses=primary", true, "externalTrafficPolicy: Local"),
         ("fib", "--nodeport-addresses=primary --rule-layout=shared", false, "CONFIG_NFT_FIB_IPV4"),

@@ -19,7 +19,7 @@ use prometheus_client::{
 use service_api::address::Family;
 use service_controllers::report::metrics::RequestMetrics;
 use service_nodeproxy::{
-    agent::{self, AgentError, Settings},
+    agent::{self, AgentError, PreflightError, Settings},
     config::Backend,
     config_file::{self, ConfigFileError},
     dump::{self, DumpError, OutputFormat},
@@ -210,10 +210,10 @@ async fn usable_edit(args: &ProxyArgs, flags: &[ProxyFlag], in_use: &str) -> Pat
     }
 }
 
-/// Runs the preflight with the configuration file as it is now, and returns the text that passed.
+/// Checks the configuration file as it is now, and returns the text that passed.
 async fn check_restart(args: &ProxyArgs, flags: &[ProxyFlag]) -> Result<String, CommandError> {
     let (resolved, text) = load(args, flags)?;
-    preflight(resolved).await?;
+    check_settings(&resolved).await?;
     Ok(text)
 }
 
@@ -249,18 +249,28 @@ async fn serve(resolved: Resolved) -> Result<(), CommandError> {
     Ok(agent::run_with(client, settings, options, registry, shutdown).await.map_err(ProxyError::from)?)
 }
 
-async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
-    check(&resolved).await?;
+/// The part of the preflight that needs little memory, so that a serving proxy can run it too.
+async fn check_settings(resolved: &Resolved) -> Result<(), CommandError> {
+    check(resolved).await?;
     let Resolved { settings, options, place, .. } = resolved;
-    let client = cluster::connect_with(place, Watched::default(), cluster::ContentType::Json).await?;
-    let warnings = agent::preflight(&client, &settings, &options).await.map_err(|error| {
-        let step = "pass the preflight check".to_owned();
-        ProxyError::Kernel(RunError::Refused { step, source: io::Error::other(error) })
-    })?;
-    for warning in warnings {
+    let client = cluster::connect_with(place.clone(), Watched::default(), cluster::ContentType::Json).await?;
+    for warning in agent::preflight(&client, settings, options).await.map_err(failed_preflight)? {
         tracing::warn!("{warning}");
     }
+    Ok(())
+}
+
+async fn preflight(resolved: Resolved) -> Result<String, CommandError> {
+    check_settings(&resolved).await?;
+    let Resolved { settings, options, place, content_type, .. } = resolved;
+    let client = cluster::connect_with(place, Watched::default(), content_type).await?;
+    agent::rehearse(&client, &settings, &options).await.map_err(failed_preflight)?;
     Ok(format!("the proxy can run on node {} with these settings\n", settings.node_name))
+}
+
+fn failed_preflight(error: PreflightError) -> ProxyError {
+    let step = "pass the preflight check".to_owned();
+    ProxyError::Kernel(RunError::Refused { step, source: io::Error::other(error) })
 }
 
 async fn dry_run(args: &ProxyArgs, resolved: Resolved) -> Result<String, CommandError> {

@@ -230,15 +230,14 @@ impl Agent {
     }
 
     fn take(&mut self, input: Input) {
+        self.synced.record(&input);
         let touched = match input {
             Input::Service(seen) => {
-                self.synced.services |= watches::ends(&seen);
                 let touched = self.cluster.on_service(self.options.admit(seen));
                 self.series.services.add(touched.services.len());
                 touched
             }
             Input::Slice(seen) => {
-                self.synced.slices |= watches::ends(&seen);
                 let family =
                     if let Seen::Object(slice) = &seen { Family::parse(&slice.address_type) } else { None };
                 let trigger = watches::trigger(&seen);
@@ -254,19 +253,12 @@ impl Agent {
                 touched
             }
             Input::Node(seen) => {
-                self.synced.node |= watches::ends(&seen);
                 let mut touched = self.cluster.on_node(seen);
                 touched.everything |= self.see_node();
                 touched
             }
-            Input::Cidr(seen) => {
-                self.synced.cidrs |= watches::ends(&seen);
-                self.cluster.on_cidr(seen)
-            }
-            Input::NoCidrs { lasting } => {
-                self.synced.cidrs |= lasting || self.synced.services;
-                return;
-            }
+            Input::Cidr(seen) => self.cluster.on_cidr(seen),
+            Input::NoCidrs { .. } => return,
         };
         self.touch(touched);
     }
@@ -336,6 +328,7 @@ impl Agent {
         self.health.queued(start);
         if self.last_sync.is_none() {
             self.log_node_warnings().await;
+            self.step_drain();
         }
         let mut report = self.dataplane.overdue();
         self.handover.look(report.transactions);

@@ -1,0 +1,61 @@
+//! Does the work of a start without writing a rule, so that a memory limit that is too low kills the check instead of the proxy.
+
+use std::{hint::black_box, pin::pin, time::Duration};
+
+use futures::StreamExt as _;
+use kube::Client;
+use prometheus_client::metrics::gauge::Gauge;
+
+use super::{
+    Options, Settings,
+    backend::Dataplane,
+    preflight::{PreflightError, node_view},
+    watches::{Input, Synced, watches},
+};
+use crate::{sync::Known, track::Cluster};
+
+/// Stands for the memory of what only a serving proxy has: its other threads, its servers and its metrics.
+const RESERVE: usize = 4 << 20;
+/// How long the API server has for all lists.
+const PATIENCE: Duration = Duration::from_mins(3);
+
+/// Loads the cluster and the node's rules, and builds the first sync. That takes as much memory as a start, so a process that already
+/// serves the node must not call it.
+pub async fn rehearse(client: &Client, settings: &Settings, options: &Options) -> Result<(), PreflightError> {
+    tracing::info!("building the rules without writing them; if the log ends here, raise the memory limit");
+    // Pages of zeros would never become resident.
+    let _reserve = black_box(vec![1_u8; RESERVE]);
+    let cluster = tokio::time::timeout(PATIENCE, load(client, settings, options)).await.map_err(|_| {
+        PreflightError::Api {
+            resource: "services and endpointslices".to_owned(),
+            cause: format!("the lists were not complete within {} s", PATIENCE.as_secs()),
+        }
+    })?;
+    let node = node_view(&cluster, settings, options)?;
+    let rules = options.rules(&settings.rules, &node.info);
+    Dataplane::rehearse(Known { cluster: &cluster, node: &node, settings: &rules }, settings, options)
+        .await?;
+    tracing::info!(services = cluster.services().count(), "built the rules");
+    Ok(())
+}
+
+async fn load(client: &Client, settings: &Settings, options: &Options) -> Cluster {
+    let mut cluster = Cluster::new(&settings.node_name)
+        .for_proxy(settings.proxy_name.clone())
+        .with_scheduler(options.scheduler);
+    let mut inputs = pin!(watches(client, settings, Gauge::default()));
+    let mut synced = Synced::default();
+    while !synced.complete()
+        && let Some(input) = inputs.next().await
+    {
+        synced.record(&input);
+        match input {
+            Input::Service(seen) => drop(cluster.on_service(options.admit(seen))),
+            Input::Slice(seen) => drop(cluster.on_slice(seen)),
+            Input::Node(seen) => drop(cluster.on_node(seen)),
+            Input::Cidr(seen) => drop(cluster.on_cidr(seen)),
+            Input::NoCidrs { .. } => {}
+        }
+    }
+    cluster
+}
