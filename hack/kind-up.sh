@@ -149,7 +149,7 @@ verify() {
     # Ctrl-C reaches the command only through a terminal.
     if [ -t 0 ] && [ -t 1 ]; then command+=(-it); fi
     command+=("$name-control-plane" "$program" verify --kubeconfig /etc/kubernetes/admin.conf)
-    if wants webhook || installed statefulset/service-webhook; then
+    if wants webhook || installed service/service-webhook; then
         [[ " ${*:-} " == *" --pools "* ]] || command+=(--pools)
     fi
     command+=(${1+"$@"})
@@ -186,7 +186,11 @@ for component in $all shadow; do
     case $component in
         proxy) deploy manifests/proxy daemonset/service-node-proxy ;;
         endpoints) deploy manifests deployment/service-controller-manager ;;
-        webhook) deploy manifests/webhook statefulset/service-webhook ;;
+        webhook)
+            deploy manifests/webhook deployment/service-webhook
+            # The webhook's workload before 0.4.0.
+            kube -n kube-system delete statefulset service-webhook --ignore-not-found
+            ;;
         load-balancer) deploy manifests/load-balancer deployment/service-load-balancer daemonset/service-announcer ;;
         ledger | shadow) deploy "manifests/$component" "deployment/service-$component" ;;
     esac

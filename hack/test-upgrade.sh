@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Upgrades a real cluster (hack/cluster) from an earlier commit to the working tree and rolls it back, under traffic.
-# Fails if a request fails, or if a pool, range, allocation or slice is lost or recreated.
+# Fails if a request fails, if the webhook misses a Service, or if a pool, range, allocation or slice is lost or recreated.
 #
 #   hack/test-upgrade.sh [COMMIT]           with kustomize (default: 1cebba0, the first release)
 #   hack/test-upgrade.sh --helm [COMMIT]    with the chart and all of its components (default: 8bd1481, the first that has them all)
@@ -37,7 +37,7 @@ create_service() {
         grep -Ex '10\.96\.16\.[0-9]+ 310[0-9]{2}'
 }
 
-# verify STAGE: every component works, and every object from the previous stage is intact.
+# verify STAGE TAG: every component works, and every object from the previous stage is intact.
 verify() {
     local allocated lost
     retry create_service "$1" --dry-run=server
@@ -45,6 +45,7 @@ verify() {
     retry kubectl get nodeport "${allocated#* }"
     roll_web "$1"
     retry web_is_settled
+    retry webhooks_run "$2"
     snapshot >"$results/$1.jsonl"
     lost=$(comm -23 "$results/${previous:-$1}.jsonl" "$results/$1.jsonl")
     [ -z "$lost" ] || die "$1: these objects were changed or deleted: $lost"
@@ -52,39 +53,66 @@ verify() {
     previous=$1
 }
 
+request() { nsenter --net="/run/netns/$CLUSTER_NAME-net" curl -fsS --noproxy '*' --max-time 5 "$@"; }
+
+# Succeeds if the webhook handles a dry run. kubectl would take too much CPU for a loop.
+call_webhook() {
+    request --cacert "$work/ca.pem" --cert "$work/client.pem" --max-time 30 -H 'Content-Type: application/json' \
+        -d '{"metadata": {"name": "dry-run"}, "spec": {"ports": [{"port": 80}]}}' \
+        'https://198.51.100.11:6443/api/v1/namespaces/default/services?dryRun=All' | grep -F '"10.96.16.'
+}
+
+# start_client NAME COMMAND...: once COMMAND succeeds, repeats it for as long as the file `sending` exists, and logs each result.
+clients=()
+start_client() {
+    local name=$1 error
+    shift
+    retry "$@"
+    clients+=("$name")
+    touch "$work/sending"
+    while [ -e "$work/sending" ]; do
+        if error=$("$@" 2>&1); then echo "$EPOCHREALTIME ok"; else echo "$EPOCHREALTIME failed $error"; fi
+        sleep 0.2
+    done >"$results/$name-traffic.log" &
+}
+
 start_workload() {
     kubectl apply -f tests/fixtures/crds-0.1.0/objects.yaml -f hack/cluster/web.yaml >/dev/null
     await_web
     start_traffic
+    kubectl config view --raw -o json >"$work/kubeconfig"
+    jq -r '.clusters[0].cluster["certificate-authority-data"] | @base64d' "$work/kubeconfig" >"$work/ca.pem"
+    jq -r '.users[0].user[] | @base64d' "$work/kubeconfig" >"$work/client.pem"
+    start_client webhook call_webhook
+}
+
+# Before 0.4.0, the webhook was a StatefulSet.
+changes_the_webhooks_kind() { [ -e "$work/old/manifests/webhook/statefulset.yaml" ]; }
+
+# webhooks_run TAG: succeeds if no pod of the webhook has another image.
+webhooks_run() {
+    [ "$(kubectl -n kube-system get pods -l app=service-webhook -o json | jq -r '.items[].spec.containers[0].image' | sort -u)" = "service-controller-manager:$1" ]
 }
 
 with_kustomize() {
     deploy "$work/old/manifests" old proxy controllers ledger webhook
     start_workload
-    verify installed
+    verify installed old
 
     deploy manifests new proxy controllers ledger webhook
-    verify upgraded
+    if changes_the_webhooks_kind; then kubectl -n kube-system delete statefulset service-webhook; fi
+    verify upgraded new
 
     deploy "$work/old/manifests" old webhook ledger controllers proxy
-    verify rolled-back
+    if changes_the_webhooks_kind; then kubectl -n kube-system delete deployment service-webhook; fi
+    verify rolled-back old
 }
 
 helm() { cluster run helm "$@" --namespace kube-system --wait --timeout=5m >/dev/null; }
-request() { nsenter --net="/run/netns/$CLUSTER_NAME-net" curl -fsS --noproxy '*' --max-time 5 -o /dev/null "http://$1/hostname" 2>&1; }
 dead_endpoint_is_unready() { [ "$(kubectl get endpointslice checked -o 'jsonpath={.endpoints[1].conditions.ready}')" = false ]; }
 
-# outside_traffic ADDRESS: sends requests from outside the nodes for as long as the file `sending` exists, and prints each result.
-outside_traffic() {
-    local error
-    while [ -e "$work/sending" ]; do
-        if error=$(request "$1"); then echo "$EPOCHREALTIME ok"; else echo "$EPOCHREALTIME failed $error"; fi
-        sleep 0.1
-    done
-}
-
 with_helm() {
-    local chart=charts/service-controller-manager files=hack/cluster/upgrade port address addresses failed status=0
+    local chart=charts/service-controller-manager files=hack/cluster/upgrade port address
     kubectl apply -f $files/monitoring-crds.yaml >/dev/null
     helm install test "$work/old/$chart" -f $files/values.yaml --set image.tag=old
     start_workload
@@ -95,28 +123,18 @@ with_helm() {
     retry dead_endpoint_is_unready
 
     port=$(kubectl get service web -o 'jsonpath={.spec.ports[0].nodePort}')
-    addresses=(198.51.100.{11,12}:"$port" 198.51.100.{240,241,242})
-    touch "$work/sending"
-    for address in "${addresses[@]}"; do
-        retry request "$address"
-        outside_traffic "$address" >"$results/$address-traffic.log" &
+    for address in 198.51.100.{11,12}:"$port" 198.51.100.{240,241,242}; do
+        start_client "$address" request "http://$address/hostname"
     done
-    verify installed
+    verify installed old
 
     helm upgrade test $chart -f $files/values.yaml --set image.tag=new
-    verify upgraded
+    if changes_the_webhooks_kind; then helm upgrade test $chart --reuse-values; fi
+    verify upgraded new
 
-    helm rollback test 1
-    verify rolled-back
-
-    rm "$work/sending"
-    wait
-    for address in "${addresses[@]}"; do
-        failed=$(count_failures "$address")
-        echo "failed requests to $address: $failed"
-        [[ $failed == "0 of "* ]] || status=1
-    done
-    return $status
+    if changes_the_webhooks_kind; then helm rollback test 2 --no-hooks; fi
+    helm rollback test 1 --no-hooks
+    verify rolled-back old
 }
 
 cluster up
@@ -124,6 +142,13 @@ SCM_BINARY=$SCM_OLD_BINARY load_image old
 load_image new
 "with_$installer"
 
-failed=$(stop_traffic upgrade)
-echo "failed requests to the cluster IP: $failed"
-[[ $failed == "0 of "* ]]
+rm "$work/sending"
+wait
+stop_traffic cluster-ip >/dev/null
+status=0
+for client in cluster-ip "${clients[@]}"; do
+    failed=$(count_failures "$client")
+    echo "failed requests to $client: $failed"
+    [[ $failed == "0 of "* ]] || status=1
+done
+((status == 0))

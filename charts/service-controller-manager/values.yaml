@@ -52,7 +52,6 @@ ledger:
 # Allocates cluster IPs and node ports from ServicePools.
 webhook:
   enabled: true
-  # With one replica, the webhook is down during every upgrade.
   replicas: 2
   # Reject Services outside kube-system and the webhook's own namespace while it is down, as manifests/webhook-strict does.
   strict: false
@@ -80,7 +79,7 @@ proxy:
   ruleLayout: shared
   # Set kube-proxy's sysctls, such as the conntrack timeouts, in a privileged init container.
   initSysctls: true
-  # Try the new image and settings in a Job before an upgrade or a rollback; see docs/upgrade.md. Needs an image of 0.3.0 or later.
+  # Try the new image and settings in a Job before an upgrade; see docs/upgrade.md. Needs an image of 0.3.0 or later.
   preflight: true
   # The port of the probes and metrics: on 127.0.0.1, or with monitoring.enabled on all of the node's addresses.
   # probePort: 10266
@@ -102,7 +101,7 @@ loadBalancer:
     # securePort: 10267
     # The health check of kube-proxy or of our proxy. Addresses leave a node on which it fails.
     # proxyHealthzAddress: 127.0.0.1:10256
-    # Grants NET_ADMIN, with which established TCP connections survive when an address moves as planned.
+    # Grants NET_ADMIN, with which established TCP connections survive when an address moves away from a running node.
     keepConnections: true
     # kubeadm excludes control plane nodes from load balancers. To announce from them too, add --ignore-exclude-lb.
     extraArgs: []

@@ -7,7 +7,7 @@ resources:
   - rbac-crds.yaml
   - policy.yaml
   - flow-control.yaml
-  - statefulset.yaml
+  - deployment.yaml
   - configuration.yaml
 configurations:
   - kustomize-config.yaml

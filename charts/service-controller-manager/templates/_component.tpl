@@ -12,7 +12,7 @@ files to render in place of the folder's resources, extraFiles, and edit: the na
 {{- end -}}
 {{- $objects := include "scm.read" (dict "root" .root "paths" $paths) | fromYamlArray -}}
 {{- range $objects -}}
-  {{- if has .kind (list "Deployment" "StatefulSet" "DaemonSet") }}{{ include "scm.workload" (set $ "spec" .spec) }}{{ end -}}
+  {{- if has .kind (list "Deployment" "DaemonSet") }}{{ include "scm.workload" (set $ "spec" .spec) }}{{ end -}}
 {{- end -}}
 {{- if not $installsCrds -}}
   {{- $pod := .spec.template.spec -}}

@@ -17,7 +17,7 @@ pub(crate) fn template(flags: &str) -> Result<Vec<Value>, String> {
     sh(&format!("helm template test {CHART} {flags}")).map(|yaml| objects(&yaml))
 }
 
-/// Indexes objects by kind and name, without the standard labels, the checksum and the defaults that the chart spells out.
+/// Indexes objects by kind and name, without the standard labels, the checksums and the defaults that the chart spells out.
 fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
     let normalize = |mut object: Value| {
         for metadata in ["/metadata", "/spec/template/metadata"] {
@@ -40,7 +40,10 @@ fn normalized(objects: Vec<Value>) -> BTreeMap<String, Value> {
             });
             args[1..].sort_by_key(ToString::to_string);
         }
-        let name = object["metadata"]["name"].as_str().unwrap();
+        let mut name = object["metadata"]["name"].as_str().unwrap();
+        if object["kind"] == "Job" {
+            name = name.rsplit_once('-').unwrap().0;
+        }
         (format!("{}/{name}", object["kind"].as_str().unwrap()), object)
     };
     objects.into_iter().map(normalize).collect()
@@ -167,7 +170,7 @@ fn the_values_of_the_last_release_keep_their_meaning() {
     for (name, flags, replicas) in [
         ("Deployment/service-controller-manager", "--leader-elect=true", json!(2)),
         ("Deployment/service-ledger", "--repair=report --service-node-port-range=20000-20999", json!(1)),
-        ("StatefulSet/service-webhook", "--service-node-port-range=20000-20999", json!(3)),
+        ("Deployment/service-webhook", "--service-node-port-range=20000-20999", json!(3)),
         ("Deployment/service-shadow", "--service-node-port-range=20000-20999", json!(1)),
         (
             "DaemonSet/service-node-proxy",
@@ -206,19 +209,19 @@ fn the_values_of_the_last_release_keep_their_meaning() {
 
 #[test]
 #[ignore = "needs helm"]
-fn every_object_is_labelled_and_only_the_controllers_pods_match_their_selector() {
+fn every_object_is_labelled_and_no_pod_matches_another_workloads_selector() {
     for object in template(&format!("{EVERYTHING} --set commonLabels.team=network")).unwrap() {
         let (name, labels) = (&object["metadata"]["name"], &object["metadata"]["labels"]);
         let standard =
             ["name", "instance", "managed-by"].map(|key| &labels[format!("app.kubernetes.io/{key}")]);
         assert_eq!(standard, ["service-controller-manager", "test", "Helm"], "{name}");
         assert_eq!(labels["team"], "network");
-        if let Some(pod) = object.pointer("/spec/template/metadata/labels") {
+        if let Some(template) = object.pointer("/spec/template") {
+            let pod = &template["metadata"]["labels"];
             assert_eq!(pod["team"], "network");
-            assert_eq!(
-                pod["app.kubernetes.io/name"] == "service-controller-manager",
-                name == "service-controller-manager"
-            );
+            for selected in ["service-controller-manager", "service-node-proxy"] {
+                assert_eq!(pod["app.kubernetes.io/name"] == selected, name == selected);
+            }
         }
     }
 }
@@ -275,7 +278,7 @@ fn a_folder_moves_to_another_namespace(
 const CONTROLLERS: &str = "Deployment/service-controller-manager";
 const PROXY: &str = "DaemonSet/service-node-proxy";
 const CHECK: &str = "Job/service-node-proxy-check-image-and-flags";
-const WEBHOOK: &str = "StatefulSet/service-webhook";
+const WEBHOOK: &str = "Deployment/service-webhook";
 const LOAD_BALANCER: &str = "Deployment/service-load-balancer";
 const ANNOUNCER: &str = "DaemonSet/service-announcer";
 
@@ -295,7 +298,15 @@ const ANNOUNCER: &str = "DaemonSet/service-announcer";
 #[case("proxy.extraVolumes[0].name=more", PROXY, "~/volumes/1/name", json!("more"))]
 #[case("proxy.extraEnv[0].name=MORE", PROXY, "~/initContainers/0/env/1/name", json!("MORE"))]
 #[case("proxy.extraArgs[0]=--v=2", CHECK, "~/containers/0/args/3", json!("--preflight"))]
-#[case("proxy.preflight=true", CHECK, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade,pre-rollback"))]
+#[case("proxy.preflight=true", CHECK, "/metadata/annotations/helm.sh~1hook", json!("pre-upgrade"))]
+#[case("proxy.podLabels.team=network", CHECK, "/spec/template/metadata/labels/team", json!("network"))]
+#[case("proxy.podAnnotations.team=network", CHECK, "/spec/template/metadata/annotations/team", json!("network"))]
+#[case("proxy.tolerations[0].key=pool", CHECK, "~/tolerations/3/key", json!("pool"))]
+#[case("proxy.tolerations[0].operator=Exists,proxy.tolerations[1].key=node.kubernetes.io/not-ready", CHECK, "~/tolerations", json!([
+    {"effect": "NoSchedule", "operator": "Exists"},
+    {"effect": "NoExecute", "key": "node.kubernetes.io/not-ready", "value": "never"},
+    {"effect": "NoExecute", "key": "node.kubernetes.io/unreachable", "value": "never"},
+]))]
 #[case("installCRDs=false", WEBHOOK, "~/initContainers", json!([]))]
 #[case("installCRDs=false", LOAD_BALANCER, "~/initContainers", json!([]))]
 #[case("controllers.extraArgs[0]=--controllers=*", "ClusterRole/service-controller-manager", "/rules/4/resources/0", json!("servicecidrs"))]

@@ -56,6 +56,7 @@ async fn the_chart_takes_its_settings_from_the_cluster() {
     rejects_a_wrong_guess(&shell);
     leaves_an_existing_installation_as_it_is(&shell);
     uses_a_copy_in_another_namespace(&shell);
+    keeps_the_previous_webhook_until_the_new_one_answers(&shell);
     server.stop().await.unwrap();
 }
 
@@ -86,7 +87,7 @@ async fn an_upgrade_that_omits_a_component_in_use_is_rejected() {
     shell.prints(&dry_run(proxy), &["kind: DaemonSet"], &["service-announcer"]);
 
     shell.run(USE).unwrap();
-    shell.fails(&upgrade(&[load_balancer, health].concat()), "set proxy.enabled=false");
+    shell.fails(&upgrade(&[load_balancer, health].concat()), "start kube-proxy first");
     shell.fails(&upgrade(&[proxy, health].concat()), "set loadBalancer.enabled=false");
     shell.fails(&upgrade(&[proxy, load_balancer].concat()), "set endpointHealth.enabled=false");
     shell.prints(&dry_run(" --reuse-values"), &["service-node-proxy", "service-announcer"], &[]);
@@ -165,6 +166,13 @@ async fn the_rendered_check_brings_the_permissions_that_the_preflight_needs() {
         &["ServiceAccount -1 pre-upgrade", "ClusterRole -1 pre-upgrade", "Binding -1 pre-upgrade", "Job 0 pre-upgrade"],
         &["DaemonSet"],
     );
+    // The first Job still exists, and its pod is immutable.
+    shell.prints(
+        "helm template test $CHART --set proxy.enabled=true,proxy.configMap=kube-proxy,proxy.resources.limits.memory=99Mi |
+            kubectl apply -l app.kubernetes.io/component=proxy-check -f - | grep ^job",
+        &["created"],
+        &[],
+    );
     let until_preflight = async |text: &str, passes: bool| {
         eventually(text, async || {
             let result = shell.run(PREFLIGHT);
@@ -238,19 +246,35 @@ fn uses_a_copy_in_another_namespace(shell: &Shell) {
         &["mode: nftables"],
         &[],
     );
-    shell.prints(
-        "helm get hooks test --namespace netplane",
-        &["helm.sh/hook: pre-rollback", "kind: ConfigMap", "mode: nftables", "--preflight"],
-        &["pre-upgrade"],
-    );
+    shell.prints("helm get hooks test --namespace netplane", &[], &["helm.sh/hook"]);
     for change in [
         "proxy.extraEnv[0].name=A,proxy.extraEnv[0].value=b",
         "proxy.resources.limits.memory=128m",
         "proxy.nodeSelector.role=worker",
         "proxy.priorityClassName=absent",
+        "proxy.podLabels.team=network",
         "image.pullPolicy=Always",
     ] {
         let upgrade = format!("upgrade netplane {values},{change} --dry-run=server");
-        shell.prints(&upgrade, &["helm.sh/hook: pre-upgrade,pre-rollback"], &[]);
+        shell.prints(
+            &upgrade,
+            &["helm.sh/hook: pre-upgrade", "name: service-node-proxy-check\n"],
+            &["pre-rollback"],
+        );
     }
+    // No Job can complete on this server.
+    shell.run("helm rollback test 1 --namespace netplane").unwrap();
+}
+
+/// The release in `netplane` gets the webhook's workload of chart 0.3.0.
+fn keeps_the_previous_webhook_until_the_new_one_answers(shell: &Shell) {
+    const CREATE_STATEFUL_SET: &str = r#"kubectl -n netplane get deployment service-webhook -o json |
+        sed 's/"Deployment"/"StatefulSet"/' | kubectl create --validate=false -f -"#;
+    const READY: &str = r#"service-webhook --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}}'"#;
+    const UPGRADE: &str = "upgrade netplane --reuse-values
+        kubectl -n netplane get statefulsets -o jsonpath='generation {..metadata.generation};'";
+    shell.run(&format!("{CREATE_STATEFUL_SET}; kubectl -n netplane patch statefulset {READY}")).unwrap();
+    shell.prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1;"], &[]);
+    shell.run(&format!("kubectl -n netplane patch deployment {READY}")).unwrap();
+    shell.prints(UPGRADE, &["generation ;"], &["PREVIOUS WEBHOOK"]);
 }

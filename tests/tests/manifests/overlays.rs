@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use clap::Parser as _;
-use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{PodTemplateSpec, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -50,12 +50,11 @@ fn all<T: DeserializeOwned>(objects: &[Value], kind: &str) -> Vec<T> {
     of_kind.map(|object| serde_json::from_value(object.clone()).unwrap()).collect()
 }
 
-/// The pods of the Deployment or StatefulSet in these objects.
+/// The pods of the Deployment or DaemonSet in these objects.
 fn pods(objects: &[Value]) -> PodTemplateSpec {
     let deployments = all::<Deployment>(objects, "Deployment").into_iter().map(|d| d.spec.template);
-    let sets = all::<StatefulSet>(objects, "StatefulSet").into_iter().map(|s| s.spec.template);
     let daemons = all::<DaemonSet>(objects, "DaemonSet").into_iter().map(|d| d.spec.template);
-    deployments.chain(sets).chain(daemons).next().unwrap()
+    deployments.chain(daemons).next().unwrap()
 }
 
 fn arguments(objects: &[Value]) -> Vec<String> {
@@ -106,7 +105,7 @@ fn policies_are_about_the_pods_and_open_the_ports_that_are_served() {
         ("policies.yaml disruption-budget.yaml", "deployment.yaml"),
         ("ledger/deployment.yaml", "ledger/deployment.yaml"),
         ("shadow/deployment.yaml", "shadow/deployment.yaml"),
-        ("webhook/statefulset.yaml", "webhook/statefulset.yaml"),
+        ("webhook/deployment.yaml", "webhook/deployment.yaml"),
         ("load-balancer/deployment.yaml", "load-balancer/deployment.yaml"),
         ("endpoint-health/deployment.yaml", "endpoint-health/deployment.yaml"),
     ] {
@@ -146,7 +145,7 @@ fn what_is_scraped_is_there() {
     for (folder, workload) in [
         ("ledger", "ledger/deployment.yaml"),
         ("shadow", "shadow/deployment.yaml"),
-        ("webhook", "webhook/statefulset.yaml"),
+        ("webhook", "webhook/deployment.yaml"),
         ("proxy", "proxy/daemonset.yaml"),
         ("load-balancer", "load-balancer/deployment.yaml"),
         ("endpoint-health", "endpoint-health/deployment.yaml"),

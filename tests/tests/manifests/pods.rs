@@ -14,7 +14,7 @@ fn pod(file: &str) -> Value {
 fn pods_are_as_confined_as_the_controllers(
     #[values(
         "ledger/deployment.yaml",
-        "webhook/statefulset.yaml",
+        "webhook/deployment.yaml",
         "shadow/deployment.yaml",
         "load-balancer/deployment.yaml",
         "endpoint-health/deployment.yaml"
@@ -37,7 +37,7 @@ fn replicas_spread_and_leave_a_failed_node(
     #[values(
         "deployment.yaml",
         "ledger/deployment.yaml",
-        "webhook/statefulset.yaml",
+        "webhook/deployment.yaml",
         "load-balancer/deployment.yaml",
         "endpoint-health/deployment.yaml"
     )]

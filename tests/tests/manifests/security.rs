@@ -81,7 +81,7 @@ fn accounts_write_only_what_the_table_lists(shell: &Shell, except: &[&str]) {
 }
 
 fn pods_run_as_the_table_says(shell: &Shell) {
-    let list = shell.run("kubectl -n kube-system get deployments,statefulsets,daemonsets -o json").unwrap();
+    let list = shell.run("kubectl -n kube-system get deployments,daemonsets -o json").unwrap();
     let list: Value = serde_json::from_str(&list).unwrap();
     let mut table = table();
     for workload in list["items"].as_array().unwrap() {

@@ -4,7 +4,7 @@ use clap::Parser as _;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
-use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use service_controller_manager::args::{Cli, Command, WebhookArgs};
 
-const STATEFUL_SET: &str = include_str!("../../../manifests/webhook/statefulset.yaml");
+const DEPLOYMENT: &str = include_str!("../../../manifests/webhook/deployment.yaml");
 const CONFIGURATION: &str = include_str!("../../../manifests/webhook/configuration.yaml");
 const RBAC: &str = include_str!("../../../manifests/webhook/rbac.yaml");
 
@@ -25,12 +25,12 @@ fn object<T: DeserializeOwned + Serialize>(file: &str, kind: &str) -> T {
     typed
 }
 
-fn stateful_set() -> StatefulSet {
-    object(STATEFUL_SET, "StatefulSet")
+fn deployment() -> Deployment {
+    object(DEPLOYMENT, "Deployment")
 }
 
 fn args() -> WebhookArgs {
-    let container = stateful_set().spec.template.spec.unwrap().containers.remove(0);
+    let container = deployment().spec.template.spec.unwrap().containers.remove(0);
     let words = std::iter::once("service-controller-manager".to_owned()).chain(container.args.unwrap());
     match Cli::try_parse_from(words).unwrap().command {
         Command::Webhook(args) => args,
@@ -40,7 +40,7 @@ fn args() -> WebhookArgs {
 
 #[test]
 fn the_configurations_lead_to_the_webhook() {
-    let service: Service = object(STATEFUL_SET, "Service");
+    let service: Service = object(DEPLOYMENT, "Service");
     let (namespace, name) = (service.metadata.namespace.unwrap(), service.metadata.name.unwrap());
     let args = args();
     assert_eq!((&args.webhook_service.namespace, &args.webhook_service.name), (&namespace, &name));
@@ -63,7 +63,7 @@ fn the_configurations_lead_to_the_webhook() {
         assert_eq!((failure.as_deref(), effects.as_str()), (Some("Ignore"), "NoneOnDryRun"));
     }
     let port = &service.spec.unwrap().ports.unwrap()[0];
-    let container = &stateful_set().spec.template.spec.unwrap().containers[0];
+    let container = &deployment().spec.template.spec.unwrap().containers[0];
     let target =
         container.ports.as_ref().unwrap().iter().find(|p| p.name.as_deref() == Some("webhook")).unwrap();
     assert_eq!((port.port, target.container_port), (443, i32::from(args.webhook_port)));
@@ -71,7 +71,7 @@ fn the_configurations_lead_to_the_webhook() {
 
 #[test]
 fn a_terminating_pod_outlasts_a_slow_proxy_and_completes_its_requests() {
-    let grace = stateful_set().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
+    let grace = deployment().spec.template.spec.unwrap().termination_grace_period_seconds.unwrap_or(30);
     let mutating: MutatingWebhookConfiguration = object(CONFIGURATION, "MutatingWebhookConfiguration");
     let request = i64::from(mutating.webhooks.unwrap()[0].timeout_seconds.unwrap());
     let delay = i64::try_from(service_controllers::webhook::server::SHUTDOWN_DELAY.as_secs()).unwrap();
@@ -80,8 +80,8 @@ fn a_terminating_pod_outlasts_a_slow_proxy_and_completes_its_requests() {
 
 #[test]
 fn the_disruption_budget_selects_the_replicas() {
-    let spec = stateful_set().spec;
-    let budget: PodDisruptionBudget = object(STATEFUL_SET, "PodDisruptionBudget");
+    let spec = deployment().spec;
+    let budget: PodDisruptionBudget = object(DEPLOYMENT, "PodDisruptionBudget");
     assert_eq!(budget.spec.unwrap().selector.unwrap().match_labels, spec.selector.match_labels);
 }
 
@@ -96,7 +96,7 @@ fn the_account_has_the_role_and_the_pods_have_the_account() {
         (Some(&subject.name), &subject.namespace),
         (account.metadata.name.as_ref(), &account.metadata.namespace)
     );
-    let pod = stateful_set().spec.template.spec.unwrap();
+    let pod = deployment().spec.template.spec.unwrap();
     assert_eq!(pod.service_account_name, account.metadata.name);
     let watched: Vec<String> = role
         .rules

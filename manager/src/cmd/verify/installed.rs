@@ -20,6 +20,8 @@ const WORKLOADS: &[(&str, &str)] = &[
     ("deployments", LEDGER),
     ("deployments", "service-load-balancer"),
     ("deployments", "service-shadow"),
+    ("deployments", WEBHOOK),
+    // Before 0.4.0.
     ("statefulsets", WEBHOOK),
 ];
 

@@ -187,7 +187,7 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
         .assert_command(None, ALLOCATION, 0, &["ServicePool all: allocated by the webhook", "pass  release"])
         .await;
 
-    let webhook = include_str!("../../../../manifests/webhook/statefulset.yaml");
+    let webhook = include_str!("../../../../manifests/webhook/deployment.yaml");
     let ledger = include_str!("../../../../manifests/ledger/deployment.yaml");
     for (manifest, subcommand, message) in
         [(webhook, "webhook", "service-webhook to have"), (ledger, "run", "service-ledger to have")]

@@ -35,15 +35,16 @@ spec:
         - {port: 10257, protocol: TCP}
 ---
 apiVersion: apps/v1
-kind: StatefulSet
+kind: Deployment
 metadata:
   name: service-webhook
   namespace: kube-system
 spec:
   # Any number works: replicas claim values in the Lease service-webhook.
   replicas: 2
-  serviceName: service-webhook
-  podManagementPolicy: Parallel
+  # Rounded down, so a single replica outlives a failed upgrade. Of two, one may go first, which frees its port with hostNetwork.
+  strategy:
+    rollingUpdate: {maxUnavailable: 50%}
   selector:
     matchLabels: {app: service-webhook}
   template:
@@ -79,6 +80,7 @@ spec:
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor
+          matchLabelKeys: [pod-template-hash]
           labelSelector:
             matchLabels: {app: service-webhook}
       # The CRDs are not resources of this folder, because deleting a CRD deletes all of its objects.
