@@ -12,4 +12,5 @@ mod load_balancer;
 mod migration;
 mod probe;
 mod scrapes;
+mod upgrade;
 mod verify;

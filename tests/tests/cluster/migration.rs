@@ -1,41 +1,67 @@
-//! A stock kubeadm cluster under traffic: the load balancer alone, a failed installation, then
-//! the guide's three steps there, upgrades and a rollback, and the three steps back.
+//! A stock kubeadm cluster under traffic: the guide's move and its way back, and what users try before they move.
 
 use crate::{
-    harness::{Cluster, Traffic, commands},
-    load_balancer, verify,
+    harness::{Cluster, commands},
+    load_balancer,
+    upgrade::{self, PROXIES, UPGRADE},
+    verify,
 };
 
 const GUIDE: &str = "on-a-cluster.md";
 const NODES: [&str; 2] = ["n1", "n2"];
 const SECOND_ADDRESS: &str = "198.51.100.112";
+const STOCK_CONTROLLERS: &str = "*,bootstrapsigner,tokencleaner";
 const DISABLED: &str = "-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller";
-const PROXIES: &str = "-l app.kubernetes.io/name=service-node-proxy";
-const CHECK: &str = "service-node-proxy-check-image-and-flags";
-const UPGRADE: &str = "helm upgrade --install service-controller-manager charts/service-controller-manager";
+/// Forwards only the traffic of the node's own pods, so a node port with a remote endpoint depends on the proxy's rules.
+const FIREWALL: &str = "iptables -A FORWARD -i veth+ -j ACCEPT; iptables -A FORWARD -o veth+ -j ACCEPT; iptables -P FORWARD DROP";
 
 #[test]
 #[ignore = "needs root and the tools of hack/install-tools.sh"]
-fn traffic_survives_a_failed_installation_the_move_and_the_way_back() {
-    let cluster = Cluster::start_with_controllers("*,bootstrapsigner,tokencleaner");
-    verify::passes_without_flags(&cluster, || {
-        cluster.driver(&["kube-proxy", "iptables"]);
-        cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0"));
-        cluster.deploy_web();
-        await_every_address(&cluster, "web");
-    });
+fn traffic_survives_the_move_upgrades_a_reboot_and_the_way_back() {
+    let cluster = Cluster::start_with_controllers(STOCK_CONTROLLERS);
+    verify::passes_without_flags(&cluster, || serves_web_with_kube_proxy(&cluster));
+    let traffic = cluster.start_traffic();
+    moves(&cluster);
+    upgrade::assert_rejected(
+        &cluster,
+        "--set proxy.extraArgs={--backend=iptables}",
+        "cannot run iptables-save",
+    );
+    upgrade::changes_a_flag(&cluster);
+    cluster.roll_web();
+    await_every_address(&cluster, "pooled");
+    traffic.assert_no_failures();
+
+    survives_a_reboot(&cluster);
+    moves_back(&cluster);
+}
+
+#[test]
+#[ignore = "needs root and the tools of hack/install-tools.sh"]
+fn traffic_survives_single_components_and_a_failed_installation() {
+    let cluster = Cluster::start_with_controllers(STOCK_CONTROLLERS);
+    serves_web_with_kube_proxy(&cluster);
     load_balancer::works_alone(&cluster);
     let traffic = cluster.start_traffic();
-
     shadows_upstream(&cluster);
     fails_and_rolls_back_in_another_namespace(&cluster);
-    moves(&cluster);
-    load_balancer::await_answer(&cluster);
-    cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");
-    upgrades_and_rolls_back(&cluster);
-    moves_back(&cluster, &traffic);
+    // The failed release has left its CRDs, and the guide promises that the move can be abandoned after any step.
+    cluster.follow("1. Install the chart");
+    cluster.follow("3. Uninstall the chart");
+    traffic.assert_no_failures();
 
     runs_from_kustomize_and_cleans_up(&cluster);
+}
+
+fn serves_web_with_kube_proxy(cluster: &Cluster) {
+    run_the_workers_boot_script(cluster);
+    cluster.driver(&["kube-proxy", "iptables"]);
+    cluster.deploy_web();
+    await_every_address(cluster, "web");
+}
+
+fn run_the_workers_boot_script(cluster: &Cluster) {
+    cluster.on_node("n2", &format!("ip address add {SECOND_ADDRESS}/24 dev eth0; {FIREWALL}"));
 }
 
 fn everywhere(cluster: &Cluster, script: &str) -> String {
@@ -74,7 +100,7 @@ fn await_waiting_proxies(cluster: &Cluster, namespace: &str) {
 fn await_controller_manager(cluster: &Cluster, controllers: &str) {
     let script = "kubectl -n kube-system get pods -l component=kube-controller-manager \
         -o jsonpath='{..containers[0].command} {..containerStatuses[0].ready}' | grep 'true$'";
-    cluster.until(script, &format!("\"--controllers=*,bootstrapsigner,tokencleaner{controllers}\""));
+    cluster.until(script, &format!("\"--controllers={STOCK_CONTROLLERS}{controllers}\""));
 }
 
 fn shadows_upstream(cluster: &Cluster) {
@@ -137,70 +163,39 @@ fn moves(cluster: &Cluster) {
     cluster.await_pool();
     cluster.sh("kubectl expose deployment web --name=pooled --type=NodePort --port=8080");
     cluster.assert_in_pool("pooled");
-    cluster.roll_web();
     await_every_address(cluster, "pooled");
     let slices = cluster.sh("kubectl get endpointslices -l kubernetes.io/service-name=pooled -o jsonpath='{..manager}' --show-managed-fields");
     assert_eq!(slices, "service-controller-manager");
 }
 
-/// Stale rules work until the endpoints change, so this replaces them.
-fn assert_our_proxy_serves(cluster: &Cluster) {
+/// The worker loses everything that kube-proxy left in its kernel.
+fn survives_a_reboot(cluster: &Cluster) {
+    cluster.sh("pod=$(kubectl get pods -l app=web --field-selector spec.nodeName=n1 -o jsonpath='{.items[0].metadata.name}')
+        kubectl label pod $pod node=n1; kubectl expose pod $pod --name=remote --type=NodePort --port=8080");
+    await_every_address(cluster, "remote");
+    cluster.driver(&["stop", "n2"]);
+    cluster.driver(&["start", "n2"]);
+    run_the_workers_boot_script(cluster);
+    await_every_address(cluster, "remote");
+    cluster.assert_conntrack_timeouts("n2");
+
+    // The status of the worker's pods may still be that from before the reboot.
     cluster.roll_web();
     await_every_address(cluster, "web");
+    cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");
 }
 
-/// Runs a Helm command that the proxy's check must stop before anything changes.
-fn assert_rejected(cluster: &Cluster, command: &str, expected: &str) {
-    let generations = "kubectl -n kube-system get daemonsets,deployments,statefulsets -o jsonpath='{..metadata.generation}'";
-    let before = cluster.sh(generations);
-    let (succeeded, output) = cluster.try_sh(command);
-    assert!(!succeeded && output.contains(expected), "{output}");
-    assert_eq!(cluster.sh(generations), before);
-}
-
-fn upgrades_and_rolls_back(cluster: &Cluster) {
-    let upgrade = format!("{UPGRADE} --namespace kube-system --reuse-values --wait");
-    for (wrong, expected) in [
-        ("--set proxy.extraArgs={--cluster-cidr=10.244.0.0/99}", "10.244.0.0/99"),
-        ("--set proxy.extraArgs={--backend=iptables}", "cannot run iptables-save"),
-        ("--set proxy.apiServer.host=127.0.0.1,proxy.apiServer.port=1", "127.0.0.1:1"),
-        ("--set image.tag=absent,image.pullPolicy=Never --timeout=6s", CHECK),
-    ] {
-        assert_rejected(cluster, &format!("{upgrade} {wrong}"), expected);
-    }
-    assert_our_proxy_serves(cluster);
-
-    // The autoscaler's taint fails /healthz, which must not hold up the other nodes.
-    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
-    cluster.sh(&format!("{upgrade} --set proxy.extraArgs={{--sync-period=20s}}"));
-    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler-");
-    let flags = format!("kubectl -n kube-system get pods {PROXIES} -o jsonpath='{{..containers[0].args}}'");
-    assert_eq!(cluster.sh(&flags).matches("--sync-period=20s").count(), 2);
-    assert_our_proxy_serves(cluster);
-
-    // Without a revision, Helm chooses the one with the missing image.
-    assert_rejected(
-        cluster,
-        "helm rollback service-controller-manager --namespace kube-system --timeout=6s",
-        CHECK,
-    );
-    cluster.sh(&commands("upgrade.md", "Roll back"));
-    assert!(!cluster.sh(&flags).contains("--sync-period"));
-    assert_our_proxy_serves(cluster);
-    let left = cluster
-        .sh("kubectl -n kube-system get jobs,serviceaccounts,clusterroles,clusterrolebindings -o name");
-    assert!(!left.contains("service-node-proxy-check"), "{left}");
-}
-
-fn moves_back(cluster: &Cluster, traffic: &Traffic<'_>) {
+fn moves_back(cluster: &Cluster) {
+    let traffic = cluster.start_traffic();
     cluster.on_node("n1", &commands(GUIDE, "1. Enable upstream's endpoint controllers"));
     await_controller_manager(cluster, "");
     assert_eq!(traffic.failures(), [""; 0]);
 
-    // kube-proxy deletes our table when it starts. The client sends one request at a time, so only one can fall into that gap.
+    // kube-proxy deletes our table when it starts. That can reset the request in flight, because the node may then have no NAT
+    // hook. The next one can fall into the gap, and its timeout outlasts that.
     cluster.follow("2. Start kube-proxy");
     let lost = traffic.failures();
-    assert!(lost.len() <= 1, "{lost:#?}");
+    assert!(lost.len() <= 2, "{lost:#?}");
 
     cluster.follow("3. Uninstall the chart");
     cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
@@ -215,6 +210,8 @@ fn runs_from_kustomize_and_cleans_up(cluster: &Cluster) {
     cluster.sh("kubectl apply -k manifests/proxy-kubeadm");
     cluster.follow("2. Stop kube-proxy");
     await_every_address(cluster, "web");
+    load_balancer::await_answer(cluster);
+    cluster.sh("kubectl delete -k manifests/load-balancer; kubectl get loadbalancerpool lan");
 
     cluster.sh("kubectl delete -k manifests/proxy-kubeadm --cascade=foreground");
     let manual = include_str!("../../../docs/nodeproxy.md");

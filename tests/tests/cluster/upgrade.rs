@@ -1,0 +1,152 @@
+//! Upgrades and rollbacks of the chart under traffic, on a cluster that never had kube-proxy.
+
+use crate::harness::{Cluster, commands};
+
+pub(crate) const PROXIES: &str = "-l app.kubernetes.io/name=service-node-proxy";
+pub(crate) const UPGRADE: &str =
+    "helm upgrade --install service-controller-manager charts/service-controller-manager";
+const CHECK: &str = "service-node-proxy-check-image-and-flags";
+const FLAG: &str = "--sync-period=20s";
+const REQUIRE_LABEL: &str = r#"kubectl apply -f - <<END
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: team}
+spec:
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+  validations: [{expression: "request.namespace != 'kube-system' || 'team' in object.metadata.labels"}]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: team}
+spec: {policyName: team, validationActions: [Deny]}
+END"#;
+/// Few objects whose rules need much more than 16 MiB: one Service with 50 ports and 1,000 endpoints.
+const CREATE_LARGE_SERVICE: &str = r#"jq -n '[range(1; 51) | {name: "p\(.)", port: .}] as $ports |
+    {apiVersion: "v1", kind: "Service", metadata: {name: "large"}, spec: {ports: $ports}},
+    {apiVersion: "discovery.k8s.io/v1", kind: "EndpointSlice", addressType: "IPv4", ports: $ports,
+     metadata: {name: "large", labels: {"kubernetes.io/service-name": "large"}},
+     endpoints: ["10.244.\(range(10; 14)).\(range(1; 251))" | {addresses: [.]}]}' | kubectl create -f -"#;
+
+#[test]
+#[ignore = "needs root and the tools of hack/install-tools.sh"]
+fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
+    let cluster = Cluster::start();
+    cluster.sh(REQUIRE_LABEL);
+    let install = commands("on-a-cluster.md", "Start a new cluster");
+    cluster.sh(&format!("{} --set commonLabels.team=network", install.trim_end()));
+    // The workload avoids the node that will fail.
+    cluster.sh(r"sed -i -E 's|^( *)automountServiceAccountToken.*|&\n\1nodeSelector: {kubernetes.io/hostname: n1}|' hack/cluster/{web,traffic}.yaml");
+    cluster.deploy_web();
+    let traffic = cluster.start_traffic();
+
+    rejects_too_little_memory(&cluster);
+    changes_a_flag(&cluster);
+    cluster.sh(&commands("upgrade.md", "Roll back"));
+    await_proxies_with_the_flag(&cluster, "");
+    let left = cluster
+        .sh("kubectl -n kube-system get jobs,serviceaccounts,clusterroles,clusterrolebindings -o name");
+    assert!(!left.contains("service-node-proxy-check"), "{left}");
+
+    while_the_worker_is_not_ready(&cluster, || {
+        rejects_bad_values_and_rolls_back(&cluster);
+        upgrades_the_working_node(&cluster);
+        // Stale rules work until the endpoints change.
+        cluster.roll_web();
+    });
+    await_proxies_with_the_flag(&cluster, "n1 n2");
+    removes_the_flag_with_kubectl(&cluster);
+    traffic.assert_no_failures();
+
+    gives_way_to_a_new_kube_proxy(&cluster);
+}
+
+fn upgrade(flags: &str) -> String {
+    format!("{UPGRADE} --namespace kube-system --reuse-values {flags}")
+}
+
+/// Runs an upgrade that the proxy's check must stop before anything changes.
+pub(crate) fn assert_rejected(cluster: &Cluster, flags: &str, expected: &str) {
+    let generations =
+        "kubectl -n kube-system get daemonsets,deployments -o jsonpath='{..metadata.generation}'";
+    let before = cluster.sh(generations);
+    let (succeeded, output) = cluster.try_sh(&upgrade(flags));
+    assert!(!succeeded && output.contains(expected), "{flags}: {output}");
+    assert_eq!(cluster.sh(generations), before);
+}
+
+pub(crate) fn changes_a_flag(cluster: &Cluster) {
+    // The autoscaler's taint fails /healthz, which must not hold up the other nodes.
+    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler=1:NoSchedule");
+    cluster.sh(&upgrade(&format!("--wait --set proxy.extraArgs={{{FLAG}}}")));
+    await_proxies_with_the_flag(cluster, "n1 n2");
+    cluster.sh("kubectl taint node n2 ToBeDeletedByClusterAutoscaler-");
+}
+
+/// Waits until exactly these nodes have a ready proxy with [`FLAG`].
+fn await_proxies_with_the_flag(cluster: &Cluster, nodes: &str) {
+    let script = format!(
+        r#"kubectl -n kube-system get pods {PROXIES} -o json | jq '[.items[] | select(.status.containerStatuses[0].ready) |
+            .spec | select(any(.containers[0].args[]; . == "{FLAG}")).nodeName] | sort | join(" ")'"#
+    );
+    cluster.until(&script, &format!("\"{nodes}\""));
+}
+
+fn rejects_too_little_memory(cluster: &Cluster) {
+    cluster.sh(CREATE_LARGE_SERVICE);
+    assert_rejected(cluster, "--set proxy.resources.limits.memory=16Mi", "raise the memory limit");
+    cluster.sh("kubectl delete service/large endpointslice/large");
+}
+
+/// The kubelet keeps running, so the node is not unreachable. It is also the emptiest, which the scheduler prefers.
+fn while_the_worker_is_not_ready(cluster: &Cluster, steps: impl FnOnce()) {
+    cluster.on_node("n2", "echo broken >>/etc/containerd/config.toml; kill $(pidof containerd)");
+    cluster.until(
+        r#"kubectl get node n2 -o jsonpath='{.spec.taints[?(@.effect=="NoExecute")].key}'"#,
+        "not-ready",
+    );
+    steps();
+    let webhooks = "kubectl -n kube-system get pods -l app=service-webhook --field-selector spec.nodeName=n1";
+    cluster.until(&format!("{webhooks} -o jsonpath='{{..containerStatuses[0].ready}}'"), "true true");
+    cluster.on_node("n2", "sed -i /^broken$/d /etc/containerd/config.toml");
+}
+
+fn rejects_bad_values_and_rolls_back(cluster: &Cluster) {
+    for (flags, expected) in [
+        ("--set proxy.extraArgs={--cluster-cidr=10.244.0.0/99}", "10.244.0.0/99"),
+        ("--set proxy.apiServer.host=127.0.0.1,proxy.apiServer.port=1", "127.0.0.1:1"),
+        ("--set image.tag=absent,image.pullPolicy=Never --timeout=10s", CHECK),
+        ("--set proxy.resources.requests.cpu=10000 --timeout=10s", CHECK),
+    ] {
+        assert_rejected(cluster, flags, expected);
+    }
+    cluster.sh("helm rollback service-controller-manager 1 --namespace kube-system");
+}
+
+fn upgrades_the_working_node(cluster: &Cluster) {
+    let values = format!("proxy.extraArgs={{{FLAG}}},proxy.updateStrategy.rollingUpdate.maxUnavailable=2");
+    cluster.sh(&upgrade(&format!("--set {values}")));
+    await_proxies_with_the_flag(cluster, "n1");
+}
+
+fn removes_the_flag_with_kubectl(cluster: &Cluster) {
+    cluster.sh("helm get values service-controller-manager --namespace kube-system --revision=1 -o yaml |
+        helm template service-controller-manager charts/service-controller-manager -f - >rendered.yaml");
+    cluster.sh(&commands("upgrade.md", "With helm template"));
+    cluster.sh("kubectl -n kube-system rollout status daemonset/service-node-proxy");
+    await_proxies_with_the_flag(cluster, "");
+}
+
+fn gives_way_to_a_new_kube_proxy(cluster: &Cluster) {
+    cluster.sh("kubectl delete validatingadmissionpolicybinding team");
+    let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
+    assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
+
+    // This runs kubeadm's phase, which replaces the step's first command.
+    cluster.driver(&["kube-proxy", "iptables"]);
+    cluster.sh(commands("on-a-cluster.md", "2. Start kube-proxy").split_once('\n').unwrap().1);
+    cluster.sh(&upgrade("--set proxy.enabled=false"));
+    cluster.until(&format!("kubectl -n kube-system get pods {PROXIES}"), "No resources");
+    cluster.roll_web();
+    cluster.await_node_port("web");
+}
