@@ -45,6 +45,7 @@ pub mod published;
 pub mod real_server;
 pub mod replay;
 pub mod require;
+pub mod seeds;
 pub mod series;
 pub mod settle;
 pub mod suite;

@@ -141,14 +141,7 @@ async fn send(client: &Client, method: Method, path: &str, body: &Value) {
 }
 
 pub(crate) fn seeds(default: u64) -> std::ops::Range<u64> {
-    seeds_in("ORDER_SEEDS", default)
-}
-
-/// The seeds that a variable gives as a count or a range.
-pub(crate) fn seeds_in(variable: &str, default: u64) -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var(variable) else { return 0..default };
-    let (first, end) = text.split_once("..").unwrap_or(("0", &text));
-    first.parse().unwrap()..end.parse().unwrap()
+    service_tests::seeds::seeds_in("ORDER_SEEDS", default)
 }
 
 /// Delivers each object twice in a random order, with pauses, relists and restarts. A delivery deletes the object, and recreates

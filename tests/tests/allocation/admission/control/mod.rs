@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use rstest::rstest;
 use service_tests::cluster::SERVICE_CIDRS;
+use service_tests::seeds::seeds_in;
 use tokio::time::sleep;
 
 use self::client::{Clients, Record};
@@ -27,7 +28,6 @@ use self::oracle::{Run, SETTLE};
 use self::script::{ADDED_CIDR, SEEDS_PER_SERVER, Script};
 use self::witness::Witness;
 use super::*;
-use crate::order_independence::seeds_in;
 
 /// One seed of each theme.
 const DEFAULT_SEEDS: u64 = 4;
