@@ -87,12 +87,18 @@ impl<Id> Inventory<Id> {
             || self.rules_of(chain).any(|jump| self.ends_in_drop(&jump.target))
     }
 
+    /// Whether Service traffic may depend on `KUBE-FORWARD`. A chain such as `DOCKER-USER` can drop it before its last rule.
+    pub(super) fn filters_forwarding(&self) -> bool {
+        let hooks = self.rules_of("FORWARD").filter(|hook| !is_kubernetes_chain(&hook.target));
+        let mut rules = hooks.flat_map(|hook| self.rules_of(&hook.target));
+        self.drops("FORWARD") || rules.any(|rule| matches!(rule.target.as_str(), "DROP" | "REJECT"))
+    }
+
     /// The kernel rejects loops of jumps, so the recursion ends.
     fn ends_in_drop(&self, target: &str) -> bool {
         match target {
             "DROP" | "REJECT" => true,
-            // The chains of kube-proxy and the kubelet are no firewall.
-            chain if is_proxy_chain(chain) || chain == "KUBE-FIREWALL" => false,
+            chain if is_kubernetes_chain(chain) => false,
             chain => self.rules_of(chain).next_back().is_some_and(|last| self.ends_in_drop(&last.target)),
         }
     }
@@ -107,7 +113,7 @@ impl<Id> Inventory<Id> {
     pub(super) fn needs_forward_chain(&self, rewrite: bool) -> bool {
         let accepting = self.rules_of(KUBE_FORWARD).filter(|jump| jump.target == "ACCEPT").count();
         let is_complete = self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2;
-        self.drops("FORWARD") && (rewrite || !is_complete)
+        self.filters_forwarding() && (rewrite || !is_complete)
     }
 
     /// Keeps two chains that name no Service while the node depends on them: `KUBE-MARK-MASQ` if another program jumps to
@@ -118,7 +124,7 @@ impl<Id> Inventory<Id> {
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
         let goes = |chain: &str| match chain {
             KUBE_MARK_MASQ => !in_use.contains(chain),
-            KUBE_FORWARD => !(takeover && self.drops("FORWARD")),
+            KUBE_FORWARD => !(takeover && self.filters_forwarding()),
             _ => is_proxy_chain(chain),
         };
         let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
@@ -128,6 +134,11 @@ impl<Id> Inventory<Id> {
             flush,
         }
     }
+}
+
+/// The chains of kube-proxy and the kubelet drop packets, but are not a firewall.
+fn is_kubernetes_chain(chain: &str) -> bool {
+    is_proxy_chain(chain) || chain == "KUBE-FIREWALL"
 }
 
 /// What a jump to `KUBE-NODEPORTS` matches.
@@ -156,12 +167,13 @@ mod tests {
     #[case::policy(":FORWARD DROP [0:0]", true, false)]
     #[case::before_a_plugin("-A FORWARD -j REJECT\n-A FORWARD -j FLANNEL-FWD", true, false)]
     #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true, false)]
+    #[case::before_a_return("-A FORWARD -j zone\n-A zone -i eth0 -j DROP\n-A zone -j RETURN", true, false)]
     #[case::kube_proxy("-A FORWARD -j KUBE-SERVICES\n-A KUBE-SERVICES -j REJECT", false, false)]
     #[case::remedy("-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT\n-A FORWARD -j DROP", true, true)]
     #[case::too_late("-A FORWARD -j DROP\n-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", true, false)]
     fn a_firewall_is_recognized(#[case] rules: &str, #[case] drops: bool, #[case] forwards: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
-        assert_eq!((filter.drops("FORWARD"), filter.forwards_translated()), (drops, forwards));
+        assert_eq!((filter.filters_forwarding(), filter.forwards_translated()), (drops, forwards));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use service_api::address::Family;
 use super::{
     firewall::read_legacy,
     has_nftables,
-    ipvs::{self, has_ipvs_interface},
+    ipvs::{self, DrainSettings, has_ipvs_interface},
     netlink,
     plan::{Inventory, KUBE_MARK_MASQ},
 };
@@ -20,6 +20,7 @@ pub(crate) struct Replacement<'a> {
     pub(crate) families: &'a [Family],
     pub(crate) backend: Backend,
     pub(crate) sysctls: &'a Sysctls,
+    pub(crate) drain: &'a DrainSettings,
     pub(crate) writes_forward_chain: bool,
 }
 
@@ -40,6 +41,7 @@ impl Replacement<'_> {
     }
 
     fn about_ipvs(self) -> Vec<String> {
+        let usage = ipvs::usage().unwrap_or_default();
         let checks = [
             (
                 true,
@@ -56,7 +58,7 @@ impl Replacement<'_> {
                  them after a reboot, use kube-proxy's configuration file, or set them in /etc/sysctl.d",
             ),
             (
-                ipvs::usage().is_ok_and(|usage| usage.has_foreign_servers),
+                usage.has_foreign_servers,
                 "another program has IPVS virtual servers; if it relies on the net.ipv4.vs sysctls that kube-proxy sets, such as \
                  conntrack=1, set them in /etc/sysctl.d and list ip_vs in /etc/modules-load.d before the next reboot",
             ),
@@ -73,11 +75,26 @@ impl Replacement<'_> {
                  it accepts pod traffic, add `ct status dnat accept` to it in the node's firewall"
             )
         });
+        let excluded = usage.first_excluded(self.drain).map(|ip| {
+            format!(
+                "ipvs.excludeCIDRs covers virtual servers of kube-proxy, such as those on {ip}, which would stay until a reboot and \
+                 can send traffic to removed pods; remove the range for this proxy, which leaves other programs' servers alone anyway"
+            )
+        });
+        let local_only = self.known.cluster.services().filter(|(_, service)| service.internal_local);
+        let local_only = local_only.map(|(key, _)| key).min().map(|key| {
+            format!(
+                "Services such as {key} have internalTrafficPolicy: Local; on a node without one of their endpoints, IPVS uses \
+                 those of other nodes, but this proxy drops the traffic; run an endpoint on every node, or change the policy"
+            )
+        });
         checks
             .into_iter()
             .filter(|(applies, _)| *applies)
             .map(|(_, text)| text.to_owned())
             .chain(firewalls)
+            .chain(excluded)
+            .chain(local_only)
             .collect()
     }
 
@@ -115,7 +132,7 @@ impl Replacement<'_> {
     }
 
     fn about_forwarding<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
-        if !filter.drops("FORWARD") || filter.forwards_translated() {
+        if !filter.filters_forwarding() || filter.forwards_translated() {
             return None;
         }
         let consequence = if has_ipvs_interface() {

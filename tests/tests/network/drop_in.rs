@@ -192,6 +192,26 @@ async fn mode_ipvs_replaces_what_that_mode_left() {
 
 #[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
+async fn a_drain_serves_no_node_port_on_a_service_address() {
+    let node = Node::start().await;
+    sh("ip link add kube-ipvs0 type bridge; ip addr add 10.96.0.77/32 dev kube-ipvs0");
+    // This socket keeps the address on the interface.
+    let client = UdpSocket::bind("0.0.0.0:0").unwrap();
+    client.connect("10.96.0.77:53").unwrap();
+    node.configure("mode: ipvs", "");
+    node.lab.ok(r#"patch service web -p {"spec":{"internalTrafficPolicy":"Local"}}"#).await;
+    let ours = node.ours("").await;
+    assert_eq!(from_client("10.96.0.77:30077"), None);
+    assert!(from_client(CLUSTER_IP).is_some() && from_client(NODE_PORT).is_some());
+    has(&ours.output(), &["draining IPVS", "default/web have internalTrafficPolicy: Local"]);
+
+    node.lab.ok(r#"patch service web --type=json -p [{"op":"replace","path":"/spec/ports/0/port","value":30077}]"#).await;
+    until("a Service's own port with that number is open", || from_client("10.96.0.77:30077").is_some())
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
 async fn a_scheduler_that_cannot_be_used_gets_one_event() {
     let node = Node::start().await;
     let annotate = async |value: &str| {

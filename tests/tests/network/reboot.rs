@@ -25,6 +25,10 @@ fn reboot(iptables: &str, initial_sysctls: &str) {
 
 #[rstest]
 #[case::policy("iptables-nft", "-P FORWARD DROP")]
+#[case::user_chain(
+    "iptables-nft",
+    "-N user || true; for rule in 'FORWARD -j user' 'user -i to-client -j DROP' 'user -j RETURN'; do iptables-nft -A $rule; done"
+)]
 #[case::rule("iptables-legacy", "-A FORWARD -j REJECT")]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]

@@ -16,7 +16,7 @@ const DRAIN_PERIOD: Duration = Duration::from_secs(5);
 pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
 impl Agent {
-    /// Call this before the first sync, which can already remove kube-proxy's protection of the Service addresses.
+    /// Call this whenever the proxy starts to serve the node.
     pub(super) fn prepare_drain(&mut self) {
         if self.settings.proxy_name.is_some() {
             return;
@@ -28,7 +28,13 @@ impl Agent {
         self.step_drain();
     }
 
+    /// Also call this before the first sync, which can already remove kube-proxy's protection of the Service addresses.
     pub(super) fn step_drain(&mut self) {
+        // The previous process's rules know the node ports, and this one does not yet.
+        if !self.synced.complete() {
+            self.drain_due = Instant::now() + DRAIN_PERIOD;
+            return;
+        }
         let Some(drain) = &mut self.drain else { return };
         let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
         let is_replaced = self.handover.role() == Role::Serving
@@ -36,7 +42,9 @@ impl Agent {
             && self.started.is_some()
             && !self.unmigrated.iter().any(|family| self.cluster.has_services(*family));
         let protected = drain.protect(known);
-        let ended = if is_replaced { drain.advance(known) } else { Ok(false) };
+        // A drain without its rules ends immediately, which a read that was merely interrupted must not cause.
+        let must_retry = matches!(protected, Err(DrainError::Kernel(_)));
+        let ended = if is_replaced && !must_retry { drain.advance(known) } else { Ok(false) };
         if matches!(ended, Ok(true)) {
             self.drain = None;
         }

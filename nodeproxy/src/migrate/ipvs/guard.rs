@@ -1,6 +1,9 @@
 //! The nftables table that makes local Service addresses safe during a drain, and records when the drain began.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use jiff::Timestamp;
 use service_api::address::Family;
@@ -10,12 +13,13 @@ use crate::{
     migrate::netlink::has_chain,
     nft::{
         model::{
-            Base, BaseKind, Chain, Container, Element, Hook, Key, Op, PRIORITY_SRCNAT, Rule, Side, Statement,
-            Verdict,
+            Base, BaseKind, Chain, Container, Element, Hook, Key, Op, PRIORITY_DSTNAT, PRIORITY_SRCNAT, Rule,
+            Side, Statement, Verdict,
         },
         netlink::Netlink,
         run::{Kernel as _, RunError},
     },
+    track::Cluster,
 };
 
 const TABLE: &str = "ipvs-drain";
@@ -30,13 +34,35 @@ const AFTER_IPVS: i32 = 200;
 /// The contents of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Guard {
-    pub(super) service_ips: BTreeSet<IpAddr>,
-    /// Some load balancers send health checks to their own address.
-    pub(super) health_ports: BTreeSet<u16>,
-    pub(super) since: Option<Timestamp>,
+    service_ips: BTreeSet<IpAddr>,
+    /// Node ports are closed. Health check node ports are open, because some load balancers check their own address.
+    node_ports: BTreeMap<(Protocol, u16), Verdict>,
+    /// The ports of Services that have the same number as a node port, and must stay open.
+    exceptions: BTreeSet<(IpAddr, Protocol, u16)>,
+    since: Option<Timestamp>,
 }
 
 impl Guard {
+    pub(super) fn new(service_ips: BTreeSet<IpAddr>, cluster: &Cluster, since: Option<Timestamp>) -> Self {
+        let mut node_ports = BTreeMap::new();
+        for (_, service) in cluster.services() {
+            for port in &service.ports {
+                node_ports.extend(port.node_port.map(|number| ((port.protocol, number), Verdict::Drop)));
+            }
+            node_ports.extend(service.health_port.map(|number| ((Protocol::Tcp, number), allow())));
+        }
+        let mut exceptions = BTreeSet::new();
+        for (_, service) in cluster.services() {
+            for port in
+                service.ports.iter().filter(|port| node_ports.contains_key(&(port.protocol, port.port)))
+            {
+                let ips = service.cluster_ips.iter().chain(&service.external_ips).chain(&service.vips);
+                exceptions.extend(ips.map(|ip| (*ip, port.protocol, port.port)));
+            }
+        }
+        Self { service_ips, node_ports, exceptions, since }
+    }
+
     /// The IPv4 table always exists, because it has the time.
     fn families(&self) -> impl Iterator<Item = Family> {
         [Family::V4].into_iter().chain(self.service_ips.iter().any(IpAddr::is_ipv6).then_some(Family::V6))
@@ -54,7 +80,9 @@ impl Guard {
 
     fn operations(&self, family: Family) -> Vec<Op> {
         let mut ops = vec![Op::AddTable, Op::DeleteTable, Op::AddTable];
-        ops.extend([Container::ClusterIps, Container::ServiceNodePorts].map(Op::AddContainer));
+        ops.extend(
+            [Container::ClusterIps, Container::ServiceIps, Container::ServiceNodePorts].map(Op::AddContainer),
+        );
         let time = self.since.map(|since| Chain::new(format!("{SINCE}{}", since.as_second()), []));
         for chain in chains().into_iter().chain(time) {
             ops.push(Op::AddChain(chain.clone()));
@@ -65,27 +93,44 @@ impl Guard {
         for ip in self.service_ips.iter().filter(|ip| Family::of(**ip) == family) {
             ops.push(add(Container::ClusterIps, Key::Address(*ip), None));
         }
-        for port in &self.health_ports {
-            let allow = Verdict::Goto(ALLOW.into());
-            ops.push(add(Container::ServiceNodePorts, Key::Port(Protocol::Tcp, *port), Some(allow)));
+        for (&(protocol, port), verdict) in &self.node_ports {
+            ops.push(add(Container::ServiceNodePorts, Key::Port(protocol, port), Some(verdict.clone())));
+        }
+        for &(ip, protocol, port) in self.exceptions.iter().filter(|(ip, ..)| Family::of(*ip) == family) {
+            ops.push(add(Container::ServiceIps, Key::AddressAndPort(ip, protocol, port), Some(allow())));
         }
         ops
     }
 }
 
-fn chains() -> [Chain; 3] {
+fn allow() -> Verdict {
+    Verdict::Goto(ALLOW.into())
+}
+
+fn chains() -> [Chain; 4] {
     let is_service_ip = |side| Statement::AddressInSet { side, set: Container::ClusterIps.name().into() };
-    let health_checks = Rule::new([Statement::ByPort(Container::ServiceNodePorts.name().into())]);
-    let reject = Rule::new([Statement::ConnectionIsNew, is_service_ip(Side::Destination), Statement::Reject])
-        .because("close the node's ports on Service addresses");
+    let to_service_ip =
+        |action| Rule::new([Statement::ConnectionIsNew, is_service_ip(Side::Destination), action]);
+    let exceptions = to_service_ip(Statement::ByAddress(Container::ServiceIps.name().into()));
+    let node_ports = to_service_ip(Statement::ByPort(Container::ServiceNodePorts.name().into()));
+    let reject = to_service_ip(Statement::Reject).because("close the node's ports on Service addresses");
     let masquerade =
         Rule::new([Statement::ConnectionIsRewritten, is_service_ip(Side::Source), Statement::Masquerade])
             .because("other nodes cannot reply to a Service address");
     [
         Chain::new(ALLOW, []),
         Chain {
+            // The proxy's own rules would take a Service address for one of the node's, and serve node ports on it.
+            base: Some(Base {
+                kind: BaseKind::Filter,
+                hook: Hook::Prerouting,
+                priority: PRIORITY_DSTNAT - 1,
+            }),
+            ..Chain::new("prerouting", [exceptions, node_ports.clone()])
+        },
+        Chain {
             base: Some(Base { kind: BaseKind::Filter, hook: Hook::Input, priority: AFTER_IPVS }),
-            ..Chain::new(INPUT, [health_checks, reject])
+            ..Chain::new(INPUT, [node_ports, reject])
         },
         Chain {
             // The proxy's own rules go first, because they also clear the masquerade mark.

@@ -41,6 +41,11 @@ impl Interface {
         Ok(found)
     }
 
+    /// With ranges in `nodePortAddresses`, kube-proxy creates node port servers on Service addresses too.
+    pub(super) fn local_ips(&self) -> BTreeSet<IpAddr> {
+        &self.node_ips | &self.service_ips
+    }
+
     /// Removes the addresses that neither IPVS nor a socket of the node uses. Returns the number of sockets that kept one.
     pub(super) fn release(&self, used_by_ipvs: &BTreeSet<IpAddr>) -> Result<usize, SocketError> {
         let mut unused = &self.service_ips - used_by_ipvs;

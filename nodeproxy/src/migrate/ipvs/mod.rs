@@ -50,6 +50,12 @@ impl Default for DrainSettings {
     }
 }
 
+impl DrainSettings {
+    fn excludes(&self, server: VirtualServer) -> bool {
+        self.excluded.iter().any(|range| range.contains(&server.address.ip))
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DrainError {
     #[error("cannot read or change IPVS, its ipsets or kube-ipvs0: {0}")]
@@ -75,11 +81,12 @@ impl Drain {
         settings: &DrainSettings,
         interrupted: Option<&Self>,
     ) -> Result<Option<Self>, DrainError> {
-        let frontends = if servers::is_loaded() { ipsets::frontends()? } else { HashSet::new() };
+        let mut frontends = if servers::is_loaded() { ipsets::frontends()? } else { HashSet::new() };
         if frontends.is_empty() && !has_ipvs_interface() {
             guard::remove()?;
             return Ok(None);
         }
+        frontends.extend(interrupted.into_iter().flat_map(|drain| &drain.frontends));
         let kube_proxy_has_run =
             [Family::V4, Family::V6].into_iter().any(|family| has_chain(family, "nat", IPVS_CANARY));
         let since = interrupted
@@ -90,11 +97,7 @@ impl Drain {
 
     /// Writes or repairs the rules that the addresses of `kube-ipvs0` need.
     pub(crate) fn protect(&mut self, known: Known<'_>) -> Result<(), DrainError> {
-        let guard = Guard {
-            service_ips: Interface::read()?.service_ips,
-            health_ports: known.cluster.services().filter_map(|(_, service)| service.health_port).collect(),
-            since: self.since,
-        };
+        let guard = Guard::new(Interface::read()?.service_ips, known.cluster, self.since);
         let is_current = self.written.as_ref() == Some(&guard) && guard.is_in_kernel();
         if !is_current && has_nftables() {
             guard.write()?;
@@ -105,11 +108,16 @@ impl Drain {
 
     /// Removes what no connection needs, and returns whether the drain has ended. The proxy's rules must be complete.
     pub(crate) fn advance(&mut self, known: Known<'_>) -> Result<bool, DrainError> {
+        let services = Services::new(known);
+        if self.since.is_none() {
+            // kube-proxy may have stopped between creating a virtual server and adding it to an ipset.
+            self.frontends.extend(services.frontends());
+        }
         let now = Timestamp::now();
         let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
         let left = self.settings.timeout.saturating_sub(elapsed);
         let interface = Interface::read()?;
-        let (connections, used) = self.drain_servers(known, &interface)?;
+        let (connections, used) = self.drain_servers(&services, &interface)?;
         let connections = connections + interface.release(&used)?;
         // Without the guard, the node's ports would be open on the Service addresses.
         if connections == 0 || left.is_zero() || self.written.is_none() {
@@ -137,26 +145,25 @@ impl Drain {
     /// Returns the number of connections that remain, and their virtual addresses.
     fn drain_servers(
         &mut self,
-        known: Known<'_>,
+        services: &Services<'_>,
         interface: &Interface,
     ) -> Result<(usize, BTreeSet<IpAddr>), SocketError> {
         let (mut total, mut used) = (0, BTreeSet::new());
         if !servers::is_loaded() {
             return Ok((total, used));
         }
-        let services = Services::new(known);
-        // kube-proxy may have stopped between creating a virtual server and adding it to an ipset.
-        self.frontends.extend(services.frontends());
         let mut ipvs = Ipvs::open()?;
         for server in self.own_servers(&mut ipvs, interface)? {
             let reals = ipvs.real_servers(server)?;
             let (changes, connections) = plan::drain(server.protocol, &reals, &services.endpoints(server));
-            if !self.is_excluded(server) {
+            if !self.settings.excludes(server) {
                 changes.into_iter().try_for_each(|change| ipvs.apply(server, change))?;
             }
             if connections > 0 {
                 total += connections as usize;
                 used.insert(server.address.ip);
+                // The server of a node port must still be recognized after its address has left the node.
+                self.frontends.insert(server.as_address());
             }
         }
         Ok((total, used))
@@ -168,7 +175,7 @@ impl Drain {
         if servers::is_loaded() {
             let mut ipvs = Ipvs::open()?;
             for server in self.own_servers(&mut ipvs, &interface)? {
-                if !self.is_excluded(server) {
+                if !self.settings.excludes(server) {
                     ipvs.apply(server, Change::DeleteVirtualServer)?;
                 }
             }
@@ -187,12 +194,9 @@ impl Drain {
 
     fn own_servers(&self, ipvs: &mut Ipvs, interface: &Interface) -> Result<Vec<VirtualServer>, SocketError> {
         let mut servers = ipvs.virtual_servers()?;
-        servers.retain(|server| server.is_among(&self.frontends, &interface.node_ips));
+        let local_ips = interface.local_ips();
+        servers.retain(|server| server.is_among(&self.frontends, &local_ips));
         Ok(servers)
-    }
-
-    fn is_excluded(&self, server: VirtualServer) -> bool {
-        self.settings.excluded.iter().any(|range| range.contains(&server.address.ip))
     }
 }
 
@@ -207,17 +211,31 @@ pub fn remove_ipvs(settings: &DrainSettings) -> io::Result<()> {
 pub(super) struct Usage {
     pub(super) node_port_ips: BTreeSet<IpAddr>,
     pub(super) has_foreign_servers: bool,
+    own_servers: Vec<VirtualServer>,
+}
+
+impl Usage {
+    /// The lowest address at which a drain would leave one of kube-proxy's virtual servers.
+    pub(super) fn first_excluded(&self, settings: &DrainSettings) -> Option<IpAddr> {
+        let excluded = self.own_servers.iter().filter(|server| settings.excludes(**server));
+        excluded.map(|server| server.address.ip).min()
+    }
 }
 
 pub(super) fn usage() -> Result<Usage, SocketError> {
     let mut usage = Usage::default();
     if servers::is_loaded() && has_ipvs_interface() {
-        let (frontends, node_ips) = (ipsets::frontends()?, Interface::read()?.node_ips);
+        let (frontends, interface) = (ipsets::frontends()?, Interface::read()?);
+        let local_ips = interface.local_ips();
         for server in Ipvs::open()?.virtual_servers()? {
-            usage.has_foreign_servers |= !server.is_among(&frontends, &node_ips);
-            usage
-                .node_port_ips
-                .extend(server.is_node_port(&frontends, &node_ips).then_some(server.address.ip));
+            if server.is_among(&frontends, &local_ips) {
+                usage.own_servers.push(server);
+            } else {
+                usage.has_foreign_servers = true;
+            }
+            if server.is_node_port(&frontends, &interface.node_ips) {
+                usage.node_port_ips.insert(server.address.ip);
+            }
         }
     }
     Ok(usage)

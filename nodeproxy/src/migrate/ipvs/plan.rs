@@ -24,7 +24,7 @@ pub(super) struct VirtualServer {
 }
 
 impl VirtualServer {
-    fn as_address(self) -> Frontend {
+    pub(super) fn as_address(self) -> Frontend {
         (self.protocol, Front::Address(self.address.ip, self.address.port))
     }
 
@@ -32,12 +32,12 @@ impl VirtualServer {
         (self.protocol, Front::NodePort(self.address.family(), self.address.port))
     }
 
-    pub(super) fn is_node_port(self, frontends: &HashSet<Frontend>, node_ips: &BTreeSet<IpAddr>) -> bool {
-        frontends.contains(&self.as_node_port()) && node_ips.contains(&self.address.ip)
+    pub(super) fn is_node_port(self, frontends: &HashSet<Frontend>, local_ips: &BTreeSet<IpAddr>) -> bool {
+        frontends.contains(&self.as_node_port()) && local_ips.contains(&self.address.ip)
     }
 
-    pub(super) fn is_among(self, frontends: &HashSet<Frontend>, node_ips: &BTreeSet<IpAddr>) -> bool {
-        frontends.contains(&self.as_address()) || self.is_node_port(frontends, node_ips)
+    pub(super) fn is_among(self, frontends: &HashSet<Frontend>, local_ips: &BTreeSet<IpAddr>) -> bool {
+        frontends.contains(&self.as_address()) || self.is_node_port(frontends, local_ips)
     }
 }
 

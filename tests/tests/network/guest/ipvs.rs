@@ -1,6 +1,6 @@
 //! Takeovers from a real kube-proxy in mode `ipvs`, on a dual-stack node.
 
-use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, WouldBlock};
+use std::io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, TimedOut, WouldBlock};
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -205,6 +205,7 @@ async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
     ];
     let excluded = sh("ipvsadm -Sn | grep 203.0.113.79 | sort");
     let mut ours = take_over(&node, upstream, "--ipvs-exclude-cidrs=203.0.113.79/32").await;
+    has(&ours.output(), &["such as those on 203.0.113.79"]);
 
     node.lab.ok("delete endpointslice other-4").await;
     until("the empty Service is refused", || request("node", Tcp, OTHER) == Err(ConnectionRefused)).await;
@@ -232,6 +233,30 @@ async fn the_drain_follows_changes_and_ends_with_the_last_connection() {
     assert_nothing_is_left(&excluded);
 }
 
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn exactly_the_virtual_servers_of_kube_proxy_are_removed() {
+    let node = start_node().await;
+    sh("ip addr add 192.0.2.100/32 dev to-outside");
+    node.configure("mode: ipvs\nnodePortAddresses: [192.0.2.0/24, 198.51.100.0/24]", "");
+    let upstream = kube_proxy(&node).await;
+    // Only a second sync finds the Service addresses among those of the node.
+    node.lab.ok("delete endpointslice idle-4").await;
+    until("a node port on a load balancer address", || sh("ipvsadm -Sn").contains("198.51.100.77:30078"))
+        .await;
+    // IPVS remembers this flow for five minutes.
+    request("outside", Udp, "192.0.2.100:30077").unwrap();
+    request("pod", Udp, WEB).unwrap();
+    let mut ours = take_over(&node, upstream, "--ipvs-drain-timeout=30s").await;
+    assert!(!ours.output().contains("another program has IPVS"), "{}", ours.output());
+
+    // A floating address leaves the node, and another load balancer serves a Service's new address.
+    sh("ip addr delete 192.0.2.100/32 dev to-outside; ipvsadm -A -t 203.0.113.1:80 -s rr");
+    node.lab.ok(r#"patch service idle -p {"spec":{"externalIPs":["203.0.113.1"]}}"#).await;
+    until_logged(&mut ours, DRAINED).await;
+    assert_nothing_is_left("-A -t 203.0.113.1:80 -s rr\n");
+}
+
 #[rstest]
 #[case::nftables("", "nft")]
 #[case::iptables("--backend=iptables", "nft")]
@@ -248,6 +273,9 @@ async fn starting_kube_proxy_reverses_the_drain(#[case] flags: &str, #[case] var
     let ours = take_over(&node, upstream, flags).await;
     has(&ours.output(), &[DRAINING]);
     assert_node_is_closed_on_service_addresses();
+    for to in ["198.51.100.77:30078", "[2001:db8:1::77]:30078"] {
+        assert_eq!(request("outside", Tcp, to), Err(TimedOut), "a node port on {to}");
+    }
     flows.extend(start_flows());
 
     let upstream = kube_proxy(&node).await;
