@@ -176,13 +176,10 @@ impl Planner<'_> {
             let Some(sharing) = sharing.filter(|other| other.key.is_some() && other.key == self.sharing.key)
             else {
                 let own = self.all.addresses(&self.key);
-                let is_swap =
-                    own.iter().any(|held| self.all.requesters.get(held).any(|requester| requester == other));
-                let remedy = if is_swap && !own.contains(&address) {
-                    "to swap their addresses, first let one of the two request a free address"
-                } else {
-                    "to share it, give both the same allow-shared-ip annotation"
-                };
+                let mut remedy = "to share it, give both the same allow-shared-ip annotation".to_owned();
+                if !own.is_empty() && !own.contains(&address) {
+                    remedy += "; to swap addresses, first let one of the Services request a free address";
+                }
                 let message = format!("{address} is used by Service {other}; {remedy}");
                 return problem(Reason::AddressInUse, message);
             };

@@ -205,9 +205,22 @@ fn services_that_request_each_others_addresses_learn_how_to_swap() {
     for (name, last) in [("a", 1), ("b", 2), ("a", 2), ("b", 1)] {
         assign(&mut all, name, &request(last));
     }
-    assert!(message(&all, "a", &request(2), 0).contains("first let one of the two request a free address"));
+    assert!(message(&all, "a", &request(2), 0).contains("one of the Services request a free address"));
     let steps = [("a", 3), ("b", 1), ("a", 2)].map(|(name, last)| assign(&mut all, name, &request(last)));
     assert_eq!(steps, ["10.0.0.3", "10.0.0.1", "10.0.0.2"]);
+}
+
+#[test]
+fn a_cycle_of_three_requests_gets_both_remedies_and_a_new_service_only_one() {
+    let mut all = with(own(&json!({"lan": {"addresses": ["10.0.0.0/24"]}})));
+    let request = |last: u8| json!({"loadBalancerIP": format!("10.0.0.{last}")});
+    for (name, last) in [("a", 1), ("b", 2), ("c", 3), ("a", 2), ("b", 3), ("c", 1)] {
+        assign(&mut all, name, &request(last));
+    }
+    let remedies =
+        |name| ["to share", "to swap"].map(|part| message(&all, name, &request(2), 0).contains(part));
+    assert_eq!(remedies("a"), [true, true]);
+    assert_eq!(remedies("new"), [true, false]);
 }
 
 #[test]
