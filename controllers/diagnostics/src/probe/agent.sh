@@ -1,6 +1,7 @@
 # shellcheck shell=sh
 # Arguments: TIMEOUT, then KIND HOST PORT SAMPLES for each target. Writes "INDEX OUTCOME SUCCEEDED FAILED [ADDRESS...]"
-# for each target, "listen ADDRESS:PORT" for each listening TCP socket and "udp ADDRESS:PORT" for each UDP socket if
+# for each target, with "late=COUNT" if handshakes took a second. Then writes
+# "listen ADDRESS:PORT" for each listening TCP socket and "udp ADDRESS:PORT" for each UDP socket if
 # LISTENERS is set, and "end".
 for tool in nc nslookup netstat timeout awk sleep true; do
     command -v "$tool" >/dev/null || { echo "$tool is missing" >&2; exit 1; }
@@ -15,11 +16,22 @@ case $(nc --help 2>&1) in
 *) dial() { ${limit:+timeout "$limit"} nc -w "$wait" "$1" "$2" -e true; } ;;
 esac
 
+# Sets `now` in hundredths of a second. The leading 1 keeps "08" from being read as octal.
+read_clock() {
+    IFS='. ' read -r seconds hundredths _ </proc/uptime
+    now=$((seconds * 100 + 1$hundredths))
+}
+
 connect() {
-    succeeded=0 failed=0
+    succeeded=0 failed=0 late=''
     while [ "$succeeded" -lt "$4" ] && [ "$failed" -lt 2 ]; do
+        read_clock
+        started=$now
         if error=$(dial "$2" "$3" 2>&1 </dev/null); then
             outcome=reached succeeded=$((succeeded + 1))
+            read_clock
+            # The time for a host name includes its lookup.
+            if [ -z "$limit" ] && [ $((now - started)) -ge 100 ]; then late=$((late + 1)); fi
             sleep 0.05 # A burst could fill a small server's accept queue.
             continue
         fi
@@ -32,7 +44,7 @@ connect() {
         *) outcome=failed ;;
         esac
     done
-    echo "$1 $outcome $succeeded $failed"
+    echo "$1 $outcome $succeeded $failed${late:+ late=$late}"
 }
 
 # The first search domain is NAMESPACE.svc.CLUSTER-DOMAIN.

@@ -11,6 +11,8 @@ use serde::Serialize;
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A target has failed after this many failed attempts. `agent.sh` has the same rule.
 const FAILURES: u32 = 2;
+/// The time after which a client repeats a SYN that got no response. `agent.sh` has the same value.
+const RETRANSMISSION: Duration = Duration::from_secs(1);
 
 /// The network namespace of a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
@@ -177,6 +179,9 @@ pub struct Connection {
     pub succeeded: u32,
     /// The number of attempts that failed.
     pub failed: u32,
+    /// The number of successful attempts that took at least a second.
+    #[serde(skip)]
+    pub(super) late: u32,
     /// The first addresses that the DNS name resolved to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
@@ -187,7 +192,7 @@ impl Connection {
     #[must_use]
     pub fn new(from: &Client, to: &Target) -> Self {
         let (from, to) = (from.clone(), to.clone());
-        Self { from, to, outcome: Outcome::Failed, succeeded: 0, failed: 0, addresses: Vec::new() }
+        Self { from, to, outcome: Outcome::Failed, succeeded: 0, failed: 0, late: 0, addresses: Vec::new() }
     }
 
     /// Whether another attempt is needed.
@@ -204,6 +209,20 @@ impl Connection {
         } else {
             self.failed += 1;
         }
+    }
+
+    /// Counts an attempt whose handshake took this long.
+    pub fn record_timed(&mut self, outcome: Outcome, elapsed: Duration) {
+        self.record(outcome);
+        if outcome == Outcome::Reached && elapsed >= RETRANSMISSION {
+            self.late += 1;
+        }
+    }
+
+    /// Whether the target works, but repeatedly loses the first packet. A proxy picks an endpoint again for a repeated SYN,
+    /// so a broken path to only some endpoints causes far more delays than failures.
+    pub(super) fn is_delayed(&self) -> bool {
+        self.is_reached() && self.late + self.failed >= FAILURES && self.late > 0
     }
 
     /// Whether the target accepted connections from this client, and then stopped responding.

@@ -75,6 +75,20 @@ pub(super) fn known(nodes: Option<&[core::Node]>, pods: &[core::Pod]) -> BTreeMa
     nodes.into_iter().filter_map(|node| Some((node.name.clone()?, node))).collect()
 }
 
+/// A reserved node without an endpoint, if every other usable node has one. Only such a node forwards all of its node ports'
+/// traffic to other nodes, and testing those ports needs no pod there.
+pub(super) fn reserved_forwarder(
+    nodes: &BTreeMap<String, Node>,
+    with_endpoint: &BTreeSet<&str>,
+) -> Option<Node> {
+    let mut without =
+        nodes.iter().filter(|(name, node)| node.usable && !with_endpoint.contains(name.as_str()));
+    if without.clone().any(|(_, node)| node.tolerations.is_empty()) {
+        return None;
+    }
+    without.next().map(|(_, node)| node.clone())
+}
+
 /// Nodes with an endpoint and nodes without, in equal numbers if possible: comparing them locates a fault.
 /// A reserved node is used only if the Service has an endpoint there.
 pub(super) fn sample(nodes: &BTreeMap<String, Node>, with_endpoint: &BTreeSet<&str>) -> Vec<Node> {

@@ -24,6 +24,8 @@ const SAMPLES_PER_ENDPOINT: u32 = 10;
 const MAX_SAMPLES: u32 = 50;
 /// Connections to a node port or an external address.
 const EXTERNAL_SAMPLES: u32 = 2;
+/// The same from the user's machine. It is the only client on its path, so it needs more to notice lost packets.
+const OUTSIDE_SAMPLES: u32 = 6;
 
 /// The objects from which a probe is planned.
 #[derive(Clone, Debug, Default)]
@@ -132,22 +134,28 @@ impl Plan {
                 plan.routes.push(Route { port: port.clone(), ipv6, endpoints });
             }
         }
-        let nodes = plan.choose_nodes(objects, options)?;
+        let known = nodes::known(objects.nodes.as_deref(), &objects.pods);
+        let nodes = plan.choose_nodes(&known, objects.nodes.is_some(), options)?;
+        let mut port_nodes = nodes.clone();
+        if options.nodes.is_empty() && spec.external_traffic_policy.as_deref() != Some("Local") {
+            port_nodes.extend(nodes::reserved_forwarder(&known, &plan.endpoint_nodes()));
+        }
         let mut inside = Vec::new();
         for route in 0..plan.routes.len() {
             let endpoints = plan.choose_endpoints(route, &nodes);
             let service_port = endpoints.first().and_then(|endpoint| plan.service_port(route, endpoint));
             inside.extend(endpoints.into_iter().chain(service_port));
             inside.extend(plan.cluster_ip(route));
-            inside.extend(nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
+            inside.extend(port_nodes.iter().filter_map(|node| plan.node_port(route, node, false)));
             let external = plan.choose_external(route);
             // Docker Desktop and `minikube tunnel` publish a load balancer on the user's loopback interface.
             let is_loopback =
                 |to: &Target| to.host == "localhost" || to.ip().is_some_and(|ip| ip.is_loopback());
             inside.extend(external.iter().filter(|to| !is_loopback(to)).cloned());
             let node_ports: Vec<_> =
-                nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
-            plan.outside.targets.extend(node_ports.into_iter().chain(external));
+                port_nodes.iter().filter_map(|node| plan.node_port(route, node, true)).collect();
+            let outside = node_ports.into_iter().chain(external);
+            plan.outside.targets.extend(outside.map(|to| Target { samples: OUTSIDE_SAMPLES, ..to }));
         }
         if options.in_cluster_only && !std::mem::take(&mut plan.outside.targets).is_empty() {
             plan.skip("Outside", "--in-cluster-only is set", "access from outside the cluster is not tested");
@@ -168,9 +176,11 @@ impl Plan {
         let refused = so_far.iter().filter(|connection| connection.outcome == Outcome::Refused);
         let mut candidates = refused.map(|connection| &connection.to).chain(&self.pods.first()?.targets);
         let Target { node, pod, .. } = candidates.find(|target| target.pod.is_some())?.clone();
+        // A connection fails only if both its SYN and the retransmission lead back to the backend, so this takes many samples.
+        let cluster_ips = (0..self.routes.len()).filter_map(|route| self.cluster_ip(route));
         Some(Task {
             client: Client { kind: ClientKind::Backend, node, pod },
-            targets: (0..self.routes.len()).filter_map(|route| self.cluster_ip(route)).collect(),
+            targets: cluster_ips.map(|to| Target { samples: MAX_SAMPLES, ..to }).collect(),
             tolerations: Vec::new(),
         })
     }
@@ -270,9 +280,17 @@ impl Plan {
         Ok(chosen)
     }
 
-    fn choose_nodes(&mut self, objects: &Objects, options: &Options) -> Result<Vec<Node>, PlanError> {
-        let (known, is_listed) =
-            (nodes::known(objects.nodes.as_deref(), &objects.pods), objects.nodes.is_some());
+    fn endpoint_nodes(&self) -> BTreeSet<&str> {
+        let endpoints = self.routes.iter().flat_map(|route| &route.endpoints);
+        endpoints.filter_map(|endpoint| endpoint.node.as_deref()).collect()
+    }
+
+    fn choose_nodes(
+        &mut self,
+        known: &BTreeMap<String, Node>,
+        is_listed: bool,
+        options: &Options,
+    ) -> Result<Vec<Node>, PlanError> {
         self.node_addresses =
             known.values().flat_map(|node| node.internal.iter().chain(&node.external)).copied().collect();
         let named: BTreeSet<&String> = options.nodes.iter().collect();
@@ -285,9 +303,7 @@ impl Plan {
         };
         let mut chosen = named.into_iter().map(find).collect::<Result<Vec<_>, _>>()?;
         if chosen.is_empty() {
-            let endpoints = self.routes.iter().flat_map(|route| &route.endpoints);
-            chosen =
-                nodes::sample(&known, &endpoints.filter_map(|endpoint| endpoint.node.as_deref()).collect());
+            chosen = nodes::sample(known, &self.endpoint_nodes());
         }
         if !is_listed {
             self.skip(

@@ -62,7 +62,12 @@ pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Re
         &ObjectId::new("Service", plan.namespace(), plan.name()),
         findings,
     );
-    ProbeReport { check, connections: results.connections }
+    // A target is the same for all clients, however often each of them connected.
+    let mut connections = results.connections;
+    for connection in &mut connections {
+        connection.to.samples = 1;
+    }
+    ProbeReport { check, connections }
 }
 
 fn policies(snapshot: &Snapshot, plan: &Plan) -> Context {

@@ -66,6 +66,7 @@ impl Results {
                 connection.outcome = later.outcome;
                 connection.succeeded += later.succeeded;
                 connection.failed += later.failed;
+                connection.late += later.late;
             }
         }
     }
@@ -84,6 +85,9 @@ fn parse(mut connection: Connection, line: &str) -> Option<Connection> {
     };
     connection.succeeded = words.next()?.parse().ok()?;
     connection.failed = words.next()?.parse().ok()?;
+    if let Some(late) = words.clone().find_map(|word| word.strip_prefix("late=")) {
+        connection.late = late.parse().ok()?;
+    }
     connection.addresses = words.filter_map(|address| address.parse().ok()).collect();
     Some(connection)
 }

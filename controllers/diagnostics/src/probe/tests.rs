@@ -209,6 +209,9 @@ fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[cas
     (Outside, _, LoadBalancer, _) => Some("reached 2 1"),
     _ => None,
 })]
+#[case("Warning ConnectionFails: 192.0.2.7:80 from this machine took a second", BALANCER,
+    |path| matches!(path, (Outside, _, LoadBalancer, _)).then_some("reached 6 0 late=3"))]
+#[case("Warning NodePortBlocked: 30080 on n3", BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
 #[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
 fn the_cause_comes_first_and_its_effects_are_left_out(
     #[case] expected: &str,
@@ -233,6 +236,27 @@ fn the_backends_sockets_separate_the_causes_of_a_refusal(#[case] expected: &str,
     let report = Cluster::new(2, 2, &[]).probe(Some(sockets), network);
     assert_cause(&report, expected);
     assert!(report.check.findings[0].message.contains("Pod web-2"));
+}
+
+#[test]
+fn one_late_handshake_is_ignored_and_several_from_a_backend_suggest_hairpin_traffic() {
+    let cluster = Cluster::new(2, 2, &[]);
+    let probe = |line| cluster.probe(Some(""), |(from, ..)| (from == Backend).then_some(line));
+    assert!(probe("reached 50 0 late=1").check.findings.is_empty());
+    assert_cause(&probe("reached 50 0 late=9"), "Warning HairpinFails: from backend web-1");
+}
+
+#[test]
+fn the_node_port_of_a_reserved_node_is_tested_if_all_others_have_endpoints() {
+    let probe = |edits: &[&str]| {
+        let mut cluster = Cluster::new(3, 2, edits);
+        cluster.restrict(3, json!({"taints": [{"key": "control-plane", "effect": "NoSchedule"}]}));
+        assert_eq!(cluster.nodes(), ["n1", "n2"]);
+        cluster.probe(None, |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))
+    };
+    assert_cause(&probe(&[]), "Warning NodePortBlocked: 30080 on n3");
+    assert_cause(&probe(BALANCER), "Warning NodePortBlocked: 30080 on n3");
+    assert!(probe(&["selector => externalTrafficPolicy: Local, selector"]).check.findings.is_empty());
 }
 
 #[test]
@@ -377,7 +401,7 @@ fn the_size_of_a_plan_is_bounded() {
         let targets = plan.pods.iter().chain([&plan.outside]).flat_map(|task| &task.targets);
         (plan.pods.len(), targets.map(|target| target.samples).sum::<u32>())
     };
-    assert_eq!([size(30), size(3000)], [(4, 294); 2]);
+    assert_eq!([size(30), size(3000)], [(4, 314); 2]);
     let report = Cluster::new(30, 15, &[]).probe(None, |_| None);
     assert_eq!(gaps(&report), ["Node", "Endpoint", "Hairpin"]);
 }

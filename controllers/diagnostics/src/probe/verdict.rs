@@ -44,15 +44,43 @@ pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec
             found.extend(Fault { evidence: &evidence, results, context, failures }.finding(cause));
         }
     }
+    if found.iter().all(|finding| finding.severity != Severity::Problem) {
+        found.extend(delays(results).or_else(|| single_failures(results)));
+    }
+    found
+}
+
+fn delays(results: &Results) -> Option<Finding> {
+    let delayed: Vec<_> = results.connections.iter().filter(|own| own.is_delayed()).collect();
+    if delayed.is_empty() {
+        return None;
+    }
+    let symptom = format!(
+        "Some handshakes with {} from {} took a second or more, so their first packet was probably lost.",
+        listed(delayed.iter().map(|own| &own.to)),
+        listed(delayed.iter().map(|own| &own.from))
+    );
+    Some(if delayed.iter().all(|own| own.from.kind == ClientKind::Backend) {
+        Code::HairpinFails.warning(format!(
+            "{symptom} Other pods have no delay, so packets are lost when they lead back to the pod that sent them."
+        ))
+    } else {
+        Code::ConnectionFails.warning(format!(
+            "{symptom} Either a backend is overloaded, or a node drops what it should forward to some endpoints, for example in \
+             its firewall's FORWARD chain."
+        ))
+    })
+}
+
+fn single_failures(results: &Results) -> Option<Finding> {
     let lossy: Vec<_> = results.connections.iter().filter(|own| own.is_reached() && own.failed > 0).collect();
-    if found.iter().all(|finding| finding.severity == Severity::Note) && !lossy.is_empty() {
-        found.push(Code::ConnectionFails.warning(format!(
+    (!lossy.is_empty()).then(|| {
+        Code::ConnectionFails.warning(format!(
             "One connection to {} from {} failed, and the others succeeded.",
             listed(lossy.iter().map(|own| &own.to)),
             listed(lossy.iter().map(|own| &own.from))
-        )));
-    }
-    found
+        ))
+    })
 }
 
 /// The failures of one route that have the same cause.
@@ -350,9 +378,15 @@ impl Fault<'_> {
         let balancer_works = self.evidence.any(TargetKind::LoadBalancer, |other| {
             other.from.kind == ClientKind::Outside && other.is_reached()
         });
-        let severity = if balancer_works {
+        // A reserved node, such as one of the control plane, may close its node ports on purpose.
+        let is_reserved =
+            self.all(|own| self.evidence.plan.pods.iter().all(|task| task.client.node != own.to.node));
+        let severity = if balancer_works && cause != Cause::NodePortSilent {
             Severity::Note
-        } else if !self.is_balanced() && (self.fails_outside() || cause == Cause::NodePortSilent) {
+        } else if !self.is_balanced()
+            && !is_reserved
+            && (self.fails_outside() || cause == Cause::NodePortSilent)
+        {
             Severity::Problem
         } else {
             Severity::Warning

@@ -5,6 +5,7 @@ pub(super) mod pods;
 mod text;
 
 use std::io::{self, ErrorKind, Write as _};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,7 +20,7 @@ use service_controllers::probe::{
 use service_controllers::words::counted;
 use service_lab_simulator::nodes::simulated_node::{NO_NETWORK, SIMULATED};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::pods::{PodError, Pods};
@@ -34,6 +35,8 @@ use crate::trace::{self, TraceError};
 
 /// How long after `--timeout` the cluster removes the pods, so that the command's own error comes first.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(10);
+/// The time between two connections to a target. A burst could fill a small server's accept queue.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Why the Service was not probed.
 #[derive(Debug, thiserror::Error)]
@@ -193,7 +196,16 @@ async fn connect_from_here(task: &Task) -> Vec<Connection> {
     let connections = task.targets.iter().map(|target| async {
         let mut connection = Connection::new(&task.client, target);
         while connection.is_pending() {
-            connection.record(handshake(&target.host, target.port.unwrap_or_default()).await);
+            let Ok(addresses) = lookup_host((target.host.as_str(), target.port.unwrap_or_default())).await
+            else {
+                connection.record(Outcome::Unresolved);
+                continue;
+            };
+            let addresses: Vec<_> = addresses.collect();
+            let started = Instant::now();
+            let outcome = handshake(&addresses).await;
+            connection.record_timed(outcome, started.elapsed());
+            sleep(PAUSE).await;
         }
         connection
     });
@@ -201,10 +213,8 @@ async fn connect_from_here(task: &Task) -> Vec<Connection> {
 }
 
 /// Opens a connection and closes it without sending data.
-async fn handshake(host: &str, port: u16) -> Outcome {
-    let Ok(addresses) = lookup_host((host, port)).await else { return Outcome::Unresolved };
-    let addresses: Vec<_> = addresses.collect();
-    match timeout(CONNECT_TIMEOUT, TcpStream::connect(&*addresses))
+async fn handshake(addresses: &[SocketAddr]) -> Outcome {
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(addresses))
         .await
         .map(|result| result.map_err(|error| error.kind()))
     {
