@@ -314,7 +314,8 @@ impl Handover {
     ///
     /// A restarting kube-proxy finds its chains in place and so leaves no sign. It would never get its ports back.
     fn take_over(&mut self) {
-        let has_canary = self.families.iter().any(|family| self.lookout.traces(*family).canary.is_some());
+        let mut traces = self.families.iter().map(|family| self.lookout.traces(*family));
+        let has_canary = traces.any(|traces| traces.canary.is_some() || traces.ipvs_canary.is_some());
         let knows_services = self.used.is_some();
         if !knows_services && (self.role == Role::Waiting || has_canary) {
             return;

@@ -145,10 +145,14 @@ fn denying_server(node: &Node) -> String {
 }
 
 #[rstest]
+#[case::waiting(true, "")]
+#[case::starting(false, "")]
+#[case::chain_of_mode_ipvs(false, "nft flush ruleset; iptables -t nat -N KUBE-LOAD-BALANCER")]
 #[tokio::test]
 #[ignore = "needs root, kubectl, kube-proxy and network tools"]
 async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
-    #[values(true, false)] was_waiting: bool,
+    #[case] was_waiting: bool,
+    #[case] change: &str,
 ) {
     let node = Node::start().await;
     let flags = format!("proxy {PODS} --kubeconfig={}", denying_server(&node));
@@ -160,6 +164,7 @@ async fn a_proxy_that_cannot_list_leaves_the_ports_to_a_restarting_kube_proxy(
         ours
     } else {
         upstream.terminate().await.unwrap();
+        sh(change);
         node.spawn(BINARY, &flags)
     };
     until_logged(&mut ours, "code 403").await;
