@@ -1,0 +1,282 @@
+//! Three nodes with proxies, announcers and pods, to which the events happen.
+//!
+//! The pods of the `Local` Service are in a namespace behind each node. That of the `Cluster` Service is on a fourth host, which
+//! never fails: a connection to a pod that has vanished hangs with any load balancer.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use service_tests::{process::Process, require};
+use tempfile::NamedTempFile;
+use tokio::{process::Command, time::sleep};
+
+use super::script::{Event, NODES, Node, Phase, Pod, Policy, Script, ServiceProxy, State, Timers};
+use super::traffic::{Greeting, Listener, POD_PORT};
+use crate::announce::lan::{V4, V6, build};
+use crate::announce::site::{SLICES, Server, Site, TIMERS};
+use crate::node::{BINARY, sh, until_logged};
+
+pub(super) const PORT: u16 = 81;
+pub(super) const SERVICES: [(Policy, [&str; 2]); 2] =
+    [(Policy::Local, [V4, V6]), (Policy::Cluster, ["192.0.2.101", "fd00:1::101"])];
+const BACKEND: Node = 4;
+
+pub(super) struct Cluster {
+    pub(super) state: State,
+    site: Site,
+    timers: Timers,
+    proxies: BTreeMap<Node, Process>,
+    listeners: BTreeMap<IpAddr, Listener>,
+    /// Prints each change of the client's neighbour table.
+    monitor: Process,
+    _monitor_log: NamedTempFile,
+    macs: [(Node, String); 3],
+    logs_of_exited: Vec<String>,
+}
+
+impl Cluster {
+    /// Every node but the first begins cordoned.
+    pub(super) async fn start(script: &Script, has_forwarding: bool) -> Self {
+        require::programs(&["conntrack", "iptables", "nice"]);
+        let mut site = Site::without_announcers(Server::Lab, NODES.len()).await;
+        site.has_net_admin = has_forwarding;
+        add_pod_networks();
+        sh("printf 'link set %s group 1\\n' router client n1 n2 n3 n4 | ip -batch -");
+        let monitor_log = NamedTempFile::new().unwrap();
+        let mut monitor = Command::new("ip");
+        monitor.args(["-n", "client", "monitor", "neigh"]);
+        let mac =
+            |node| sh(&format!("ip netns exec n{node} cat /sys/class/net/eth0/address")).trim().to_owned();
+        let backend =
+            node_addresses(BACKEND).map(|address| (address, Listener::start(&name(BACKEND), address)));
+        let mut cluster = Self {
+            state: State::new(&script.pods),
+            site,
+            timers: script.timers,
+            proxies: BTreeMap::new(),
+            listeners: backend.into(),
+            monitor: Process::start(monitor, monitor_log.path()).unwrap(),
+            _monitor_log: monitor_log,
+            macs: NODES.map(|node| (node, mac(node))),
+            logs_of_exited: Vec::new(),
+        };
+        cluster.create_services().await;
+        for node in &NODES[1..] {
+            cluster.apply(&Event::Cordon(*node)).await;
+        }
+        for node in NODES {
+            cluster.start_proxy(node, script.proxy);
+            cluster.start_announcer(node);
+        }
+        for node in NODES {
+            cluster.until_ready(node).await;
+        }
+        cluster
+    }
+
+    async fn create_services(&mut self) {
+        self.site.create_pool(json!({"addresses": ["192.0.2.100/31", "fd00:1::100/127"]})).await;
+        self.site.set_endpoints("cluster", &[(&name(BACKEND), "ready")]).await;
+        self.site.set_endpoints("local", &[]).await;
+        self.sync_pods().await;
+        for (policy, addresses) in SERVICES {
+            let policy = format!("{policy:?}");
+            let metadata = json!({"annotations": {"metallb.io/loadBalancerIPs": addresses.join(",")}});
+            let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": policy, "ports": [{"port": PORT}]});
+            self.site
+                .create_service(&policy.to_lowercase(), json!({"metadata": metadata, "spec": spec}))
+                .await;
+        }
+    }
+
+    fn start_proxy(&mut self, node: Node, proxy: ServiceProxy) {
+        let program = match proxy {
+            ServiceProxy::Ours => format!("{BINARY} proxy"),
+            ServiceProxy::KubeProxy(mode) => {
+                format!("{} --proxy-mode={mode}", require::variable("KUBE_PROXY_BINARY"))
+            }
+        };
+        let flags = format!("--hostname-override=n{node} --conntrack-max-per-core=0");
+        self.proxies.insert(node, self.site.spawn_program(&name(node), &program, &flags));
+    }
+
+    /// Returns the node's previous announcer. The priority stands for the CPU request in the manifest.
+    fn start_announcer(&mut self, node: Node) -> Option<Process> {
+        let capabilities = if self.site.has_net_admin { "+net_raw,+net_admin" } else { "+net_raw" };
+        let prefix = format!("nice -n -10 setpriv --bounding-set=-all,{capabilities} --inh-caps=-all");
+        let timers = if self.timers == Timers::Slow { TIMERS } else { "" };
+        let arguments =
+            format!("announce --node-name=n{node} --proxy-healthz-address=127.0.0.1:10256 {timers}");
+        let process = self.site.spawn(&name(node), &prefix, &arguments);
+        self.site.announcers.insert(name(node), process)
+    }
+
+    async fn until_ready(&mut self, node: Node) {
+        for text in ["joined the election", "proxy is healthy"] {
+            until_logged(self.site.announcers.get_mut(&name(node)).unwrap(), text).await;
+        }
+    }
+
+    async fn kill_announcer(&mut self, node: Node) {
+        let process = self.site.announcers.remove(&name(node)).unwrap();
+        self.logs_of_exited.push(format!("n{node}, killed:\n{}", process.output()));
+        process.kill().await.unwrap();
+    }
+
+    pub(super) async fn apply(&mut self, event: &Event) {
+        let earlier_pods = self.state.pods.len();
+        self.state.apply(event);
+        match *event {
+            Event::Rollout { has_gap: true, .. } => {
+                self.publish(&self.state.pods[..earlier_pods]).await;
+                sleep(Duration::from_secs(2)).await;
+                self.sync_pods().await;
+            }
+            Event::Rollout { .. } | Event::EndOfDrain => self.sync_pods().await,
+            Event::Cordon(node) | Event::Uncordon(node) => {
+                let spec = json!({"unschedulable": *event == Event::Cordon(node)});
+                self.site.patch_node(&name(node), json!({"spec": spec})).await;
+            }
+            Event::Stall(node) => {
+                let announcer = &self.site.announcers[&name(node)];
+                announcer.signal("STOP").await.unwrap();
+                sleep(Duration::from_millis(500)).await;
+                announcer.signal("CONT").await.unwrap();
+            }
+            Event::Crash(node) => {
+                self.kill_announcer(node).await;
+                sleep(Duration::from_secs(1)).await;
+                self.start_announcer(node);
+                self.until_ready(node).await;
+            }
+            Event::Upgrade => {
+                for node in self.state.nodes.clone() {
+                    let old = self.start_announcer(node).unwrap();
+                    self.until_ready(node).await;
+                    old.signal("TERM").await.unwrap();
+                    let (status, log) = old.ended().await.unwrap();
+                    assert!(status.success(), "{log}");
+                    self.logs_of_exited.push(format!("n{node}, replaced:\n{log}"));
+                }
+            }
+            Event::PowerLoss(node) => {
+                sh(&format!("ip link set dev n{node} down group default"));
+                self.kill_announcer(node).await;
+                self.proxies.remove(&node);
+                // Kubernetes notices a power loss only after the announcers.
+                sleep(Duration::from_secs(3)).await;
+                self.sync_pods().await;
+            }
+            Event::SwitchRestart { has_spanning_tree } => {
+                set_ports("down nomaster");
+                sleep(Duration::from_secs(5)).await;
+                if has_spanning_tree {
+                    set_ports("up");
+                    sleep(Duration::from_secs(4)).await;
+                }
+                set_ports("master lan up");
+            }
+            Event::ConntrackFlush(node) => _ = sh(&format!("ip netns exec n{node} conntrack -F")),
+            Event::Rest => sleep(Duration::from_secs(5)).await,
+        }
+    }
+
+    /// Starts and stops the servers of the `Local` Service, and publishes its endpoints.
+    async fn sync_pods(&mut self) {
+        for (index, pod) in self.state.pods.iter().enumerate() {
+            for address in pod_addresses(index, pod.node) {
+                if pod.phase == Phase::Gone {
+                    self.listeners.remove(&address);
+                } else {
+                    self.listeners.entry(address).or_insert_with(|| {
+                        let host = format!("pods{}", pod.node);
+                        let flags = if address.is_ipv6() { "nodad" } else { "" };
+                        sh(&format!("ip -n {host} addr add {address} dev eth0 {flags}"));
+                        Listener::start(&host, address)
+                    });
+                }
+            }
+        }
+        self.publish(&self.state.pods).await;
+    }
+
+    async fn publish(&self, pods: &[Pod]) {
+        for (family, slice) in ["local-ipv4", "local-ipv6"].into_iter().enumerate() {
+            let endpoint = |(index, pod): (usize, &Pod)| {
+                let is_ready = pod.phase == Phase::Ready;
+                json!({
+                    "addresses": [pod_addresses(index, pod.node)[family]],
+                    "nodeName": name(pod.node),
+                    "conditions": {"ready": is_ready, "serving": pod.is_serving(), "terminating": !is_ready},
+                })
+            };
+            let endpoints: Value =
+                pods.iter().enumerate().filter(|(_, pod)| pod.phase != Phase::Gone).map(endpoint).collect();
+            let patch = json!({"ports": [{"name": "", "port": POD_PORT}], "endpoints": endpoints});
+            self.site.send("PATCH", &format!("{SLICES}/{slice}"), patch).await;
+        }
+    }
+
+    /// The pod of a connection to the `Local` Service.
+    pub(super) fn pod(&self, greeting: Greeting) -> Option<Pod> {
+        let mut pods = self.state.pods.iter().enumerate();
+        pods.find(|(index, pod)| pod_addresses(*index, pod.node).contains(&greeting.pod)).map(|(_, pod)| *pod)
+    }
+
+    /// The node with a connection's conntrack entry: that of a local pod, or else the one that masquerades the client.
+    pub(super) fn origin(&self, greeting: Greeting) -> Node {
+        let masquerading = NODES.into_iter().find(|node| node_addresses(*node).contains(&greeting.source));
+        self.pod(greeting).map(|pod| pod.node).or(masquerading).unwrap()
+    }
+
+    /// The successive holders of an address, as the client has seen them.
+    pub(super) fn holders(&self, address: &str) -> Vec<Node> {
+        let output = self.monitor.output();
+        let changes = output.lines().filter(|line| line.split(' ').next() == Some(address));
+        let node = |line: &str| self.macs.iter().find(|(_, mac)| line.contains(mac)).map(|(node, _)| *node);
+        let mut holders: Vec<_> = changes.filter_map(node).collect();
+        holders.dedup();
+        holders
+    }
+
+    pub(super) fn logs(&self) -> String {
+        let running =
+            self.site.announcers.iter().map(|(node, process)| format!("{node}:\n{}", process.output()));
+        self.logs_of_exited.iter().cloned().chain(running).collect()
+    }
+}
+
+/// Changes the switch ports of all hosts that have power. They are in one group, and so change in one system call.
+pub(super) fn set_ports(settings: &str) {
+    sh(&format!("ip link set group 1 {settings}"));
+}
+
+fn add_pod_networks() {
+    let [v4, v6] = node_addresses(BACKEND);
+    build(&format!("host n{BACKEND}; plug n{BACKEND} eth0 lan n{BACKEND} {v4}/24 {v6}/64"));
+    for n in NODES {
+        build(&format!(
+            "host pods{n}
+            printf '%s\\n' 'link add pods up type veth peer eth0 netns pods{n}' \
+                'addr add 10.244.{n}.1/24 dev pods' 'addr add fd00:244:{n}::1/64 dev pods' | ip -n n{n} -batch -
+            printf '%s\\n' 'link set eth0 up' 'addr add 10.244.{n}.2/24 dev eth0' 'addr add fd00:244:{n}::2/64 dev eth0' \
+                'route add default via 10.244.{n}.1' 'route add default via fd00:244:{n}::1' | ip -n pods{n} -batch -"
+        ));
+    }
+}
+
+fn name(node: Node) -> String {
+    format!("n{node}")
+}
+
+fn node_addresses(node: Node) -> [IpAddr; 2] {
+    [format!("192.0.2.1{node}"), format!("fd00:1::1{node}")].map(|address| address.parse().unwrap())
+}
+
+fn pod_addresses(index: usize, node: Node) -> [IpAddr; 2] {
+    let host = 10 + index;
+    [format!("10.244.{node}.{host}"), format!("fd00:244:{node}::{host}")]
+        .map(|address| address.parse().unwrap())
+}

@@ -1,0 +1,60 @@
+//! A control experiment on the real kernel: the same sequence of events with and without forwarding. See `docs/testing.md`.
+
+mod cluster;
+mod oracle;
+mod report;
+mod script;
+mod traffic;
+mod trial;
+
+use std::thread;
+
+use parking_lot::Mutex;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use service_tests::seeds::seeds_in;
+
+use self::{report::Report, script::Script, trial::Trial};
+
+/// A script mostly waits, so this many fit on two cores.
+const CONCURRENT_SCRIPTS: usize = 7;
+
+#[test]
+#[ignore = "needs root, kube-proxy and network tools"]
+fn no_connection_hangs_or_is_reset_without_a_cause() {
+    // The sockets of all trials exceed the usual soft limit of 1,024.
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
+    let seeds = seeds_in("ANNOUNCER_SEEDS", 0);
+    let scripts =
+        if seeds.is_empty() { Script::regressions() } else { seeds.map(Script::generate).collect() };
+    let queue = Mutex::new(scripts.iter());
+    let next = || queue.lock().next();
+    let report = Mutex::new(Report::default());
+    thread::scope(|scope| {
+        for _ in 0..CONCURRENT_SCRIPTS {
+            scope.spawn(|| {
+                while let Some(script) = next() {
+                    match run_trials(script) {
+                        [Ok(with), Ok(without)] => report.lock().add(script, &with, &without),
+                        _ => report.lock().failed.push(format!("{script:?} panicked")),
+                    }
+                }
+            });
+        }
+    });
+    let report = report.into_inner();
+    report.print_totals();
+    assert!(report.failed.is_empty(), "faults in {:#?}", report.failed);
+}
+
+/// Runs a script with and without forwarding, each on a network of its own.
+fn run_trials(script: &Script) -> [thread::Result<Trial>; 2] {
+    thread::scope(|scope| {
+        let trials = [true, false].map(|has_forwarding| {
+            let thread =
+                thread::Builder::new().name(format!("{}, forwarding: {has_forwarding}", script.name));
+            thread.spawn_scoped(scope, move || trial::run(script, has_forwarding)).unwrap()
+        });
+        trials.map(thread::ScopedJoinHandle::join)
+    })
+}

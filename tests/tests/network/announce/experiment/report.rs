@@ -1,0 +1,72 @@
+//! The faults and the totals of all scripts.
+
+use std::collections::BTreeMap;
+
+use super::script::{Event, Script, Timers};
+use super::traffic::Outcome;
+use super::trial::{Observation, Trial};
+
+#[derive(Default)]
+pub(super) struct Report {
+    /// The names of the scripts with a fault.
+    pub(super) failed: Vec<String>,
+    /// How often each result occurred with forwarding, and without.
+    totals: BTreeMap<String, [usize; 2]>,
+}
+
+impl Report {
+    /// Prints the faults of a script, each with the outcome of the same connection in the other trial.
+    pub(super) fn add(&mut self, script: &Script, with: &Trial, without: &Trial) {
+        println!("{script:?}");
+        for (has_forwarding, trial, other) in [(true, with, without), (false, without, with)] {
+            let name =
+                format!("{} {} forwarding", script.name, if has_forwarding { "with" } else { "without" });
+            let mut has_fault = false;
+            for observation in &trial.observations {
+                let Observation { step, label, holders, .. } = observation;
+                let event = &script.events[*step];
+                self.count(event, observation, has_forwarding);
+                if let Some(fault) = fault(script, observation, has_forwarding) {
+                    let twin =
+                        other.observations.iter().rfind(|twin| twin.label == *label && twin.step <= *step);
+                    let twin = twin.unwrap().outcome;
+                    println!(
+                        "{name}: {fault} after event {step}, {event:?}; holders {holders:?}; other trial: {twin:?}; {label:?}"
+                    );
+                    has_fault = true;
+                }
+            }
+            if has_fault {
+                println!("{}", trial.log);
+                self.failed.push(name);
+            }
+        }
+    }
+
+    fn count(&mut self, event: &Event, observation: &Observation, has_forwarding: bool) {
+        let kind: String = format!("{event:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        let row = match (observation.outcome, observation.cause) {
+            (Outcome::Reset, Some(cause)) => format!("{kind}: Reset, {cause:?}"),
+            (outcome, _) => format!("{kind}: {outcome:?}"),
+        };
+        self.totals.entry(row).or_default()[usize::from(!has_forwarding)] += 1;
+    }
+
+    pub(super) fn print_totals(&self) {
+        println!("{:<50} {:>10} {:>10}", "Connections after each event", "Forwarding", "Control");
+        for (row, [with, without]) in &self.totals {
+            println!("{row:<50} {with:>10} {without:>10}");
+        }
+    }
+}
+
+fn fault(script: &Script, observation: &Observation, has_forwarding: bool) -> Option<&'static str> {
+    let is_switch_restart = matches!(script.events[observation.step], Event::SwitchRestart { .. });
+    // Only then is every address known to be on a node of the highest rank, and safe from the load on the machine.
+    let must_stay = is_switch_restart && has_forwarding && script.timers == Timers::Slow;
+    match observation.outcome {
+        Outcome::Hangs => Some("a connection hangs"),
+        Outcome::Reset if observation.cause.is_none() => Some("a connection was reset"),
+        _ => (must_stay && observation.has_moved).then_some("an address has moved"),
+    }
+}

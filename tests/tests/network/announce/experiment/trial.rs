@@ -1,0 +1,154 @@
+//! Runs one script with or without forwarding, and records what happens to each connection.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use service_tests::eventually::eventually;
+use tokio::time::sleep;
+
+use super::cluster::{Cluster, PORT, SERVICES, set_ports};
+use super::oracle::{Cause, Path};
+use super::script::{Event, NODES, Node, Phase, Policy, Script};
+use super::traffic::{Connection, Outcome};
+use crate::announce::lan::socket;
+use crate::node::sh;
+
+/// A connection hangs if it gets neither a response nor a reset for this long after new connections work.
+const PATIENCE: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Identifies a connection in both trials of a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Label {
+    /// The index of the first event after it was opened.
+    opened_before: usize,
+    policy: Policy,
+    address: &'static str,
+    host: &'static str,
+    is_busy: bool,
+}
+
+/// The state of one connection after one event.
+#[derive(Debug)]
+pub(super) struct Observation {
+    /// The index of the event.
+    pub(super) step: usize,
+    pub(super) label: Label,
+    pub(super) outcome: Outcome,
+    pub(super) cause: Option<Cause>,
+    /// The holders of the address since the connection was opened.
+    pub(super) holders: Vec<Node>,
+    /// Whether the address had another holder after the event than before.
+    pub(super) has_moved: bool,
+}
+
+pub(super) struct Trial {
+    pub(super) observations: Vec<Observation>,
+    pub(super) log: String,
+}
+
+struct Subject {
+    label: Label,
+    connection: Connection,
+    path: Path,
+    /// Indices into the holders of its address: when it was opened, and when it was last checked.
+    first_holder: usize,
+    checked_holder: usize,
+}
+
+/// Moves the calling thread into new namespaces.
+#[tokio::main(flavor = "current_thread")]
+pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
+    let mut cluster = Cluster::start(script, has_forwarding).await;
+    let mut subjects = connect_all(&cluster, 0, has_forwarding).await;
+    for node in &NODES[1..] {
+        cluster.apply(&Event::Uncordon(*node)).await;
+    }
+    let mut observations = Vec::new();
+    let mut log = Vec::new();
+    for (step, event) in script.events.iter().enumerate() {
+        let start = Instant::now();
+        log.push(format!("{} {event:?}", jiff::Timestamp::now()));
+        cluster.apply(event).await;
+        let mut next = connect_all(&cluster, step + 1, has_forwarding).await;
+        // Pods remember the path MTU, so only a smaller one makes them depend on an ICMP error again.
+        sh(&format!("ip -n router link set eth1 mtu {}", 1420 - 10 * step));
+        // TCP backs off, so an interruption can delay the next retransmission by its own length.
+        let patience = PATIENCE + start.elapsed();
+        let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(patience))).await;
+        for (mut subject, outcome) in subjects.into_iter().zip(outcomes) {
+            let holders = cluster.holders(subject.label.address);
+            let recent = &holders[subject.checked_holder..];
+            let has_exited =
+                cluster.pod(subject.connection.greeting).is_some_and(|pod| pod.phase == Phase::Gone);
+            observations.push(Observation {
+                step,
+                label: subject.label,
+                outcome,
+                cause: has_exited.then_some(Cause::PodExited).or(subject.path.follow(
+                    event,
+                    recent,
+                    has_forwarding,
+                )),
+                holders: holders[subject.first_holder..].to_vec(),
+                has_moved: recent.first() != recent.last(),
+            });
+            if outcome == Outcome::Works {
+                next.push(Subject { checked_holder: holders.len() - 1, ..subject });
+            }
+        }
+        subjects = next;
+    }
+    log.push(cluster.logs());
+    // The namespaces last as long as the test process, and their neighbour entries count against a limit of the machine.
+    set_ports("down");
+    Trial { observations, log: log.join("\n") }
+}
+
+/// Opens a connection of each kind.
+async fn connect_all(cluster: &Cluster, opened_before: usize, has_forwarding: bool) -> Vec<Subject> {
+    let mut subjects = Vec::new();
+    for (policy, addresses) in SERVICES {
+        let mut allowed = cluster.state.best_holders(policy);
+        if policy == Policy::Local && !has_forwarding {
+            // The address then stays with a draining pod for as long as it serves.
+            let draining =
+                cluster.state.pods.iter().filter(|pod| pod.phase == Phase::Draining { is_serving: true });
+            allowed.extend(draining.map(|pod| pod.node));
+        }
+        for address in addresses {
+            for (host, is_busy) in [("client", false), ("client", true), ("far", false), ("far", true)] {
+                subjects.push(
+                    connect(cluster, Label { opened_before, policy, address, host, is_busy }, &allowed).await,
+                );
+            }
+        }
+    }
+    subjects
+}
+
+/// Waits until a new connection passes through one of the `allowed` holders.
+async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> Subject {
+    let attempt = async || {
+        let connection = Connection::open(label.host, socket(label.address, PORT), label.is_busy).await?;
+        let origin = cluster.origin(connection.greeting);
+        let holders = cluster.holders(label.address);
+        let first_holder = holders.len().checked_sub(1)?;
+        let subject = Subject {
+            label,
+            connection,
+            path: Path::new(origin),
+            first_holder,
+            checked_holder: first_holder,
+        };
+        (allowed.contains(&origin) && holders[first_holder] == origin).then_some(subject)
+    };
+    eventually(&format!("{label:?} through one of the nodes {allowed:?}"), async || {
+        let subject = attempt().await;
+        if subject.is_none() {
+            sleep(RETRY).await;
+        }
+        subject
+    })
+    .await
+}
