@@ -146,6 +146,7 @@ for stage; do
         step run --tests -- --ignored "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
         CONTROL_SEEDS=100 step run --test=allocation -- --ignored control::
+        ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::
         ;;
     esac
 done

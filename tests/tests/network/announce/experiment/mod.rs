@@ -16,7 +16,7 @@ use service_tests::seeds::seeds_in;
 use self::{report::Report, script::Script, trial::Trial};
 
 /// A script mostly waits, so this many fit on two cores.
-const CONCURRENT_SCRIPTS: usize = 7;
+const CONCURRENT_SCRIPTS: usize = 8;
 
 #[test]
 #[ignore = "needs root, kube-proxy and network tools"]

@@ -4,60 +4,48 @@
 
 use rstest::rstest;
 
-use super::script::{Event, Node};
+use super::script::{Event, Node, Phase};
 
-/// Why a connection may be reset. `docs/load-balancer.md` states each limit of forwarding.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// Why a connection may be reset. Decision 0032 describes the limits of forwarding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     PodExited,
     /// The node on which the connection began has lost its conntrack entry.
     ConntrackEntryLost,
     MovedWithoutForwarding,
-    /// The announcer of a node that forwarded the connection has exited, which removes its rules.
-    ForwarderExited,
-    /// The address has returned to a node that forwarded the connection, which now forwards to another node.
-    ForwarderRedirected,
+    /// The rules of a node that forwards or returns the connection's packets have disappeared with its announcer.
+    ForwarderCrashed,
+    /// Its node has neither an announcer nor an endpoint that serves, and would drop the packets of unknown connections.
+    UnsafeTarget,
 }
 
-/// The nodes that a connection depends on.
-#[derive(Debug)]
-pub(super) struct Path {
+/// What a connection depended on during an event.
+pub(super) struct Path<'a> {
     /// The node on which it began.
-    origin: Node,
-    /// The holders since the address last left that node.
-    forwarders: Vec<Node>,
+    pub(super) origin: Node,
+    pub(super) pod: Phase,
+    /// All holders that its address has had.
+    pub(super) holders: &'a [Node],
+    /// The holders during the event.
+    pub(super) recent: &'a [Node],
 }
 
-impl Path {
-    pub(super) fn new(origin: Node) -> Self {
-        Self { origin, forwarders: Vec::new() }
-    }
-
-    /// Follows the `holders` that the address had during an event. Returns `None` if the connection must survive.
-    pub(super) fn follow(&mut self, event: &Event, holders: &[Node], has_forwarding: bool) -> Option<Cause> {
-        let exits = |node: &Node| match event {
-            Event::Crash(target) | Event::PowerLoss(target) => target == node,
-            _ => *event == Event::Upgrade,
-        };
-        let others: Vec<_> =
-            self.forwarders.iter().chain(holders).copied().filter(|node| *node != self.origin).collect();
-        let mut is_redirected = false;
-        for holder in holders {
-            if *holder == self.origin {
-                self.forwarders.clear();
-            } else if self.forwarders.last() != Some(holder) {
-                is_redirected |= self.forwarders.contains(holder);
-                self.forwarders.push(*holder);
+impl Path<'_> {
+    /// Returns `None` if the connection must survive.
+    pub(super) fn cause_of_reset(&self, event: &Event, has_forwarding: bool) -> Option<Cause> {
+        let needs_forwarding = self.recent.iter().any(|holder| *holder != self.origin);
+        match *event {
+            _ if self.pod == Phase::Gone => Some(Cause::PodExited),
+            Event::PowerLoss(node) | Event::ConntrackFlush(node) if node == self.origin => {
+                Some(Cause::ConntrackEntryLost)
             }
-        }
-        if matches!(event, Event::PowerLoss(node) | Event::ConntrackFlush(node) if *node == self.origin) {
-            Some(Cause::ConntrackEntryLost)
-        } else if !has_forwarding && !others.is_empty() {
-            Some(Cause::MovedWithoutForwarding)
-        } else if others.iter().any(exits) {
-            Some(Cause::ForwarderExited)
-        } else {
-            is_redirected.then_some(Cause::ForwarderRedirected)
+            _ if !needs_forwarding => None,
+            _ if !has_forwarding => Some(Cause::MovedWithoutForwarding),
+            Event::Crash(node) if node == self.origin => {
+                (self.pod == Phase::Draining { is_serving: false }).then_some(Cause::UnsafeTarget)
+            }
+            Event::Crash(node) => self.holders.contains(&node).then_some(Cause::ForwarderCrashed),
+            _ => None,
         }
     }
 }
@@ -65,17 +53,17 @@ impl Path {
 #[rstest]
 #[case(Event::Stall(1), &[1, 2], None)]
 #[case(Event::Crash(1), &[1, 2], None)]
-#[case(Event::Upgrade, &[1], None)]
+#[case(Event::Crash(3), &[2], None)]
+#[case(Event::Upgrade, &[2], None)]
 #[case(Event::ConntrackFlush(2), &[2], None)]
-#[case(Event::PowerLoss(3), &[2], None)]
-#[case(Event::Stall(2), &[2, 1, 2, 3], None)]
-#[case(Event::Stall(2), &[2, 3, 2], Some(Cause::ForwarderRedirected))]
-#[case(Event::Crash(2), &[2, 3], Some(Cause::ForwarderExited))]
+#[case(Event::PowerLoss(2), &[2, 3], None)]
+#[case(Event::Crash(2), &[2, 3], Some(Cause::ForwarderCrashed))]
 #[case(Event::PowerLoss(1), &[2], Some(Cause::ConntrackEntryLost))]
 fn only_a_loss_on_its_path_may_reset_a_connection(
     #[case] event: Event,
     #[case] holders: &[Node],
     #[case] expected: Option<Cause>,
 ) {
-    assert_eq!(Path::new(1).follow(&event, holders, true), expected);
+    let path = Path { origin: 1, pod: Phase::Ready, holders, recent: holders };
+    assert_eq!(path.cause_of_reset(&event, true), expected);
 }

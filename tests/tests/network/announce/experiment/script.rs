@@ -81,7 +81,7 @@ impl Script {
                 timers: Timers::Slow,
                 pods: NODES.to_vec(),
                 events: vec![
-                    Event::SwitchRestart { has_spanning_tree: false },
+                    Event::SwitchRestart { has_spanning_tree: true },
                     Event::Cordon(1),
                     Event::Upgrade,
                 ],

@@ -50,7 +50,7 @@ pub(super) struct Trial {
 struct Subject {
     label: Label,
     connection: Connection,
-    path: Path,
+    origin: Node,
     /// Indices into the holders of its address: when it was opened, and when it was last checked.
     first_holder: usize,
     checked_holder: usize,
@@ -76,20 +76,16 @@ pub(super) async fn run(script: &Script, has_forwarding: bool) -> Trial {
         // TCP backs off, so an interruption can delay the next retransmission by its own length.
         let patience = PATIENCE + start.elapsed();
         let outcomes = join_all(subjects.iter().map(|subject| subject.connection.check(patience))).await;
-        for (mut subject, outcome) in subjects.into_iter().zip(outcomes) {
+        for (subject, outcome) in subjects.into_iter().zip(outcomes) {
             let holders = cluster.holders(subject.label.address);
             let recent = &holders[subject.checked_holder..];
-            let has_exited =
-                cluster.pod(subject.connection.greeting).is_some_and(|pod| pod.phase == Phase::Gone);
+            let pod = cluster.pod(subject.connection.greeting).map_or(Phase::Ready, |pod| pod.phase);
+            let path = Path { origin: subject.origin, pod, holders: &holders, recent };
             observations.push(Observation {
                 step,
                 label: subject.label,
                 outcome,
-                cause: has_exited.then_some(Cause::PodExited).or(subject.path.follow(
-                    event,
-                    recent,
-                    has_forwarding,
-                )),
+                cause: path.cause_of_reset(event, has_forwarding),
                 holders: holders[subject.first_holder..].to_vec(),
                 has_moved: recent.first() != recent.last(),
             });
@@ -134,13 +130,7 @@ async fn connect(cluster: &Cluster, label: Label, allowed: &[Node]) -> Subject {
         let origin = cluster.origin(connection.greeting);
         let holders = cluster.holders(label.address);
         let first_holder = holders.len().checked_sub(1)?;
-        let subject = Subject {
-            label,
-            connection,
-            path: Path::new(origin),
-            first_holder,
-            checked_holder: first_holder,
-        };
+        let subject = Subject { label, connection, origin, first_holder, checked_holder: first_holder };
         (allowed.contains(&origin) && holders[first_holder] == origin).then_some(subject)
     };
     eventually(&format!("{label:?} through one of the nodes {allowed:?}"), async || {
