@@ -16,7 +16,7 @@ use super::script::{Event, NODES, Node, Phase, Pod, Policy, Script, ServiceProxy
 use super::traffic::{Greeting, Listener, POD_PORT};
 use crate::announce::lan::{V4, V6, build};
 use crate::announce::site::{SLICES, Server, Site, TIMERS};
-use crate::node::{BINARY, sh, until_logged};
+use crate::node::{BINARY, sh, until, until_logged};
 
 pub(super) const PORT: u16 = 81;
 pub(super) const SERVICES: [(Policy, [&str; 2]); 2] =
@@ -72,6 +72,7 @@ impl Cluster {
         }
         for node in NODES {
             cluster.until_ready(node).await;
+            until_proxy_has_rules(node, script.proxy).await;
         }
         cluster
     }
@@ -251,6 +252,20 @@ impl Cluster {
 /// Changes the switch ports of all hosts that have power. They are in one group, and so change in one system call.
 pub(super) fn set_ports(settings: &str) {
     sh(&format!("ip link set group 1 {settings}"));
+}
+
+/// kube-proxy can be healthy before it has rules for both IP families. A packet that arrives then gets a conntrack entry without
+/// NAT, and its connection hangs with any load balancer.
+async fn until_proxy_has_rules(node: Node, proxy: ServiceProxy) {
+    let list = match proxy {
+        ServiceProxy::KubeProxy("iptables") => "iptables-save -t nat; ip6tables-save -t nat",
+        _ => "nft list ruleset",
+    };
+    until(&format!("the proxy's rules on n{node}"), || {
+        let rules = sh(&format!("ip netns exec n{node} sh -c '{list}' || true"));
+        SERVICES.iter().flat_map(|(_, addresses)| addresses).all(|address| rules.contains(address))
+    })
+    .await;
 }
 
 fn add_pod_networks() {
