@@ -194,7 +194,9 @@ impl Site {
     }
 
     pub(super) async fn send(&self, method: &str, path: &str, body: Value) {
-        let (code, answer) = self.client.call(method, path, &body).await.unwrap();
+        // The server may be closing an idle connection, so each write has a new one.
+        let client = Client::new(self.client.target().clone());
+        let (code, answer) = client.call(method, path, &body).await.unwrap();
         assert!(code < 300, "{method} {path}: {answer}");
     }
 
