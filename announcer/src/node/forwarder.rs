@@ -17,7 +17,7 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 use super::messages::Input;
 use crate::metrics::AnnouncerMetrics;
 use crate::plan::model::{Families, Forward, NodeId};
-use crate::wire::nftables::{DIVERTED, RECEIVED, SENT, Table, packets};
+use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
 
 /// The kernel takes a transaction in one piece. This is enough for 30,000 rules.
 const SEND_BUFFER: usize = 16 << 20;
@@ -36,15 +36,27 @@ enum Failure {
         "forwarded packets do not leave this node; let its firewall allow output to the pools' addresses"
     )]
     Blocked,
+    #[error(
+        "forwarded packets do not reach the other nodes; let the switch or hypervisor accept any source address from nodes"
+    )]
+    Lost,
 }
 
-/// Starts the thread, which takes complete lists of rules. Its rules disappear when the returned sender or the process does.
+/// A message to the thread.
+pub(super) enum Request {
+    /// The complete list of rules.
+    Install(Vec<Forward>),
+    /// The network drops the forwarded packets of these families.
+    Suspend(Families),
+}
+
+/// Starts the thread. Its rules disappear when the returned sender or the process does.
 pub(super) fn start(
     instance: u32,
     metrics: AnnouncerMetrics,
     inputs: WeakUnboundedSender<Input>,
-) -> io::Result<mpsc::Sender<Vec<Forward>>> {
-    let (sender, lists) = mpsc::channel::<Vec<Forward>>();
+) -> io::Result<mpsc::Sender<Request>> {
+    let (sender, requests) = mpsc::channel();
     let run = move || {
         // The receiver is gone only while the announcer stops.
         let notify = |input| _ = inputs.upgrade().map(|inputs| inputs.send(input));
@@ -70,23 +82,37 @@ pub(super) fn start(
         }
         let mut forwards = Vec::new();
         loop {
-            let is_new = match lists.recv_timeout(POLL) {
-                Ok(first) => {
-                    forwards = lists.try_iter().last().unwrap_or(first);
-                    true
-                }
-                Err(RecvTimeoutError::Timeout) => false,
+            let first = match requests.recv_timeout(POLL) {
                 Err(RecvTimeoutError::Disconnected) => return,
+                result => result.ok(),
             };
+            let mut is_new = false;
+            let mut lost = Families::default();
+            for request in first.into_iter().chain(requests.try_iter()) {
+                match request {
+                    Request::Install(rules) => (forwards, is_new) = (rules, true),
+                    Request::Suspend(families) => lost = families,
+                }
+            }
             let working = Families {
-                ipv4: ipv4.as_mut().is_ok_and(|writer| writer.maintain(&forwards, &metrics)),
-                ipv6: ipv6.as_mut().is_ok_and(|writer| writer.maintain(&forwards, &metrics)),
+                ipv4: ipv4.as_mut().is_ok_and(|writer| writer.maintain(&forwards, lost.ipv4, &metrics)),
+                ipv6: ipv6.as_mut().is_ok_and(|writer| writer.maintain(&forwards, lost.ipv6, &metrics)),
             };
             if std::mem::replace(&mut families, working) != working {
                 notify(Input::CanForward(working));
             }
             if is_new {
                 notify(Input::Installed(forwards.clone()));
+            }
+            if is_new || !forwards.is_empty() {
+                let those = |test: fn(&Writer) -> bool| Families {
+                    ipv4: ipv4.as_ref().is_ok_and(test),
+                    ipv6: ipv6.as_ref().is_ok_and(test),
+                };
+                notify(Input::Traffic {
+                    sent: those(|writer| writer.has_sent),
+                    arrivals: those(|writer| writer.has_arrival),
+                });
             }
         }
     };
@@ -100,6 +126,10 @@ struct Writer {
     table: Table,
     installed: Vec<Forward>,
     counts: Counts,
+    /// Whether packets were sent between the last two readings.
+    has_sent: bool,
+    /// Whether a holder's packet has ever arrived.
+    has_arrival: bool,
     suspended_until: Instant,
 }
 
@@ -109,6 +139,16 @@ struct Counts {
     diverted: u64,
     sent: u64,
     received: u64,
+}
+
+impl Counts {
+    /// Whether the firewall has dropped packets since an earlier reading. It may allow other ports or addresses.
+    fn is_blocked_since(self, old: Self) -> bool {
+        let missing = |counts: Self| counts.diverted.saturating_sub(counts.sent);
+        // At a high rate, some packets are always between the two counters.
+        let in_flight = self.diverted.saturating_sub(old.diverted) / 1000;
+        missing(self) > missing(old) && missing(self) >= BLOCKED_PACKETS + in_flight
+    }
 }
 
 impl Writer {
@@ -125,6 +165,8 @@ impl Writer {
             table,
             installed: Vec::new(),
             counts: Counts::default(),
+            has_sent: false,
+            has_arrival: false,
             suspended_until: Instant::now(),
         };
         writer.set(&[Forward {
@@ -138,9 +180,11 @@ impl Writer {
     }
 
     /// Reads the counters and updates the rules. Returns whether forwarding works.
-    fn maintain(&mut self, forwards: &[Forward], metrics: &AnnouncerMetrics) -> bool {
+    fn maintain(&mut self, forwards: &[Forward], is_lost: bool, metrics: &AnnouncerMetrics) -> bool {
+        self.has_sent = false;
         if Instant::now() >= self.suspended_until {
-            let Err(error) = self.count(metrics).and_then(|()| Ok(self.set(forwards)?)) else { return true };
+            let checked = if is_lost { Err(Failure::Lost) } else { self.count(metrics) };
+            let Err(error) = checked.and_then(|()| Ok(self.set(forwards)?)) else { return true };
             let family = if self.table.is_ipv4 { "IPv4" } else { "IPv6" };
             tracing::warn!(%error, family, "forwarding is suspended for a minute, so connections that have moved are reset");
             self.suspended_until = Instant::now() + SUSPENSION;
@@ -159,7 +203,9 @@ impl Writer {
             Counts { diverted: self.read(DIVERTED)?, sent: self.read(SENT)?, received: self.read(RECEIVED)? };
         let old = std::mem::replace(&mut self.counts, new);
         metrics.count_forwarded(new.sent.saturating_sub(old.sent), new.received.saturating_sub(old.received));
-        if new.diverted > old.diverted && new.sent == old.sent && new.diverted >= new.sent + BLOCKED_PACKETS {
+        self.has_sent = new.sent > old.sent;
+        self.has_arrival |= self.read(ARRIVED)? > 0;
+        if new.is_blocked_since(old) {
             return Err(Failure::Blocked);
         }
         Ok(())

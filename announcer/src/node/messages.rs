@@ -26,6 +26,11 @@ pub(crate) enum Input {
     CanForward(Families),
     /// The forwarding rules that the kernel has now.
     Installed(Vec<Forward>),
+    /// The families in which packets were forwarded since the last such message, and in which one has ever arrived.
+    Traffic {
+        sent: Families,
+        arrivals: Families,
+    },
     /// Hand the addresses over, and end.
     Leave,
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::forwarder;
+use super::forwarder::{self, Request};
 use super::link::{Link, MAX_FRAME_BYTES, station};
 use super::messages::{Input, Report};
 use crate::error::Error;
@@ -22,7 +22,7 @@ use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::Eligible;
 use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Forward, Heartbeat, Lack, LinkId, Mac, NodeId, ProcessId, Standing};
+use crate::plan::model::{ClusterId, Families, Heartbeat, Lack, LinkId, Mac, NodeId, ProcessId, Standing};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
 use crate::wire::frame::{Question, Statement, Station, solicited_node};
@@ -84,7 +84,7 @@ struct Responder {
     /// The interfaces whose failure has been reported.
     failed: BTreeSet<LinkId>,
     malformed: Counter,
-    forwarder: mpsc::Sender<Vec<Forward>>,
+    forwarder: mpsc::Sender<Request>,
     reports: UnboundedSender<Report>,
 }
 
@@ -199,7 +199,7 @@ impl Responder {
         }
         if let Some(forwards) = output.forwards {
             // If the thread has failed, moves proceed without their rules after a timeout.
-            let _ = self.forwarder.send(forwards);
+            let _ = self.forwarder.send(Request::Install(forwards));
         }
         if !output.standings.is_empty() {
             let name = |index| Some(self.interface(index)?.name.clone());
@@ -280,6 +280,12 @@ impl Responder {
                     .iter()
                     .flat_map(|rule| rule.previous.iter().map(|(node, _)| (rule.address, *node)));
                 self.report(Report::Forwarding(targets.collect()));
+            }
+            Input::Traffic { sent, arrivals } => {
+                let lost = self.election.count_traffic(sent, arrivals, self.now());
+                if lost != Families::default() {
+                    let _ = self.forwarder.send(Request::Suspend(lost));
+                }
             }
             Input::Leave => self.election.leave(self.now()),
         }

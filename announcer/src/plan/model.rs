@@ -76,7 +76,7 @@ impl Forward {
     pub(crate) const MAX_PREVIOUS: usize = 6;
 }
 
-/// The IP families for which this process can install a [`Forward`].
+/// A set of IP families.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Families {
     pub(crate) ipv4: bool,
@@ -147,6 +147,8 @@ pub(crate) struct Heartbeat {
     pub(crate) health: Option<Health>,
     /// The families in which the sender forwards and returns packets. Releases before 0.4 report none.
     pub(crate) can_forward: Families,
+    /// The families in which a forwarded packet has ever reached the sender.
+    pub(crate) arrivals: Families,
     /// How long the sender counts as alive.
     pub(crate) lifetime: Millis,
     /// The receivers should reply with their claims.

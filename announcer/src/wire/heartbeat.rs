@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! heartbeat: "SCA1" cluster:8 node:8 instance:4 stage:1 flags:1 lifetime:4 generation:4 pages:2 [index:2 claims:1 claim...]
-//!            [rank... ipv6:16 [predecessors:1 predecessor...]]
+//!            [rank... ipv6:16 [predecessors:1 predecessor...] arrivals:1]
 //! claim:     family:1 address:4|16 kind:1 (term:4 | mac:6)
 //! predecessor: family:1 address:4|16 kind:1 (node:8 | mac:6)
 //! rank:      attachment:1 flags:1 ready_services:1 weight:4
@@ -11,7 +11,7 @@
 //!
 //! Unknown flags and trailing bytes are ignored, so that a later release can add to a heartbeat. Release 0.2 thus ignores
 //! the second line, which the flag `RANKED` announces. It has one rank for each held address, and the sender's IPv6 address.
-//! Release 0.3 ignores the predecessors.
+//! Release 0.3 ignores the predecessors and the arrivals.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -27,6 +27,7 @@ const MAGIC: [u8; 4] = *b"SCA1";
 const WANTS_REPLY: u8 = 1;
 const HAS_YIELDED: u8 = 2;
 const RANKED: u8 = 4;
+/// The arrivals use these two flags too.
 const FORWARDS_IPV4: u8 = 32;
 const FORWARDS_IPV6: u8 = 64;
 /// These two flags appear both in a heartbeat and in a rank.
@@ -75,6 +76,14 @@ const fn health_of(flags: u8) -> Health {
     Health { has_proxy: flags & HAS_PROXY != 0, is_fresh: flags & IS_FRESH != 0 }
 }
 
+const fn family_flags(families: Families) -> u8 {
+    flag(families.ipv4, FORWARDS_IPV4) | flag(families.ipv6, FORWARDS_IPV6)
+}
+
+const fn families_of(flags: u8) -> Families {
+    Families { ipv4: flags & FORWARDS_IPV4 != 0, ipv6: flags & FORWARDS_IPV6 != 0 }
+}
+
 pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     put_sender(&mut out, cluster, heartbeat.sender);
@@ -84,13 +93,11 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
         Stage::Leaving => 2,
     });
     let health = heartbeat.health.map_or(0, |health| RANKED | health_flags(health));
-    let forwards =
-        flag(heartbeat.can_forward.ipv4, FORWARDS_IPV4) | flag(heartbeat.can_forward.ipv6, FORWARDS_IPV6);
     out.put_u8(
         flag(heartbeat.wants_reply, WANTS_REPLY)
             | flag(heartbeat.has_yielded, HAS_YIELDED)
             | health
-            | forwards,
+            | family_flags(heartbeat.can_forward),
     );
     out.put_u32(heartbeat.lifetime.try_into().unwrap_or(MAX_LIFETIME));
     out.put_u32(heartbeat.generation);
@@ -108,6 +115,7 @@ pub(super) fn encode(cluster: ClusterId, heartbeat: &Heartbeat, ipv6: Ipv6Addr) 
         if let Some(page) = &heartbeat.page {
             put_predecessors(&mut out, &page.predecessors);
         }
+        out.put_u8(family_flags(heartbeat.arrivals));
     }
     out
 }
@@ -223,6 +231,7 @@ pub(super) fn decode(
     let mut page = (count > 0).then(|| page(input, count)).transpose()?;
     let health = (flags & RANKED != 0).then(|| health_of(flags));
     let mut ipv6 = Ipv6Addr::UNSPECIFIED;
+    let mut arrivals = Families::default();
     if health.is_some() {
         for (_, claim) in page.iter_mut().flat_map(|page| &mut page.claims) {
             if let Claim::Holds { rank, .. } = claim {
@@ -234,12 +243,14 @@ pub(super) fn decode(
             let count = input.try_get_u8().unwrap_or(0);
             page.predecessors = (0..count).map(|_| get_predecessor(input)).collect::<Result<_, _>>()?;
         }
+        arrivals = families_of(input.try_get_u8().unwrap_or(0));
     }
     let heartbeat = Heartbeat {
         sender,
         stage,
         health,
-        can_forward: Families { ipv4: flags & FORWARDS_IPV4 != 0, ipv6: flags & FORWARDS_IPV6 != 0 },
+        can_forward: families_of(flags),
+        arrivals,
         lifetime: lifetime.into(),
         wants_reply: flags & WANTS_REPLY != 0,
         has_yielded: flags & HAS_YIELDED != 0,

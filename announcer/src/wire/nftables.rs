@@ -3,6 +3,7 @@
 //! ```text
 //! table ip service-announcer-1f2e3d4c { flags owner
 //!     chain prerouting { type filter hook prerouting priority -150
+//!         OFFERED  counter name arrived
 //!         meta l4proto tcp  tcp flags & (syn | ack) != syn  ct state new,invalid  jump stray
 //!         icmp type 3-12  ct state invalid  jump stray
 //!         OFFERED  ct state established  counter name received }
@@ -89,7 +90,9 @@ const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
 pub(crate) const DIVERTED: &str = "diverted";
 /// Counts those of them that have passed this node's firewall.
 pub(crate) const SENT: &str = "sent";
-/// Counts the packets that a holder has offered and that belong to a connection of this node.
+/// Counts the packets that a holder has offered.
+pub(crate) const ARRIVED: &str = "arrived";
+/// Counts those of them that belong to a connection of this node.
 pub(crate) const RECEIVED: &str = "received";
 
 /// The table of one IP family.
@@ -134,7 +137,7 @@ impl Table {
 
     fn create(&self, out: &mut Vec<u8>) {
         self.message(out, NEW_TABLE, CREATE, |table| _ = table.number(2, OWNER));
-        for name in [DIVERTED, SENT, RECEIVED] {
+        for name in [DIVERTED, SENT, ARRIVED, RECEIVED] {
             self.message(out, NEW_OBJECT, CREATE, |object| {
                 object.text(2, name).number(3, COUNTER_OBJECT).nested(4, |values| values);
             });
@@ -148,6 +151,9 @@ impl Table {
                 chain.nested(4, |hook| hook.number(1, number).number(2, priority.cast_unsigned()));
             });
         }
+        self.add_rule(out, "prerouting", |rule| {
+            self.load_ttl(rule).compare_masked(EQUAL, OFFERED).count(ARRIVED)
+        });
         self.add_rule(out, "prerouting", |rule| {
             rule.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]);
             rule.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)

@@ -91,6 +91,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
                     stage,
                     health: Some(health),
                     can_forward: Families { ipv4, ipv6 },
+                    arrivals: Families { ipv4: ipv6, ipv6: !ipv4 },
                     lifetime,
                     wants_reply,
                     has_yielded,

@@ -4,6 +4,7 @@
 //! nothing changes, it only sends heartbeats and does not look at the addresses.
 
 mod address;
+mod delivery;
 mod hops;
 mod links;
 mod peers;
@@ -16,6 +17,7 @@ use std::net::IpAddr;
 
 use address::Address;
 pub(crate) use address::Setup;
+use delivery::Delivery;
 use hops::Hops;
 use links::Links;
 use peers::Peers;
@@ -63,6 +65,9 @@ pub(crate) struct Election {
     proxy: ProxyState,
     can_forward: Families,
     forwards: Vec<Forward>,
+    arrivals: Families,
+    /// For IPv4 and for IPv6.
+    delivery: [Delivery; 2],
     /// The cluster's Nodes, once they are known.
     nodes: Option<BTreeSet<NodeId>>,
     peers: Peers,
@@ -105,6 +110,8 @@ impl Election {
             proxy: ProxyState::Healthy,
             can_forward: Families::default(),
             forwards: Vec::new(),
+            arrivals: Families::default(),
+            delivery: Default::default(),
             nodes: None,
             peers: Peers::default(),
             addresses: BTreeMap::new(),
@@ -166,6 +173,28 @@ impl Election {
             self.addresses.entry(rule.address).and_modify(|known| known.installed_mut().push(rule.clone()));
         }
         self.changed();
+    }
+
+    /// Records a reading of the packet counters, and returns the families in which the network drops forwarded packets.
+    pub(crate) fn count_traffic(&mut self, sent: Families, arrivals: Families, now: Millis) -> Families {
+        self.arrivals = arrivals;
+        self.hear_arrivals(arrivals);
+        let [ipv4, ipv6] = [(false, sent.ipv4), (true, sent.ipv6)].map(|(is_ipv6, has_sent)| {
+            let rules = self.forwards.iter().filter(|rule| rule.address.is_ipv6() == is_ipv6);
+            let heard = rules.filter_map(|rule| {
+                let (target, _) = rule.previous.first()?;
+                let contact = self.peers.contact(*target, rule.link)?;
+                Some(contact.forwards_at(rule.address, now).then_some(contact.heard))
+            });
+            self.delivery[usize::from(is_ipv6)].is_lost(has_sent, heard.min().flatten(), now)
+        });
+        Families { ipv4, ipv6 }
+    }
+
+    fn hear_arrivals(&mut self, arrivals: Families) {
+        let [ipv4, ipv6] = &mut self.delivery;
+        ipv4.is_proven |= arrivals.ipv4;
+        ipv6.is_proven |= arrivals.ipv6;
     }
 
     /// Reports the held addresses again, as after an interface was renamed.
@@ -270,6 +299,7 @@ impl Election {
             self.send_list_soon();
             self.next_refresh = self.next_refresh.min(now + self.timers.vacancy());
         }
+        self.hear_arrivals(heartbeat.arrivals);
         let news = self.peers.hear(link, from, heartbeat, now);
         if news.has_yielded {
             self.announce_again(link, now);
@@ -476,6 +506,7 @@ impl Election {
             health: Some(self.health()),
             // Without its caches, it knows no address whose packets it could return.
             can_forward: if self.stage == Stage::Starting { Families::default() } else { self.can_forward },
+            arrivals: self.arrivals,
             lifetime: self.pace().1,
             wants_reply: self.sender.wants_reply,
             has_yielded: now < self.sender.yielded_until,

@@ -2,6 +2,8 @@
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 use service_tests::eventually::eventually;
@@ -9,7 +11,7 @@ use service_tests::eventually::eventually;
 use super::connections::{LARGE_REPLY, PORT, ask, connect, serve_lines, start_proxies};
 use super::lan::{V4, V6};
 use super::site::{Server, Site, fetch, until_metric};
-use crate::node::{BINARY, sh, until_logged};
+use crate::node::{BINARY, sh, until, until_logged};
 
 /// Three nodes with proxies, and a dual-stack `Local` Service whose only pod is on n1.
 async fn start(binary: &str) -> Site {
@@ -138,16 +140,42 @@ async fn connections_survive_a_stall_and_a_crash_of_the_holder() {
 
 #[tokio::test]
 #[ignore = "needs root and network tools"]
-async fn a_firewall_that_drops_forwarded_packets_causes_a_reset_and_a_warning() {
+async fn a_firewall_that_drops_some_forwarded_packets_causes_a_reset_and_a_warning() {
     let mut site = start(BINARY).await;
-    let first = Connections::to("n1").await;
-    sh(&format!(
-        "ip netns exec n2 nft 'table inet firewall {{ chain out {{ type filter hook output priority 0; \
-         ip daddr {V4} drop; ip6 daddr {V6} drop; }}; }}'"
-    ));
+    let blocked = Connections::to("n1").await;
+    for address in [V4, V6] {
+        let allowed = connect("client", address, "n1").await;
+        thread::spawn(move || {
+            while ask(&allowed, 1).is_ok() {
+                thread::sleep(Duration::from_millis(50));
+            }
+        });
+    }
+    sh("ip netns exec n2 nft 'table inet firewall { chain out { type filter hook output priority 0; \
+        ip saddr 198.51.100.2 drop; ip6 saddr fd00:2::2 drop; }; }'");
     Connections::after_move(&site, "n2").await;
-    first.assert_reset();
+    blocked.assert_reset();
     until_logged(site.announcers.get_mut("n2").unwrap(), "allow output to the pools' addresses").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_that_family() {
+    let mut site = start(BINARY).await;
+    let [ipv4, ipv6] = Connections::to("n1").await.streams;
+    sh("nft 'table bridge guard { chain pre { type filter hook prerouting priority 0; \
+        iifname n2 ip saddr 198.51.100.2 drop; }; }'");
+    Connections::after_move(&site, "n2").await;
+    // The reset follows a retransmission, and their intervals double.
+    ipv4.set_read_timeout(Some(Duration::from_mins(2))).unwrap();
+    let filtered = thread::spawn(move || ask(&ipv4, 1).map_err(|error| error.kind()));
+    until("the end of the IPv4 connection", || {
+        assert_eq!(ask(&ipv6, 1).unwrap(), "n1");
+        filtered.is_finished()
+    })
+    .await;
+    assert_eq!(filtered.join().unwrap(), Err(ErrorKind::ConnectionReset));
+    until_logged(site.announcers.get_mut("n2").unwrap(), "accept any source address").await;
 }
 
 /// `SCM_OLD_BINARY` names the release to upgrade from. By default, that is this build.

@@ -79,9 +79,10 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     // The server stays away until its addresses are announced, and returns to a process that has never seen it.
     remove_addresses("server");
     let holder = site.holder("web", V4).await;
+    site.holder("web", V6).await;
     site.replace_announcer(&holder).await;
     // The announcements of a move last 5 s, and could arrive before the server has sent anything.
-    tokio::time::sleep(Duration::from_secs(6)).await;
+    tokio::time::sleep(Duration::from_secs(8)).await;
     let _running = restart_router_and_server().await;
     until_conflicts().await;
     site.until_condition("web", "False AddressConflict").await;

@@ -146,10 +146,11 @@ impl Address {
                 let Some((hop, state)) = round.check_hop(address, link, node, confirm_from) else { continue };
                 states.push((node, state));
                 match state {
+                    _ if self.has_lost_cluster(node, round) => {}
                     HopState::Returns => targets.push((node, hop)),
                     // Without an endpoint that serves, its proxy would drop an unknown packet, and the client would get no reset.
                     HopState::Keeps if self.endpoint_behind(node) > Some(Endpoint::NotServing) => {
-                        last = Some((node, hop))
+                        last = Some((node, hop));
                     }
                     HopState::Keeps | HopState::Unconfirmed | HopState::Gone => {}
                 }
@@ -164,6 +165,12 @@ impl Address {
                 || states.iter().any(|(node, state)| *node == one.node && *state != HopState::Gone)
         });
         rules
+    }
+
+    /// Whether neither the kubelet nor the announcer of a node reaches the API server. It then hardly reaches the pods either.
+    fn has_lost_cluster(&self, node: NodeId, round: &Round<'_>) -> bool {
+        self.placement(node).is_some_and(|placement| !placement.is_node_ready)
+            && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 
     /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, all nodes are alike.

@@ -235,6 +235,21 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
 }
 
 #[test]
+fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_api_server() {
+    let failures: [fn(&mut World, u64); 2] =
+        [World::kill, |world, node| world.edit_node(node, |node| node.is_stale = true)];
+    for fail in failures {
+        let (mut world, holder) = with_holder(3);
+        world.edit_node(holder, |node| node.is_not_ready = true);
+        world.run(SETTLE);
+        assert_eq!(targets(&mut world), [holder]);
+        fail(&mut world, holder);
+        world.run(5000);
+        assert!(targets(&mut world).is_empty());
+    }
+}
+
+#[test]
 fn a_failover_forwards_only_to_a_kernel_that_answers() {
     for has_power in [true, false] {
         let (mut world, holder) = with_holder(3);
@@ -443,6 +458,7 @@ fn a_claim_from_another_link_or_from_a_host_that_is_no_node_moves_nothing() {
             stage: Stage::Running,
             health: None,
             can_forward: Families::default(),
+            arrivals: Families::default(),
             lifetime: 3000,
             wants_reply: false,
             has_yielded: false,

@@ -61,6 +61,7 @@ pub(super) struct Node {
     /// It has not noticed that yet.
     pub(super) seems_fresh: bool,
     pub(super) is_cordoned: bool,
+    pub(super) is_not_ready: bool,
     pub(super) is_excluded: bool,
     pub(super) weight: i32,
     /// The switch drops all frames to it, or from it.
@@ -254,7 +255,7 @@ impl World {
             addresses: Vec::new(),
             is_excluded: node.is_excluded,
             is_cordoned: node.is_cordoned,
-            is_ready: true,
+            is_ready: !node.is_not_ready,
         });
         let facts: Vec<_> = facts.collect();
         let user =
