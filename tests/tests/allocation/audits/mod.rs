@@ -1,5 +1,6 @@
 //! The audits, on a server that checks nothing itself: what is found is told once and put right where nobody loses by it.
 
+mod own_deletion;
 mod told;
 
 use std::sync::Arc;
