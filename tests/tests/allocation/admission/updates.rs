@@ -28,6 +28,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("denied", json!({"nodePorts": [span(31500, 31505)]})),
         ("twins", json!({"nodePorts": [span(31600, 31601)]})),
         ("loop", json!({"nodePorts": [span(31700, 31703)], "fallback": "Allowed"})),
+        ("allowed", json!({"nodePorts": [span(31900, 31901)], "fallback": "Allowed"})),
         ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
@@ -35,8 +36,9 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     cluster.synced().await;
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
-    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 8] = [
-        ("loop", denials_between_other_writes_do_not_fill_the_pool(&cluster).boxed_local()),
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 9] = [
+        ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
+        ("allowed", an_update_gets_a_port_of_its_denied_attempts(&cluster).boxed_local()),
         ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
         ("reserved", a_conflict_spares_a_reserved_port_or_is_explained(&cluster, &others).boxed_local()),
         ("leak", a_leaked_port_is_skipped(&cluster, &others).boxed_local()),
@@ -118,22 +120,31 @@ async fn an_overtaken_update_gets_the_last_port(cluster: &Cluster, others: &Othe
     assert_eq!((port_of(&updated.json()["spec"]), updated.warnings().len()), (31800, 0), "{updated:?}");
 }
 
-/// A controller's update is denied, and it records each failure in the Service.
-async fn denials_between_other_writes_do_not_fill_the_pool(cluster: &Cluster) {
-    cluster.create("loop", "looping", &json!({})).await;
-    let update = json!({"spec": {"type": "NodePort"}});
-    let denied = instructing(update.clone(), VALIDATING, &json!({"deny": true}));
+/// A controller's update of the Service `looping` is denied, and it records each failure in the Service.
+async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
+    cluster.create(namespace, "looping", &json!({})).await;
+    let denied = instructing(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"deny": true}));
     for failures in 1..=6 {
-        assert_eq!(patch(cluster, "loop", "looping", &denied).await.code, 400);
+        assert_eq!(patch(cluster, namespace, "looping", &denied).await.code, 400);
         let note = json!({"metadata": {"annotations": {"failures": failures.to_string()}}});
-        assert_eq!(patch(cluster, "loop", "looping", &note).await.code, 200);
+        assert_eq!(patch(cluster, namespace, "looping", &note).await.code, 200);
     }
-    let mut ports = BTreeSet::new();
-    for name in ["first", "second", "third"] {
-        ports.insert(port_of(&cluster.create("loop", name, &node_port(0)).await));
-    }
-    ports.insert(port_of(&patch(cluster, "loop", "looping", &update).await.json()["spec"]));
-    assert_eq!(ports.range(31700..=31703).count(), 4, "{ports:?}");
+}
+
+/// One request takes all ports. Once a Service has one of the two denied ports, the other can look like a single leak again.
+async fn denials_do_not_fill_the_pool(cluster: &Cluster) {
+    deny_between_other_writes(cluster, "loop").await;
+    let spec = cluster.create("loop", "other", &balancer(4)).await;
+    let ports: BTreeSet<u64> =
+        spec["ports"].as_array().unwrap().iter().map(|port| port["nodePort"].as_u64().unwrap()).collect();
+    assert_eq!(ports, (31700..=31703).collect());
+}
+
+/// The denied updates have tried both ports of the pool.
+async fn an_update_gets_a_port_of_its_denied_attempts(cluster: &Cluster) {
+    deny_between_other_writes(cluster, "allowed").await;
+    let updated = patch(cluster, "allowed", "looping", &json!({"spec": {"type": "NodePort"}})).await.json();
+    assert!((31900..=31901).contains(&port_of(&updated["spec"])), "{updated}");
 }
 
 async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
@@ -156,8 +167,23 @@ async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
 async fn a_leaked_previous_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
     let previous = port_of(&cluster.create("cool", "cooled", &node_port(0)).await);
     assert_eq!(patch(cluster, "cool", "cooled", &json!({"spec": {"type": "ClusterIP"}})).await.code, 200);
+    // From an outdated cache, the server's or a replica's, the held attempt would not allocate the previous port.
+    until_cooling(cluster, "cool", previous.try_into().unwrap()).await;
     let updated = conflicting_update(cluster, others, VALIDATING, ("cool", "cooled")).await.json();
     assert_eq!(updated["spec"]["ports"][0]["nodePort"], 31300 + 31301 - previous, "{updated}");
+}
+
+/// Waits until the webhook has seen the release of a port. The calls are concurrent, so that they spread over the replicas.
+async fn until_cooling(cluster: &Cluster, namespace: &str, port: u16) {
+    let probe = service("probe", &node_port(port));
+    let dry_run = format!("{}?dryRun=All", services(namespace));
+    let is_cooling = async |_| {
+        send(&cluster.client(), "POST", &dry_run, &probe).await.json().to_string().contains("is cooling down")
+    };
+    eventually("the cool-down", async || {
+        (!join_all((0..4).map(&is_cooling)).await.contains(&false)).then_some(())
+    })
+    .await;
 }
 
 /// The pool has six ports. The rejected update wants two, and the other Services get all six.
