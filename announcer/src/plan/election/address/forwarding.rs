@@ -112,11 +112,13 @@ impl Address {
             && round.can_forward.includes(address)
             && self.forwarding.previous_holders().any(|node| node == own)
         {
-            // A holder of release 0.3 would forward a returned packet again.
+            // A holder of release 0.3 would forward a returned packet again. In a vacancy the rule stays, because the next
+            // holder offers packets before this node has heard of it.
+            let is_vacant = self.vacant_since.is_some();
             for (link, contact) in round
                 .peers
                 .contacts(holder)
-                .filter(|(_, contact)| contact.forwards_at(address, contact.heard))
+                .filter(|(_, contact)| is_vacant || contact.forwards_at(address, contact.heard))
             {
                 // A holder without an address of its own still answers for this one.
                 let holder = Some(contact.neighbour.next_hop(address).unwrap_or(address));

@@ -250,6 +250,21 @@ fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_ap
 }
 
 #[test]
+fn a_previous_holder_keeps_returning_packets_while_the_holder_restarts() {
+    let (mut world, first) = with_holder(3);
+    world.edit_node(first, |node| node.is_cordoned = true);
+    world.settle();
+    let second = world.cache[&first_address()];
+    world.kill(second);
+    world.spawn(second);
+    world.run_checking(2000, |world| {
+        let processes = world.processes.values().filter(|process| process.node == first);
+        assert!(processes.flat_map(|process| &process.forwards).any(|rule| rule.holder.is_some()));
+    });
+    assert_eq!(targets(&mut world), [first, second]);
+}
+
+#[test]
 fn a_failover_forwards_only_to_a_kernel_that_answers() {
     for has_power in [true, false] {
         let (mut world, holder) = with_holder(3);
