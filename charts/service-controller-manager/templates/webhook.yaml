@@ -11,15 +11,17 @@
 {{- end -}}
 
 {{/*
-The StatefulSet of a chart before 0.4.0 as YAML, for as long as the Deployment has no available pod. Helm would otherwise delete it
-before its successor answers. With hostNetwork it cannot stay, because its pods have the ports that the new ones need.
+The StatefulSet of a chart before 0.4.0 as YAML. Its pods run until the Deployment has an available one, unless they have the host ports
+that the new ones need. The object stays in the release until the user deletes it: if an upgrade omits an object and then fails, Helm no
+longer uninstalls that object, and Helm 3 cannot roll back.
 */}}
 {{- define "scm.webhook.predecessor" -}}
 {{- $namespace := include "scm.namespace" . -}}
 {{- $found := lookup "apps/v1" "StatefulSet" $namespace "service-webhook" -}}
-{{- $isOurs := dig "metadata" "annotations" "meta.helm.sh/release-name" "" $found | eq .Release.Name -}}
-{{- $isReplaced := lookup "apps/v1" "Deployment" $namespace "service-webhook" | dig "status" "availableReplicas" 0 -}}
-{{- if and $isOurs (dig "status" "readyReplicas" 0 $found) (not $isReplaced) (not .Values.webhook.hostNetwork) -}}
+{{- if dig "metadata" "annotations" "meta.helm.sh/release-name" "" $found | eq .Release.Name -}}
+  {{- $isReplaced := lookup "apps/v1" "Deployment" $namespace "service-webhook" | dig "status" "availableReplicas" 0 -}}
+  {{- $hasThePorts := and .Values.webhook.hostNetwork $found.spec.template.spec.hostNetwork -}}
+  {{- if or $isReplaced $hasThePorts }}{{ $_ := set $found.spec "replicas" 0 }}{{ end -}}
   {{- set (pick $found "apiVersion" "kind" "spec") "metadata" (pick $found.metadata "name" "namespace") | toYaml -}}
 {{- end -}}
 {{- end -}}

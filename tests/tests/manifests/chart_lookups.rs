@@ -49,7 +49,7 @@ impl Shell {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs helm, kubectl and KUBEBUILDER_ASSETS"]
+#[ignore = "needs helm, kubectl, jq and KUBEBUILDER_ASSETS"]
 async fn the_chart_takes_its_settings_from_the_cluster() {
     let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
     let shell = Shell::new(&server);
@@ -269,12 +269,20 @@ fn uses_a_copy_in_another_namespace(shell: &Shell) {
 /// The release in `netplane` gets the webhook's workload of chart 0.3.0.
 fn keeps_the_previous_webhook_until_the_new_one_answers(shell: &Shell) {
     const CREATE_STATEFUL_SET: &str = r#"kubectl -n netplane get deployment service-webhook -o json |
-        sed 's/"Deployment"/"StatefulSet"/' | kubectl create --validate=false -f -"#;
+        jq '{apiVersion, kind: "StatefulSet", metadata: (.metadata | {name, namespace, labels, annotations}),
+            spec: (.spec | {replicas, selector, template})}' | kubectl apply --server-side --field-manager=helm -f -"#;
     const READY: &str = r#"service-webhook --subresource=status -p '{"status": {"replicas": 1, "readyReplicas": 1, "availableReplicas": 1}}'"#;
     const UPGRADE: &str = "upgrade netplane --reuse-values
-        kubectl -n netplane get statefulsets -o jsonpath='generation {..metadata.generation};'";
-    shell.run(&format!("{CREATE_STATEFUL_SET}; kubectl -n netplane patch statefulset {READY}")).unwrap();
-    shell.prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1;"], &[]);
+        kubectl -n netplane get statefulsets -o jsonpath='generation {..metadata.generation}, replicas {..spec.replicas};'";
+    shell.run(CREATE_STATEFUL_SET).unwrap();
+    shell.prints(UPGRADE, &["PREVIOUS WEBHOOK", "generation 1, replicas 2;"], &[]);
     shell.run(&format!("kubectl -n netplane patch deployment {READY}")).unwrap();
-    shell.prints(UPGRADE, &["generation ;"], &["PREVIOUS WEBHOOK"]);
+
+    // Helm uninstalls an object, and Helm 3 rolls back to it, only if the failed revision has it too.
+    shell.fails("upgrade netplane --reuse-values --set image.tag=absent --timeout=1s", "pre-upgrade");
+    shell.prints("helm get manifest test --namespace netplane", &["kind: StatefulSet"], &[]);
+
+    shell.prints(UPGRADE, &["delete statefulset", "replicas 0;"], &["PREVIOUS WEBHOOK"]);
+    shell.run("kubectl -n netplane delete statefulset service-webhook").unwrap();
+    shell.prints(UPGRADE, &["replicas ;"], &["delete statefulset"]);
 }

@@ -77,8 +77,13 @@ pub(super) async fn workloads(api: &Api) -> Outcome<Vec<Json>> {
     let mut found = Vec::new();
     for (resource, name) in WORKLOADS {
         let all = Query::list(format!("/apis/apps/v1/{resource}"));
+        let named: Vec<Json> =
+            api.list(all.selected("fieldSelector", &format!("metadata.name={name}"))).await?;
+        // The chart scales the webhook's StatefulSet to zero once the Deployment has replaced it.
+        let has_successor =
+            *resource == "statefulsets" && found.iter().any(|workload| name_of(workload) == *name);
         found
-            .extend(api.list::<Json>(all.selected("fieldSelector", &format!("metadata.name={name}"))).await?);
+            .extend(named.into_iter().filter(|workload| !has_successor || workload["spec"]["replicas"] != 0));
     }
     Ok(found)
 }

@@ -200,6 +200,17 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
         remove(&cluster.server.client, &path).await;
     }
 
+    // An upgrade from chart 0.3.0 leaves a StatefulSet without pods.
+    let mut deployment = account::documents(webhook).unwrap().pop().unwrap();
+    let mut replaced = deployment.clone();
+    replaced["kind"] = json!("StatefulSet");
+    replaced["spec"] = json!({"replicas": 0, "selector": deployment["spec"]["selector"], "template": deployment["spec"]["template"]});
+    cluster.server.apply(&replaced).await.unwrap();
+    let path = cluster.server.apply(&deployment).await.unwrap();
+    deployment["status"] = json!({"replicas": 2, "readyReplicas": 2});
+    succeed(&cluster.server.client, "PUT", &format!("{path}/status"), &deployment).await;
+    cluster.assert_command(None, "verify --steps=components", 0, &["2 of 2 pods ready"]).await;
+
     cluster.remove_replica().kill().await.unwrap();
     let stopped = "verify --steps=webhook,release --timeout=1s";
     cluster.assert_command(None, stopped, 1, &["failed calling webhook", "0 passed, 2 failed"]).await;
