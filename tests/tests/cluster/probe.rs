@@ -128,7 +128,8 @@ fn prints_a_table_and_progress(cluster: &Cluster) {
         status == 0 && out.contains("pod on n1  pod on n2") && out.contains("6 of 8 tests passed"),
         "{out}{err}"
     );
-    assert!(out.starts_with("Warning HeadlessPortMapping"), "{out}");
+    // On a busy machine, a warning about late handshakes can come first.
+    assert!(out.starts_with("Warning ") && out.contains("Warning HeadlessPortMapping"), "{out}");
     assert!(err.contains("Finished from a pod on n2."), "{err}");
 }
 

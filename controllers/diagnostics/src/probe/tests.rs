@@ -212,6 +212,8 @@ fn a_sound_service_passes_and_disproves_suspicions(#[case] edits: &[&str], #[cas
 #[case("Warning ConnectionFails: 192.0.2.7:80 from this machine took a second", BALANCER,
     |path| matches!(path, (Outside, _, LoadBalancer, _)).then_some("reached 6 0 late=3"))]
 #[case("Warning NodePortBlocked: 30080 on n3", BALANCER, |path| matches!(path, (_, _, NodePort, 3)).then_some(LOST))]
+#[case("Warning NodePortBlocked: FORWARD", BALANCER, |path| matches!(path, (Outside, _, NodePort, 1)).then_some(SOMETIMES))]
+#[case("Problem ExternalAddressUnreachable: FORWARD", BALANCER, |(from, _, _, _)| (from == Outside).then_some(SOMETIMES))]
 #[case("Problem ConnectionFails: not a refusal", &[], |path| matches!(path, (_, 1, ClusterIP, _)).then_some("failed 0 2"))]
 fn the_cause_comes_first_and_its_effects_are_left_out(
     #[case] expected: &str,
@@ -244,6 +246,17 @@ fn one_late_handshake_is_ignored_and_several_from_a_backend_suggest_hairpin_traf
     let probe = |line| cluster.probe(Some(""), |(from, ..)| (from == Backend).then_some(line));
     assert!(probe("reached 50 0 late=1").check.findings.is_empty());
     assert_cause(&probe("reached 50 0 late=9"), "Warning HairpinFails: from backend web-1");
+}
+
+#[test]
+fn a_failure_of_dns_does_not_hide_late_handshakes() {
+    let report = Cluster::new(2, 2, &[]).probe(None, |path| match path {
+        (_, _, Name, _) => Some("timeout 0 1"),
+        (Outside, ..) => Some("reached 6 0 late=3"),
+        _ => None,
+    });
+    assert_cause(&report, "Problem DNSFails: Either cluster DNS is down");
+    assert!(report.check.findings.iter().any(|own| own.message.contains("took a second")));
 }
 
 #[test]

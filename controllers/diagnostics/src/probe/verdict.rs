@@ -16,6 +16,8 @@ use crate::words::listed;
 
 const BACKEND_MAY_HANG: &str = " A backend that hangs or is overloaded causes the same timeouts once its accept queue is full; \
     `ss -ltn` in the backend then shows a Recv-Q above its Send-Q.";
+const FORWARDING_IS_LOSSY: &str = "The endpoints respond and some connections get through, so probably a node drops what it should \
+    forward to other nodes, for example in its firewall's FORWARD chain.";
 
 /// What the objects add to the results.
 #[derive(Debug, Default)]
@@ -44,7 +46,9 @@ pub(super) fn findings(plan: &Plan, results: &Results, context: &Context) -> Vec
             found.extend(Fault { evidence: &evidence, results, context, failures }.finding(cause));
         }
     }
-    if found.iter().all(|finding| finding.severity != Severity::Problem) {
+    let explains_losses =
+        |finding: &Finding| finding.severity == Severity::Problem && finding.reason != Code::DNSFails.name();
+    if !found.iter().any(explains_losses) {
         found.extend(delays(results).or_else(|| single_failures(results)));
     }
     found
@@ -173,6 +177,16 @@ impl Fault<'_> {
 
     fn fails_outside(&self) -> bool {
         !self.all(|own| own.from.kind != ClientKind::Outside)
+    }
+
+    /// Whether the failures are timeouts of clients that lose only some packets to node ports or external addresses.
+    fn is_intermittent(&self) -> bool {
+        let kinds = [TargetKind::NodePort, TargetKind::LoadBalancer, TargetKind::ExternalIP];
+        self.all(|own| {
+            let is_lossy =
+                |other: &Connection| other.from == own.from && (other.has_stalled() || other.is_delayed());
+            own.outcome == Outcome::TimedOut && kinds.iter().any(|kind| self.evidence.any(*kind, is_lossy))
+        })
     }
 
     fn is_balanced(&self) -> bool {
@@ -367,7 +381,10 @@ impl Fault<'_> {
 
     fn node_port(&self, cause: Cause) -> Reason {
         let reason = if cause == Cause::NodePortSilent {
-            "The endpoints respond, so either a firewall drops the traffic or the proxy does not serve that address; --host-network shows which."
+            "The endpoints respond, so either a firewall, such as the node's FORWARD chain, drops the traffic or the proxy does not serve \
+             that address; --host-network shows which."
+        } else if self.is_intermittent() {
+            FORWARDING_IS_LOSSY
         } else if self.fails_outside() {
             "It works inside the cluster, so either a firewall blocks the port or this machine has no route to the node, as with private \
              nodes or Docker Desktop. If another port of the node responds, it is the firewall."
@@ -381,7 +398,7 @@ impl Fault<'_> {
         // A reserved node, such as one of the control plane, may close its node ports on purpose.
         let is_reserved =
             self.all(|own| self.evidence.plan.pods.iter().all(|task| task.client.node != own.to.node));
-        let severity = if balancer_works && cause != Cause::NodePortSilent {
+        let severity = if balancer_works && cause != Cause::NodePortSilent && !self.is_intermittent() {
             Severity::Note
         } else if !self.is_balanced()
             && !is_reserved
@@ -408,6 +425,11 @@ impl Fault<'_> {
             (code, Severity::Warning, "Some load balancers do not accept their own backends' nodes as clients; pods can use the cluster IP.".to_owned())
         } else if self.all(|own| own.outcome == Outcome::Unresolved) {
             problem(code, "The name of a new load balancer can take minutes to appear in DNS.")
+        } else if self.is_intermittent() {
+            problem(
+                code,
+                format!("{FORWARDING_IS_LOSSY} The load balancer may also use a node that is down."),
+            )
         } else {
             problem(
                 code,
