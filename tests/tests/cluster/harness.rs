@@ -220,10 +220,16 @@ impl Traffic<'_> {
         failed
     }
 
+    /// Stops the client, and returns its failures.
+    pub(crate) fn stop(self) -> Vec<String> {
+        let failures = self.failures();
+        self.0.sh("kubectl delete pod traffic");
+        failures
+    }
+
     /// Stops the client, and asserts that every request succeeded.
     pub(crate) fn assert_no_failures(self) {
-        assert_eq!(self.failures(), [""; 0]);
-        self.0.sh("kubectl delete pod traffic");
+        assert_eq!(self.stop(), [""; 0]);
     }
 }
 

@@ -191,17 +191,20 @@ fn moves_back(cluster: &Cluster) {
     await_controller_manager(cluster, "");
     assert_eq!(traffic.failures(), [""; 0]);
 
-    // kube-proxy deletes our table when it starts. That can reset the request in flight, because the node may then have no NAT
-    // hook. The next one can fall into the gap, and its timeout outlasts that.
+    // kube-proxy deletes our table when it starts. That costs one request, which fails only after the table is back: either its SYN
+    // is tracked untranslated, or it is in flight on a node without another NAT chain. The SYN's conntrack entry stays for two
+    // minutes, and fails a second request if the client happens to reuse that source port.
     cluster.follow("2. Start kube-proxy");
-    let lost = traffic.failures();
+    let lost = traffic.stop();
     assert!(lost.len() <= 2, "{lost:#?}");
 
+    // The new client has another address, so that entry cannot match.
+    let traffic = cluster.start_traffic();
     cluster.follow("3. Uninstall the chart");
     cluster.sh("kubectl -n kube-system rollout status daemonset/kube-proxy");
     assert_eq!(cluster.sh(&format!("kubectl -n kube-system get pods {PROXIES} -o name")), "");
     assert_kube_proxy_serves(cluster);
-    assert_eq!(traffic.failures(), lost);
+    assert_eq!(traffic.failures(), [""; 0]);
 }
 
 fn runs_from_kustomize_and_cleans_up(cluster: &Cluster) {
