@@ -43,6 +43,7 @@ pub(super) const NFTA_VERDICT_CODE: u16 = 1;
 pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
 pub(super) const NFTA_MATCH_NAME: u16 = 1;
 pub(super) const NFTA_MATCH_INFO: u16 = 3;
+const NFTA_BITWISE_MASK: u16 = 4;
 const NFTA_CMP_DATA: u16 = 3;
 const NFTA_DATA_VALUE: u16 = 1;
 const NF_DROP: &[u8] = &[0; 4];
@@ -50,6 +51,8 @@ pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
 // From `struct xt_conntrack_mtinfo3` of `linux/netfilter/xt_conntrack.h`.
 pub(super) const STATE_MASK: std::ops::Range<usize> = 150..152;
 const XT_CONNTRACK_STATE_DNAT: u16 = 1 << 7;
+// From `linux/netfilter/nf_conntrack_common.h`.
+const IPS_DST_NAT: u32 = 1 << 5;
 
 /// `nat` goes first: the load balancer firewall in `filter` must outlive it.
 const TABLES: [&str; 3] = ["nat", "filter", "mangle"];
@@ -158,26 +161,50 @@ pub(super) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     )
 }
 
-/// The chains outside iptables that drop forwarded packets by default, as `nft` names them.
+/// The chains outside iptables that drop translated connections unless another rule accepts them, as `nft` names them.
 pub(super) fn dropping_forward_chains() -> Result<Vec<String>, SocketError> {
     let (mut socket, mut found) = (Socket::netfilter()?, Vec::new());
     for (family, number) in
         [("inet", NFPROTO_INET), ("ip", family_number(Family::V4)), ("ip6", family_number(Family::V6))]
     {
-        let mut request = Vec::new();
-        message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, &of_family(number), |_| {});
+        let (header, mut request, mut chains) = (of_family(number), Vec::new(), Vec::new());
+        message(&mut request, Kind::GetChain.number(), NLM_F_DUMP, 0, &header, |_| {});
         socket.ask(&request, |_, body| {
             let attrs = body.get(Nfgenmsg::len()..).unwrap_or_default();
             let hook = find_attr(attrs, NFTA_CHAIN_HOOK).and_then(|hook| fixed(hook, NFTA_HOOK_HOOKNUM));
             let [table, chain] =
                 [NFTA_CHAIN_TABLE, NFTA_CHAIN_NAME].map(|kind| text(attrs, kind).unwrap_or_default());
             let is_iptables = number != NFPROTO_INET && (table, chain) == ("filter", "FORWARD");
-            if hook == Some(NF_INET_FORWARD.to_be_bytes()) && policy_drops(attrs) && !is_iptables {
-                found.push(format!("{family} {table} {chain}"));
+            if hook == Some(NF_INET_FORWARD.to_be_bytes()) && !is_iptables {
+                chains.push((table.to_owned(), chain.to_owned(), policy_drops(attrs)));
             }
         })?;
+        for (table, chain, drops_by_policy) in chains {
+            let decisions = read_rules(&mut socket, &header, &table, &chain, drops_translated)?;
+            if decisions.first().copied().unwrap_or(drops_by_policy) {
+                found.push(format!("{family} {table} {chain}"));
+            }
+        }
     }
     Ok(found)
+}
+
+/// True for a rule that drops every packet, false for `ct status dnat accept`, and `None` for any other.
+fn drops_translated(body: &[u8]) -> Option<bool> {
+    let expressions = find_attr(body.get(Nfgenmsg::len()..)?, NFTA_RULE_EXPRESSIONS)?;
+    let names = items(expressions).filter_map(|expression| text(expression, NFTA_EXPR_NAME));
+    let names: Vec<&str> = names.filter(|name| !matches!(*name, "counter" | "log")).collect();
+    let masks_dnat = |expression| {
+        let mask = find_attr(find_attr(expression, NFTA_EXPR_DATA)?, NFTA_BITWISE_MASK)?;
+        Some(fixed(mask, NFTA_DATA_VALUE)? == IPS_DST_NAT.to_ne_bytes())
+    };
+    match (names.as_slice(), jump("", body)?.target.as_str()) {
+        ([_], "DROP" | "REJECT") => Some(true),
+        (["ct", "bitwise", "cmp", _], "ACCEPT") => {
+            items(expressions).any(|expression| masks_dnat(expression) == Some(true)).then_some(false)
+        }
+        _ => None,
+    }
 }
 
 /// The attributes of a chain, if it exists.
@@ -207,16 +234,26 @@ fn read_jumps(
     table: &str,
     chain: &str,
 ) -> Result<Vec<Jump<u64>>, SocketError> {
+    read_rules(socket, header, table, chain, |body| jump(chain, body))
+}
+
+fn read_rules<T>(
+    socket: &mut Socket,
+    header: &Nfgenmsg,
+    table: &str,
+    chain: &str,
+    decode: impl Fn(&[u8]) -> Option<T>,
+) -> Result<Vec<T>, SocketError> {
     let mut request = Vec::new();
     message(&mut request, Kind::GetRule.number(), NLM_F_DUMP, 0, header, |body| {
         select_rules(body, table, chain, None);
     });
     // A transaction in any table interrupts the dump.
     for _ in 0..READ_ATTEMPTS {
-        let mut jumps = Vec::new();
-        match socket.ask(&request, |_, body| jumps.extend(jump(chain, body))) {
+        let mut rules = Vec::new();
+        match socket.ask(&request, |_, body| rules.extend(decode(body))) {
             Err(SocketError::Disturbed) => {}
-            result => return result.map(|()| jumps),
+            result => return result.map(|()| rules),
         }
     }
     Err(SocketError::Disturbed)

@@ -88,3 +88,28 @@ async fn what_the_proxy_does_not_provide_is_named_while_kube_proxy_serves() {
     let log = preflight().await;
     assert!(log.contains("the proxy can run") && !log.contains(remedy), "{log}");
 }
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn an_nftables_firewall_that_ipvs_bypasses_is_named() {
+    let node = Node::start().await;
+    sh("ip link add kube-ipvs0 type veth; nft add table inet own");
+    let chains = [
+        ("by_policy", "policy drop; ct state established accept", true),
+        ("by_drop", "ct state established accept; counter drop", true),
+        ("by_reject", "log; reject", true),
+        ("too_late", "drop; ct status dnat accept", true),
+        ("only_invalid", "ct state invalid drop", false),
+        ("remedied", "policy drop; ct status dnat counter accept", false),
+        ("like_firewalld", "ct status dnat accept; reject", false),
+    ];
+    for (name, rules, _) in chains {
+        sh(&format!(
+            "echo 'table inet own {{ chain {name} {{ type filter hook forward priority 0; {rules}; }}; }}' | nft -f -"
+        ));
+    }
+    let (_, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
+    for (name, _, is_named) in chains {
+        assert_eq!(log.contains(&format!("inet own {name}")), is_named, "{name}: {log}");
+    }
+}
