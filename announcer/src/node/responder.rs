@@ -334,6 +334,7 @@ impl Responder {
             was_announced: known.eligible.was_announced,
             awaits_proxy: known.awaits_proxy,
             local_endpoints: known.eligible.local_endpoints.clone(),
+            unready_nodes: known.eligible.unready_nodes.clone(),
         };
         self.election.set_address(address, setup, self.now());
     }

@@ -1,7 +1,7 @@
 //! Decides which nodes may announce an address, and in which order they try.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use service_allocators::load_balancer::{Advertisement, Labels};
@@ -73,6 +73,8 @@ pub(crate) struct Eligible {
     pub(crate) was_announced: bool,
     /// Under the `Local` policy, the nodes with an endpoint in any state. Of several Services, the worst served one counts.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    /// The nodes that are not `Ready`, including those that are no candidates.
+    pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 
 /// The candidates for an address. Addresses with the same `seed` have the same order, so they tend to stay together.
@@ -91,7 +93,14 @@ pub(crate) fn eligible<'a>(
     }
     let mut interfaces = Allowed::default();
     let mut selected = Vec::new();
-    for node in nodes.filter(|node| !node.is_excluded) {
+    let mut unready_nodes = BTreeSet::new();
+    for node in nodes {
+        if !node.is_ready {
+            unready_nodes.insert(node.id);
+        }
+        if node.is_excluded {
+            continue;
+        }
         let mut weight = None;
         for advertisement in applying.iter().filter(|one| one.selects_node(&node.labels)) {
             weight = Some(advertisement.weight(&node.labels).saturating_add(weight.unwrap_or(0)));
@@ -127,7 +136,8 @@ pub(crate) fn eligible<'a>(
     candidates.sort_by_cached_key(|candidate| {
         (Reverse(candidate.placement), xxh3_64_with_seed(&candidate.node.0.to_be_bytes(), seed))
     });
-    Ok(Eligible { candidates, interfaces, local_endpoints: local_endpoints(users), ..Eligible::default() })
+    let local_endpoints = local_endpoints(users);
+    Ok(Eligible { candidates, interfaces, local_endpoints, unready_nodes, ..Eligible::default() })
 }
 
 fn local_endpoints(users: &[User<'_>]) -> Option<BTreeMap<NodeId, Endpoint>> {

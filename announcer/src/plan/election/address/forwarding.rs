@@ -171,7 +171,7 @@ impl Address {
 
     /// Whether neither the kubelet nor the announcer of a node reaches the API server. It then hardly reaches the pods either.
     fn has_lost_cluster(&self, node: NodeId, round: &Round<'_>) -> bool {
-        self.placement(node).is_some_and(|placement| !placement.is_node_ready)
+        self.setup.unready_nodes.contains(&node)
             && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 

@@ -10,7 +10,7 @@ mod forwarding;
 mod holder;
 mod hosts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use forwarding::Forwarding;
@@ -48,6 +48,8 @@ pub(crate) struct Setup {
     pub(crate) awaits_proxy: bool,
     /// Under the `Local` policy, the nodes with an endpoint in any state.
     pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
+    /// The nodes that are not `Ready`, including those that are no candidates.
+    pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -238,14 +238,14 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
 fn a_node_that_is_not_ready_gets_packets_only_while_its_announcer_reaches_the_api_server() {
     let failures: [fn(&mut World, u64); 2] =
         [World::kill, |world, node| world.edit_node(node, |node| node.is_stale = true)];
-    for fail in failures {
+    for (fail, is_excluded) in failures.into_iter().flat_map(|fail| [(fail, false), (fail, true)]) {
         let (mut world, holder) = with_holder(3);
-        world.edit_node(holder, |node| node.is_not_ready = true);
+        world.edit_node(holder, |node| (node.is_not_ready, node.is_excluded) = (true, is_excluded));
         world.run(SETTLE);
         assert_eq!(targets(&mut world), [holder]);
         fail(&mut world, holder);
         world.run(5000);
-        assert!(targets(&mut world).is_empty());
+        assert!(targets(&mut world).is_empty(), "is_excluded: {is_excluded}");
     }
 }
 

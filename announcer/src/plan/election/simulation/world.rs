@@ -319,6 +319,12 @@ impl World {
                 was_announced: self.cache.contains_key(address),
                 awaits_proxy: false,
                 local_endpoints: self.services[address].endpoints.clone(),
+                unready_nodes: self
+                    .nodes
+                    .iter()
+                    .filter(|(_, node)| node.is_not_ready)
+                    .map(|(number, _)| NodeId(*number))
+                    .collect(),
             };
             election.set_address(*address, setup, self.now);
         }
