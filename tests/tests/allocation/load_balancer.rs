@@ -168,12 +168,15 @@ async fn cases_2_3_17_pools_change_and_services_keep_or_regain_their_addresses()
     until(server, "web", "NoPool").await;
     let node = json!({"metadata": {"name": "lb-node"}, "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
     server.send("POST", "/api/v1/nodes", &node).await.unwrap();
-    add_pool(server, "lan", json!({"addresses": ["192.0.2.1"], "coolDownSeconds": 3600})).await;
+    // Nodes and pools arrive on different watches, so the pool assigns nothing until the controller has seen the Node.
+    let pool = json!({"addresses": ["192.0.2.1"], "coolDownSeconds": 3600, "autoAssign": false});
+    add_pool(server, "lan", pool).await;
     until_pool(server, "lan", "Ready", "OverlapsNode").await;
     assert!(until_event(server, POOL_EVENTS, "lan", "OverlapsNode").await.contains("Node lb-node"));
-    until(server, "web", "PoolFull").await;
     let set =
         async |spec: Value| server.send("PATCH", &pool_path("lan"), &json!({"spec": spec})).await.unwrap();
+    set(json!({"autoAssign": true})).await;
+    until(server, "web", "PoolFull").await;
     set(json!({"addresses": ["192.0.2.1-192.0.2.2"]})).await;
     until(server, "web", "192.0.2.2 Assigned").await;
 
