@@ -25,6 +25,10 @@ extended=(
     diff_reports_only_what_upstream_has_not_published::case_3
     diff_reports_all_of_14000_differences
     a_change_is_published_when_the_watches_server_loses_etcd
+    # These also run with Kubernetes 1.30 or 1.34.
+    it_passes_with_working_components_or_none_and_fails_with_stopped_ones::case_2
+    without_the_service_cidr_api_only_node_ports_are_managed::case_2
+    our_components_add_no_duplicate_leak_false_event_or_refusal::case_2_v1_33
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
@@ -39,6 +43,8 @@ extended=(
     the_same_session_on_kube_proxy
     # Two other tests install the same components on a cluster, with Helm.
     installs_carries_traffic_survives_power_cuts_and_uninstalls
+    # Unit tests cover how `probe` chooses a cause.
+    each_planted_cause_comes_first_and_nothing_is_left_behind
     # The test of the move has one installation, one bad upgrade and one good one.
     traffic_survives_single_components_and_a_failed_installation
     traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
