@@ -11,7 +11,13 @@ use super::{
     netlink,
     plan::{Inventory, KUBE_MARK_MASQ},
 };
-use crate::{config::Backend, iptables::Tool, sync::Known, sysctl::Sysctls};
+use crate::{
+    config::{Backend, LocalTraffic},
+    iptables::Tool,
+    sync::Known,
+    sysctl::Sysctls,
+    track::ServiceInfo,
+};
 
 /// What the proxy that replaces kube-proxy provides.
 #[derive(Clone, Copy)]
@@ -81,21 +87,36 @@ impl Replacement<'_> {
                  can send traffic to removed pods; remove the range for this proxy, which leaves other programs' servers alone anyway"
             )
         });
-        let local_only = self.known.cluster.services().filter(|(_, service)| service.internal_local);
-        let local_only = local_only.map(|(key, _)| key).min().map(|key| {
-            format!(
-                "Services such as {key} have internalTrafficPolicy: Local; on a node without one of their endpoints, IPVS uses \
-                 those of other nodes, but this proxy drops the traffic; run an endpoint on every node, or change the policy"
-            )
-        });
         checks
             .into_iter()
             .filter(|(applies, _)| *applies)
             .map(|(_, text)| text.to_owned())
             .chain(firewalls)
             .chain(excluded)
-            .chain(local_only)
+            .chain(self.about_traffic_policies())
             .collect()
+    }
+
+    /// On a node without an endpoint, IPVS ignores both policies.
+    fn about_traffic_policies(self) -> impl Iterator<Item = String> {
+        let first = |applies: fn(&ServiceInfo) -> bool| {
+            self.known.cluster.services().filter(|(_, service)| applies(service)).map(|(key, _)| key).min()
+        };
+        let internal = first(|service| service.internal_local).map(|key| {
+            format!(
+                "Services such as {key} have internalTrafficPolicy: Local; on a node without one of their endpoints, IPVS uses \
+                 those of other nodes, but this proxy drops the traffic; run an endpoint on every node, or change the policy"
+            )
+        });
+        let pods_are_unknown = self.known.settings.local_traffic == LocalTraffic::Unknown;
+        let external = first(|service| service.external_local).filter(|_| pods_are_unknown).map(|key| {
+            format!(
+                "Services such as {key} have externalTrafficPolicy: Local; on a node without one of their endpoints, IPVS lets \
+                 pods reach their external addresses, but this proxy drops that traffic unless it can recognize pods; set \
+                 clusterCIDR or detectLocalMode"
+            )
+        });
+        internal.into_iter().chain(external)
     }
 
     fn about_iptables_nft(self, family: Family) -> Vec<String> {

@@ -47,9 +47,14 @@ impl Interface {
     }
 
     /// Removes the addresses that neither IPVS nor a socket of the node uses. Returns the number of sockets that kept one.
-    pub(super) fn release(&self, used_by_ipvs: &BTreeSet<IpAddr>) -> Result<usize, SocketError> {
+    /// No socket keeps an address in `withdrawn`.
+    pub(super) fn release(
+        &self,
+        used_by_ipvs: &BTreeSet<IpAddr>,
+        withdrawn: &BTreeSet<IpAddr>,
+    ) -> Result<usize, SocketError> {
         let mut unused = &self.service_ips - used_by_ipvs;
-        let clients = clients_of(&unused);
+        let clients = clients_of(&(&unused - withdrawn));
         for client in &clients {
             unused.remove(&client.local.ip());
         }

@@ -1,6 +1,9 @@
 //! kube-proxy's ipsets. They list the frontends that it served last, and so identify its virtual servers.
 
-use std::collections::HashSet;
+use std::{
+    collections::{BTreeSet, HashSet},
+    net::IpAddr,
+};
 
 use netlink_bindings::{nftables::Nfgenmsg, utils::find_attr};
 use service_api::address::Family;
@@ -31,12 +34,13 @@ const ATTR_IP: u16 = 1;
 const ATTR_PORT: u16 = 4;
 const ATTR_PROTO: u16 = 7;
 
-/// The sets of frontends. A set with a protocol holds only port numbers.
-const FRONTENDS: [(&str, Option<Protocol>); 7] = [
+/// A set of frontends. A set with a protocol holds only port numbers.
+type FrontendSet = (&'static str, Option<Protocol>);
+
+const EXTERNAL: [FrontendSet; 3] =
+    [("EXTERNAL-IP", None), ("EXTERNAL-IP-LOCAL", None), ("LOAD-BALANCER", None)];
+const CLUSTER_IPS_AND_NODE_PORTS: [FrontendSet; 4] = [
     ("CLUSTER-IP", None),
-    ("EXTERNAL-IP", None),
-    ("EXTERNAL-IP-LOCAL", None),
-    ("LOAD-BALANCER", None),
     ("NODE-PORT-SCTP-HASH", None),
     ("NODE-PORT-TCP", Some(Protocol::Tcp)),
     ("NODE-PORT-UDP", Some(Protocol::Udp)),
@@ -56,9 +60,26 @@ const OTHERS: [&str; 10] = [
 ];
 
 pub(super) fn frontends() -> Result<HashSet<Frontend>, SocketError> {
+    read(&frontend_sets())
+}
+
+/// The external IPs and load balancer addresses.
+pub(super) fn external_ips() -> Result<BTreeSet<IpAddr>, SocketError> {
+    let ips = read(&EXTERNAL)?.into_iter().filter_map(|(_, front)| match front {
+        Front::Address(ip, _) => Some(ip),
+        Front::NodePort(..) => None,
+    });
+    Ok(ips.collect())
+}
+
+fn frontend_sets() -> Vec<FrontendSet> {
+    [EXTERNAL.as_slice(), &CLUSTER_IPS_AND_NODE_PORTS].concat()
+}
+
+fn read(sets: &[FrontendSet]) -> Result<HashSet<Frontend>, SocketError> {
     let (mut socket, mut found) = (Socket::netfilter()?, HashSet::new());
     for family in [Family::V4, Family::V6] {
-        for (set, protocol) in FRONTENDS {
+        for &(set, protocol) in sets {
             request(&mut socket, CMD_LIST, family, set, |entry| {
                 found.extend(frontend(entry, family, protocol));
             })?;
@@ -71,7 +92,7 @@ pub(super) fn frontends() -> Result<HashSet<Frontend>, SocketError> {
 pub(super) fn remove() -> Result<(), SocketError> {
     let mut socket = Socket::netfilter()?;
     for family in [Family::V4, Family::V6] {
-        for set in FRONTENDS.into_iter().map(|(set, _)| set).chain(OTHERS) {
+        for set in frontend_sets().into_iter().map(|(set, _)| set).chain(OTHERS) {
             request(&mut socket, CMD_FLUSH, family, set, |_| {})?;
             request(&mut socket, CMD_DESTROY, family, set, |_| {})?;
         }

@@ -70,6 +70,8 @@ pub(crate) struct Drain {
     settings: DrainSettings,
     /// The frontends whose virtual servers are kube-proxy's.
     frontends: HashSet<Frontend>,
+    /// The addresses among them that can pass to a host outside the cluster.
+    external_ips: BTreeSet<IpAddr>,
     since: Option<Timestamp>,
     written: Option<Guard>,
     logged: Option<Instant>,
@@ -81,7 +83,11 @@ impl Drain {
         settings: &DrainSettings,
         interrupted: Option<&Self>,
     ) -> Result<Option<Self>, DrainError> {
-        let mut frontends = if servers::is_loaded() { ipsets::frontends()? } else { HashSet::new() };
+        let (mut frontends, external_ips) = if servers::is_loaded() {
+            (ipsets::frontends()?, ipsets::external_ips()?)
+        } else {
+            Default::default()
+        };
         if frontends.is_empty() && !has_ipvs_interface() {
             guard::remove()?;
             return Ok(None);
@@ -92,7 +98,14 @@ impl Drain {
         let since = interrupted
             .map_or_else(guard::recorded_start, |drain| drain.since)
             .filter(|_| !kube_proxy_has_run);
-        Ok(Some(Self { settings: settings.clone(), frontends, since, written: None, logged: None }))
+        Ok(Some(Self {
+            settings: settings.clone(),
+            frontends,
+            external_ips,
+            since,
+            written: None,
+            logged: None,
+        }))
     }
 
     /// Writes or repairs the rules that the addresses of `kube-ipvs0` need.
@@ -117,8 +130,10 @@ impl Drain {
         let elapsed = now.duration_since(*self.since.get_or_insert(now)).try_into().unwrap_or_default();
         let left = self.settings.timeout.saturating_sub(elapsed);
         let interface = Interface::read()?;
-        let (connections, used) = self.drain_servers(&services, &interface)?;
-        let connections = connections + interface.release(&used)?;
+        // While such an address is local, neither the node nor its pods can reach the host that has it now.
+        let withdrawn = services.unclaimed(&self.external_ips - &interface.node_ips);
+        let (connections, used) = self.drain_servers(&services, &interface, &withdrawn)?;
+        let connections = connections + interface.release(&used, &withdrawn)?;
         // Without the guard, the node's ports would be open on the Service addresses.
         if connections == 0 || left.is_zero() || self.written.is_none() {
             if connections > 0 {
@@ -147,6 +162,7 @@ impl Drain {
         &mut self,
         services: &Services<'_>,
         interface: &Interface,
+        withdrawn: &BTreeSet<IpAddr>,
     ) -> Result<(usize, BTreeSet<IpAddr>), SocketError> {
         let (mut total, mut used) = (0, BTreeSet::new());
         if !servers::is_loaded() {
@@ -154,8 +170,11 @@ impl Drain {
         }
         let mut ipvs = Ipvs::open()?;
         for server in self.own_servers(&mut ipvs, interface)? {
-            let reals = ipvs.real_servers(server)?;
-            let (changes, connections) = plan::drain(server.protocol, &reals, &services.endpoints(server));
+            let (changes, connections) = if withdrawn.contains(&server.address.ip) {
+                (vec![Change::DeleteVirtualServer], 0)
+            } else {
+                plan::drain(server.protocol, &ipvs.real_servers(server)?, &services.endpoints(server))
+            };
             if !self.settings.excludes(server) {
                 changes.into_iter().try_for_each(|change| ipvs.apply(server, change))?;
             }

@@ -83,6 +83,16 @@ impl<'a> Services<'a> {
         self.ports.keys().copied()
     }
 
+    /// Those of `ips` that no Service has.
+    pub(super) fn unclaimed(&self, mut ips: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        for (_, front) in self.frontends() {
+            if let Front::Address(ip, _) = front {
+                ips.remove(&ip);
+            }
+        }
+        ips
+    }
+
     /// The endpoints that still serve the address of a virtual server.
     pub(super) fn endpoints(&self, server: VirtualServer) -> BTreeSet<Place> {
         let Known { cluster, node, settings } = self.known;

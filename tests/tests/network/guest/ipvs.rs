@@ -257,6 +257,54 @@ async fn exactly_the_virtual_servers_of_kube_proxy_are_removed() {
     assert_nothing_is_left("-A -t 203.0.113.1:80 -s rr\n");
 }
 
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn an_external_address_leaves_the_node_with_its_service() {
+    let node = start_node().await;
+    let upstream = kube_proxy(&node).await;
+    let addresses = ["198.51.100.77:80", "[2001:db8:1::77]:80", "203.0.113.78:80"];
+    let _ended = addresses.map(|to| ["pod", "node"].map(|host| Flow::start(host, Tcp, to)));
+    let kept = [WEB, OTHER, "203.0.113.77:80"].map(|to| Flow::start("pod", Tcp, to));
+    let _ours = take_over(&node, upstream, "").await;
+
+    node.lab.ok("delete service other").await;
+    let ingress = ["198.51.100.77", "2001:db8:1::77"].map(|ip| json!({"ip": ip, "ipMode": "Proxy"}));
+    let status = json!({"status": {"loadBalancer": {"ingress": ingress}}});
+    node.lab.ok(&format!("patch service web --subresource=status --type=merge -p {status}")).await;
+    sh("for ip in 198.51.100.77 2001:db8:1::77 203.0.113.78; do ip -n outside addr add $ip dev lo; done
+        ip -n outside link set lo up");
+    serve("outside", "[::]:80");
+    until("the addresses have left the node", || {
+        let local = sh("ip addr; ipvsadm -Sn");
+        ["198.51.100.77", "2001:db8:1::77", "203.0.113.78"].iter().all(|ip| !local.contains(ip))
+    })
+    .await;
+    for (host, to) in addresses.into_iter().flat_map(|to| [("pod", to), ("node", to)]) {
+        assert!(request(host, Tcp, to).is_ok(), "from {host} to {to}");
+    }
+    assert_eq!(failures(&kept).await, []);
+}
+
+#[tokio::test]
+#[ignore = "needs hack/guest.sh"]
+async fn a_local_policy_that_ipvs_ignores_for_pods_is_named_before_the_takeover() {
+    let node = start_node().await;
+    node.lab.ok(r#"patch service web -p {"spec":{"externalTrafficPolicy":"Local"}}"#).await;
+    let remote = json!([{"op": "replace", "path": "/endpoints/0/nodeName", "value": "n2"}]);
+    node.lab.ok(&format!("patch endpointslice web-4 --type=json -p {remote}")).await;
+    let upstream = kube_proxy(&node).await;
+    request("pod", Tcp, "198.51.100.77:80").unwrap();
+    let warning = "default/web have externalTrafficPolicy: Local";
+    let ours = take_over(&node, upstream, "").await;
+    assert_eq!(request("pod", Tcp, "198.51.100.77:80"), Err(TimedOut));
+    has(ours.output().split_once("taking over").unwrap().0, &[warning, "clusterCIDR"]);
+
+    ours.terminate().await.unwrap();
+    let ours = node.ours("--cluster-cidr=10.244.0.0/16").await;
+    assert!(!ours.output().contains(warning), "{}", ours.output());
+    request("pod", Tcp, "198.51.100.77:80").unwrap();
+}
+
 #[rstest]
 #[case::nftables("", "nft")]
 #[case::iptables("--backend=iptables", "nft")]
