@@ -285,14 +285,17 @@ async fn health_follows_the_node_and_taken_ports_are_retried() {
         .ok(r#"patch endpointslice web -p {"endpoints":[{"addresses":["10.244.1.2"],"nodeName":"n2"}]}"#)
         .await;
     until_status("192.0.2.1:30078", "503").await;
-    let metrics = get(METRICS);
-    has(&metrics, &["no_local_endpoints_total{ip_family=\"IPv4\",traffic_policy=\"external\"} 2"]);
-    let time = |name: &str| -> f64 {
+    let time = |metrics: &str, name: &str| -> f64 {
         let (_, rest) =
             metrics.split_once(&format!("{name}_timestamp_seconds{{ip_family=\"IPv4\"}} ")).unwrap();
         rest.lines().next().unwrap().parse().unwrap()
     };
-    assert!(time("last") >= time("last_queued"));
+    // The health port changes during the sync, and the timestamp at its end.
+    let metrics = eventually("the end of the sync", async || {
+        Some(get(METRICS)).filter(|metrics| time(metrics, "last") >= time(metrics, "last_queued"))
+    })
+    .await;
+    has(&metrics, &["no_local_endpoints_total{ip_family=\"IPv4\",traffic_policy=\"external\"} 2"]);
 
     // The proxy exits only for an edit with which it can start again.
     let file = node.configuration.borrow().clone();
