@@ -14,18 +14,24 @@ use tokio::sync::watch;
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Wraps the body of a watch that was opened on pool `generation`. `trusted` is the oldest pool whose watches may stay silent.
+/// `on_silence` is called if the watch is ended for that reason.
 pub(super) fn end_when_silent(
     body: Box<DynBody>,
     generation: u64,
     trusted: watch::Receiver<u64>,
+    on_silence: impl FnOnce() + Send + 'static,
 ) -> Box<DynBody> {
-    let frames = futures::stream::unfold((body, trusted), move |(mut body, mut trusted)| async move {
+    let state = (body, trusted, on_silence);
+    let frames = futures::stream::unfold(state, move |(mut body, mut trusted, on_silence)| async move {
         let frame = tokio::select! {
             biased;
             frame = body.frame() => frame?,
-            () = superseded_for_a_while(generation, &mut trusted) => return None,
+            () = superseded_for_a_while(generation, &mut trusted) => {
+                on_silence();
+                return None;
+            }
         };
-        Some((frame, (body, trusted)))
+        Some((frame, (body, trusted, on_silence)))
     });
     Box::new(StreamBody::new(frames.fuse().boxed()))
 }
@@ -50,7 +56,9 @@ mod tests {
     async fn a_watch_ends_only_if_a_newer_pool_works_and_it_delivers_nothing() {
         let (events, frames) = futures::channel::mpsc::unbounded();
         let trusted = watch::Sender::new(1);
-        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted.subscribe());
+        let (report, reported) = std::sync::mpsc::channel();
+        let on_silence = move || report.send(()).unwrap();
+        let mut body = end_when_silent(Box::new(StreamBody::new(frames)), 1, trusted.subscribe(), on_silence);
         assert!(timeout(10 * SILENCE, body.frame()).await.is_err(), "the cluster may be quiet");
 
         trusted.send_replace(2);
@@ -59,6 +67,8 @@ mod tests {
             events.unbounded_send(Ok(Frame::data(Bytes::from("event")))).unwrap();
             assert!(body.frame().await.is_some_and(|frame| frame.is_ok()));
         }
+        assert!(reported.try_recv().is_err());
         assert!(timeout(2 * SILENCE, body.frame()).await.unwrap().is_none());
+        assert!(reported.try_recv().is_ok());
     }
 }

@@ -264,11 +264,16 @@ impl Connections {
         }
         let trusted = self.trusted.subscribe();
         Ok(response.map(|body| {
+            let connections = Arc::clone(&self);
             let body: Box<DynBody> = Box::new(body.map_err(move |error| {
-                self.lost(generation, &error);
+                connections.lost(generation, &with_causes(&error));
                 BoxError::from(error)
             }));
-            if is_watch { end_when_silent(body, generation, trusted) } else { body }
+            if is_watch {
+                end_when_silent(body, generation, trusted, move || self.report_silence(generation))
+            } else {
+                body
+            }
         }))
     }
 
@@ -288,12 +293,20 @@ impl Connections {
         state.first_trusted = state.first_trusted.max(generation + 1);
     }
 
-    fn lost(&self, generation: u64, error: &hyper::Error) {
+    /// A silent watch has left its connection. That is a fault only if a request hung there, and not after a graceful `GOAWAY`.
+    fn report_silence(&self, generation: u64) {
+        let has_hung = generation < self.state.lock().first_trusted;
+        if has_hung {
+            self.lost(generation, "a request timed out, and a watch delivers nothing");
+        }
+    }
+
+    fn lost(&self, generation: u64, why: &str) {
         self.replace_pool(generation);
         let mut state = self.state.lock();
         if state.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             state.warned = Some(Instant::now());
-            tracing::warn!(why = with_causes(error), "lost the connection to the API server; reconnecting");
+            tracing::warn!(why, "lost the connection to the API server; reconnecting");
         }
     }
 }
