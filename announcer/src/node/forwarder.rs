@@ -23,7 +23,7 @@ use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
 const SEND_BUFFER: usize = 16 << 20;
 /// The time between two readings of the counters.
 const POLL: Duration = Duration::from_millis(500);
-/// If this many packets were diverted but not sent, the firewall drops them. Fewer may still be on their way.
+/// If this many packets were diverted but not sent, this node drops them. Fewer may still be on their way.
 const BLOCKED_PACKETS: u64 = 3;
 /// For how long nothing is forwarded after a failure.
 const SUSPENSION: Duration = Duration::from_mins(1);
@@ -33,7 +33,8 @@ enum Failure {
     #[error("cannot update the nftables rules: {0}")]
     Rules(#[from] io::Error),
     #[error(
-        "forwarded packets do not leave this node; let its firewall allow output to the pools' addresses"
+        "forwarded packets do not leave this node; let its firewall allow output to the pools' addresses, and check that \
+         it has a direct route to the other nodes, which for IPv6 needs a link-local address"
     )]
     Blocked,
     #[error(
@@ -142,7 +143,7 @@ struct Counts {
 }
 
 impl Counts {
-    /// Whether the firewall has dropped packets since an earlier reading. It may allow other ports or addresses.
+    /// Whether this node has dropped packets since an earlier reading. Its firewall may allow other ports or addresses.
     fn is_blocked_since(self, old: Self) -> bool {
         let missing = |counts: Self| counts.diverted.saturating_sub(counts.sent);
         // At a high rate, some packets are always between the two counters.

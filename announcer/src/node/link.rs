@@ -114,11 +114,13 @@ pub(super) fn station(cluster: ClusterId, interface: &Interface) -> Station {
         Station { cluster, mac: interface.mac, ipv4: Ipv4Addr::UNSPECIFIED, ipv6: Ipv6Addr::UNSPECIFIED };
     for subnet in interface.subnets.iter().rev() {
         match subnet.addr() {
-            IpAddr::V4(address) => station.ipv4 = address,
+            IpAddr::V4(address) if !address.is_link_local() || station.ipv4.is_unspecified() => {
+                station.ipv4 = address;
+            }
             IpAddr::V6(address) if address.is_unicast_link_local() || station.ipv6.is_unspecified() => {
                 station.ipv6 = address;
             }
-            IpAddr::V6(_) => {}
+            _ => {}
         }
     }
     station

@@ -144,9 +144,13 @@ impl Responder {
                 let now = self.now();
                 let is_remote = received.source != link.station.mac;
                 if is_remote {
-                    self.election.hear_link(index, now);
+                    self.election.hear_link(index, received.source, now);
                 }
-                if let Some((from, heartbeat)) = received.heartbeat {
+                if let Some((mut from, heartbeat)) = received.heartbeat {
+                    // Nothing can be forwarded to a node in another subnet, so it counts as having no address.
+                    if !self.interface(index).is_some_and(|one| one.is_on_link(from.ipv4.into())) {
+                        from.ipv4 = Ipv4Addr::UNSPECIFIED;
+                    }
                     self.election.hear_heartbeat(index, from, heartbeat, now);
                 }
                 if let Some(Statement { address, mac, holder }) = received.statement {
@@ -194,7 +198,9 @@ impl Responder {
                 Notice::Probe => link.send(&prober.probe(address, None)),
                 Notice::ProbeHost(mac) => link.send(&prober.probe(address, Some(mac))),
                 Notice::Resolve(mac) => self.resolve(interface, address, Some(mac)),
-                Notice::Announce(holder) => link.send(&link.station.announcement(address, holder)),
+                Notice::Announce(holder, host) => {
+                    link.send(&link.station.announcement(address, holder, host))
+                }
             }
         }
         if let Some(forwards) = output.forwards {

@@ -42,6 +42,11 @@ impl Interface {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
+    /// Whether packets to an address need no gateway.
+    pub(crate) fn is_on_link(&self, address: IpAddr) -> bool {
+        self.has_subnet_of(address) || self.route_to(address).is_some()
+    }
+
     /// Its own IPv4 address in the subnet of another one.
     pub(crate) fn ipv4_next_to(&self, address: IpAddr) -> Option<Ipv4Addr> {
         self.subnets.iter().find_map(|subnet| match subnet {

@@ -67,8 +67,8 @@ pub(crate) struct Forward {
     pub(crate) link: LinkId,
     /// On the holder: the previous holders that are tried in turn, each with its own address.
     pub(crate) previous: Vec<(NodeId, IpAddr)>,
-    /// On a previous holder: the holder's own address.
-    pub(crate) holder: Option<IpAddr>,
+    /// On a previous holder: the holder's own addresses.
+    pub(crate) holder: Option<(Mac, IpAddr)>,
 }
 
 impl Forward {

@@ -215,13 +215,15 @@ impl Station {
         }
     }
 
-    /// Tells all neighbours that this interface has an address.
-    pub(crate) fn announcement(&self, address: IpAddr, holder: Holder) -> Vec<u8> {
+    /// Tells one host or all hosts that this interface has an address. Only the Ethernet destination differs.
+    pub(crate) fn announcement(&self, address: IpAddr, holder: Holder, host: Option<Mac>) -> Vec<u8> {
         match address {
             IpAddr::V4(address) => {
-                self.arp(ArpOperation::REQUEST, address, (BROADCAST, address), Some(holder))
+                self.arp(ArpOperation::REQUEST, address, (host.unwrap_or(BROADCAST), address), Some(holder))
             }
-            IpAddr::V6(address) => self.advertisement(address, (multicast_mac(ALL_NODES), ALL_NODES), holder),
+            IpAddr::V6(address) => {
+                self.advertisement(address, (host.unwrap_or(multicast_mac(ALL_NODES)), ALL_NODES), holder)
+            }
         }
     }
 
@@ -233,7 +235,7 @@ impl Station {
             (IpAddr::V6(address), IpAddr::V6(asker)) if !asker.is_unspecified() => {
                 self.advertisement(address, (question.asker_mac, asker), holder)
             }
-            (address, _) => self.announcement(address, holder),
+            (address, _) => self.announcement(address, holder, None),
         }
     }
 

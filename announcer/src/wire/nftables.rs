@@ -6,13 +6,18 @@
 //!         OFFERED  counter name arrived
 //!         meta l4proto tcp  tcp flags & (syn | ack) != syn  ct state new,invalid  jump stray
 //!         icmp type 3-12  ct state invalid  jump stray
+//!         OFFERED  tcp flags & (fin | syn | rst) == 0  ct expiration <= 119s  jump stray
 //!         OFFERED  ct state established  counter name received }
 //!     chain postrouting { type filter hook postrouting priority 2147483646
-//!         MARKED  ct state untracked  counter name sent }
+//!         ip ttl 160-193  ct state untracked  jump leaving }
+//!     chain leaving {
+//!         rt ip nexthop NODE  counter name sent  accept  # For each of HOLDER, FIRST and SECOND.
+//!         ip daddr ADDRESS  drop }
 //!     chain stray {  # Each rule begins with `iif LINK  ip daddr ADDRESS`, and ends with `device LINK  drop`.
 //!         # On a previous holder:
 //!         OFFERED  counter name diverted  dup to HOLDER
-//!         ip ttl > 1  dup to HOLDER
+//!         ip ttl 161-191  ether daddr != HOLDER  counter name diverted  dup to HOLDER
+//!         ip ttl != 193  not MARKED  ether daddr != HOLDER  ip ttl set 194  counter name diverted  dup to HOLDER
 //!         # On the holder:
 //!         not MARKED  ip ttl set 192  counter name diverted  dup to FIRST
 //!         ip ttl >= 188  ip ttl set 188  counter name diverted  dup to SECOND }
@@ -22,15 +27,20 @@
 //! A stray packet belongs to a connection that this node does not know. Its TTL records which previous holders have seen it.
 //! Hosts start at 64, 128 or 255, so no client's packet arrives with 160 to 191 (`MARKED`). Each previous holder has four of these
 //! values, and gets the packet with the highest (`OFFERED`). `dup` subtracts one. A marked TTL only falls, so there is no loop.
+//! A client's packet that a previous holder relays has 193, which the holder treats like any other unmarked value.
+//!
+//! `dup` follows the routing table. Without a direct route to the node, the copy would go to a router, whose redirect to the
+//! client can make connections hang. The chain `leaving` drops such a copy.
 //!
 //! The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use netlink_bindings::builtin::Nlmsghdr;
 use netlink_bindings::utils::{align, chop_header, finalize_nested_header, push_nested_header, write_header};
 
-use crate::plan::model::Forward;
+use crate::plan::model::{Forward, Mac};
 
 const SUBSYSTEM: u8 = 10;
 const BATCH_BEGIN: u16 = 16;
@@ -54,33 +64,48 @@ const AFTER_FIREWALLS: i32 = i32::MAX - 1;
 /// After connection tracking, and before the proxy rewrites the destination.
 const PRIORITY: i32 = -150;
 const STRAY: &str = "stray";
+const LEAVING: &str = "leaving";
 
 const VERDICT_REGISTER: u32 = 0;
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const META_IIF: u32 = 4;
 const META_L4PROTO: u32 = 16;
+const RT_NEXTHOP4: u32 = 1;
+const RT_NEXTHOP6: u32 = 2;
+const LINK_HEADER: u32 = 0;
 const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 const EQUAL: u32 = 0;
 const DIFFERENT: u32 = 1;
 const AT_MOST: u32 = 3;
 const AT_LEAST: u32 = 5;
+const TO_NETWORK_ORDER: u32 = 1;
 const DROP: i32 = 0;
+const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
 const TCP: u8 = 6;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 const TCP_FLAGS_OFFSET: u32 = 13;
+const FIN: u8 = 0x01;
 const SYN: u8 = 0x02;
+const RST: u8 = 0x04;
 const ACK: u8 = 0x10;
 const CT_STATE: u32 = 0;
+const CT_EXPIRATION: u32 = 5;
 const CT_INVALID: u32 = 1;
 const CT_ESTABLISHED: u32 = 2;
 const CT_NEW: u32 = 8;
 const CT_UNTRACKED: u32 = 64;
 
+/// Data or an ACK renews the conntrack entry of its connection for at least two minutes. An entry with no more than this many
+/// milliseconds left is that of a closed connection whose port the client has reused. conntrack does not always call that invalid.
+const CLOSED_EXPIRATION: u32 = 119_000;
+
+const RELAYED_TTL: u8 = 193;
 const FIRST_TTL: u8 = 192;
+const LOWEST_TTL: u8 = 160;
 const TTL_STEP: usize = 4;
 /// Sets of TTLs, each as a mask and the value under it.
 const MARKED: (u8, u8) = (0b1110_0000, 0b1010_0000);
@@ -88,7 +113,7 @@ const OFFERED: (u8, u8) = (0b1110_0011, 0b1010_0011);
 
 /// Counts the packets that the rules have tried to send to another node.
 pub(crate) const DIVERTED: &str = "diverted";
-/// Counts those of them that have passed this node's firewall.
+/// Counts those of them that have passed this node's firewall, and go directly to that node.
 pub(crate) const SENT: &str = "sent";
 /// Counts the packets that a holder has offered.
 pub(crate) const ARRIVED: &str = "arrived";
@@ -113,8 +138,11 @@ impl Table {
         if forwards.is_empty() {
             self.message(&mut out, DELETE_TABLE, 0, |_| {});
         } else {
-            self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, STRAY));
+            for chain in [STRAY, LEAVING] {
+                self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, chain));
+            }
         }
+        self.add_next_hop_check(&mut out, forwards);
         for forward in forwards {
             self.add_forward(&mut out, forward);
         }
@@ -142,7 +170,9 @@ impl Table {
                 object.text(2, name).number(3, COUNTER_OBJECT).nested(4, |values| values);
             });
         }
-        self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, STRAY));
+        for name in [STRAY, LEAVING] {
+            self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
+        }
         for (name, number, priority) in
             [("prerouting", PREROUTING, PRIORITY), ("postrouting", POSTROUTING, AFTER_FIREWALLS)]
         {
@@ -155,10 +185,7 @@ impl Table {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED).count(ARRIVED)
         });
         self.add_rule(out, "prerouting", |rule| {
-            rule.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]);
-            rule.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)
-                .mask(&[SYN | ACK])
-                .compare(DIFFERENT, &[SYN]);
+            rule.load_tcp_flags().compare_masked(DIFFERENT, (SYN | ACK, SYN));
             rule.match_state(CT_NEW | CT_INVALID).jump(STRAY)
         });
         let (icmp, first_error, last_error) = if self.is_ipv4 { (ICMP, 3, 12) } else { (ICMPV6, 1, 4) };
@@ -170,10 +197,16 @@ impl Table {
             rule.match_state(CT_INVALID).jump(STRAY)
         });
         self.add_rule(out, "prerouting", |rule| {
+            self.load_ttl(rule).compare_masked(EQUAL, OFFERED);
+            rule.load_tcp_flags().compare_masked(EQUAL, (FIN | SYN | RST, 0));
+            rule.load_expiration().compare(AT_MOST, &CLOSED_EXPIRATION.to_be_bytes()).jump(STRAY)
+        });
+        self.add_rule(out, "prerouting", |rule| {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED).match_state(CT_ESTABLISHED).count(RECEIVED)
         });
         self.add_rule(out, "postrouting", |rule| {
-            self.load_ttl(rule).compare_masked(EQUAL, MARKED).match_state(CT_UNTRACKED).count(SENT)
+            self.load_ttl(rule).compare(AT_LEAST, &[LOWEST_TTL]).compare(AT_MOST, &[RELAYED_TTL]);
+            rule.match_state(CT_UNTRACKED).jump(LEAVING)
         });
     }
 
@@ -185,14 +218,48 @@ impl Table {
         rule.load_payload(NETWORK_HEADER, self.ttl_offset(), 1)
     }
 
-    fn add_forward(&self, out: &mut Vec<u8>, forward: &Forward) {
-        if let Some(holder) = forward.holder {
-            self.add_diversion(out, forward, holder, |ttl| {
-                ttl.compare_masked(EQUAL, OFFERED).count(DIVERTED)
+    /// The kernel computes the header's checksum when it sends the copy.
+    fn set_ttl<'a>(&self, rule: &'a mut Attributes, ttl: u8) -> &'a mut Attributes {
+        rule.load(REGISTER, &[ttl]).expression("payload", |payload| {
+            payload.number(5, REGISTER).number(2, NETWORK_HEADER).number(3, self.ttl_offset()).number(4, 1)
+        })
+    }
+
+    fn add_next_hop_check(&self, out: &mut Vec<u8>, forwards: &[Forward]) {
+        let key = if self.is_ipv4 { RT_NEXTHOP4 } else { RT_NEXTHOP6 };
+        let mut nodes = BTreeSet::new();
+        for forward in forwards {
+            nodes.extend(forward.previous.iter().map(|(_, next_hop)| *next_hop));
+            nodes.extend(forward.holder.map(|(_, next_hop)| next_hop));
+        }
+        for node in nodes {
+            self.add_rule(out, LEAVING, |rule| {
+                rule.expression("rt", |route| route.number(1, REGISTER).number(2, key));
+                rule.compare(EQUAL, &octets(node)).count(SENT).finish(ACCEPT)
             });
+        }
+        for forward in forwards {
+            self.add_rule(out, LEAVING, |rule| rule.match_destination(forward.address).finish(DROP));
+        }
+    }
+
+    fn add_forward(&self, out: &mut Vec<u8>, forward: &Forward) {
+        if let Some((mac, holder)) = forward.holder {
+            self.add_diversion(out, forward, holder, |ttl| ttl.compare_masked(EQUAL, OFFERED));
             if forward.previous.is_empty() {
-                // These come from senders that have not noticed the move yet. `dup` would let their TTL wrap around.
-                self.add_diversion(out, forward, holder, |ttl| ttl.compare(AT_LEAST, &[2]));
+                // These come from nodes and clients that have not noticed the move yet. A bridge also shows the frames to the
+                // holder that the switch floods, and previous holders would multiply each other's copies of those.
+                self.add_diversion(out, forward, holder, |ttl| {
+                    ttl.compare(AT_LEAST, &[LOWEST_TTL + 1])
+                        .compare_masked(EQUAL, MARKED)
+                        .match_frame_not_to(mac)
+                });
+                self.add_diversion(out, forward, holder, |rule| {
+                    rule.compare(DIFFERENT, &[RELAYED_TTL])
+                        .compare_masked(DIFFERENT, MARKED)
+                        .match_frame_not_to(mac);
+                    self.set_ttl(rule, RELAYED_TTL + 1)
+                });
             }
         }
         for ((_, next_hop), ttl) in forward.previous.iter().zip((0..=FIRST_TTL).rev().step_by(TTL_STEP)) {
@@ -202,15 +269,7 @@ impl Table {
                 } else {
                     rule.compare(AT_LEAST, &[ttl]);
                 }
-                // The kernel computes the header's checksum when it sends the copy.
-                rule.load(REGISTER, &[ttl]).expression("payload", |payload| {
-                    payload
-                        .number(5, REGISTER)
-                        .number(2, NETWORK_HEADER)
-                        .number(3, self.ttl_offset())
-                        .number(4, 1)
-                });
-                rule.count(DIVERTED)
+                self.set_ttl(rule, ttl)
             });
         }
     }
@@ -224,15 +283,12 @@ impl Table {
         condition: impl FnOnce(&mut Attributes) -> &mut Attributes,
     ) {
         let link = forward.link.to_ne_bytes();
-        let (destination_offset, length) = if self.is_ipv4 { (16, 4) } else { (24, 16) };
         self.add_rule(out, STRAY, |rule| {
-            rule.load_meta(META_IIF).compare(EQUAL, &link);
-            rule.load_payload(NETWORK_HEADER, destination_offset, length)
-                .compare(EQUAL, &octets(forward.address));
-            condition(self.load_ttl(rule));
+            rule.load_meta(META_IIF).compare(EQUAL, &link).match_destination(forward.address);
+            condition(self.load_ttl(rule)).count(DIVERTED);
             rule.load(REGISTER, &octets(next_hop)).load(SECOND_REGISTER, &link);
             rule.expression("dup", |dup| dup.number(1, REGISTER).number(2, SECOND_REGISTER));
-            rule.verdict(|verdict| verdict.number(1, DROP.cast_unsigned()))
+            rule.finish(DROP)
         });
     }
 
@@ -325,6 +381,25 @@ impl Attributes {
         })
     }
 
+    /// Ends the rule for any other protocol.
+    fn load_tcp_flags(&mut self) -> &mut Self {
+        self.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]);
+        self.load_payload(TRANSPORT_HEADER, TCP_FLAGS_OFFSET, 1)
+    }
+
+    /// Comparisons are bytewise, so this converts the time to network byte order.
+    fn load_expiration(&mut self) -> &mut Self {
+        self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_EXPIRATION));
+        self.expression("byteorder", |order| {
+            order
+                .number(1, REGISTER)
+                .number(2, REGISTER)
+                .number(3, TO_NETWORK_ORDER)
+                .number(4, 4)
+                .number(5, 4)
+        })
+    }
+
     fn mask(&mut self, mask: &[u8]) -> &mut Self {
         let length = u32::try_from(mask.len()).unwrap_or(u32::MAX);
         self.expression("bitwise", |bitwise| {
@@ -341,6 +416,15 @@ impl Attributes {
         self.mask(&[mask]).compare(operator, &[value])
     }
 
+    fn match_frame_not_to(&mut self, mac: Mac) -> &mut Self {
+        self.load_payload(LINK_HEADER, 0, 6).compare(DIFFERENT, &mac.0)
+    }
+
+    fn match_destination(&mut self, address: IpAddr) -> &mut Self {
+        let (offset, length) = if address.is_ipv4() { (16, 4) } else { (24, 16) };
+        self.load_payload(NETWORK_HEADER, offset, length).compare(EQUAL, &octets(address))
+    }
+
     fn match_state(&mut self, states: u32) -> &mut Self {
         self.expression("ct", |ct| ct.number(1, REGISTER).number(2, CT_STATE));
         self.mask(&states.to_ne_bytes()).compare(DIFFERENT, &[0; 4])
@@ -348,6 +432,10 @@ impl Attributes {
 
     fn count(&mut self, counter: &str) -> &mut Self {
         self.expression("objref", |reference| reference.number(1, COUNTER_OBJECT).text(2, counter))
+    }
+
+    fn finish(&mut self, code: i32) -> &mut Self {
+        self.verdict(|verdict| verdict.number(1, code.cast_unsigned()))
     }
 
     fn jump(&mut self, chain: &str) -> &mut Self {

@@ -106,7 +106,7 @@ fn frames() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         heartbeats().prop_map(|heartbeat| station(1).heartbeat(&heartbeat)),
         addresses().prop_map(|address| station(1).probe(address, None)),
-        addresses().prop_map(|address| station(1).announcement(address, HOLDER)),
+        addresses().prop_map(|address| station(1).announcement(address, HOLDER, None)),
         prop::collection::vec(any::<u8>(), 1..200),
     ]
 }
@@ -184,7 +184,7 @@ proptest! {
         prop_assert!(!probe.question.unwrap().is_check);
         let answer = station(2).answer(probe.question.unwrap(), HOLDER);
         let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER) };
-        for frame in [answer, station(2).announcement(address, HOLDER)] {
+        for frame in [answer, station(2).announcement(address, HOLDER, None)] {
             let received = station(1).read(&frame).unwrap();
             prop_assert_eq!((received.question, received.statement), (None, Some(statement)));
             let foreign = Station { cluster: ClusterId(8), ..station(1) }.read(&frame).unwrap();

@@ -5,6 +5,7 @@
 
 mod address;
 mod delivery;
+mod heard;
 mod hops;
 mod links;
 mod peers;
@@ -18,6 +19,7 @@ use std::net::IpAddr;
 use address::Address;
 pub(crate) use address::Setup;
 use delivery::Delivery;
+use heard::HeardHosts;
 use hops::Hops;
 use links::Links;
 use peers::Peers;
@@ -73,6 +75,7 @@ pub(crate) struct Election {
     peers: Peers,
     addresses: BTreeMap<IpAddr, Address>,
     links: Links,
+    hosts: HeardHosts,
     hops: Hops,
     membership: Membership,
     /// Until then, this process only listens.
@@ -116,6 +119,7 @@ impl Election {
             peers: Peers::default(),
             addresses: BTreeMap::new(),
             links: Links::default(),
+            hosts: HeardHosts::default(),
             hops: Hops::default(),
             membership: Membership::default(),
             listens_until: now + timers.timeout,
@@ -268,8 +272,9 @@ impl Election {
     }
 
     /// Records that a frame from another host has arrived.
-    pub(crate) fn hear_link(&mut self, link: LinkId, now: Millis) {
+    pub(crate) fn hear_link(&mut self, link: LinkId, host: Mac, now: Millis) {
         self.links.hear(link, now);
+        self.hosts.hear(link, host, now);
     }
 
     /// Records that a link's gateway has answered a probe.
@@ -416,6 +421,7 @@ impl Election {
             awaits_replacement,
             connected_since: self.peers.connected_since(self.own.node),
             links: &self.links,
+            hosts: &self.hosts,
             hops: &mut self.hops,
             gateway_probes: BTreeSet::new(),
             budget: ROUND_BUDGET,

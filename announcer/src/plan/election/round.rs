@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use super::heard::HeardHosts;
 use super::hops::{HopState, Hops};
 use super::links::Links;
 use super::peers::Peers;
@@ -19,8 +20,8 @@ pub(crate) enum Notice {
     ProbeHost(Mac),
     /// Asks a node's kernel for the node's own address.
     Resolve(Mac),
-    /// Tells the neighbours that this process answers for it.
-    Announce(Holder),
+    /// Tells one host or all hosts that this process answers for it.
+    Announce(Holder, Option<Mac>),
 }
 
 pub(super) struct Round<'a> {
@@ -29,6 +30,7 @@ pub(super) struct Round<'a> {
     pub(super) timers: Timers,
     pub(super) peers: &'a Peers,
     pub(super) links: &'a Links,
+    pub(super) hosts: &'a HeardHosts,
     pub(super) hops: &'a mut Hops,
     /// `Starting` also while this process listens before it takes part.
     pub(super) stage: Stage,
@@ -72,6 +74,24 @@ impl Round<'_> {
 
     pub(super) fn send(&mut self, address: IpAddr, links: &[LinkId], notice: Notice) {
         self.notices.extend(links.iter().map(|link| (*link, address, notice)));
+    }
+
+    /// Announces an address by unicast to all known hosts but one.
+    pub(super) fn announce_except_to(
+        &mut self,
+        excluded: Mac,
+        address: IpAddr,
+        links: &[LinkId],
+        holder: Holder,
+    ) {
+        for &link in links {
+            for host in self.hosts.on(link).filter(|host| *host != excluded) {
+                self.notices.push((link, address, Notice::Announce(holder, Some(host))));
+                self.budget = self.budget.saturating_sub(1);
+            }
+            // If the gateway is not known yet, it gets the next announcement.
+            self.gateway_probes.insert(link);
+        }
     }
 
     /// Probes a node by unicast, on the links where it has been heard.

@@ -28,6 +28,12 @@ async fn start(binary: &str) -> Site {
     site
 }
 
+/// Makes a node's pod the only ready one, which moves the addresses there.
+async fn make_only_ready(site: &Site, node: &str) {
+    let endpoints = ["n1", "n2", "n3"].map(|one| (one, if one == node { "ready" } else { "terminating" }));
+    site.set_endpoints("web", &endpoints).await;
+}
+
 /// One connection in each IP family, from behind the router to the pod on a node.
 struct Connections {
     node: &'static str,
@@ -41,9 +47,7 @@ impl Connections {
 
     /// Makes a node's pod the only ready one, and connects to it.
     async fn after_move(site: &Site, node: &'static str) -> Self {
-        let endpoints =
-            ["n1", "n2", "n3"].map(|one| (one, if one == node { "ready" } else { "terminating" }));
-        site.set_endpoints("web", &endpoints).await;
+        make_only_ready(site, node).await;
         Self::to(node).await
     }
 
@@ -73,6 +77,27 @@ async fn until_packets(node: &str, direction: &str) {
         metrics.lines().filter_map(|line| line.strip_prefix(&series)).any(|count| count != "0").then_some(())
     })
     .await;
+}
+
+fn remove_direct_routes(node: &str, to_ipv4: &str) {
+    sh(&format!(
+        "ip -n {node} -6 addr flush dev eth0 scope link; ip -n {node} route add {to_ipv4} via 192.0.2.1"
+    ));
+}
+
+/// Starts to count the client's own packets that nodes send back to the router.
+fn watch_router() {
+    sh(
+        "nft 'table bridge router { counter packets_back { }; chain forward { type filter hook forward priority 0; \
+        oifname router ip saddr 198.51.100.2 counter name packets_back; \
+        oifname router ip6 saddr fd00:2::2 counter name packets_back; }; }'",
+    );
+}
+
+#[track_caller]
+fn assert_router_got_nothing() {
+    let counter = sh("nft list counter bridge router packets_back");
+    assert!(counter.contains("packets 0 "), "{counter}");
 }
 
 #[tokio::test]
@@ -176,6 +201,73 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
     .await;
     assert_eq!(filtered.join().unwrap(), Err(ErrorKind::ConnectionReset));
     until_logged(site.announcers.get_mut("n2").unwrap(), "accept any source address").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn no_packet_is_forwarded_through_the_router() {
+    let mut site = start(BINARY).await;
+    let moved = Connections::to("n1").await;
+    let own = Connections::after_move(&site, "n2").await;
+    moved.assert_work();
+    watch_router();
+    remove_direct_routes("n2", "192.0.2.11");
+    moved.assert_reset();
+    own.assert_work();
+    assert_router_got_nothing();
+    until_logged(site.announcers.get_mut("n2").unwrap(), "direct route").await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn a_previous_holder_relays_for_a_router_that_missed_the_move_but_only_directly() {
+    let site = start(BINARY).await;
+    let first = Connections::to("n1").await;
+    Connections::after_move(&site, "n2").await;
+    Connections::after_move(&site, "n3").await;
+    until("the rules that relay", || sh("ip netns exec n2 nft list ruleset").matches("set 194").count() == 2)
+        .await;
+    sh(&format!(
+        "mac=$(ip netns exec n2 cat /sys/class/net/eth0/address)
+        for address in {V4} {V6}; do ip -n router neigh replace $address dev eth0 lladdr $mac nud permanent; done"
+    ));
+    first.assert_work();
+    watch_router();
+    remove_direct_routes("n2", "192.0.2.13");
+    first.assert_reset();
+    assert_router_got_nothing();
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn closed_connections_on_an_older_holder_do_not_capture_new_ones_from_the_same_ports() {
+    // A NAT reuses its ports with unrelated sequence numbers, of which conntrack tolerates one in four.
+    let connect_through_nat = async |node| {
+        sh("ip netns exec far nft 'table ip nat { chain post { type nat hook postrouting priority 100; \
+                ip protocol tcp snat to 198.51.100.2:20000-20047; }; }'
+            ip netns exec far conntrack -F");
+        let mut streams = Vec::new();
+        for _ in 0..32 {
+            streams.push(connect("far", V4, node).await);
+        }
+        streams
+    };
+    let site = start(BINARY).await;
+    connect("client", V4, "n1").await;
+    drop(connect_through_nat("n1").await);
+    until("closed connections that are over a second old", || {
+        let entries = sh("ip netns exec n1 conntrack -L -p tcp -s 198.51.100.2");
+        entries.lines().all(|entry| entry.split_whitespace().nth(2).unwrap().parse::<u32>().unwrap() < 119)
+    })
+    .await;
+    make_only_ready(&site, "n2").await;
+    connect("client", V4, "n2").await;
+    let streams = connect_through_nat("n2").await;
+    make_only_ready(&site, "n3").await;
+    connect("client", V4, "n3").await;
+    for stream in &streams {
+        assert_eq!(ask(stream, 1).unwrap(), "n2");
+    }
 }
 
 /// `SCM_OLD_BINARY` names the release to upgrade from. By default, that is this build.

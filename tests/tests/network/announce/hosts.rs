@@ -7,7 +7,7 @@ use serde_json::json;
 use service_tests::{process::Process, require};
 use tokio::process::Command;
 
-use super::lan::{V4, V6, build, only_answering};
+use super::lan::{V4, V6, build, only_answering, reached};
 use super::site::{Server, Site, until_metric};
 use crate::node::{sh, until};
 
@@ -55,6 +55,23 @@ async fn restart_router_and_server() -> (Process, Process) {
     tokio::join!(restart("router", "192.0.2.1", "fd00:1::1"), restart("server", V4, V6))
 }
 
+async fn until_conflicts() {
+    until_metric("n1", "addresses{state=\"conflict\"} 2").await;
+}
+
+/// A site whose Service `web` has both addresses of the host `server`.
+async fn start_with_conflicts(nodes: usize, has_address: bool) -> Site {
+    let mut site = Site::without_announcers(Server::Lab, nodes).await;
+    build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
+    site.nodes.iter().filter(|_| !has_address).for_each(|node| remove_addresses(node));
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")], "interfaces": ["eth0"]}))
+        .await;
+    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
+    until_conflicts().await;
+    site
+}
+
 #[rstest]
 #[case::three_nodes(3, true)]
 #[case::one_node(1, true)]
@@ -63,15 +80,7 @@ async fn restart_router_and_server() -> (Process, Process) {
 #[ignore = "needs root, dhcpcd and network tools"]
 async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has_address: bool) {
     require::programs(&["dhcpcd", "unshare"]);
-    let mut site = Site::without_announcers(Server::Lab, nodes).await;
-    build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
-    site.nodes.iter().filter(|_| !has_address).for_each(|node| remove_addresses(node));
-    site.start_announcers("").await;
-    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")], "interfaces": ["eth0"]}))
-        .await;
-    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
-    let until_conflicts = async || until_metric("n1", "addresses{state=\"conflict\"} 2").await;
-    until_conflicts().await;
+    let mut site = start_with_conflicts(nodes, has_address).await;
     let (router, server) = restart_router_and_server().await;
     router.kill().await.unwrap();
     server.kill().await.unwrap();
@@ -81,7 +90,7 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     let holder = site.holder("web", V4).await;
     site.holder("web", V6).await;
     site.replace_announcer(&holder).await;
-    // The announcements of a move last 5 s, and could arrive before the server has sent anything.
+    // The ARP announcements of a move last 5 s, and one could cross the server's first probe.
     tokio::time::sleep(Duration::from_secs(8)).await;
     let _running = restart_router_and_server().await;
     until_conflicts().await;
@@ -89,4 +98,29 @@ async fn restarting_hosts_keep_their_addresses(#[case] nodes: usize, #[case] has
     for address in [V4, V6] {
         only_answering(address, "server").await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn announcements_reach_the_clients_but_not_a_host_that_has_yet_to_send_its_check() {
+    let site = start_with_conflicts(2, true).await;
+    // The server's solicitations are held back, as they are for up to a second after it has got a tentative address.
+    sh(
+        "nft 'table bridge delay { chain forward { type filter hook forward priority 0; iifname server ip6 saddr :: drop; }; }'",
+    );
+    remove_addresses("server");
+    sh(&format!(
+        "ip netns exec server sh -ec 'cd /proc/sys/net/ipv6/conf/eth0; echo 1 >accept_dad; echo 255 >dad_transmits'
+        ip -n server addr add {V6}/64 dev eth0"
+    ));
+    for (cordoned, holder) in [("n2", "n1"), ("n1", "n2")] {
+        site.patch_node(holder, json!({"spec": {"unschedulable": false}})).await;
+        site.patch_node(cordoned, json!({"spec": {"unschedulable": true}})).await;
+        until_metric(cordoned, "addresses{state=\"standby\"} 2").await;
+        for (host, address) in [("client", V4), ("client", V6), ("far", V4), ("far", V6)] {
+            reached(host, address, |node| node == holder).await;
+        }
+    }
+    let addresses = sh("ip -n server addr show dev eth0");
+    assert!(addresses.contains("tentative") && !addresses.contains("dadfailed"), "{addresses}");
 }

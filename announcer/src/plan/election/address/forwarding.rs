@@ -121,7 +121,8 @@ impl Address {
                 .filter(|(_, contact)| is_vacant || contact.forwards_at(address, contact.heard))
             {
                 // A holder without an address of its own still answers for this one.
-                let holder = Some(contact.neighbour.next_hop(address).unwrap_or(address));
+                let holder =
+                    Some((contact.neighbour.mac, contact.neighbour.next_hop(address).unwrap_or(address)));
                 match rules.iter_mut().find(|rule| rule.link == link) {
                     Some(rule) => rule.holder = holder,
                     None => rules.push(Forward { address, link, previous: Vec::new(), holder }),

@@ -97,7 +97,12 @@ impl Address {
         let next = series.get(hold.series_sent).map(|delay| hold.series_began + delay);
         if next.or(hold.must_repeat.then_some(round.now)).is_some_and(|time| round.may_send_at(time)) {
             let holder = Holder { term: hold.term, process: round.own };
-            round.send(address, &self.setup.links, Notice::Announce(holder));
+            // A returning host would take a multicast for a conflict even before it has sent anything. Unicast can miss a
+            // client, and only IPv6 guarantees that such a client soon asks again.
+            match self.absent_host(round.peers).filter(|_| address.is_ipv6()) {
+                Some(host) => round.announce_except_to(host, address, &self.setup.links, holder),
+                None => round.send(address, &self.setup.links, Notice::Announce(holder, None)),
+            }
             hold.series_sent += 1;
             hold.must_repeat = false;
         }

@@ -214,7 +214,7 @@ fn previous_holders_are_offered_packets_only_while_they_would_serve_return_or_re
         for node in expected {
             assert_eq!(
                 world.on(*node).next().unwrap().forwards[0].holder,
-                Some(neighbour(holder, LAN).ipv4.into())
+                Some((neighbour(holder, LAN).mac, neighbour(holder, LAN).ipv4.into()))
             );
         }
     }

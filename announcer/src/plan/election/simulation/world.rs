@@ -22,6 +22,8 @@ use crate::plan::timers::{Millis, Timers};
 pub(super) const LAN: LinkId = 1;
 pub(super) const SIDE: LinkId = 2;
 pub(super) const RIVAL: Mac = Mac([2, 0, 0, 0, 1, 0]);
+/// The sender of all frames from the gateway and the clients.
+const CLIENT: Mac = Mac([2, 0, 0, 0, 2, 0]);
 /// Long enough for every election, and for the announcements that follow it.
 pub(super) const SETTLE: Millis = 15_000;
 /// How long a Linux client keeps a neighbour entry that gets no answer: 30 s as reachable, 5 s of delay, and three probes.
@@ -355,6 +357,11 @@ impl World {
         }
     }
 
+    fn processes_at(&self, link: LinkId, mac: Mac) -> BTreeSet<usize> {
+        let addressed = self.processes.iter().filter(|(_, one)| neighbour(one.node, link).mac == mac);
+        addressed.map(|(id, _)| *id).collect()
+    }
+
     fn step(&mut self, id: usize) {
         let now = self.now;
         let process = self.processes.get_mut(&id).unwrap();
@@ -362,12 +369,16 @@ impl World {
         let node = self.nodes[&number].clone();
         let election = &mut process.election;
         if node.lacks_uplink {
-            election.hear_link(LAN, now);
+            election.hear_link(LAN, CLIENT, now);
         }
         let mut questions = Vec::new();
         for (link, from, frame) in std::mem::take(&mut process.inbox) {
             if from != Some(number) {
-                election.hear_link(link, now);
+                let source = match frame {
+                    Frame::Rival(_, mac) => mac,
+                    _ => from.map_or(CLIENT, |node| neighbour(node, link).mac),
+                };
+                election.hear_link(link, source, now);
             }
             let sender = neighbour(from.unwrap_or_default(), link);
             match frame {
@@ -412,7 +423,9 @@ impl World {
                 }
                 continue;
             }
-            self.notices += 1;
+            // The unicast copies of an announcement count once, as a broadcast does.
+            let is_copy = matches!(notice, Notice::Announce(_, Some(host)) if host != CLIENT);
+            self.notices += usize::from(!is_copy);
             let service = &self.services[&address];
             match notice {
                 Notice::Probe => {
@@ -429,21 +442,19 @@ impl World {
                     if gets_replies && service.has_rival && link == service.link && mac == self.rival {
                         replies.push((link, None, Frame::Rival(address, mac)));
                     }
-                    let addressed =
-                        self.processes.iter().filter(|(_, one)| neighbour(one.node, link).mac == mac);
-                    frames.push((
-                        link,
-                        Some(addressed.map(|(id, _)| *id).collect()),
-                        Frame::Probe(id, address),
-                    ));
+                    frames.push((link, Some(self.processes_at(link, mac)), Frame::Probe(id, address)));
                 }
                 Notice::Resolve(_) => {}
-                Notice::Announce(holder) => {
+                Notice::Announce(holder, host) => {
                     let is_lost = self.random.random_bool(self.loss.max(self.broadcast_loss));
-                    if reaches_hosts && link == service.link && !is_lost {
+                    if reaches_hosts && link == service.link && !is_copy && !is_lost {
                         self.moves += usize::from(self.cache.insert(address, number) != Some(number));
                     }
-                    frames.push((link, None, Frame::Signed(address, holder)));
+                    frames.push((
+                        link,
+                        host.map(|mac| self.processes_at(link, mac)),
+                        Frame::Signed(address, holder),
+                    ));
                 }
             }
         }
