@@ -7,6 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
+    sync::LazyLock,
 };
 
 use syn::{
@@ -58,7 +59,12 @@ const IMPURE_ROOTS: &[&str] = &[
 const IMPURE_CALLS: &[&str] =
     &["Timestamp::now", "Zoned::now", "Instant::now", "SystemTime::now", "rand::rng", "rand::random"];
 
+/// The paths in each crate. Parsing takes seconds, so the tests share the result.
+static REFERENCES: LazyLock<BTreeMap<&str, Vec<Reference>>> =
+    LazyLock::new(|| CRATES.iter().map(|name| (*name, Reader::read(&root(name)))).collect());
+
 /// A path of the source and the module it stands in, both from the root of the crate.
+#[derive(Clone)]
 struct Reference {
     from: Vec<String>,
     to: Vec<String>,
@@ -217,7 +223,7 @@ fn circles<'a>(arrows: &BTreeMap<&'a str, BTreeSet<&'a str>>) -> BTreeMap<&'a st
 fn the_modules_of_a_crate_do_not_go_in_circles() {
     let mut found = Vec::new();
     for name in CRATES {
-        let mut references = Reader::read(&root(name));
+        let mut references = REFERENCES[name].clone();
         // Modules re-export their deprecated items from `compat`, which is built on them.
         references.retain(|reference| reference.to.first().is_none_or(|module| module != "compat"));
         for (parent, arrows) in arrows(&references) {
@@ -234,7 +240,7 @@ fn the_modules_of_a_crate_do_not_go_in_circles() {
 fn what_decides_is_pure() {
     let mut found = BTreeSet::new();
     for name in CRATES {
-        for Reference { from, to } in Reader::read(&root(name)) {
+        for Reference { from, to } in &REFERENCES[name] {
             if !PURE.contains(name) && !from.iter().any(|module| module == "plan") {
                 continue;
             }
@@ -317,8 +323,7 @@ fn starts_a_watch(path: &[String]) -> bool {
 
 #[test]
 fn only_the_client_crate_starts_watches() {
-    let watches =
-        |name: &&str| Reader::read(&root(name)).iter().any(|reference| starts_a_watch(&reference.to));
+    let watches = |name: &&str| REFERENCES[name].iter().any(|reference| starts_a_watch(&reference.to));
     assert_eq!(CRATES.iter().copied().filter(watches).collect::<Vec<_>>(), ["client"]);
 }
 
@@ -326,7 +331,7 @@ fn only_the_client_crate_starts_watches() {
 fn every_watch_is_supervised() {
     let mut found = BTreeSet::new();
     for name in CRATES.iter().filter(|name| **name != "client") {
-        for Reference { from, to } in Reader::read(&root(name)) {
+        for Reference { from, to } in &REFERENCES[name] {
             let path: Vec<&str> = to.iter().map(|part| part.trim_start_matches(':')).collect();
             let is_compat = from.first().is_some_and(|module| module == "compat");
             if !is_compat && matches!(path[..], [.., "stream", "follow" | "follow_with" | "events"]) {
