@@ -119,7 +119,9 @@ impl Peers {
                 *until = (now + lifetime).max(*until);
             }
         }
-        self.neighbours.insert((sender.node, link), Contact { neighbour: from, heard: now, forwards_until });
+        let contact = Contact { neighbour: from, heard: now, forwards_until };
+        let has_new_address =
+            self.neighbours.insert((sender.node, link), contact).is_some_and(|old| old.neighbour != from);
         self.answering.remove(&sender.node);
         let peer = self.alive.entry(sender).or_insert_with(|| Peer {
             stage,
@@ -136,7 +138,7 @@ impl Peers {
         let since = peer.links.get(&link).map_or(now, |known| known.since);
         let is_new_link = peer.links.insert(link, Presence { since, expiry: now + lifetime }).is_none();
         let mut news = News {
-            is_change: is_new_link || peer.stage != stage,
+            is_change: is_new_link || has_new_address || peer.stage != stage,
             has_yielded: has_yielded && !peer.has_yielded,
         };
         peer.stage = stage;
@@ -282,5 +284,26 @@ impl Peers {
         let others = self.alive.iter().filter(|(process, _)| process.node != own);
         let presences = others.flat_map(|(_, peer)| links.iter().filter_map(|link| peer.links.get(link)));
         presences.map(|presence| presence.since).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv6Addr;
+
+    use super::*;
+    use crate::plan::election::Election;
+    use crate::plan::timers::Timers;
+
+    #[test]
+    fn a_new_address_of_a_peer_is_a_change() {
+        let peer = Election::new(ProcessId { node: NodeId(1), instance: 1 }, Timers::default(), 0);
+        let mut peers = Peers::default();
+        let changes = [1, 1, 2, 2].map(|host| {
+            let from =
+                Neighbour { mac: Mac([2; 6]), ipv4: [10, 0, 0, host].into(), ipv6: Ipv6Addr::UNSPECIFIED };
+            peers.hear(1, from, peer.heartbeat(0), 0).is_change
+        });
+        assert_eq!(changes, [true, false, true, false]);
     }
 }
