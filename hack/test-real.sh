@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=steps.sh
 source hack/steps.sh
 
-# Slow tests that mostly repeat others, as filters. Only the stage "extended" runs them.
+# Slow tests, as filters. Most of them repeat others. Only the stage "extended" runs them.
 extended=(
     # These also run with protobuf, the default.
     controllers_on_kube_apiserver::case_2_json
@@ -29,6 +29,12 @@ extended=(
     it_passes_with_working_components_or_none_and_fails_with_stopped_ones::case_2
     without_the_service_cidr_api_only_node_ports_are_managed::case_2
     our_components_add_no_duplicate_leak_false_event_or_refusal::case_2_v1_33
+    everything_supported_runs_and_the_rest_is_named_once::case_2_v1_32
+    everything_supported_runs_and_the_rest_is_named_once::case_3_v1_33
+    # The simulation, the control experiment and smaller tests cover the same faults and load.
+    a_fault_causes_no_exit_and_few_more_requests_than_upstream_sends
+    replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value
+    case_08_idle_announcers_with_a_thousand_services_write_nothing
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
@@ -41,11 +47,12 @@ extended=(
     an_interface_without_an_address_works_with_the_settings_of_the_guide
     # This tests our expectations, not our proxy.
     the_same_session_on_kube_proxy
-    # Two other tests install the same components on a cluster, with Helm.
+    # The test of the kind guide installs the same components on a cluster, with Helm.
     installs_carries_traffic_survives_power_cuts_and_uninstalls
     # Unit tests cover how `probe` chooses a cause.
     each_planted_cause_comes_first_and_nothing_is_left_behind
-    # The test of the move has one installation, one bad upgrade and one good one.
+    # Each takes minutes on a cluster. CI tests the hand-over and a reboot on one node, and the chart's checks on kube-apiserver.
+    traffic_survives_the_move_upgrades_a_reboot_and_the_way_back
     traffic_survives_single_components_and_a_failed_installation
     traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node
 )
@@ -70,6 +77,8 @@ exports=$(hack/install-tools.sh)
 eval "$exports"
 CLIENTS_DIR=$(hack/install-clients.sh)
 export CLIENTS_DIR
+# Most of the Go programs run only for seconds, so their garbage is not worth collecting early.
+export GOGC=${GOGC:-400}
 
 # run TARGET... -- ARGUMENT...: only the test binaries get RUSTC_BOOTSTRAP, which --report-time needs, so nothing is rebuilt.
 run() {
@@ -100,13 +109,20 @@ ignored() {
     esac
 }
 
-# Runs two groups that would each leave a core idle, and prints their output in turn.
+# in_turn GROUP,GROUP...
+in_turn() {
+    local group status=0
+    for group in ${1//,/ }; do ignored "$group" || status=1; done
+    return "$status"
+}
+
+# Runs two lists of groups that would each leave a core idle, and prints the output of the second at the end.
 side_by_side() {
     local log second status=0
     log=$(mktemp)
-    ignored "$2" >"$log" 2>&1 &
+    in_turn "$2" >"$log" 2>&1 &
     second=$!
-    ignored "$1" || status=1
+    in_turn "$1" || status=1
     wait "$second" || status=1
     cat "$log"
     rm "$log"
@@ -132,8 +148,7 @@ cluster() {
 for stage; do
     case $stage in
     ignored)
-        step side_by_side allocation lab
-        step side_by_side controllers interfaces
+        step side_by_side allocation,controllers lab,interfaces
         step side_by_side network remaining
         step ignored control
         step ignored gaps
