@@ -1,6 +1,6 @@
-//! Established TCP connections survive a planned move.
+//! Established TCP connections survive a planned move, or are reset.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use serde_json::json;
 use service_tests::{eventually::eventually, require};
 
 use super::lan::{V4, V6, sole_answer};
-use super::site::{Server, Site};
+use super::site::{Server, Site, until_metric};
 use crate::node::{BINARY, inside, sh, until};
 
 const CONNECTIONS_PER_ADDRESS: usize = 50;
@@ -128,4 +128,59 @@ async fn connections_survive_a_rollout_and_a_cordon(#[case] server: Server, #[ca
     assert_eq!(tables(), 2);
     site.announcers.remove("n2").unwrap().kill().await.unwrap();
     until("the removal of the rules after a crash", || tables() == 0).await;
+}
+
+/// Widens the moment in which kube-proxy has committed its table `filter`, but not yet `nat`.
+const SLOW_RESTORE: &str = r#"#!/bin/sh -e
+PATH=${PATH#*:}
+rules=$(cat)
+echo "$rules" | sed '/^COMMIT/q' | "${0##*/}" "$@"
+sleep 1
+echo "$rules" | sed '1,/^COMMIT/d' | "${0##*/}" "$@"
+"#;
+
+#[tokio::test]
+#[ignore = "needs root, kube-proxy and network tools"]
+async fn a_vacant_address_is_taken_only_when_the_proxy_has_rules_for_the_new_pod() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("script"), SLOW_RESTORE).unwrap();
+    let path = dir.path().display();
+    sh(&format!("cd {path}; install script iptables-restore; install script ip6tables-restore"));
+    site.create_pool(json!({"addresses": [format!("{V4}/32"), format!("{V6}/128")]})).await;
+    site.set_endpoints("web", &[("n1", "ready")]).await;
+    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local", "ports": [{"port": PORT}]});
+    site.create_service("web", json!({"spec": spec})).await;
+    let program = format!("env PATH={path}:/usr/sbin:/usr/bin {}", require::variable("KUBE_PROXY_BINARY"));
+    let _proxies = ["n1", "n2"].map(|node| {
+        serve_lines(node);
+        let flags = format!("--proxy-mode=iptables --nodeport-addresses=primary --hostname-override={node} --conntrack-max-per-core=0");
+        site.spawn_program(node, &program, &flags)
+    });
+    site.start_announcers("").await;
+    let streams = [connect("far", V4, "n1").await, connect("far", V6, "n1").await];
+    site.set_endpoints("web", &[("n1", "stopping")]).await;
+    until_metric("n2", "addresses{state=\"unannounced\"} 2").await;
+    until("the end of kube-proxy's syncs on n2", || {
+        let health_checks = sh("ip netns exec n2 ss -Hltn 'sport >= 30000 and sport <= 32767'");
+        let rules = sh("ip netns exec n2 sh -c 'iptables-save -t nat; ip6tables-save -t nat' || true");
+        health_checks.lines().count() == 2 && !rules.contains(V4) && !rules.contains(V6)
+    })
+    .await;
+
+    let clients = streams.map(|stream| {
+        thread::spawn(move || {
+            loop {
+                if let Err(error) = ask(&stream, 1) {
+                    return error.kind();
+                }
+                thread::sleep(Duration::from_millis(20));
+            }
+        })
+    });
+    site.set_endpoints("web", &[("n1", "stopping"), ("n2", "ready")]).await;
+    for client in clients {
+        until("the end of a connection", || client.is_finished()).await;
+        assert_eq!(client.join().unwrap(), ErrorKind::ConnectionReset);
+    }
 }

@@ -96,7 +96,8 @@ impl Site {
         };
         site.define_kinds().await;
         for node in &site.nodes {
-            let addresses = [json!({"type": "InternalIP", "address": format!("192.0.2.1{}", &node[1..])})];
+            let addresses = ["192.0.2.1", "fd00:1::1"]
+                .map(|prefix| json!({"type": "InternalIP", "address": format!("{prefix}{}", &node[1..])}));
             let metadata = json!({"name": node, "labels": {"name": node}});
             site.send(
                 "POST",

@@ -84,6 +84,10 @@ impl Address {
             self.look_for_unheard_holder(address, round);
             return self.stand_by();
         }
+        // A packet that arrives before the proxy's rules can get a conntrack entry without NAT, and its connection then hangs.
+        if self.setup.awaits_proxy {
+            return self.stand_by();
+        }
         let rank = self.rank(round);
         match claim {
             Some(claim) if claim.is_on_link && !claim.is_less_attached_than(rank.attachment) => {
@@ -145,9 +149,6 @@ impl Address {
         if claim.intent == Intent::Release {
             // With an outdated cache, this node may no longer be the candidate that it seems to be.
             return (round.health.is_fresh || claim.is_leaving).then_some(0);
-        }
-        if self.setup.awaits_proxy {
-            return None;
         }
         let node = claim.holder.process.node;
         let can_forward = round.can_forward_to(address, &self.setup.links, node);

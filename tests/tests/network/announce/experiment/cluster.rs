@@ -96,7 +96,11 @@ impl Cluster {
         let program = match proxy {
             ServiceProxy::Ours => format!("{BINARY} proxy"),
             ServiceProxy::KubeProxy(mode) => {
-                format!("{} --proxy-mode={mode}", require::variable("KUBE_PROXY_BINARY"))
+                // As the guide advises. Otherwise mode iptables serves a health check node port for only one IP family.
+                format!(
+                    "{} --proxy-mode={mode} --nodeport-addresses=primary",
+                    require::variable("KUBE_PROXY_BINARY")
+                )
             }
         };
         let flags = format!("--hostname-override=n{node} --conntrack-max-per-core=0");
