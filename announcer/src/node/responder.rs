@@ -148,7 +148,7 @@ impl Responder {
                 }
                 if let Some((mut from, heartbeat)) = received.heartbeat {
                     // Nothing can be forwarded to a node in another subnet, so it counts as having no address.
-                    if !self.interface(index).is_some_and(|one| one.is_on_link(from.ipv4.into())) {
+                    if self.interface(index).is_some_and(|one| one.is_in_other_subnet(from.ipv4)) {
                         from.ipv4 = Ipv4Addr::UNSPECIFIED;
                     }
                     self.election.hear_heartbeat(index, from, heartbeat, now);
@@ -199,7 +199,7 @@ impl Responder {
                 Notice::ProbeHost(mac) => link.send(&prober.probe(address, Some(mac))),
                 Notice::Resolve(mac) => self.resolve(interface, address, Some(mac)),
                 Notice::Announce(holder, host) => {
-                    link.send(&link.station.announcement(address, holder, host))
+                    link.send(&link.station.announcement(address, holder, host));
                 }
             }
         }

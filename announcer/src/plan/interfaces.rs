@@ -42,9 +42,10 @@ impl Interface {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// Whether packets to an address need no gateway.
-    pub(crate) fn is_on_link(&self, address: IpAddr) -> bool {
-        self.has_subnet_of(address) || self.route_to(address).is_some()
+    /// Whether packets to a host need a gateway. An interface without an address cannot tell, because it may be changing it.
+    pub(crate) fn is_in_other_subnet(&self, host: Ipv4Addr) -> bool {
+        let has_address = self.subnets.iter().any(|subnet| subnet.addr().is_ipv4());
+        has_address && !self.has_subnet_of(host.into()) && self.route_to(host.into()).is_none()
     }
 
     /// Its own IPv4 address in the subnet of another one.

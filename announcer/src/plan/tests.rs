@@ -168,3 +168,9 @@ fn timers_that_cannot_work_are_rejected() {
     assert_eq!(timers(0, 300), Err(TimersError::Interval));
     assert_eq!([timers(100, 199), timers(100, 60_001)], [Err(TimersError::Timeout); 2]);
 }
+
+#[test]
+fn only_an_interface_with_an_address_finds_a_node_in_another_subnet() {
+    let is_in_other_subnet = |own| interface(1, &[own], &[]).is_in_other_subnet([10, 0, 0, 2].into());
+    assert_eq!(["10.0.0.1/24", "10.0.1.1/24", "fe80::1/64"].map(is_in_other_subnet), [false, true, false]);
+}
