@@ -21,7 +21,7 @@ release's namespace, so an upgrade leaves the objects there if it finds them.
 {{- $objects := list -}}
 {{- range .paths -}}
   {{- $text := $.root.Files.Get (print "manifests/" .) | required (printf "manifests/%s is missing from the chart; check out the repository with symbolic links enabled" .) -}}
-  {{- range $text | replace "namespace: kube-system" $namespace | splitList "\n---\n" -}}
+  {{- range $text | replace "\r\n" "\n" | replace "namespace: kube-system" $namespace | splitList "\n---\n" -}}
     {{- $objects = append $objects (fromYaml .) -}}
   {{- end -}}
 {{- end -}}

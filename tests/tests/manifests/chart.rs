@@ -391,3 +391,34 @@ fn a_bad_value_is_named(#[case] value: &str, #[case] expected: &str) {
     let error = template(&format!("--set '{value}'")).unwrap_err();
     assert!(error.contains(expected), "{error}");
 }
+
+#[test]
+#[ignore = "needs helm"]
+fn a_parent_chart_can_switch_the_chart_on_and_off() {
+    let parent = tempfile::tempdir().unwrap();
+    let name = "service-controller-manager";
+    let dependency = json!({"name": name, "version": "*", "condition": format!("{name}.enabled")});
+    let chart =
+        json!({"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]});
+    std::fs::write(parent.path().join("Chart.yaml"), chart.to_string()).unwrap();
+    let parent = parent.path().display();
+    sh(&format!("cp -RL charts '{parent}'")).unwrap();
+
+    let render =
+        |enabled| sh(&format!("helm template test '{parent}' --set {name}.enabled={enabled}")).unwrap();
+    assert_eq!(objects(&render(true)), template("").unwrap());
+    assert_eq!(render(false).trim(), "");
+}
+
+#[test]
+#[ignore = "needs helm"]
+fn manifests_with_windows_line_endings_render_the_same_objects() {
+    let copy = tempfile::tempdir().unwrap();
+    let copy = copy.path().display();
+    let rendered = sh(&format!(
+        r"cp -RL {CHART}/. '{copy}'
+        find '{copy}' -name '*.yaml' -exec sed -i 's/$/\r/' {{}} +
+        helm template test '{copy}' {EVERYTHING}"
+    ));
+    assert_eq!(objects(&rendered.unwrap().replace('\r', "")), template(EVERYTHING).unwrap());
+}
