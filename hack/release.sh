@@ -38,6 +38,10 @@ fi
 (cd "$tree" && find . -type f -exec "${sha256[@]}" {} + | sort -k 2) >"$staging/SHA256SUMS"
 mv "$staging/SHA256SUMS" "$tree"
 
-tar -C "$staging" -czf "$output/$name.tar.gz" "$name"
+# When root unpacks an archive, the files get its owners and modes, so those must not be the builder's.
+chmod -R u=rwX,go=rX "$tree"
+owner=(--owner=0 --group=0)
+[[ $(tar --version) == *GNU* ]] || owner=(--uid 0 --gid 0)
+tar -C "$staging" "${owner[@]}" --numeric-owner -czf "$output/$name.tar.gz" "$name"
 (cd "$output" && "${sha256[@]}" "$name.tar.gz" >"$name.tar.gz.sha256")
 echo "$output/$name.tar.gz"

@@ -24,11 +24,11 @@ fn the_chart_installs_this_version() {
 
 #[test]
 fn manifests_scripts_and_guides_name_this_image() {
-    let pattern = r"(service-controller-manager:|newTag: )[0-9]+\.[0-9.]*[0-9]";
+    let pattern = r"(service-controller-manager[:-]|newTag: )[0-9]+\.[0-9.]*[0-9]";
     let found = sh(&format!("grep -roE '{pattern}' manifests hack docs Dockerfile README.md")).unwrap();
     assert!(found.contains("manifests/kustomization.yaml") && found.contains("hack/kind-up.sh"), "{found}");
     let others: Vec<&str> =
-        found.lines().filter(|line| line.rsplit([':', ' ']).next() != Some(VERSION)).collect();
+        found.lines().filter(|line| line.rsplit([':', '-', ' ']).next() != Some(VERSION)).collect();
     assert!(others.is_empty(), "{others:#?}");
 }
 
