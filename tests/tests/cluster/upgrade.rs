@@ -42,7 +42,7 @@ fn traffic_survives_bad_upgrades_and_rollbacks_with_a_failed_node() {
 
     rejects_too_little_memory(&cluster);
     changes_a_flag(&cluster);
-    cluster.sh(&commands("upgrade.md", "Roll back"));
+    cluster.sh(&commands("upgrade.md", "Roll back").replace("REVISION", "1"));
     await_proxies_with_the_flag(&cluster, "");
     let left = cluster
         .sh("kubectl -n kube-system get jobs,serviceaccounts,clusterroles,clusterrolebindings -o name");
