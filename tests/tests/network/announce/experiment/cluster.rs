@@ -44,6 +44,10 @@ impl Cluster {
         site.has_net_admin = has_forwarding;
         add_pod_networks();
         sh("printf 'link set %s group 1\\n' router client n1 n2 n3 n4 | ip -batch -");
+        // An announcement only updates an existing entry. Without one, the client would miss a holder from before its first connection.
+        for address in SERVICES.iter().flat_map(|(_, addresses)| addresses) {
+            sh(&format!("ip -n client neigh add {address} dev eth0 lladdr 02:00:00:00:00:00 nud stale"));
+        }
         let monitor_log = NamedTempFile::new().unwrap();
         let mut monitor = Command::new("ip");
         monitor.args(["-n", "client", "monitor", "neigh"]);
