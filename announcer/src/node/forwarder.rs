@@ -78,7 +78,7 @@ pub(super) fn start(
             tracing::info!(
                 %error,
                 "moves to this node will reset established connections over {families}; to keep them, grant the \
-                 capability NET_ADMIN, on Linux 5.12 or later with CONFIG_NFT_DUP_IPV4 and CONFIG_NFT_DUP_IPV6"
+                 capability NET_ADMIN, on Linux 5.12 or later with CONFIG_NFT_DUP_IPV4, CONFIG_NFT_FIB_IPV4 and their IPv6 counterparts"
             );
         }
         let mut forwards = Vec::new();
@@ -126,6 +126,8 @@ struct Writer {
     socket: OwnedFd,
     table: Table,
     installed: Vec<Forward>,
+    /// The setting for which those rules were written.
+    has_ip_forwarding: bool,
     counts: Counts,
     /// Whether packets were sent between the last two readings.
     has_sent: bool,
@@ -165,6 +167,7 @@ impl Writer {
             socket,
             table,
             installed: Vec::new(),
+            has_ip_forwarding: true,
             counts: Counts::default(),
             has_sent: false,
             has_arrival: false,
@@ -221,12 +224,22 @@ impl Writer {
 
     fn set(&mut self, all: &[Forward]) -> io::Result<()> {
         let wanted = all.iter().filter(|one| one.address.is_ipv4() == self.table.is_ipv4);
-        if wanted.clone().ne(&self.installed) {
+        // Only a previous holder gets packets that it may have to return.
+        let has_ip_forwarding = wanted.clone().all(|one| one.holder.is_none()) || self.read_ip_forwarding();
+        if wanted.clone().ne(&self.installed) || has_ip_forwarding != self.has_ip_forwarding {
             let wanted: Vec<_> = wanted.cloned().collect();
-            self.transact(&self.table.replace(&wanted, !self.installed.is_empty()))?;
+            self.transact(&self.table.replace(&wanted, has_ip_forwarding, !self.installed.is_empty()))?;
             self.installed = wanted;
+            self.has_ip_forwarding = has_ip_forwarding;
         }
         Ok(())
+    }
+
+    /// Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
+    fn read_ip_forwarding(&self) -> bool {
+        let family = if self.table.is_ipv4 { "ipv4" } else { "ipv6" };
+        let setting = std::fs::read_to_string(format!("/proc/sys/net/{family}/conf/all/forwarding"));
+        !setting.is_ok_and(|value| value.trim() == "0")
     }
 
     /// The kernel processes a transaction within the system call, and replies only with errors.

@@ -7,7 +7,10 @@
 //!         meta l4proto tcp  tcp flags & (syn | ack) != syn  ct state new,invalid  jump stray
 //!         icmp type 3-12  ct state invalid  jump stray
 //!         OFFERED  tcp flags & (fin | syn | rst) == 0  ct expiration <= 119s  jump stray
+//!         OFFERED  meta l4proto tcp  jump offered
 //!         OFFERED  ct state established  counter name received }
+//!     chain offered {
+//!         fib saddr oif missing  jump stray }  # Without the condition if IP forwarding is off.
 //!     chain postrouting { type filter hook postrouting priority 2147483646
 //!         ip ttl 160-193  ct state untracked  jump leaving }
 //!     chain leaving {
@@ -24,7 +27,7 @@
 //! }
 //! ```
 //!
-//! A stray packet belongs to a connection that this node does not know. Its TTL records which previous holders have seen it.
+//! A stray packet belongs to a connection that this node does not know or cannot route. Its TTL records which previous holders have seen it.
 //! Hosts start at 64, 128 or 255, so no client's packet arrives with 160 to 191 (`MARKED`). Each previous holder has four of these
 //! values, and gets the packet with the highest (`OFFERED`). `dup` subtracts one. A marked TTL only falls, so there is no loop.
 //! A client's packet that a previous holder relays has 193, which the holder treats like any other unmarked value.
@@ -65,12 +68,15 @@ const AFTER_FIREWALLS: i32 = i32::MAX - 1;
 const PRIORITY: i32 = -150;
 const STRAY: &str = "stray";
 const LEAVING: &str = "leaving";
+const OFFERED_CHAIN: &str = "offered";
 
 const VERDICT_REGISTER: u32 = 0;
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const META_IIF: u32 = 4;
 const META_L4PROTO: u32 = 16;
+const FIB_OUTPUT_INTERFACE: u32 = 1;
+const FIB_SOURCE: u32 = 1;
 const RT_NEXTHOP4: u32 = 1;
 const RT_NEXTHOP6: u32 = 2;
 const LINK_HEADER: u32 = 0;
@@ -129,7 +135,7 @@ pub(crate) struct Table {
 
 impl Table {
     /// A transaction that replaces the table's rules. Without rules, it deletes the table.
-    pub(crate) fn replace(&self, forwards: &[Forward], exists: bool) -> Vec<u8> {
+    pub(crate) fn replace(&self, forwards: &[Forward], has_ip_forwarding: bool, exists: bool) -> Vec<u8> {
         let mut out = Vec::new();
         message(&mut out, BATCH_BEGIN, 0, [0, 0, 0, SUBSYSTEM], |_| {});
         if !exists {
@@ -138,9 +144,15 @@ impl Table {
         if forwards.is_empty() {
             self.message(&mut out, DELETE_TABLE, 0, |_| {});
         } else {
-            for chain in [STRAY, LEAVING] {
+            for chain in [STRAY, LEAVING, OFFERED_CHAIN] {
                 self.message(&mut out, DELETE_RULES, 0, |rules| _ = rules.text(2, chain));
             }
+            self.add_rule(&mut out, OFFERED_CHAIN, |rule| {
+                if has_ip_forwarding {
+                    rule.match_no_route_to_source();
+                }
+                rule.jump(STRAY)
+            });
         }
         self.add_next_hop_check(&mut out, forwards);
         for forward in forwards {
@@ -170,7 +182,7 @@ impl Table {
                 object.text(2, name).number(3, COUNTER_OBJECT).nested(4, |values| values);
             });
         }
-        for name in [STRAY, LEAVING] {
+        for name in [STRAY, LEAVING, OFFERED_CHAIN] {
             self.message(out, NEW_CHAIN, CREATE, |chain| _ = chain.text(3, name));
         }
         for (name, number, priority) in
@@ -200,6 +212,10 @@ impl Table {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED);
             rule.load_tcp_flags().compare_masked(EQUAL, (FIN | SYN | RST, 0));
             rule.load_expiration().compare(AT_MOST, &CLOSED_EXPIRATION.to_be_bytes()).jump(STRAY)
+        });
+        self.add_rule(out, "prerouting", |rule| {
+            self.load_ttl(rule).compare_masked(EQUAL, OFFERED);
+            rule.load_meta(META_L4PROTO).compare(EQUAL, &[TCP]).jump(OFFERED_CHAIN)
         });
         self.add_rule(out, "prerouting", |rule| {
             self.load_ttl(rule).compare_masked(EQUAL, OFFERED).match_state(CT_ESTABLISHED).count(RECEIVED)
@@ -423,6 +439,13 @@ impl Attributes {
     fn match_destination(&mut self, address: IpAddr) -> &mut Self {
         let (offset, length) = if address.is_ipv4() { (16, 4) } else { (24, 16) };
         self.load_payload(NETWORK_HEADER, offset, length).compare(EQUAL, &octets(address))
+    }
+
+    fn match_no_route_to_source(&mut self) -> &mut Self {
+        self.expression("fib", |fib| {
+            fib.number(1, REGISTER).number(2, FIB_OUTPUT_INTERFACE).number(3, FIB_SOURCE)
+        });
+        self.compare(EQUAL, &[0; 4])
     }
 
     fn match_state(&mut self, states: u32) -> &mut Self {

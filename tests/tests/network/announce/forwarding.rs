@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
+use rstest::rstest;
 use serde_json::json;
 use service_tests::eventually::eventually;
 
@@ -201,6 +202,33 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
     .await;
     assert_eq!(filtered.join().unwrap(), Err(ErrorKind::ConnectionReset));
     until_logged(site.announcers.get_mut("n2").unwrap(), "accept any source address").await;
+}
+
+#[rstest]
+#[case::no_route_to_the_client("ip -4 route del default; ip -6 route del default")]
+#[case::no_ip_forwarding("cd /proc/sys/net; echo 0 >ipv4/ip_forward; echo 0 >ipv6/conf/all/forwarding")]
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#[case] fault: &str) {
+    let site = start(BINARY).await;
+    // The pods use the host's network, so a holder routes only to a pod on another node.
+    let spec = json!({"externalTrafficPolicy": "Cluster"});
+    site.send("PATCH", "/api/v1/namespaces/default/services/web", json!({"spec": spec})).await;
+    site.set_endpoints("web", &[("n3", "ready")]).await;
+    let connect_through = async |holder| {
+        for node in ["n3", "n2", "n1"] {
+            site.patch_node(node, json!({"spec": {"unschedulable": node != holder}})).await;
+        }
+        until_metric(holder, "addresses{state=\"announced\"} 2").await;
+        Connections::to("n3").await
+    };
+    let first = connect_through("n1").await;
+    let second = connect_through("n2").await;
+    connect_through("n3").await;
+    first.assert_work();
+    sh(&format!("ip netns exec n1 sh -ec '{fault}'"));
+    first.assert_reset();
+    second.assert_work();
 }
 
 #[tokio::test]
