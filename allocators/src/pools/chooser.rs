@@ -40,6 +40,9 @@ pub struct Shortage {
 pub struct Hints {
     /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held.
     pub preferred: Vec<Value>,
+    /// The held values of this Service's rejected update. They have leaked if the rejection did not reach the API server, so they
+    /// are chosen after the free values, but before the avoided ones.
+    pub rolled_back: Vec<Value>,
     /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
     pub avoided: Vec<Value>,
     /// Values that look free but that the API server has probably leaked. They are chosen only instead of rejecting the Service.
@@ -64,6 +67,7 @@ impl Hints {
 
 static NO_HINTS: Hints = Hints {
     preferred: Vec::new(),
+    rolled_back: Vec::new(),
     avoided: Vec::new(),
     leaked: Vec::new(),
     unconfirmed: Vec::new(),
@@ -234,7 +238,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
     fn choose(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
         let (pools, pool) = (self.pools, self.membership.pool(wanted.kind()));
         // The values to skip: first with the avoided ones, then without.
-        let Hints { avoided, leaked, .. } = self.hints;
+        let Hints { preferred, rolled_back, avoided, leaked, .. } = self.hints;
         let skipped = [skipped(wanted, avoided.iter().chain(leaked)), skipped(wanted, leaked.iter())];
         if self.hints.disposable {
             let mut attempts = [false, true].into_iter();
@@ -246,11 +250,13 @@ impl<'a, R: Rng> Chooser<'a, R> {
         if let Some(id) = pool {
             let chosen = self
                 .previous(wanted, id, Fit::Position)
-                .or_else(|| self.preferred(wanted, |of| of == Some(id)))
+                .or_else(|| self.first_suitable(preferred, wanted, |of| of == Some(id)))
                 .or_else(|| {
                     let mut attempts = skipped.iter();
                     attempts.find_map(|skip| {
-                        self.unused(wanted, id, skip).or_else(|| self.expired(wanted, id, skip))
+                        self.unused(wanted, id, skip)
+                            .or_else(|| self.expired(wanted, id, skip))
+                            .or_else(|| self.first_suitable(rolled_back, wanted, |of| of == Some(id)))
                     })
                 })
                 .or_else(|| self.previous(wanted, id, Fit::Unrelated));
@@ -272,11 +278,12 @@ impl<'a, R: Rng> Chooser<'a, R> {
             self.note(shortage);
         }
         let is_open = |id: PoolId| Some(id) != pool && !pools.all[id.0].exclusive;
-        let chosen = self.preferred(wanted, |of| of.is_none_or(is_open)).or_else(|| {
+        let chosen = self.first_suitable(preferred, wanted, |of| of.is_none_or(is_open)).or_else(|| {
             skipped.iter().find_map(|skip| {
                 let mut open = pools.names().map(|(id, _)| id).filter(|id| is_open(*id));
                 self.shared(wanted, skip, is_open)
                     .or_else(|| open.find_map(|id| self.expired(wanted, id, skip)))
+                    .or_else(|| self.first_suitable(rolled_back, wanted, |of| of.is_none_or(is_open)))
             })
         });
         let chosen = chosen.or_else(|| self.leaked(wanted, |of| of == pool || of.is_none_or(is_open)));
@@ -375,9 +382,14 @@ impl<'a, R: Rng> Chooser<'a, R> {
         candidates.min().filter(|(fit, ..)| *fit <= worst).map(|(.., value)| value)
     }
 
-    /// A preferred value that the Service may still have, if its pool is `in_scope`.
-    fn preferred(&self, wanted: Wanted<'_>, in_scope: impl Fn(Option<PoolId>) -> bool) -> Option<Value> {
-        self.hints.preferred.iter().copied().find(|value| self.suits(wanted, *value, &in_scope))
+    /// The first of its earlier `values` that the Service may still have, and whose pool is `in_scope`.
+    fn first_suitable(
+        &self,
+        values: &[Value],
+        wanted: Wanted<'_>,
+        in_scope: impl Fn(Option<PoolId>) -> bool,
+    ) -> Option<Value> {
+        values.iter().copied().find(|value| self.suits(wanted, *value, &in_scope))
     }
 
     /// The last resort: a value that the API server may have freed by now, or may not have leaked after all.

@@ -164,8 +164,8 @@ impl Attempt {
         rolled_back.retain(|value| !hints.leaked.contains(value));
         let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
         let retried = retried_values(&change.key, &overtaken, claims, known, at);
-        hints.preferred =
-            [change.withdrawn.values.clone(), job.inherited(&earlier, at), rolled_back, retried].concat();
+        hints.preferred = [change.withdrawn.values.clone(), job.inherited(&earlier, at), retried].concat();
+        hints.rolled_back = rolled_back;
         hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
         let namespace =
@@ -237,7 +237,9 @@ impl Attempt {
             return true;
         }
         let (key, pools) = (&job.change.key, known.pool_state());
-        let mut drawn = self.decision.chosen.iter().filter(|value| !self.hints.preferred.contains(value));
+        let is_reused =
+            |value: &Value| self.hints.preferred.contains(value) || self.hints.rolled_back.contains(value);
+        let mut drawn = self.decision.chosen.iter().filter(|value| !is_reused(value));
         drawn.any(|value| {
             let is_entitled =
                 pools.reserved_for(*value) == Some(key) || pools.last_owner(*value) == Some(key);

@@ -40,7 +40,7 @@ pub(super) enum Outcome {
     Failing,
     /// Another write overtook the update after it was admitted.
     Conflicted,
-    /// The validating stage rejected the update, so the API server frees the values.
+    /// The validating stage rejected the update, so the API server frees the values if the response reaches it.
     Rejected,
 }
 

@@ -3,7 +3,7 @@
 //! Each does what the Service's annotation of its name says: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`.
 //! `hold` applies to creates, and `holdUpdate` to the first attempt of one update.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,9 +17,9 @@ pub(super) const VALIDATING: &str = "check-policy";
 
 #[derive(Clone, Default)]
 pub(super) struct OtherWebhooks {
-    /// The names of the Services whose requests are being held.
-    held: Arc<Mutex<BTreeSet<String>>>,
-    /// Those that have had an update held.
+    /// The admission requests that are being held, by the name of their Service.
+    held: Arc<Mutex<BTreeMap<String, Value>>>,
+    /// The Services that have had an update held.
     updated: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -42,7 +42,7 @@ impl OtherWebhooks {
         meanwhile: impl Future<Output = T>,
     ) -> impl Future<Output = (Answer, T)> {
         Box::pin(futures::future::join(request, async move {
-            eventually("the held request", async || self.held.lock().contains(name).then_some(())).await;
+            eventually("the held request", async || self.held.lock().contains_key(name).then_some(())).await;
             let outcome = meanwhile.await;
             self.release(name);
             outcome
@@ -58,6 +58,11 @@ impl OtherWebhooks {
         tokio::join!(request, release).0
     }
 
+    /// The AdmissionReview of the Service `name` that is being held.
+    pub(super) fn held_review(&self, name: &str) -> Value {
+        json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": self.held.lock()[name]})
+    }
+
     fn release(&self, name: &str) {
         self.held.lock().remove(name);
     }
@@ -69,8 +74,8 @@ impl OtherWebhooks {
         let name = metadata["name"].as_str().unwrap_or_default();
         let holds_update = orders["holdUpdate"] == true && self.updated.lock().insert(name.to_owned());
         if holds_update || (orders["hold"] == true && request["operation"] == "CREATE") {
-            self.held.lock().insert(name.to_owned());
-            while self.held.lock().contains(name) {
+            self.held.lock().insert(name.to_owned(), request.clone());
+            while self.held.lock().contains_key(name) {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         }

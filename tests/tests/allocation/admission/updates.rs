@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
 use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS};
+use service_tests::{http::Target, tls};
 
 use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
 use super::*;
@@ -29,6 +30,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("twins", json!({"nodePorts": [span(31600, 31601)]})),
         ("loop", json!({"nodePorts": [span(31700, 31703)], "fallback": "Allowed"})),
         ("allowed", json!({"nodePorts": [span(31900, 31901)], "fallback": "Allowed"})),
+        ("lost", json!({"nodePorts": [span(32000, 32001)]})),
         ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
@@ -36,7 +38,15 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     cluster.synced().await;
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
-    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 9] = [
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 11] = [
+        (
+            "lost",
+            a_lost_rejection_does_not_fail_the_update(&cluster, &others, "lost", "member").boxed_local(),
+        ),
+        (
+            "default",
+            a_lost_rejection_does_not_fail_the_update(&cluster, &others, "default", "outsider").boxed_local(),
+        ),
         ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
         ("allowed", an_update_gets_a_port_of_its_denied_attempts(&cluster).boxed_local()),
         ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
@@ -86,16 +96,16 @@ async fn conflicting_update(
     (namespace, name): (&str, &str),
 ) -> Answer {
     let update = held(webhook, &json!({"type": "NodePort"}));
+    let annotate = annotate_after_validation(cluster, namespace, name);
+    others.holding(name, patch(cluster, namespace, name, &update), annotate).await.0
+}
+
+async fn annotate_after_validation(cluster: &Cluster, namespace: &str, name: &str) {
+    // Validating webhooks run concurrently. Ours would see a write that came before its timeout, and prevent the leak.
+    tokio::time::sleep(Duration::from_secs(2)).await;
     let annotation = json!({"metadata": {"annotations": {"owner": "another client"}}});
-    let [update, annotate] = [&update, &annotation].map(|body| patch(cluster, namespace, name, body));
-    let annotate = async {
-        // Validating webhooks run concurrently. Ours would see a write that came before its timeout, and prevent the leak.
-        tokio::time::sleep(Duration::from_secs(2)).await;
-        annotate.await
-    };
-    let (update, annotate) = others.holding(name, update, annotate).await;
-    assert_eq!(annotate.code, 200, "{}", annotate.json());
-    update
+    let annotated = patch(cluster, namespace, name, &annotation).await;
+    assert_eq!(annotated.code, 200, "{}", annotated.json());
 }
 
 async fn a_conflict_spares_a_reserved_port_or_is_explained(cluster: &Cluster, others: &OtherWebhooks) {
@@ -118,6 +128,27 @@ async fn an_overtaken_update_gets_the_last_port(cluster: &Cluster, others: &Othe
     cluster.create("undone", "overtaken", &json!({})).await;
     let updated = conflicting_update(cluster, others, LATER, ("undone", "overtaken")).await;
     assert_eq!((port_of(&updated.json()["spec"]), updated.warnings().len()), (31800, 0), "{updated:?}");
+}
+
+/// A replica can record a rejection in the Lease and die before it responds. The server then leaks the port.
+/// Here, the test receives that response in place of the server.
+async fn a_lost_rejection_does_not_fail_the_update(
+    cluster: &Cluster,
+    others: &OtherWebhooks,
+    namespace: &str,
+    name: &str,
+) {
+    cluster.create(namespace, name, &json!({})).await;
+    let lose_rejection = async {
+        annotate_after_validation(cluster, namespace, name).await;
+        let url = format!("https://127.0.0.1:{}", cluster.port);
+        let replica = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
+        let review = succeed(&replica, "POST", "/validate", &others.held_review(name)).await;
+        assert_eq!(review["response"]["status"]["code"], 429, "{review}");
+    };
+    let update = held(VALIDATING, &json!({"type": "NodePort"}));
+    let (updated, ()) = others.holding(name, patch(cluster, namespace, name, &update), lose_rejection).await;
+    assert_eq!(updated.code, 200, "{}", updated.json());
 }
 
 /// A controller's update of the Service `looping` is denied, and it records each failure in the Service.

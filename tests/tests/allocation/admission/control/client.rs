@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
+use service_allocators::pools::Value;
 use service_tests::cluster::service;
 use service_tests::http::{Answer, Client};
 
@@ -40,6 +41,11 @@ impl Record<'_> {
 
     pub(super) fn is_for(&self, sequence: &Sequence) -> bool {
         std::ptr::eq(self.sequence, sequence)
+    }
+
+    /// Whether kube-apiserver rejected it because this value was allocated.
+    pub(super) fn was_invalid_for(&self, value: Value) -> bool {
+        self.code == 422 && self.message.contains(&format!(" {value}: provided "))
     }
 
     /// Whether it failed for a reason other than its twist and the existence of the Service.

@@ -150,7 +150,10 @@ impl Run<'_> {
         let pairs = self.records.iter().zip(&bare.records);
         pairs
             .filter(|(ours, bare)| {
-                ours.code != bare.code && !self.is_forbidden(ours) && !self.met_slow_release(ours)
+                ours.code != bare.code
+                    && !self.is_forbidden(ours)
+                    && !self.met_slow_release(ours)
+                    && !self.met_lost_rejection(ours)
             })
             .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
             .collect()
@@ -179,6 +182,25 @@ impl Run<'_> {
         matches!(request.code, 422 | 500)
             && self.is_short(request, Kind::Port)
             && self.records.iter().any(is_slow_release)
+    }
+
+    /// A documented limit: if a replica dies while it rejects an update, the values leak although the Lease calls them free.
+    /// A Service may get such a value only if it is entitled to it, or the pool has no other.
+    fn met_lost_rejection(&self, request: &Record<'_>) -> bool {
+        let pool = &request.script.pool;
+        let interrupted = self
+            .records
+            .iter()
+            .filter(|other| other.time.start <= request.time.end && self.met_outage(other));
+        let mut leaked = interrupted.flat_map(Record::lost_attempts).flat_map(|attempt| &attempt.allocated);
+        let was_own =
+            |value| self.records.iter().any(|own| own.is_for(request.sequence) && own.before.contains(value));
+        leaked.any(|value| {
+            let is_entitled = pool.reserved.contains(value) || (!pool.cool_down.is_zero() && was_own(value));
+            request.was_invalid_for(*value)
+                && pool.contains(*value)
+                && (is_entitled || self.is_short(request, value.kind()))
+        })
     }
 
     /// A Service whose reserved value is taken is rejected rather than given another.
