@@ -1,5 +1,6 @@
 //! The thread that installs forwarding rules. A transaction can wait for that of a proxy, which must not delay heartbeats.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::OwnedFd;
@@ -8,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use netlink_bindings::builtin::Nlmsghdr;
 use rustix::io::Errno;
+use rustix::net::netdevice::index_to_name;
 use rustix::net::netlink::NETFILTER;
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with, sockopt,
@@ -16,7 +18,7 @@ use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::messages::Input;
 use crate::metrics::AnnouncerMetrics;
-use crate::plan::model::{Families, Forward, NodeId};
+use crate::plan::model::{Families, Forward, LinkId, NodeId};
 use crate::wire::nftables::{ARRIVED, DIVERTED, RECEIVED, SENT, Table, packets};
 
 /// The kernel takes a transaction in one piece. This is enough for 30,000 rules.
@@ -225,7 +227,10 @@ impl Writer {
     fn set(&mut self, all: &[Forward]) -> io::Result<()> {
         let wanted = all.iter().filter(|one| one.address.is_ipv4() == self.table.is_ipv4);
         // Only a previous holder gets packets that it may have to return.
-        let has_ip_forwarding = wanted.clone().all(|one| one.holder.is_none()) || self.read_ip_forwarding();
+        let links: BTreeSet<LinkId> =
+            wanted.clone().filter(|one| one.holder.is_some()).map(|one| one.link).collect();
+        // Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
+        let has_ip_forwarding = links.into_iter().all(|link| self.read_ip_forwarding(link).unwrap_or(true));
         if wanted.clone().ne(&self.installed) || has_ip_forwarding != self.has_ip_forwarding {
             let wanted: Vec<_> = wanted.cloned().collect();
             self.transact(&self.table.replace(&wanted, has_ip_forwarding, !self.installed.is_empty()))?;
@@ -235,11 +240,14 @@ impl Writer {
         Ok(())
     }
 
-    /// Kubernetes needs IP forwarding, so it counts as enabled if the setting cannot be read.
-    fn read_ip_forwarding(&self) -> bool {
-        let family = if self.table.is_ipv4 { "ipv4" } else { "ipv6" };
-        let setting = std::fs::read_to_string(format!("/proc/sys/net/{family}/conf/all/forwarding"));
-        !setting.is_ok_and(|value| value.trim() == "0")
+    /// Whether the kernel routes the packets that arrive on a link. For IPv6, the link's own setting does not decide that.
+    fn read_ip_forwarding(&self, link: LinkId) -> io::Result<bool> {
+        let path = if self.table.is_ipv4 {
+            format!("/proc/sys/net/ipv4/conf/{}/forwarding", index_to_name(&self.socket, link)?)
+        } else {
+            "/proc/sys/net/ipv6/conf/all/forwarding".to_owned()
+        };
+        Ok(std::fs::read_to_string(path)?.trim() != "0")
     }
 
     /// The kernel processes a transaction within the system call, and replies only with errors.

@@ -206,7 +206,9 @@ async fn a_switch_that_filters_source_addresses_causes_a_reset_and_a_warning_in_
 
 #[rstest]
 #[case::no_route_to_the_client("ip -4 route del default; ip -6 route del default")]
-#[case::no_ip_forwarding("cd /proc/sys/net; echo 0 >ipv4/ip_forward; echo 0 >ipv6/conf/all/forwarding")]
+#[case::no_ip_forwarding(
+    "cd /proc/sys/net; echo 0 >ipv4/conf/eth0/forwarding; echo 0 >ipv6/conf/all/forwarding"
+)]
 #[tokio::test]
 #[ignore = "needs root and network tools"]
 async fn only_the_connections_of_a_previous_holder_that_cannot_route_are_reset(#[case] fault: &str) {
