@@ -40,8 +40,8 @@ pub struct Shortage {
 pub struct Hints {
     /// Values that were chosen for this request before. They are chosen again where they still apply, even though they are held.
     pub preferred: Vec<Value>,
-    /// The held values of this Service's rejected update. They have leaked if the rejection did not reach the API server, so they
-    /// are chosen after the free values, but before the avoided ones.
+    /// Values outside the pools that are held for this Service's rejected update. They have leaked if the rejection did not reach
+    /// the API server, so they are chosen after the free values, but before the avoided ones.
     pub rolled_back: Vec<Value>,
     /// Values that look free but that a slow request may hold. They are chosen last, after the lower band.
     pub avoided: Vec<Value>,
@@ -254,9 +254,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 .or_else(|| {
                     let mut attempts = skipped.iter();
                     attempts.find_map(|skip| {
-                        self.unused(wanted, id, skip)
-                            .or_else(|| self.expired(wanted, id, skip))
-                            .or_else(|| self.first_suitable(rolled_back, wanted, |of| of == Some(id)))
+                        self.unused(wanted, id, skip).or_else(|| self.expired(wanted, id, skip))
                     })
                 })
                 .or_else(|| self.previous(wanted, id, Fit::Unrelated));

@@ -164,8 +164,12 @@ impl Attempt {
         rolled_back.retain(|value| !hints.leaked.contains(value));
         let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
         let retried = retried_values(&change.key, &overtaken, claims, known, at);
-        hints.preferred = [change.withdrawn.values.clone(), job.inherited(&earlier, at), retried].concat();
-        hints.rolled_back = rolled_back;
+        // With new values for each attempt, an update that keeps conflicting would fill its pool.
+        let (in_pools, outside_pools) =
+            rolled_back.into_iter().partition(|value| known.pool_state().pool_of(*value).is_some());
+        hints.preferred =
+            [change.withdrawn.values.clone(), job.inherited(&earlier, at), in_pools, retried].concat();
+        hints.rolled_back = outside_pools;
         hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
         let namespace =

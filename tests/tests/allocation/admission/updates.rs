@@ -30,7 +30,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("twins", json!({"nodePorts": [span(31600, 31601)]})),
         ("loop", json!({"nodePorts": [span(31700, 31703)], "fallback": "Allowed"})),
         ("allowed", json!({"nodePorts": [span(31900, 31901)], "fallback": "Allowed"})),
-        ("lost", json!({"nodePorts": [span(32000, 32001)]})),
+        ("reused", json!({"nodePorts": [span(32000, 32001)]})),
         ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
@@ -39,14 +39,8 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
     let scenarios: [(&str, LocalBoxFuture<'_, ()>); 11] = [
-        (
-            "lost",
-            a_lost_rejection_does_not_fail_the_update(&cluster, &others, "lost", "member").boxed_local(),
-        ),
-        (
-            "default",
-            a_lost_rejection_does_not_fail_the_update(&cluster, &others, "default", "outsider").boxed_local(),
-        ),
+        ("default", a_lost_rejection_fails_no_update_outside_the_pools(&cluster, &others).boxed_local()),
+        ("reused", an_overtaken_update_takes_no_second_port_of_its_pool(&cluster, &others).boxed_local()),
         ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
         ("allowed", an_update_gets_a_port_of_its_denied_attempts(&cluster).boxed_local()),
         ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
@@ -130,14 +124,23 @@ async fn an_overtaken_update_gets_the_last_port(cluster: &Cluster, others: &Othe
     assert_eq!((port_of(&updated.json()["spec"]), updated.warnings().len()), (31800, 0), "{updated:?}");
 }
 
+async fn an_overtaken_update_takes_no_second_port_of_its_pool(cluster: &Cluster, others: &OtherWebhooks) {
+    let (namespace, name) = ("reused", "repeated");
+    cluster.create(namespace, name, &json!({})).await;
+    let overtake = async {
+        annotate_after_validation(cluster, namespace, name).await;
+        port_of(&others.held_review(name)["request"]["object"]["spec"])
+    };
+    let update = held(LATER, &json!({"type": "NodePort"}));
+    let (updated, first_port) =
+        others.holding(name, patch(cluster, namespace, name, &update), overtake).await;
+    assert_eq!(port_of(&updated.json()["spec"]), first_port);
+}
+
 /// A replica can record a rejection in the Lease and die before it responds. The server then leaks the port.
 /// Here, the test receives that response in place of the server.
-async fn a_lost_rejection_does_not_fail_the_update(
-    cluster: &Cluster,
-    others: &OtherWebhooks,
-    namespace: &str,
-    name: &str,
-) {
+async fn a_lost_rejection_fails_no_update_outside_the_pools(cluster: &Cluster, others: &OtherWebhooks) {
+    let (namespace, name) = ("default", "outsider");
     cluster.create(namespace, name, &json!({})).await;
     let lose_rejection = async {
         annotate_after_validation(cluster, namespace, name).await;

@@ -185,7 +185,7 @@ impl Run<'_> {
     }
 
     /// A documented limit: if a replica dies while it rejects an update, the values leak although the Lease calls them free.
-    /// A Service may get such a value only if it is entitled to it, or the pool has no other.
+    /// Only in a pool may the webhook choose such a value again.
     fn met_lost_rejection(&self, request: &Record<'_>) -> bool {
         let pool = &request.script.pool;
         let interrupted = self
@@ -193,14 +193,7 @@ impl Run<'_> {
             .iter()
             .filter(|other| other.time.start <= request.time.end && self.met_outage(other));
         let mut leaked = interrupted.flat_map(Record::lost_attempts).flat_map(|attempt| &attempt.allocated);
-        let was_own =
-            |value| self.records.iter().any(|own| own.is_for(request.sequence) && own.before.contains(value));
-        leaked.any(|value| {
-            let is_entitled = pool.reserved.contains(value) || (!pool.cool_down.is_zero() && was_own(value));
-            request.was_invalid_for(*value)
-                && pool.contains(*value)
-                && (is_entitled || self.is_short(request, value.kind()))
-        })
+        leaked.any(|value| pool.contains(*value) && request.was_invalid_for(*value))
     }
 
     /// A Service whose reserved value is taken is rejected rather than given another.
