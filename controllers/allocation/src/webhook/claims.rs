@@ -18,8 +18,8 @@ const EPOCH: Millis = 20_000;
 /// The size at which an annotation omits older claims. All annotations of an object are limited to 256 KiB.
 const MAX_BYTES: usize = 16 * 1024;
 /// An update that a quota or another webhook denies looks like a leak if another write follows. After a real conflict, the
-/// repetition succeeds. So this many overtaken updates of one Service in a row count as denied.
-pub(super) const MAX_OVERTAKEN: usize = 2;
+/// repetition rarely conflicts more than once. So this many overtaken updates of one Service in a row count as denied.
+pub(super) const MAX_OVERTAKEN: usize = 3;
 const PREFIX: &str = "claims.service-control-plane.io/";
 
 /// Claims by Service. Only the claims of one Service affect each other.

@@ -1,9 +1,9 @@
 //! Someone else's admission webhooks: a mutating one on each side of ours, and a validating one.
 //!
 //! Each does what the Service's annotation of its name says: `{"patch": [...]}`, `{"hold": true}` or `{"deny": true}`.
-//! `hold` applies to creates, and `holdUpdate` to the first attempt of one update.
+//! `hold` applies to creates. `{"holdUpdate": 2}` holds the first two attempts to update the Service.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,8 +19,8 @@ pub(super) const VALIDATING: &str = "check-policy";
 pub(super) struct OtherWebhooks {
     /// The admission requests that are being held, by the name of their Service.
     held: Arc<Mutex<BTreeMap<String, Value>>>,
-    /// The Services that have had an update held.
-    updated: Arc<Mutex<BTreeSet<String>>>,
+    /// How many attempts with the order `holdUpdate` each Service has made.
+    attempts: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl OtherWebhooks {
@@ -41,12 +41,15 @@ impl OtherWebhooks {
         request: impl Future<Output = Answer>,
         meanwhile: impl Future<Output = T>,
     ) -> impl Future<Output = (Answer, T)> {
-        Box::pin(futures::future::join(request, async move {
-            eventually("the held request", async || self.held.lock().contains_key(name).then_some(())).await;
-            let outcome = meanwhile.await;
-            self.release(name);
-            outcome
-        }))
+        Box::pin(futures::future::join(request, self.while_held(name, meanwhile)))
+    }
+
+    /// Waits until a request for the Service `name` is held, runs `meanwhile`, and releases the request.
+    pub(super) async fn while_held<T>(&self, name: &str, meanwhile: impl Future<Output = T>) -> T {
+        eventually("the held request", async || self.held.lock().contains_key(name).then_some(())).await;
+        let outcome = meanwhile.await;
+        self.release(name);
+        outcome
     }
 
     /// Releases the Service `name` while `request` waits for its outcome, later than the webhook waits for its watches.
@@ -67,12 +70,17 @@ impl OtherWebhooks {
         self.held.lock().remove(name);
     }
 
+    fn count_attempt(&self, name: &str) -> u64 {
+        *self.attempts.lock().entry(name.to_owned()).and_modify(|count| *count += 1).or_insert(1)
+    }
+
     async fn review(self, webhook: &'static str, request: Value) -> Value {
         let metadata = &request["object"]["metadata"];
         let orders: Value =
             serde_json::from_str(metadata["annotations"][webhook].as_str().unwrap_or("{}")).unwrap();
         let name = metadata["name"].as_str().unwrap_or_default();
-        let holds_update = orders["holdUpdate"] == true && self.updated.lock().insert(name.to_owned());
+        let holds_update =
+            orders["holdUpdate"].as_u64().is_some_and(|limit| self.count_attempt(name) <= limit);
         if holds_update || (orders["hold"] == true && request["operation"] == "CREATE") {
             self.held.lock().insert(name.to_owned(), request.clone());
             while self.held.lock().contains_key(name) {

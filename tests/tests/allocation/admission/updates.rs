@@ -31,6 +31,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("loop", json!({"nodePorts": [span(31700, 31703)], "fallback": "Allowed"})),
         ("allowed", json!({"nodePorts": [span(31900, 31901)], "fallback": "Allowed"})),
         ("reused", json!({"nodePorts": [span(32000, 32001)]})),
+        ("leaks", json!({"nodePorts": [span(32100, 32103)]})),
         ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
@@ -38,7 +39,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     cluster.synced().await;
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
-    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 11] = [
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 12] = [
         ("default", a_lost_rejection_fails_no_update_outside_the_pools(&cluster, &others).boxed_local()),
         ("reused", an_overtaken_update_takes_no_second_port_of_its_pool(&cluster, &others).boxed_local()),
         ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
@@ -46,6 +47,7 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("undone", an_overtaken_update_gets_the_last_port(&cluster, &others).boxed_local()),
         ("reserved", a_conflict_spares_a_reserved_port_or_is_explained(&cluster, &others).boxed_local()),
         ("leak", a_leaked_port_is_skipped(&cluster, &others).boxed_local()),
+        ("leaks", two_leaks_in_a_row_are_skipped(&cluster, &others).boxed_local()),
         ("cool", a_leaked_previous_port_is_skipped(&cluster, &others).boxed_local()),
         (
             "invalid",
@@ -79,7 +81,7 @@ async fn patch(cluster: &Cluster, namespace: &str, name: &str, body: &Value) -> 
 
 /// A patch of the spec whose first attempt `webhook` holds.
 fn held(webhook: &str, spec: &Value) -> Value {
-    instructing(json!({"spec": spec}), webhook, &json!({"holdUpdate": true}))
+    instructing(json!({"spec": spec}), webhook, &json!({"holdUpdate": 1}))
 }
 
 /// Changes a Service to NodePort, and annotates it while `webhook` holds that request.
@@ -97,7 +99,7 @@ async fn conflicting_update(
 async fn annotate_after_validation(cluster: &Cluster, namespace: &str, name: &str) {
     // Validating webhooks run concurrently. Ours would see a write that came before its timeout, and prevent the leak.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let annotation = json!({"metadata": {"annotations": {"owner": "another client"}}});
+    let annotation = json!({"metadata": {"annotations": {"written": jiff::Timestamp::now().to_string()}}});
     let annotated = patch(cluster, namespace, name, &annotation).await;
     assert_eq!(annotated.code, 200, "{}", annotated.json());
 }
@@ -165,7 +167,7 @@ async fn deny_between_other_writes(cluster: &Cluster, namespace: &str) {
     }
 }
 
-/// One request takes all ports. Once a Service has one of the two denied ports, the other can look like a single leak again.
+/// One request takes all ports. Once a Service has one of the denied ports, the others can look like leaks again.
 async fn denials_do_not_fill_the_pool(cluster: &Cluster) {
     deny_between_other_writes(cluster, "loop").await;
     let spec = cluster.create("loop", "other", &balancer(4)).await;
@@ -190,6 +192,24 @@ async fn a_leaked_port_is_skipped(cluster: &Cluster, others: &OtherWebhooks) {
     }
     assert_eq!(ports.range(31200..=31203).count(), 3, "{ports:?}");
     falls_back_from_a_leak(cluster, "fourth").await;
+}
+
+/// Two of the pool's four ports leak, and the other two remain usable.
+async fn two_leaks_in_a_row_are_skipped(cluster: &Cluster, others: &OtherWebhooks) {
+    let (namespace, name) = ("leaks", "unlucky");
+    cluster.create(namespace, name, &json!({})).await;
+    let update = instructing(json!({"spec": {"type": "NodePort"}}), VALIDATING, &json!({"holdUpdate": 2}));
+    let succeed = async {
+        let updated = patch(cluster, namespace, name, &update).await;
+        assert_eq!(updated.code, 200, "{}", updated.json());
+    };
+    let overtake = async {
+        for _ in 0..2 {
+            others.while_held(name, annotate_after_validation(cluster, namespace, name)).await;
+        }
+    };
+    tokio::join!(succeed, overtake);
+    cluster.create(namespace, "other", &node_port(0)).await;
 }
 
 async fn falls_back_from_a_leak(cluster: &Cluster, name: &str) {
