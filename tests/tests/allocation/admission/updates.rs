@@ -205,7 +205,7 @@ async fn two_leaks_in_a_row_are_skipped(cluster: &Cluster, others: &OtherWebhook
     };
     let overtake = async {
         for _ in 0..2 {
-            others.while_held(name, annotate_after_validation(cluster, namespace, name)).await;
+            Box::pin(others.while_held(name, annotate_after_validation(cluster, namespace, name))).await;
         }
     };
     tokio::join!(succeed, overtake);
