@@ -237,7 +237,7 @@ impl Attempt {
             return true;
         }
         let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
-        if self.hints.leaked.iter().any(|value| !leaked.contains(value)) {
+        if self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err()) {
             return true;
         }
         let (key, pools) = (&job.change.key, known.pool_state());

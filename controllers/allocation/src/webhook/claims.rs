@@ -22,25 +22,42 @@ const MAX_BYTES: usize = 16 * 1024;
 pub(super) const MAX_OVERTAKEN: usize = 3;
 const PREFIX: &str = "claims.service-control-plane.io/";
 
-/// Claims by Service. Only the claims of one Service affect each other.
+/// Claims by Service and then by base. A Service whose updates keep being denied can have thousands of claims, but only those with
+/// the same base replace or cancel each other.
 #[derive(Debug, Default)]
-struct ByService(HashMap<ServiceKey, Vec<Claim>>);
+struct ByService(HashMap<ServiceKey, BTreeMap<Option<u64>, Vec<Claim>>>);
 
 impl ByService {
-    fn of(&self, service: &ServiceKey) -> &[Claim] {
-        self.0.get(service).map_or(&[], Vec::as_slice)
+    fn of(&self, service: &ServiceKey) -> impl Iterator<Item = &Claim> {
+        self.0.get(service).into_iter().flat_map(BTreeMap::values).flatten()
     }
 
-    fn of_mut(&mut self, service: &ServiceKey) -> &mut Vec<Claim> {
-        self.0.entry(service.clone()).or_default()
+    fn of_mut(&mut self, service: &ServiceKey) -> impl Iterator<Item = &mut Claim> {
+        self.0.get_mut(service).into_iter().flat_map(BTreeMap::values_mut).flatten()
+    }
+
+    /// The claims with the same Service and base as this one.
+    fn related_to(&self, claim: &Claim) -> &[Claim] {
+        self.0.get(&claim.service).and_then(|by_base| by_base.get(&claim.base)).map_or(&[], Vec::as_slice)
+    }
+
+    fn contains(&self, claim: &Claim) -> bool {
+        self.related_to(claim).contains(claim)
     }
 
     fn push(&mut self, claim: Claim) {
-        self.of_mut(&claim.service).push(claim);
+        self.0.entry(claim.service.clone()).or_default().entry(claim.base).or_default().push(claim);
+    }
+
+    fn remove(&mut self, claim: &Claim) {
+        if let Some(related) = self.0.get_mut(&claim.service).and_then(|by_base| by_base.get_mut(&claim.base))
+        {
+            related.retain(|other| other != claim);
+        }
     }
 
     fn iter(&self) -> impl Iterator<Item = &Claim> {
-        self.0.values().flatten()
+        self.0.values().flat_map(BTreeMap::values).flatten()
     }
 }
 
@@ -65,7 +82,7 @@ impl Claims {
     }
 
     pub(super) fn withdraw(&mut self, claim: &Claim) {
-        self.own.of_mut(&claim.service).retain(|own| own != claim);
+        self.own.remove(claim);
     }
 
     /// Gives up values that a reinvocation no longer chose.
@@ -86,31 +103,33 @@ impl Claims {
             }
         }
         // Every replica that has seen a conflict publishes it. Another replica may still withdraw a current claim.
+        let mut conflicts = BTreeMap::new();
         for claim in self.effective(known, now).filter(|claim| claim.leaked(known, now).next().is_some()) {
-            let own = kept.of_mut(&claim.service);
-            if own.contains(claim) || !claim.is_current(now) {
-                let is_same_leak =
-                    |own: &Claim| own.outcome == Outcome::Conflicted && own.values == claim.values;
-                own.retain(|own| own != claim && !(is_same_leak(own) && own.at <= claim.at));
-                if !own.iter().any(is_same_leak) {
-                    own.push(Claim { outcome: Outcome::Conflicted, ..claim.clone() });
+            if kept.contains(claim) || !claim.is_current(now) {
+                kept.remove(claim);
+                let newest = conflicts.entry((&claim.service, &claim.values)).or_insert(claim);
+                if newest.at <= claim.at {
+                    *newest = claim;
                 }
             }
+        }
+        for claim in conflicts.into_values() {
+            kept.push(Claim { outcome: Outcome::Conflicted, ..claim.clone() });
         }
         self.own = kept;
     }
 
     fn overrides_another(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
-        let mut others = self.others.of(&claim.service).iter();
+        let mut others = self.others.related_to(claim).iter();
         others.any(|other| (claim.replaces(other) || claim.cancels(other)) && other.matters(known, now))
     }
 
     fn is_replaced(&self, claim: &Claim) -> bool {
-        self.of(&claim.service).any(|later| later.replaces(claim))
+        self.related_to(claim).any(|later| later.replaces(claim))
     }
 
     fn is_cancelled(&self, claim: &Claim) -> bool {
-        claim.is_valid_update() && self.of(&claim.service).any(|rejection| rejection.cancels(claim))
+        claim.is_valid_update() && self.related_to(claim).any(|rejection| rejection.cancels(claim))
     }
 
     /// All known claims, including those that have ended.
@@ -120,8 +139,14 @@ impl Claims {
 
     /// Those of one Service. A Service whose name is yet to be generated has none.
     pub(super) fn of(&self, service: &ServiceKey) -> impl Iterator<Item = &Claim> {
-        let claims = self.own.of(service).iter().chain(self.others.of(service));
+        let claims = self.own.of(service).chain(self.others.of(service));
         claims.take_while(move |claim| claim.is_for(service))
+    }
+
+    /// Those that can replace or cancel this claim.
+    fn related_to(&self, claim: &Claim) -> impl Iterator<Item = &Claim> {
+        let claims = self.own.related_to(claim).iter().chain(self.others.related_to(claim));
+        claims.take_while(|other| other.is_for(&claim.service))
     }
 
     /// Whether a claim matters, and has been neither replaced nor cancelled.
@@ -152,22 +177,20 @@ impl Claims {
 
     /// The values that the API server may have leaked, in ascending order.
     pub(super) fn leaked(&self, known: &Known, now: Millis) -> Vec<Value> {
+        let mut overtaken_counts: HashMap<ServiceKey, usize> = HashMap::default();
+        let mut was_denied = |claim: &Claim| {
+            let count = || self.overtaken(&claim.service, known, now).len();
+            claim.base.is_some_and(|base| known.releases.kept_values_since(&claim.service, base))
+                && *overtaken_counts.entry(claim.service.clone()).or_insert_with(count) >= MAX_OVERTAKEN
+        };
         let mut leaked = BTreeSet::new();
         for claim in self.all().filter(|claim| claim.is_valid_update()) {
             let values: Vec<Value> = claim.leaked(known, now).collect();
-            if !values.is_empty()
-                && self.is_effective(claim, known, now)
-                && !self.was_denied(claim, known, now)
-            {
+            if !values.is_empty() && self.is_effective(claim, known, now) && !was_denied(claim) {
                 leaked.extend(values);
             }
         }
         leaked.into_iter().collect()
-    }
-
-    fn was_denied(&self, claim: &Claim, known: &Known, now: Millis) -> bool {
-        claim.base.is_some_and(|base| known.releases.kept_values_since(&claim.service, base))
-            && self.overtaken(&claim.service, known, now).len() >= MAX_OVERTAKEN
     }
 
     /// The claims of the requests for this Service that may still be stored.
@@ -247,11 +270,11 @@ impl Claims {
                 continue;
             }
             for claim in text.lines().filter_map(Claim::parse) {
-                if is_obsolete && !self.own.of(&claim.service).contains(&claim) {
+                if is_obsolete && !self.own.contains(&claim) {
                     self.own.push(claim.clone());
                 }
                 // Every replica repeats the conflicts that it knows of.
-                if claim.outcome != Outcome::Conflicted || !self.others.of(&claim.service).contains(&claim) {
+                if claim.outcome != Outcome::Conflicted || !self.others.contains(&claim) {
                     self.others.push(claim);
                 }
             }
@@ -438,6 +461,40 @@ mod tests {
             second.expire(known, NOW + 600_000);
             assert_eq!(second.own.iter().next(), None);
         });
+    }
+
+    /// Outside the pools, each retry of a denied update claims a new port, and that claim is kept for ten minutes.
+    #[test]
+    fn thousands_of_denied_updates_are_not_leaks_and_hide_no_leak_of_another_service() {
+        let mut claims = Claims::new(1);
+        let service = ServiceKey::new("shop", "api");
+        claims.add(Claim { service, base: Some(3), outcome: Outcome::Conflicted, ..update(&[PORT]) });
+        ledger().with(|known| {
+            store(known, 99, 30000);
+            for attempt in 100..2600 {
+                store(known, attempt.into(), 30000);
+                claims.add(Claim { base: Some(attempt.into()), ..update(&[Value::Port(30000 + attempt)]) });
+            }
+            store(known, 2600, 30000);
+            claims.expire(known, EXPIRED);
+            assert_eq!(claims.overtaken(&ServiceKey::new("shop", "web"), known, EXPIRED).len(), 2500);
+            assert_eq!(claims.leaked(known, EXPIRED), [PORT]);
+        });
+    }
+
+    #[test]
+    fn only_the_newest_conflict_over_the_same_values_is_kept() {
+        let newest = Claim { at: NOW + 1, base: Some(8), ..update(&[PORT]) };
+        let mut second = reading(update(&[PORT]), NOW);
+        second.add(newest.clone());
+        ledger().with(|known| {
+            for version in 7..=9 {
+                store(known, version, 30000);
+            }
+            second.expire(known, EXPIRED);
+        });
+        let kept: Vec<&Claim> = second.own.iter().collect();
+        assert_eq!(kept, [&Claim { outcome: Outcome::Conflicted, ..newest }]);
     }
 
     #[test]
