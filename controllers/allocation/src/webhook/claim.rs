@@ -149,6 +149,14 @@ impl Claim {
         })
     }
 
+    /// Whether this is the claim of an address for an update that is recent enough to be stored, and is not known to have failed.
+    pub(super) fn may_hold_address_of_update(&self, now: Millis) -> bool {
+        self.base.is_some()
+            && self.outcome == Outcome::Unknown
+            && self.age(now) < LONGEST_WRITE
+            && self.values.iter().any(|value| matches!(value, Value::Address(_)))
+    }
+
     /// Whether the claim has expired although its request may still be in flight.
     pub(super) fn is_overdue(&self, known: &Known, now: Millis) -> bool {
         // The end of a claim that is older than the last list may have been missed.

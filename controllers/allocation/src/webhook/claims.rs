@@ -3,20 +3,18 @@
 //! Each replica lists its claims in its own annotation of one Lease. The response to its patch shows the other replicas'
 //! claims as of that write, so of two replicas that claim one value, the second finds out before it responds.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::HashMap;
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value;
 
+use super::annotation;
 use super::claim::{Claim, LONGEST_WRITE, Millis, Outcome};
 use crate::ledger::{Known, RELEASE_DELAY};
 
 /// A replica starts a new annotation this often, so that old ones can be removed without racing their writers.
 const EPOCH: Millis = 20_000;
-/// The size at which an annotation omits older claims. All annotations of an object are limited to 256 KiB.
-const MAX_BYTES: usize = 16 * 1024;
 /// An update that a quota or another webhook denies looks like a leak if another write follows. After a real conflict, the
 /// repetition rarely conflicts more than once. So this many overtaken updates of one Service in a row count as denied.
 pub(super) const MAX_OVERTAKEN: usize = 3;
@@ -65,7 +63,7 @@ impl ByService {
 #[derive(Debug)]
 pub(super) struct Claims {
     replica: String,
-    /// Those that this replica publishes. If they do not all fit, the oldest are omitted.
+    /// Those that this replica publishes. Its annotation may omit some of them.
     own: ByService,
     others: ByService,
     obsolete: Vec<String>,
@@ -238,15 +236,7 @@ impl Claims {
 
     /// The annotations to merge into the Lease; `None` removes one.
     pub(super) fn encode(&self, now: Millis) -> BTreeMap<String, Option<String>> {
-        let mut text = String::new();
-        let mut own: Vec<&Claim> = self.own.iter().collect();
-        own.sort_by_key(|claim| (Reverse(claim.at), &claim.values));
-        for claim in own {
-            if text.len() >= MAX_BYTES {
-                break;
-            }
-            text.extend([&claim.to_string(), "\n"]);
-        }
+        let text = annotation::text(self.own.iter(), now);
         let own = (format!("{PREFIX}{}-{}", self.replica, now / EPOCH), Some(text));
         self.obsolete.iter().map(|key| (key.clone(), None)).chain([own]).collect()
     }
@@ -286,6 +276,7 @@ impl Claims {
 mod tests {
     use std::time::Duration;
 
+    use rstest::rstest;
     use serde_json::json;
     use service_allocators::{NodePortRange, PortSharing};
 
@@ -495,6 +486,78 @@ mod tests {
         });
         let kept: Vec<&Claim> = second.own.iter().collect();
         assert_eq!(kept, [&Claim { outcome: Outcome::Conflicted, ..newest }]);
+    }
+
+    /// Adds more claims than an annotation can hold.
+    fn flood(claims: &mut Claims, claim: impl Fn(u16) -> Claim) {
+        for number in 1..1000 {
+            claims.add(Claim { values: vec![Value::Port(31000 + number)], ..claim(number) });
+        }
+    }
+
+    fn read_by_another_replica(claims: &Claims, now: Millis) -> Claims {
+        let mut reader = Claims::new(2);
+        reader.decode(&lease(claims, now), now);
+        reader
+    }
+
+    #[rstest]
+    #[case::creates(None, Outcome::Unknown)]
+    #[case::denied_updates(Some(3), Outcome::Conflicted)]
+    fn newer_claims_displace_no_address_of_an_update(#[case] base: Option<u64>, #[case] outcome: Outcome) {
+        let (mut claims, now) = (Claims::new(1), NOW + 30_000);
+        let addresses: Vec<Value> =
+            (1..500).map(|host| Value::parse(&format!("fd00::{host}")).unwrap()).collect();
+        for address in &addresses {
+            claims.add(update(&[*address]));
+        }
+        flood(&mut claims, |number| {
+            let service = ServiceKey::new("shop", format!("api-{number}"));
+            Claim { at: now - 1, service, base, outcome, ..create(&[]) }
+        });
+        claims.add(Claim { at: now, service: ServiceKey::new("shop", "new"), ..create(&[PORT]) });
+
+        let reader = read_by_another_replica(&claims, now);
+        let pending = ledger().with(|known| {
+            store(known, 7, 30000);
+            reader.pending(known, now)
+        });
+        assert_eq!(addresses.iter().find(|address| !pending.contains(address)), None);
+        assert!(pending.contains(&PORT), "the addresses displace no new claim either");
+        assert!(reader.all().count() < claims.all().count(), "the other claims are limited");
+    }
+
+    #[test]
+    fn the_denied_updates_of_one_service_do_not_displace_the_leak_of_another() {
+        let (mut claims, now) = (Claims::new(1), NOW + 100_000);
+        let leak = Claim { outcome: Outcome::Conflicted, ..update(&[PORT]) };
+        claims.add(leak.clone());
+        flood(&mut claims, |number| Claim {
+            at: NOW + Millis::from(number),
+            service: ServiceKey::new("shop", "api"),
+            base: Some(number.into()),
+            ..leak.clone()
+        });
+        assert!(read_by_another_replica(&claims, now).all().any(|claim| *claim == leak));
+    }
+
+    #[test]
+    fn current_claims_are_published_before_those_of_any_other_service() {
+        let (mut claims, now) = (Claims::new(1), NOW + 100_000);
+        flood(&mut claims, |number| Claim {
+            service: ServiceKey::new("shop", format!("api-{number}")),
+            outcome: Outcome::Conflicted,
+            ..update(&[])
+        });
+        for port in 30000..30100 {
+            claims.add(Claim {
+                at: now,
+                service: ServiceKey::new("shop", ""),
+                ..create(&[Value::Port(port)])
+            });
+        }
+        let reader = read_by_another_replica(&claims, now);
+        assert_eq!(reader.all().filter(|claim| claim.is_current(now)).count(), 100);
     }
 
     #[test]

@@ -11,6 +11,7 @@
 //! It fills in cluster IPs and node ports before the API server would choose them, and rejects values that a rule forbids.
 //! The API server still makes every allocation. The module `claim` describes where its records cannot be relied on.
 
+mod annotation;
 mod answers;
 mod attempt;
 mod batch;

@@ -1,0 +1,50 @@
+//! The text of a replica's annotation in the Lease, and the claims that it omits if they do not all fit.
+
+use std::cmp::Reverse;
+
+use foldhash::HashMap;
+use service_allocators::ServiceKey;
+
+use super::claim::{Claim, Millis};
+
+/// The size at which an annotation omits further claims. All annotations of an object are limited to 256 KiB.
+const MAX_BYTES: usize = 16 * 1024;
+
+/// Lists claims, one on each line.
+///
+/// A claim that may hold the address of an update does not count towards the limit. Without it, two Services could be stored with
+/// that address, whereas the omission of any other claim can only make a request fail.
+pub(super) fn text<'a>(claims: impl Iterator<Item = &'a Claim>, now: Millis) -> String {
+    let mut claims: Vec<&Claim> = claims.collect();
+    claims.sort_by_key(|claim| (Reverse(claim.at), &claim.values));
+    let (essential, others): (Vec<_>, Vec<_>) =
+        claims.into_iter().partition(|claim| claim.may_hold_address_of_update(now));
+    let (current, expired): (Vec<_>, Vec<_>) = others.into_iter().partition(|claim| claim.is_current(now));
+
+    let mut text = String::new();
+    for claim in current.into_iter().chain(services_in_turn(expired)) {
+        if text.len() >= MAX_BYTES {
+            break;
+        }
+        text.push_str(&line(claim));
+    }
+    text.extend(essential.into_iter().map(line));
+    text
+}
+
+fn line(claim: &Claim) -> String {
+    format!("{claim}\n")
+}
+
+/// Takes the first claim of each Service, then the second, and so on. A Service with many claims then displaces only its own.
+fn services_in_turn(claims: Vec<&Claim>) -> impl Iterator<Item = &Claim> {
+    let mut counts: HashMap<&ServiceKey, usize> = HashMap::default();
+    let mut turns = Vec::new();
+    for claim in claims {
+        let count = counts.entry(&claim.service).or_default();
+        turns.push((*count, claim));
+        *count += 1;
+    }
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, claim)| claim)
+}
