@@ -226,20 +226,20 @@ impl Attempt {
     }
 
     /// Whether the exchange showed a claim that the decision should have taken into account.
-    pub(super) fn is_contested(&self, job: &Job, known: &Known, claims: &Claims) -> bool {
+    ///
+    /// With a time earlier than `now`, this could find a value that the next attempt does not avoid, and so never end.
+    pub(super) fn is_contested(&self, job: &Job, known: &Known, claims: &Claims, now: Millis) -> bool {
         if self.waits || self.decision.chosen.is_empty() {
             return false;
         }
-        // With an earlier time, this could find a value that the next attempt does not avoid, and so never end.
-        let now = Timestamp::now().as_millisecond();
         let is_news = |claim: &Claim| !self.earlier.contains(claim);
-        if job.waits_for(Doubt::Claims) && job.earlier_claims(claims, known, now).iter().any(is_news) {
+        if job.waits_for(Doubt::Claims)
+            && (job.earlier_claims(claims, known, now).iter().any(is_news)
+                || self.assumed_a_false_leak(known, claims))
+        {
             return true;
         }
         let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
-        if self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err()) {
-            return true;
-        }
         let (key, pools) = (&job.change.key, known.pool_state());
         let is_reused =
             |value: &Value| self.hints.preferred.contains(value) || self.hints.rolled_back.contains(value);
@@ -251,6 +251,13 @@ impl Attempt {
                 || (overdue.contains(value) && !self.hints.avoided.contains(value))
                 || (leaked.contains(value) && !self.hints.leaked.contains(value))
         })
+    }
+
+    /// Whether a value that the decision avoided had not leaked after all. A leak that has merely expired since does not count,
+    /// because another one could expire during every attempt.
+    fn assumed_a_false_leak(&self, known: &Known, claims: &Claims) -> bool {
+        let leaked = claims.leaked(known, self.at);
+        self.hints.leaked.iter().any(|value| leaked.binary_search(value).is_err())
     }
 }
 

@@ -107,9 +107,10 @@ impl Batcher {
                 self.claims.lock().withdraw(claim);
             }
             let (may_be_superseded, is_contested) = self.ledger.with(|known| {
+                let now = Timestamp::now().as_millisecond();
                 (
                     job.unchecked_version(known).is_some(),
-                    attempt.is_contested(&job, known, &self.claims.lock()),
+                    attempt.is_contested(&job, known, &self.claims.lock(), now),
                 )
             });
             // A reply fails if the API server has given up.

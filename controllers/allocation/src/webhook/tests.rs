@@ -1,5 +1,7 @@
 //! Admission requests as an API server sends them, and the responses.
 
+use std::time::Duration;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Service;
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 use service_allocators::ServiceKey;
 use service_allocators::pools::Value as PoolValue;
 
+use super::claim::{Claim, Outcome};
 use super::*;
 use crate::ledger::{Wanted, feed};
 use crate::report::metrics::WatchMetrics;
@@ -127,7 +130,7 @@ async fn a_recently_released_port_is_avoided_unless_it_is_the_last() {
             .ledger
             .with(|known| known.releases.record(service_allocators::pools::Value::Port(31000)).services = 1);
         // A leaked port is still allocated.
-        tokio::time::advance(std::time::Duration::from_mins(9)).await;
+        tokio::time::advance(Duration::from_mins(9)).await;
         let after = patched(&new, &ask(&webhook, Stage::Mutate, &question("1", &new, None)));
         assert_eq!(after["spec"]["ports"][0]["nodePort"] == 31000, last == 31000);
     }
@@ -480,4 +483,34 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
     lists.complete.run_until_cancelled(watches).await;
     let cursor = webhook.ledger.with(|known| known.releases.cursor);
     assert_eq!((cursor.services, cursor.addresses), (50, 50));
+}
+
+/// A loop of denied updates leaves many apparent leaks, and one of them could expire during every exchange of claims.
+#[test]
+fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
+    let webhook = webhook(Share::WHOLE, json!({}));
+    let review = question("1", &service("shop", &json!({"type": "NodePort"})), None);
+    let request = Request::read(Stage::Mutate, review.to_string().as_bytes()).unwrap();
+    let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
+    let job = Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1));
+    let late = Job { deadline: job.arrived, ..job.clone() };
+    let now = Timestamp::now().as_millisecond();
+    let leak = Claim::parse(&format!("{} 1 1 shop/deleted 31000 base=1 conflicted", now - 300_000)).unwrap();
+
+    webhook.ledger.with(|known| {
+        known.releases.cursor.services = 2;
+        let mut claims = Claims::new(1);
+        claims.add(leak.clone());
+        let attempt = attempt::attempt(known, &mut claims, Share::WHOLE, [&job]).remove(0);
+        claims.withdraw(attempt.claim.as_ref().unwrap());
+
+        let expired = now + 300_000;
+        assert_eq!(claims.leaked(known, now), leak.values);
+        assert_eq!(claims.leaked(known, expired), []);
+        assert!(!attempt.is_contested(&job, known, &claims, expired));
+
+        claims.add(Claim { outcome: Outcome::Rejected, ..leak });
+        assert!(attempt.is_contested(&job, known, &claims, now));
+        assert!(!attempt.is_contested(&late, known, &claims, now), "a request at its deadline is answered");
+    });
 }
