@@ -104,6 +104,8 @@ pub(super) struct Attempt {
     at: Millis,
     hints: Hints,
     earlier: Vec<Claim>,
+    /// The values that were chosen despite a known claim, such as a reserved one. Another attempt would choose them again.
+    despite_claims: Vec<Value>,
 }
 
 /// Decides jobs from the cache and claims their values in memory. Values in `share` are preferred.
@@ -161,9 +163,11 @@ impl Attempt {
         let overtaken = claims.overtaken(&change.key, known, at);
         let mut rolled_back = claims.rolled_back(&change.key, known, at);
         let is_repeated = !overtaken.is_empty() || !rolled_back.is_empty();
-        rolled_back.retain(|value| !hints.leaked.contains(value));
+        let is_contested = |value: &Value| claims.is_contested(*value, &change.key, known, at);
+        rolled_back.retain(|value| !hints.leaked.contains(value) && !is_contested(value));
         let awaits_rollback = rolled_back.iter().any(|value| known.allocations().contains(*value));
-        let retried = retried_values(&change.key, &overtaken, claims, known, at);
+        let mut retried = retried_values(&change.key, &overtaken, known);
+        retried.retain(|value| !is_contested(value));
         // With new values for each attempt, an update that keeps conflicting would fill its pool.
         let (in_pools, outside_pools) =
             rolled_back.into_iter().partition(|value| known.pool_state().pool_of(*value).is_some());
@@ -216,7 +220,8 @@ impl Attempt {
                 Outcome::Unknown
             },
         });
-        Self { namespace, decision, claim, waits, at, hints, earlier }
+        let despite_claims = decision.chosen.iter().copied().filter(is_contested).collect();
+        Self { namespace, decision, claim, waits, at, hints, earlier, despite_claims }
     }
 
     /// Whether the decision depends on the current claims of the other replicas.
@@ -239,16 +244,19 @@ impl Attempt {
         {
             return true;
         }
+        let is_newly_contested = |value: &Value| {
+            !self.despite_claims.contains(value)
+                && claims.is_contested(*value, &job.change.key, known, self.at)
+        };
+        if self.decision.chosen.iter().any(is_newly_contested) {
+            return true;
+        }
         let (overdue, leaked) = (claims.overdue(known, now), claims.leaked(known, now));
-        let (key, pools) = (&job.change.key, known.pool_state());
         let is_reused =
             |value: &Value| self.hints.preferred.contains(value) || self.hints.rolled_back.contains(value);
         let mut drawn = self.decision.chosen.iter().filter(|value| !is_reused(value));
         drawn.any(|value| {
-            let is_entitled =
-                pools.reserved_for(*value) == Some(key) || pools.last_owner(*value) == Some(key);
-            (!is_entitled && claims.is_contested(*value, key, known, self.at))
-                || (overdue.contains(value) && !self.hints.avoided.contains(value))
+            (overdue.contains(value) && !self.hints.avoided.contains(value))
                 || (leaked.contains(value) && !self.hints.leaked.contains(value))
         })
     }
@@ -262,22 +270,15 @@ impl Attempt {
 }
 
 /// The values to choose again for a Service whose updates keep being denied. With new ones each time, its claims would fill a pool.
-fn retried_values(
-    service: &ServiceKey,
-    overtaken: &BTreeMap<u64, Vec<Value>>,
-    claims: &Claims,
-    known: &Known,
-    now: Millis,
-) -> Vec<Value> {
+fn retried_values(service: &ServiceKey, overtaken: &BTreeMap<u64, Vec<Value>>, known: &Known) -> Vec<Value> {
     if overtaken.len() < MAX_OVERTAKEN {
         return Vec::new();
     }
     let pools = known.pool_state();
-    let rivals = claims.all().filter(|claim| !claim.is_for(service));
-    let held: Vec<Value> = rivals.flat_map(|claim| claim.held(known, now)).collect();
     let mut values: Vec<Value> = overtaken.values().flatten().copied().collect();
-    values.retain(|value| pools.pool_of(*value).is_some() && !held.contains(value));
+    values.retain(|value| pools.pool_of(*value).is_some());
     values.sort_by_key(|value| (pools.last_owner(*value) != Some(service), *value));
+    values.dedup();
     values
 }
 

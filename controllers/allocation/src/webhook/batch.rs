@@ -136,7 +136,7 @@ impl Batcher {
 
     /// Publishes this replica's claims and reads the others'.
     async fn exchange(&mut self, deadline: Instant) {
-        let (error, forbidden) = match timeout_at(deadline, self.patch()).await {
+        let (error, code) = match timeout_at(deadline, self.publish()).await {
             Ok(Ok(Stored(lease))) => {
                 self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
                 if std::mem::take(&mut self.isolated) {
@@ -146,22 +146,36 @@ impl Batcher {
             }
             Ok(Err(error)) => (
                 with_causes(&request_error_of(&error)),
-                matches!(error, kube::Error::Api(status) if status.code == 403),
+                if let kube::Error::Api(status) = &error { Some(status.code) } else { None },
             ),
-            Err(_) => ("timed out".to_owned(), false),
+            Err(_) => ("timed out".to_owned(), None),
         };
         self.metrics.claim_failed();
         if !std::mem::replace(&mut self.isolated, true) {
-            let advice = if forbidden {
-                "the webhook needs create and patch on it"
-            } else {
-                "check that the API server is healthy and that the FlowSchema service-webhook exists"
+            let advice = match code {
+                Some(403) => "the webhook needs create and patch on it",
+                Some(422) => "if it is full, stop the clients that keep retrying denied updates of Services",
+                _ => "check that the API server is healthy and that the FlowSchema service-webhook exists",
             };
             tracing::warn!(
                 lease = self.lease,
                 error,
                 "failed to write claims to the Lease, so replicas may choose the same value; {advice}"
             );
+        }
+    }
+
+    /// Patches the Lease, even if it is full of obsolete annotations. A rejected patch does not show which ones to remove.
+    async fn publish(&self) -> kube::Result<Stored<Lease>> {
+        match self.patch().await {
+            Err(kube::Error::Api(status)) if status.code == 422 => {
+                // An empty patch reads the Lease without another permission.
+                let (params, empty) = (PatchParams::apply(MANAGER), Patch::Merge(json!({})));
+                let Stored(lease) = self.leases.patch(&self.lease, &params, &empty).await?;
+                self.claims.lock().decode(lease.annotations(), Timestamp::now().as_millisecond());
+                self.patch().await
+            }
+            result => result,
         }
     }
 

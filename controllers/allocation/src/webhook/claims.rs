@@ -219,7 +219,7 @@ impl Claims {
             .collect()
     }
 
-    /// Whether another replica holds the value for another Service.
+    /// Whether any replica holds the value for another Service.
     pub(super) fn is_contested(
         &self,
         value: Value,
@@ -227,8 +227,7 @@ impl Claims {
         known: &Known,
         now: Millis,
     ) -> bool {
-        self.others
-            .iter()
+        self.all()
             .filter(|claim| claim.values.contains(&value) && !claim.is_for(service))
             .filter(|claim| !self.is_replaced(claim) && !self.is_cancelled(claim))
             .any(|claim| claim.held(known, now).any(|held| held == value))

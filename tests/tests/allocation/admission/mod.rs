@@ -5,6 +5,7 @@ mod cost;
 mod decoding;
 mod differential;
 mod interop;
+mod lease;
 mod load;
 mod other_webhooks;
 mod restore;

@@ -1,0 +1,99 @@
+//! The claims that a replica finds in the Lease. These tests write them in place of a second replica, which fixes the order of events.
+
+use jiff::Timestamp;
+use rstest::rstest;
+
+use super::*;
+
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/service-webhook";
+const WEB: &str = "/api/v1/namespaces/gold/services/web";
+/// The two addresses of the pool.
+const CLAIMED: &str = "10.96.16.4";
+const FREE: &str = "10.96.16.5";
+
+/// Starts one replica, and lets it create the Lease.
+async fn start() -> Cluster {
+    let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
+    cluster
+        .team("gold", json!({"addresses": ["10.96.16.4/31"], "exclusive": true, "coolDownSeconds": 1}))
+        .await;
+    cluster.synced().await;
+    cluster.create("default", "first", &json!({})).await;
+    cluster
+}
+
+async fn annotate(client: &Client, path: &str, key: &str, text: &str) -> Value {
+    succeed(client, "PATCH", path, &json!({"metadata": {"annotations": {key: text}}})).await
+}
+
+/// Claims [`CLAIMED`] for an update of the current version of a Service.
+async fn claim(client: &Client, name: &str, outcome: &str) {
+    let stored = succeed(client, "GET", &format!("{}/{name}", services("gold")), &Value::Null).await;
+    let version = stored["metadata"]["resourceVersion"].as_str().unwrap();
+    let now = Timestamp::now().as_millisecond();
+    let key = format!("claims.service-control-plane.io/{version}-{}", now / 20_000);
+    let line = format!("{now} {version} {version} gold/{name} {CLAIMED} base={version} {outcome}");
+    annotate(client, LEASE, &key, &line).await;
+}
+
+/// Why the webhook prefers an address for a Service.
+enum History {
+    DeniedUpdates,
+    RejectedUpdate,
+    EndedCoolDown,
+}
+
+#[rstest]
+#[case::denied_updates(History::DeniedUpdates)]
+#[case::rejected_update(History::RejectedUpdate)]
+#[case::ended_cool_down(History::EndedCoolDown)]
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn a_service_does_not_get_its_earlier_address_while_another_update_holds_it(#[case] history: History) {
+    let cluster = start().await;
+    let client = &cluster.server.client;
+    let external = json!({"type": "ExternalName", "externalName": "example.test"});
+    cluster.create("gold", "web", &external).await;
+    match history {
+        History::DeniedUpdates => {
+            for attempt in ["1", "2", "3"] {
+                claim(client, "web", "").await;
+                annotate(client, WEB, "attempt", attempt).await;
+            }
+        }
+        History::RejectedUpdate => claim(client, "web", "rejected").await,
+        History::EndedCoolDown => {
+            let requested = json!({"type": "ClusterIP", "clusterIP": CLAIMED, "ports": [{"port": 80}]});
+            succeed(client, "PATCH", WEB, &json!({"spec": requested})).await;
+            cluster.delete("gold", "web").await;
+            cluster.create("gold", "web", &external).await;
+            // Nothing shows when both the cool-down and the claim of that update have ended.
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        }
+    }
+    // With this request the replica reads the claims so far, so that only the next one is new to it.
+    cluster.create("default", "second", &json!({})).await;
+    cluster.create("gold", "slow", &external).await;
+    claim(client, "slow", "").await;
+
+    let updated = succeed(client, "PATCH", WEB, &json!({"spec": {"type": "ClusterIP"}})).await;
+    assert_eq!(address_of(&updated["spec"]), FREE);
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn a_lease_that_is_full_of_obsolete_claims_takes_new_ones() {
+    let cluster = start().await;
+    let client = &cluster.server.client;
+    let obsolete = "claims.service-control-plane.io/dead-1";
+    let mut text = "20000 1 1 gold/old 10.96.16.4 base=1\n".repeat(10_000);
+    text.truncate(256 * 1024 - obsolete.len());
+    succeed(client, "PATCH", LEASE, &json!({"metadata": {"annotations": null}})).await;
+    annotate(client, LEASE, obsolete, &text).await;
+
+    let spec = cluster.create("gold", "web", &json!({})).await;
+
+    let annotations = succeed(client, "GET", LEASE, &Value::Null).await["metadata"]["annotations"].take();
+    assert!(annotations.get(obsolete).is_none(), "the obsolete annotation is removed");
+    assert!(annotations.to_string().contains(&format!("gold/web {}", address_of(&spec))), "{annotations}");
+}
