@@ -8,7 +8,7 @@ use service_allocators::pools::{Kind, Value};
 
 use super::client::Record;
 use super::remains::{Leak, Warning};
-use super::script::{Pool, Sequence, Twist};
+use super::script::{Pool, Sequence, Twist, Verb};
 use super::witness::Values;
 
 /// The manual lets a failed request hold its values for this long.
@@ -211,10 +211,29 @@ impl Run<'_> {
     fn misplacements(&self) -> Vec<String> {
         let is_fault = |record: &&Record<'_>| {
             let may_fall_back = record.sequence.is_member && record.script.pool.allows_fallback;
-            let is_fallback = |value: Value| may_fall_back && self.is_short(record, value.kind());
+            let looks_full = |kind: Kind| {
+                self.demand(record, kind) + self.lost_choices(record, kind) > record.script.pool.size(kind)
+            };
+            let is_fallback = |value: Value| {
+                may_fall_back && record.step.needs(value.kind()) > 0 && looks_full(value.kind())
+            };
             !misplaced(record).into_iter().all(is_fallback) && !self.met_outage(record)
         };
         self.records.iter().filter(is_fault).map(|record| format!("misplaced: {record}")).collect()
+    }
+
+    /// A documented limit: if a replica dies between claiming values for an update and responding, they look leaked. kube-apiserver
+    /// then chooses other values, so this counts those that it gave to the pool's members.
+    fn lost_choices(&self, request: &Record<'_>, kind: Kind) -> usize {
+        let interrupted = self.records.iter().filter(|other| {
+            other.script.namespace == request.script.namespace
+                && other.sequence.is_member
+                && other.step.verb != Verb::Create
+                && other.time.start < request.time.start
+                && !other.has_warning
+                && self.met_outage(other)
+        });
+        interrupted.flat_map(misplaced).filter(|value| value.kind() == kind).count()
     }
 
     fn is_short(&self, record: &Record<'_>, kind: Kind) -> bool {
