@@ -52,7 +52,7 @@ struct Outcome {
 
 impl Simulator {
     fn build() -> Self {
-        require::programs(&["cc", "setarch", "timeout"]);
+        require::programs(&["cc", "setarch", "timeout", "unshare"]);
         let dir = tempfile::tempdir().unwrap();
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/allocation/simulation/deterministic.c");
         let mut cc = Command::new("cc");
@@ -64,7 +64,14 @@ impl Simulator {
     fn run(&self, seed: u64) -> Outcome {
         let mut child = Command::new("timeout");
         // The limit ends a busy loop, in which virtual time stands still.
-        child.args(["300", "setarch", "-R", "env", &format!("{CHILD}={seed}")]);
+        child.arg("300");
+        // The election reads the kernel's boot clock and monotonic clock without libc, and counts the lead of the first as
+        // time in suspend. A preemption between the two reads would add real time. Here the boot clock never leads.
+        child.args(["unshare", "--time", "--monotonic=1000000000", "--kill-child"]);
+        if !rustix::process::geteuid().is_root() {
+            child.arg("--user");
+        }
+        child.args(["setarch", "-R", "env", &format!("{CHILD}={seed}")]);
         child.arg(format!("LD_PRELOAD={}", self.0.path().join("preload.so").display()));
         child.arg(env::current_exe().unwrap());
         let output =
@@ -109,7 +116,7 @@ fn advance_system_clocks() {
 }
 
 #[test]
-#[ignore = "needs Linux, cc and setarch"]
+#[ignore = "needs Linux, cc, setarch and unshare"]
 fn no_seed_breaks_an_invariant() {
     if let Ok(seed) = env::var(CHILD) {
         return simulate(seed.parse().unwrap());
@@ -154,7 +161,7 @@ fn no_seed_breaks_an_invariant() {
 }
 
 #[test]
-#[ignore = "needs Linux, cc and setarch"]
+#[ignore = "needs Linux, cc, setarch and unshare"]
 fn a_seed_replays_exactly() {
     let (simulator, mut traces) = (Simulator::build(), BTreeSet::new());
     for seed in 0..9 {
