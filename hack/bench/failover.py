@@ -148,7 +148,7 @@ class Group:
         raise NotImplementedError
 
     def power_loss(self) -> tuple[float, int]:
-        """The gap in milliseconds, and how many addresses move when the node returns."""
+        """The gap in milliseconds, and how many addresses have moved again by the time the node has returned."""
         self.gather()
         time.sleep(random.random())
         with self.outage():
@@ -274,7 +274,7 @@ def row(group: Group, what: str, result: str) -> None:
 
 def power_losses(group: Group, what: str, trials: int) -> None:
     gaps, moved = zip(*(group.power_loss() for _ in range(trials)), strict=True)
-    row(group, what, f"{min(gaps):.0f}-{max(gaps):.0f} ms; {sum(moved)} addresses moved on return")
+    row(group, what, f"{min(gaps):.0f}-{max(gaps):.0f} ms; {sum(moved)} addresses moved again")
 
 
 def compare(bench: Bench, server: Process, trials: int) -> None:
