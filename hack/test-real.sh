@@ -82,7 +82,7 @@ export GOGC=${GOGC:-400}
 
 # run TARGET... -- ARGUMENT...: only the test binaries get RUSTC_BOOTSTRAP, which --report-time needs, so nothing is rebuilt.
 run() {
-    cargo_test --config "target.'cfg(unix)'.runner = 'env RUSTC_BOOTSTRAP=1 nice -n ${niceness:-0}'" "$@" -Zunstable-options --report-time
+    cargo_test --config "target.'cfg(unix)'.runner = 'env RUSTC_BOOTSTRAP=1'" "$@" -Zunstable-options --report-time
 }
 
 # The name of every integration test binary.
@@ -101,7 +101,7 @@ ignored() {
     # This runs alone, because an overloaded server's requests outlast the webhook's claims.
     control) run --test=allocation -- "${arguments[@]}" admission::control:: ;;
     lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
-    interfaces) niceness=10 run --test={commands,manifests,page} -- "${arguments[@]}" ;;
+    interfaces) run --test={commands,manifests,page} -- "${arguments[@]}" ;;
     remaining)
         mapfile -t targets < <(test_binaries | grep -vxE 'cluster|network|allocation|lab|controllers|commands|manifests|page')
         run --lib "${targets[@]/#/--test=}" -- "${arguments[@]}"
