@@ -32,7 +32,7 @@ components=${components:-$all}
 cd "$(dirname "$0")/.."
 name=service-controllers
 program=service-controller-manager
-image=service-controller-manager:0.4.0
+image=service-controller-manager:0.5.0
 node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 
 kube() { kubectl --context "kind-$name" "$@"; }

@@ -17,7 +17,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=steps.sh
 source hack/steps.sh
 
-release=4416cb0
+release=99dd3d5
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 checks=(advisories minimum-rust macos package tests kustomize-upgrade helm-upgrade)
 
