@@ -1,4 +1,4 @@
-//! What who may look gets to see: all rows, news as it comes, one Service, one object, and why.
+//! The handlers for authorized viewers: all rows, live updates, one Service, one object, and explanations.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -14,7 +14,7 @@ use futures::{Stream, stream};
 use http::{StatusCode, header};
 use k8s_openapi::api::core::v1::Pod;
 use kube::{
-    Api, ResourceExt as _,
+    Api,
     api::{ApiResource, DynamicObject, ListParams},
 };
 use serde::Deserialize;
@@ -28,15 +28,16 @@ use crate::{
     kinds::{self, Kind, SERVICE_LABEL},
     live::Look,
     reconciles::{self, Line},
+    redact,
     refusal::refuse,
     run::Push,
     view,
 };
 
 const JSON: &str = "application/json";
-/// Lines of the log are gathered for so long before a browser gets them.
+/// How long log lines are batched before they are sent.
 const GATHER: Duration = Duration::from_millis(100);
-/// And so many at once.
+/// The size limit of a batch.
 const MOST_LINES: usize = 256;
 
 /// All rows.
@@ -45,7 +46,7 @@ pub(crate) async fn data(State(shared): State<Shared>) -> Response {
     ([(header::CONTENT_TYPE, JSON)], answer).into_response()
 }
 
-/// Which lines are asked for.
+/// The number of the last line that the viewer has.
 #[derive(Debug, Deserialize)]
 pub(crate) struct After {
     #[serde(default)]
@@ -57,7 +58,7 @@ pub(crate) async fn reconciles(State(shared): State<Shared>, Query(asked): Query
     ([(header::CONTENT_TYPE, JSON)], shared.reconciles.since(asked.after)).into_response()
 }
 
-/// News, as it comes: `changes` of rows, `anew` when all have to be read anew, and lines of the log as `reconciles`.
+/// Streams `changes` of rows, log lines as `reconciles`, and `anew` when the viewer must reload all rows.
 pub(crate) async fn events(State(shared): State<Shared>) -> Response {
     let Some(look) = shared.live.look() else {
         return refuse(StatusCode::SERVICE_UNAVAILABLE, "too many viewers: close another tab");
@@ -83,7 +84,7 @@ fn sse(stream: impl Stream<Item = Result<Event, Infallible>> + Send + 'static) -
     Sse::new(stream).keep_alive(KeepAlive::default()).into_response()
 }
 
-/// What one viewer waits for.
+/// The subscriptions of one viewer.
 struct News {
     pushes: Receiver<Push>,
     lines: Receiver<Line>,
@@ -92,10 +93,10 @@ struct News {
 }
 
 impl News {
-    /// The next event; none if what runs has ended.
+    /// The next event, or `None` once the watches have stopped.
     async fn next(&mut self) -> Option<Event> {
         if !std::mem::replace(&mut self.begun, true) {
-            // From here on nothing is missed: what is read after this is made up to date by what follows.
+            // The subscription exists, so a viewer who loads the rows now misses no change.
             return Some(Event::default().event("anew").data("begin"));
         }
         tokio::select! {
@@ -103,7 +104,7 @@ impl News {
                 Ok(Push::Changes(text)) => Some(Event::default().event("changes").data(&*text)),
                 Ok(Push::AllAnew) => Some(Event::default().event("anew").data("too many changes")),
                 Err(RecvError::Lagged(_)) => {
-                    // What still waits is old, too.
+                    // The queued changes are stale too.
                     self.pushes = self.pushes.resubscribe();
                     Some(Event::default().event("anew").data("this browser fell behind"))
                 }
@@ -144,7 +145,7 @@ pub(crate) async fn service(
     }
 }
 
-/// One object as it is.
+/// The visible fields of one object.
 pub(crate) async fn object(
     State(shared): State<Shared>,
     Path((resource, name)): Path<(String, String)>,
@@ -163,9 +164,9 @@ pub(crate) async fn object(
         Api::namespaced_with(client, namespace, &resource)
     };
     match named(&objects, name).await {
-        Ok(Some(mut object)) => {
-            object.managed_fields_mut().clear();
-            Json(view::bare(serde_json::to_value(object).unwrap_or_default())).into_response()
+        Ok(Some(object)) => {
+            let object = serde_json::to_value(object).unwrap_or_default();
+            Json(redact::visible(&resource.plural, object)).into_response()
         }
         Ok(None) => refuse(StatusCode::NOT_FOUND, "object not found"),
         Err(error) => failed(&error),
@@ -183,7 +184,7 @@ async fn named(objects: &Api<DynamicObject>, name: &str) -> Result<Option<Dynami
     }
 }
 
-/// Why an object is as it is, if there is something that can say so.
+/// The explanation of an object, if the UI has an explainer.
 pub(crate) async fn explain(
     State(shared): State<Shared>,
     Path((kind, name)): Path<(String, String)>,
@@ -230,7 +231,7 @@ fn is_name(text: &str) -> bool {
         && !text.starts_with('.')
 }
 
-/// An answer for a request that the API request failed as hoped.
+/// The response for a failed API request.
 fn failed(error: &kube::Error) -> Response {
     match error {
         kube::Error::Api(status) => {

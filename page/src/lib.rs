@@ -20,6 +20,7 @@ mod follow;
 mod kinds;
 mod live;
 mod reconciles;
+mod redact;
 mod refusal;
 mod routes;
 mod run;

@@ -3,12 +3,13 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::kinds::{Endpoint, Slice, key_of};
+use crate::kinds::{Endpoint, Kind, Slice, key_of};
+use crate::redact;
 
 /// A Service and its slices.
 #[derive(Debug, Serialize)]
 pub(crate) struct ServiceView {
-    /// The object, without what only its writers need; none if there is no such Service.
+    /// The visible fields of the Service, if it exists.
     object: Option<Value>,
     slices: Vec<SliceView>,
 }
@@ -47,15 +48,8 @@ struct EndpointView {
 /// Puts the view together; slices come in the order of their names.
 pub(crate) fn service(object: Option<Value>, mut slices: Vec<Slice>) -> ServiceView {
     slices.sort_by_cached_key(|slice| key_of(&slice.metadata));
-    ServiceView { object: object.map(bare), slices: slices.into_iter().map(slice).collect() }
-}
-
-/// An object without its field owners.
-pub(crate) fn bare(mut object: Value) -> Value {
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.remove("managedFields");
-    }
-    object
+    let object = object.map(|object| redact::visible(Kind::Services.name(), object));
+    ServiceView { object, slices: slices.into_iter().map(slice).collect() }
 }
 
 fn slice(slice: Slice) -> SliceView {

@@ -11,8 +11,6 @@ const NAMES = {
   services: "Service", endpointslices: "EndpointSlice", ipaddresses: "IPAddress", servicecidrs: "ServiceCIDR", nodeports: "NodePort",
   nodeportranges: "NodePortRange", servicepools: "ServicePool", loadbalancerpools: "LoadBalancerPool", ipaddresspools: "IPAddressPool", nodes: "Node", pods: "Pod",
 };
-/** Members of a Kubernetes object that say little; they are folded. */
-const FOLDED = new Set(["managedFields", "annotations"]);
 
 let explains = () => false;
 
@@ -58,7 +56,7 @@ class Drawer {
     try {
       const explained = await this.#explanation(kind, path);
       if (this.told !== told) return;
-      this.status.textContent = explained.why ? "" : "Stored object:";
+      this.status.textContent = explained.why ? "" : "Stored object, without annotations:";
       set(this.content, explained.why ? explanation(explained.why, tree) : tree(explained.object));
     } catch (error) {
       if (this.told === told) this.status.textContent = error.message;
@@ -100,9 +98,7 @@ export function tree(value) {
     const members = Object.entries(value);
     if (members.length === 0) return h("span", { class: "muted" }, "empty");
     return h("dl", { class: "tree" }, members.map(([name, member]) => {
-      const inside = tree(member);
-      const folded = FOLDED.has(name) && h("details", null, h("summary", null, "show"), inside);
-      return h("div", { class: typeof member === "object" && member !== null && !isFlat(member) ? "deep" : "flat" }, h("dt", null, name), h("dd", null, folded || inside));
+      return h("div", { class: typeof member === "object" && member !== null && !isFlat(member) ? "deep" : "flat" }, h("dt", null, name), h("dd", null, tree(member)));
     }));
   }
   return h("span", { class: "mono" }, value === null ? "null" : String(value));

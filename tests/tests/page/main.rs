@@ -6,4 +6,5 @@ mod browser;
 mod permissions;
 mod request_path;
 mod routes;
+mod secrets;
 mod viewer;

@@ -1,7 +1,17 @@
 //! The web UI of `run --page` works with the controllers' default role, which kube-apiserver enforces.
 
+use std::process::Command;
+
 use serde_json::json;
-use service_tests::{account::Account, beside::Beside, cluster::service, person::has};
+use service_tests::{
+    account::Account,
+    api_server::{ASSETS, ApiServer, ranges},
+    beside::{Beside, PODS},
+    cluster::service,
+    guide,
+    person::has,
+    require,
+};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 
@@ -23,5 +33,39 @@ async fn a_service_is_shown_and_explained_with_the_default_role() {
         assert_eq!(code, 200, "{path}: {body}");
         has(&body, &[expected]);
     }
+    beside.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs kube-apiserver, kubectl and curl"]
+async fn the_guide_admits_a_viewer_who_cannot_see_the_variables_of_a_pod() {
+    require::programs(&["kubectl", "curl"]);
+    let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
+    let kubeconfig = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&kubeconfig, server.kubeconfig()).unwrap();
+    let beside = Beside::on(server, BINARY, Account::Controllers, &["--page"]).await.unwrap();
+    beside.until_logged(&["serving the web UI"]).await.unwrap();
+    let log = beside.output();
+    let url =
+        log.split_whitespace().find_map(|word| word.strip_prefix("url=")?.strip_suffix("/page/")).unwrap();
+
+    // There is no pod to forward a port to, so the commands use the process's own address.
+    let run = |command: &str| {
+        let command = command.replace("https://127.0.0.1:8443", url);
+        let output =
+            Command::new("sh").args(["-c", &command]).env("KUBECONFIG", kubeconfig.path()).output().unwrap();
+        let printed = if output.status.success() { output.stdout } else { output.stderr };
+        (output.status.success(), String::from_utf8(printed).unwrap())
+    };
+    guide::follow(guide::section(&guide::page("page.md"), "Access control"), run);
+
+    // This role cannot get pods, so the UI lists them, and the items of a list have no kind.
+    let container = json!({"name": "app", "image": "app", "env": [{"name": "PASSWORD", "value": "hunter2"}]});
+    let pod = json!({"metadata": {"name": "web-1"}, "spec": {"containers": [container]}});
+    beside.send("POST", PODS, &pod).await.unwrap();
+    let (_, token) = run("kubectl -n default create token viewer");
+    let path = beside.server.at("/page/object/pods/{namespace}/web-1");
+    let (code, body) = beside.ask_controllers(&path, Some(token.trim())).await.unwrap();
+    assert!(code == 200 && body.contains("web-1") && !body.contains("hunter2"), "{code}: {body}");
     beside.stop().await.unwrap();
 }

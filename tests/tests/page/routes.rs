@@ -38,14 +38,14 @@ fn stranger(target: &Target) -> Client {
 }
 
 /// The events of a page as they come; what was not asked for yet is kept.
-struct Events {
+pub(crate) struct Events {
     body: Incoming,
     text: String,
     kept: Vec<(String, Value)>,
 }
 
 impl Events {
-    async fn follow(client: &Client) -> Self {
+    pub(crate) async fn follow(client: &Client) -> Self {
         let request = Request::builder().uri("/page/events").body(Bytes::new()).unwrap();
         let response = client.open(request).await.unwrap();
         assert_eq!(response.status(), 200);
@@ -53,7 +53,7 @@ impl Events {
     }
 
     /// The data of the first event of a name for which this holds; it is given once.
-    async fn until(&mut self, name: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    pub(crate) async fn until(&mut self, name: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let found = self.kept.iter().position(|(of, data)| of == name && holds(data));
@@ -78,7 +78,7 @@ impl Events {
 }
 
 /// All rows of a page, once those of these kinds are there, and no other kind is still to come: that would begin all anew.
-async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
+pub(crate) async fn rows(client: &Client, events: &mut Events, kinds: &[&str]) -> Value {
     loop {
         let (code, all) = client.get("/page/data").await.unwrap();
         assert_eq!(code, 200, "{all}");

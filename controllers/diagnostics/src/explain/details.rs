@@ -1,5 +1,7 @@
 //! The details of objects that only explanations use, and how they are read.
 
+use std::fmt;
+
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, PodCondition};
 
 use super::report::{Change, EventFacts, SliceFacts, SliceState};
@@ -21,7 +23,29 @@ pub(super) struct PodDetail {
     /// Whether there is a condition Ready at all.
     pub has_ready: bool,
     /// The state of the container that keeps the pod from being ready.
-    pub container: Option<String>,
+    pub container: Option<FailingContainer>,
+}
+
+#[derive(Debug)]
+pub(super) struct FailingContainer {
+    pub state: String,
+    /// The kubelet's own text, which can quote the container's command.
+    pub message: Option<String>,
+}
+
+impl fmt::Display for FailingContainer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.message {
+            Some(message) => write!(f, "{} ({message})", self.state),
+            None => f.write_str(&self.state),
+        }
+    }
+}
+
+impl From<String> for FailingContainer {
+    fn from(state: String) -> Self {
+        Self { state, message: None }
+    }
 }
 
 impl From<PodDetailWire> for PodDetail {
@@ -41,7 +65,7 @@ impl From<PodDetailWire> for PodDetail {
     }
 }
 
-fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<String> {
+fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<FailingContainer> {
     let unready = statuses.iter().filter(|status| !status.ready);
     let states = unready.filter_map(|status| Some((status, status.state.as_ref()?)));
     let failing =
@@ -54,19 +78,21 @@ fn failing_container(statuses: &[ContainerStatus], init: bool) -> Option<String>
     };
     if let Some(waiting) = &state.waiting {
         let last = status.last_state.as_ref().and_then(|last| last.terminated.as_ref());
-        let detail = last.map(exit).or_else(|| waiting.message.clone());
-        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
-        return Some(format!("{} in {container}{detail}", waiting.reason.as_deref().unwrap_or_default()));
+        let state = format!("{} in {container}", waiting.reason.as_deref().unwrap_or_default());
+        return Some(match last {
+            Some(end) => format!("{state} ({})", exit(end)).into(),
+            None => FailingContainer { state, message: waiting.message.clone() },
+        });
     }
     if let Some(end) = &state.terminated {
-        return Some(format!("{container} terminated ({})", exit(end)));
+        return Some(format!("{container} terminated ({})", exit(end)).into());
     }
     let why = if init {
         "has not finished"
     } else {
         "is running but has not passed its readiness or startup probe"
     };
-    state.running.as_ref().map(|_| format!("{container} {why}"))
+    state.running.as_ref().map(|_| format!("{container} {why}").into())
 }
 
 /// A slice that none of our controllers manages.

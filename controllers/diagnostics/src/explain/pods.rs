@@ -215,7 +215,7 @@ fn condition(detail: Option<&PodDetail>) -> String {
     let lost = named("Ready").filter(|condition| condition.status == "Unknown");
     let first = ["PodScheduled", "Initialized", "ContainersReady", "Ready"].into_iter().find_map(named);
     if let (None, Some(container)) = (lost, &detail.container) {
-        return container.clone();
+        return container.to_string();
     }
     let Some(condition) = lost.or(first) else {
         return if detail.has_ready { "condition Ready is not True" } else { "no Ready condition" }

@@ -47,7 +47,9 @@ impl Explains {
             } else {
                 handle.block_on(load::from_server(&client, subject))?
             };
-            found(&input.finish(question.now), &question)
+            let mut snapshot = input.finish(question.now);
+            snapshot.omit_kubelet_messages();
+            found(&snapshot, &question)
         });
         match explaining.await {
             Ok(explained) => explained.map_err(|error| refused(&error)),

@@ -165,6 +165,21 @@ impl Snapshot {
         Ok(())
     }
 
+    /// Keeps only the reasons of pods' Events and container states, for a reader who may not see pod specs. The kubelet's
+    /// messages quote the commands of containers, probes and hooks, and their output. Call it once all objects are added.
+    pub fn omit_kubelet_messages(&mut self) {
+        for container in self.pods.values_mut().filter_map(|pod| pod.container.as_mut()) {
+            container.message = None;
+        }
+        let explains_pods =
+            matches!(self.subject, Subject::Pod { .. } | Subject::Selected { kind: Kind::Pod, .. });
+        let events = self.events.values_mut().flatten().filter(|_| explains_pods);
+        let warnings = self.warnings.iter_mut().filter(|(id, _)| id.kind == "Pod").map(|(_, event)| event);
+        for event in events.chain(warnings) {
+            event.message = format!("{} (see kubectl describe pod)", event.reason);
+        }
+    }
+
     /// Call once all objects are added. If Nodes are unknown, those that pods and slices name are assumed to exist.
     pub fn settle(&mut self) {
         if !self.knows(Kind::Node) {

@@ -1,0 +1,150 @@
+//! No route of the web UI reveals a pod's environment or arguments, or an annotation or message that repeats them.
+
+use serde_json::{Value, json};
+use service_tests::{
+    cluster::{Lab, SERVICES},
+    person::has,
+};
+
+use crate::routes::{Events, rows};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const PASSWORD: &str = "hunter2";
+const PODS: &str = "/api/v1/namespaces/default/pods";
+const OWN_GROUP: &str = "service-control-plane.io/v1alpha1";
+
+/// Each route with data, and a part of its response which shows that it has read the objects.
+const ROUTES: [(&str, &str); 21] = [
+    ("data", "10.96.0.77"),
+    ("reconciles", "web-1"),
+    ("findings", "ClientPortMismatch"),
+    ("service/default/web", "10.1.0.5"),
+    ("explain/service/default/web", "RunContainerError"),
+    ("explain/pod/default/web-1", "Unhealthy"),
+    ("explain/endpointslice/default/manual", "manual"),
+    ("explain/ip/10.1.0.5", "web-1"),
+    ("explain/ip/10.96.0.77", "default/web"),
+    ("explain/node-port/30080", "default/web"),
+    ("explain/servicecidr/kubernetes", "10.96.0.0/16"),
+    ("object/pods/default/web-1", r#""containerPort":8080"#),
+    ("object/services/default/web", "10.96.0.77"),
+    ("object/endpointslices/default/manual", "192.0.2.7"),
+    ("object/nodes/node-a", "node-a"),
+    ("object/ipaddresses/10.96.0.77", "parentRef"),
+    ("object/servicecidrs/kubernetes", "10.96.0.0/16"),
+    ("object/nodeports/30080", "parentRef"),
+    ("object/nodeportranges/kubernetes", "30000"),
+    ("object/servicepools/gold", "10.96.16.0/24"),
+    ("object/loadbalancerpools/public", "198.51.100.0/24"),
+];
+
+/// A pod with the password wherever an application can be given one.
+fn pod() -> Value {
+    let command = json!(["app", format!("--password={PASSWORD}")]);
+    let url = format!("postgres://admin:{PASSWORD}@web:5432/shop?password={PASSWORD}");
+    let env = json!([{"name": "PASSWORD", "value": PASSWORD}, {"name": "DATABASE_URL", "value": url}]);
+    json!({"metadata": {"name": "web-1", "labels": {"app": "web"}}, "spec": {
+        "nodeName": "node-a",
+        "initContainers": [{"name": "init", "image": "app", "command": command, "env": env}],
+        "containers": [{
+            "name": "app", "image": "app", "ports": [{"containerPort": 8080}],
+            "command": command, "args": ["--database", url], "env": env,
+            "readinessProbe": {"exec": {"command": command}},
+            "livenessProbe": {"httpGet": {"port": 8080, "httpHeaders": [{"name": "Authorization", "value": PASSWORD}]}},
+            "lifecycle": {"preStop": {"exec": {"command": command}}},
+        }],
+        "volumes": [{"name": "data", "csi": {"driver": "example.test", "volumeAttributes": {"key": PASSWORD}}}],
+    }})
+}
+
+/// The objects to create, each with the path of its collection.
+fn objects() -> Vec<(String, Value)> {
+    let service = json!({"metadata": {"name": "web"}, "spec": {"type": "NodePort", "clusterIP": "10.96.0.77",
+        "selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080, "nodePort": 30080}]}});
+    let check = format!("httpGet: {{port: 80, headers: [{{name: Authorization, value: {PASSWORD}}}]}}");
+    let slice = json!({
+        "metadata": {"name": "manual", "labels": {"kubernetes.io/service-name": "web"},
+            "annotations": {"service-control-plane.io/health-check": check}},
+        "addressType": "IPv4", "endpoints": [{"addresses": ["192.0.2.7"], "conditions": {"ready": false}}],
+    });
+    let event = json!({
+        "metadata": {"name": "web-1.1"}, "type": "Warning", "reason": "Unhealthy",
+        "involvedObject": {"kind": "Pod", "namespace": "default", "name": "web-1"},
+        "message": format!("Readiness probe failed: command \"app --password={PASSWORD}\" timed out"),
+    });
+    let pool = |kind: &str, name: &str, cidr: &str| {
+        let spec = json!({"namespaceSelector": {"matchLabels": {"team": "a"}}, "addresses": [cidr]});
+        let pool = json!({"apiVersion": OWN_GROUP, "kind": kind, "metadata": {"name": name}, "spec": spec});
+        (format!("/apis/{OWN_GROUP}/{}s", kind.to_lowercase()), pool)
+    };
+    vec![
+        ("/api/v1/nodes".to_owned(), json!({"metadata": {"name": "node-a"}})),
+        (SERVICES.to_owned(), service),
+        (PODS.to_owned(), pod()),
+        ("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices".to_owned(), slice),
+        ("/api/v1/namespaces/default/events".to_owned(), event),
+        pool("ServicePool", "gold", "10.96.16.0/24"),
+        pool("LoadBalancerPool", "public", "198.51.100.0/24"),
+    ]
+}
+
+async fn send(lab: &Lab, method: &str, path: &str, body: &Value) {
+    let (code, response) = lab.client.call(method, path, body).await.unwrap();
+    assert!(code < 300, "{method} {path}: {response}");
+}
+
+async fn plant_passwords(lab: &Lab) {
+    let mut paths = vec![
+        "/apis/networking.k8s.io/v1/ipaddresses/10.96.0.77".to_owned(),
+        "/apis/networking.k8s.io/v1/servicecidrs/kubernetes".to_owned(),
+        format!("/apis/{OWN_GROUP}/nodeports/30080"),
+        format!("/apis/{OWN_GROUP}/nodeportranges/kubernetes"),
+    ];
+    for (collection, object) in objects() {
+        send(lab, "POST", &collection, &object).await;
+        paths.push(format!("{collection}/{}", object["metadata"]["name"].as_str().unwrap()));
+    }
+    let annotations = json!({
+        "kubectl.kubernetes.io/last-applied-configuration": pod().to_string(),
+        "example.test/arguments": PASSWORD,
+    });
+    for path in paths {
+        send(lab, "PATCH", &path, &json!({"metadata": {"annotations": annotations}})).await;
+    }
+    let message = format!("exec: \"app --password={PASSWORD}\": executable file not found");
+    let status = json!({"status": {
+        "phase": "Running", "podIP": "10.1.0.5", "podIPs": [{"ip": "10.1.0.5"}], "message": message,
+        "conditions": [{"type": "Ready", "status": "False"}],
+        "containerStatuses": [{"name": "app", "state": {"waiting": {"reason": "RunContainerError", "message": message}}}],
+    }});
+    send(lab, "PATCH", &format!("{PODS}/web-1/status"), &status).await;
+}
+
+/// The lab's UI may read everything, so no missing permission hides a leak.
+#[tokio::test]
+async fn no_route_reveals_a_password() {
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();
+    let mut events = Events::follow(&lab.client).await;
+    rows(&lab.client, &mut events, &["services"]).await;
+    plant_passwords(&lab).await;
+
+    let changes = events.until("changes", |changes| changes["set"]["services"][0]["name"] == "web").await;
+    let is_published =
+        |line: &Value| line["fields"]["slices"].is_string() && line["fields"]["unready"].is_string();
+    let reconciles =
+        events.until("reconciles", |lines| lines.as_array().unwrap().iter().any(is_published)).await;
+    let mut responses = vec![("events", format!("{changes}{reconciles}"))];
+    for (route, expected) in ROUTES {
+        let (code, response) = lab.client.get(&format!("/page/{route}")).await.unwrap();
+        assert_eq!(code, 200, "{route}: {response}");
+        has(&response.to_string(), &[expected]);
+        responses.push((route, response.to_string()));
+    }
+    let leaks: Vec<&str> = responses
+        .iter()
+        .filter(|(_, response)| response.contains(PASSWORD))
+        .map(|(route, _)| *route)
+        .collect();
+    assert!(leaks.is_empty(), "these routes reveal the password: {leaks:?}");
+    lab.stop().await.unwrap();
+}
