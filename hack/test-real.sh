@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs the tests that need more than Rust, and prints the time of each. Needs root on Linux.
 #
-# Usage: hack/test-real.sh [STAGE...]     (default: the first four, as in CI)
+# Usage: hack/test-real.sh [--check] [STAGE...]     (default: the first four, as in CI)
 #   ignored      the #[ignore] tests, except those of the guest and the cluster
 #   any-server   the tests that use the lab by default, on kube-apiserver instead
 #   guest        a takeover from IPVS on Debian's kernel, in an emulator
 #   cluster      the tests on a cluster with real kubelets
 #   extended     the slow variants that those stages omit, and more seeds
+# --check only checks that this machine can run the stages.
 # shellcheck disable=SC2317 # `step` calls the functions.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -35,6 +36,8 @@ extended=(
     a_fault_causes_no_exit_and_few_more_requests_than_upstream_sends
     replicas_lose_nothing_in_rolling_restarts_and_fill_a_pool_to_its_last_value
     case_08_idle_announcers_with_a_thousand_services_write_nothing
+    # This also runs without the idle time.
+    no_reader_loses_a_ready_pod::case_2_then_idle
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
@@ -60,17 +63,33 @@ skip_extended=("${extended[@]/#/--skip=}")
 # The network tests that measure gaps in traffic, or that race a heartbeat or a grace period. No other binary runs alongside them.
 gaps=(announce:: handover:: migration_loses_no_connection)
 
+reject() {
+    echo "error: $*" >&2
+    exit 2
+}
+
+only_check=false
+if [[ ${1:-} == --check ]]; then
+    only_check=true
+    shift
+fi
 (($#)) || set -- ignored any-server guest cluster
 for stage; do
-    if [[ ! $stage =~ ^(ignored|any-server|guest|cluster|extended)$ ]]; then
-        echo "error: unknown stage '$stage'; expected ignored, any-server, guest, cluster or extended" >&2
-        exit 2
+    [[ $stage =~ ^(ignored|any-server|guest|cluster|extended)$ ]] ||
+        reject "unknown stage '$stage'; expected ignored, any-server, guest, cluster or extended"
+    if [[ $stage =~ ^(cluster|extended)$ && ! -d /sys/fs/cgroup/memory && -z ${SCM_TEST_KIND_CLUSTER:-} ]]; then
+        reject "the stage '$stage' needs cgroup v1. Create a cluster with hack/kind-up.sh and set SCM_TEST_KIND_CLUSTER to its name," \
+            "or pass only the other stages: ignored any-server guest"
     fi
 done
-if ((EUID != 0)); then
-    echo "error: these tests need root, to create network and mount namespaces" >&2
-    exit 2
-fi
+unshare --net --mount true 2>/dev/null ||
+    reject "these tests need root on Linux, to create network and mount namespaces. 'cargo test --workspace' runs the others"
+for program in cargo python3 npm; do
+    command -v "$program" >/dev/null || reject "$program is not on PATH. Install it, or keep your PATH with: sudo env \"PATH=\$PATH\" COMMAND"
+done
+[[ -n ${KUBE_BIN:-} ]] || command -v micromamba mamba conda >/dev/null ||
+    reject "micromamba, mamba or conda is required. To use your own Kubernetes binaries instead, see hack/install-tools.sh --help"
+if $only_check; then exit; fi
 
 # Assigned first: eval would hide a failed installation.
 exports=$(hack/install-tools.sh)
@@ -99,7 +118,7 @@ ignored() {
     network) run --test=network -- "${arguments[@]}" "${gaps[@]/#/--skip=}" --skip=guest:: ;;
     allocation) ORDER_SEEDS=${ORDER_SEEDS:-60} run --test=allocation -- "${arguments[@]}" --skip=admission::control:: ;;
     # This runs alone, because an overloaded server's requests outlast the webhook's claims.
-    control) run --test=allocation -- "${arguments[@]}" admission::control:: ;;
+    control) run --test=allocation -- "${arguments[@]}" --test-threads=1 admission::control:: ;;
     lab | controllers) run --test="$1" -- "${arguments[@]}" ;;
     interfaces) run --test={commands,manifests,page} -- "${arguments[@]}" ;;
     remaining)
@@ -164,9 +183,9 @@ for stage; do
     cluster) step cluster ;;
     extended)
         step guest guest::
-        step run --tests -- --ignored "${extended[@]}"
+        READER_SEEDS=50 step run --tests -- --ignored --skip=admission::control:: "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
-        CONTROL_SEEDS=100 step run --test=allocation -- --ignored control::
+        CONTROL_SEEDS=100 step run --test=allocation -- --ignored --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::
         ;;
     esac

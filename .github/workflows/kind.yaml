@@ -14,7 +14,11 @@ jobs:
   guide:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    strategy:
+      matrix:
+        kubernetes: [v1.34.0, v1.35.0]
     env:
+      KIND_NODE_IMAGE: kindest/node:${{ matrix.kubernetes }}
       CARGO_INCREMENTAL: "0"
       SCM_TEST_KIND_CLUSTER: service-controllers
       SCM_TEST_KEEP_IMAGE: "1"
@@ -35,4 +39,4 @@ jobs:
         run: kind export logs kind-logs --name "$SCM_TEST_KIND_CLUSTER"
       - if: failure()
         uses: actions/upload-artifact@v6
-        with: {name: kind-logs, path: kind-logs}
+        with: {name: "kind-logs-${{ matrix.kubernetes }}", path: kind-logs}

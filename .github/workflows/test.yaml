@@ -28,7 +28,7 @@ jobs:
         with: {node-version: 20}
       - uses: ./.github/actions/rust
       # The runners have cgroup v2, on which the stage "cluster" cannot run. kind.yaml covers part of it.
-      - run: sudo --preserve-env env "PATH=$PATH" .ci/run ignored any-server
+      - run: sudo --preserve-env env "PATH=$PATH" "CARGO_TARGET_DIR=$PWD/target" .ci/run ignored any-server
       - name: Let the cache read what root has built
         run: sudo chown -R "$USER" target ~/.cargo
 

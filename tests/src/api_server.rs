@@ -42,7 +42,7 @@ const CRDS: [&str; 3] = [
 ];
 /// A cluster is shared, so one test uses it at a time.
 static TURN: Semaphore = Semaphore::const_new(1);
-/// How many kube-apiservers run at a time: starting one keeps a core busy for seconds.
+/// How many kube-apiservers run at a time.
 static SLOTS: Semaphore = Semaphore::const_new(3);
 
 /// Which server there is to run against.
@@ -163,7 +163,7 @@ impl ApiServer {
 
     /// Starts the kube-apiserver in the directory `assets`, with these ranges.
     pub async fn real(assets: PathBuf, options: &ServerOptions) -> Result<Self, ServerError> {
-        let (turn, real) = (TURN.acquire().await.ok(), RealServer::start(&assets, options).await?);
+        let (turn, real) = (SLOTS.acquire().await.ok(), RealServer::start(&assets, options).await?);
         let target = real.target.clone();
         Self::started(Self {
             _turn: turn,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use service_tls::Authority;
 use tempfile::TempDir;
-use tokio::process::Command;
+use tokio::{process::Command, sync::Mutex};
 
 use crate::{
     case::ServerOptions,
@@ -20,6 +20,8 @@ use crate::{
 
 /// What `kubectl proxy` says its port behind.
 const PROXIES: &str = "Starting to serve on 127.0.0.1:";
+/// A start keeps a core busy for seconds, so concurrent starts could miss their deadline.
+static STARTING: Mutex<()> = Mutex::const_new(());
 
 /// The processes that a server consists of; killed when dropped.
 #[derive(Debug)]
@@ -87,6 +89,7 @@ impl Setup {
 impl RealServer {
     /// A kube-apiserver with RBAC and the token of an administrator, from a directory with `etcd` and `kube-apiserver`.
     pub async fn start(assets: &Path, options: &ServerOptions) -> Result<Self, LaunchError> {
+        let _starting = STARTING.lock().await;
         let mut tries = 1;
         loop {
             match Self::try_start(assets, options).await {
@@ -193,10 +196,10 @@ impl RealServer {
         self.processes.iter().filter_map(Process::id)
     }
 
-    /// Ends the processes in order.
+    /// Kills the processes. Their data is discarded, so a graceful shutdown would only cost time.
     pub async fn stop(self) -> Result<(), LaunchError> {
         for process in self.processes {
-            process.terminate().await?;
+            process.kill().await?;
         }
         Ok(())
     }
