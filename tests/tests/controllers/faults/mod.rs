@@ -1,9 +1,10 @@
 //! Faults of a real control plane, against the `run` command with the shipped roles.
 
-mod admission;
+pub(crate) mod admission;
 mod connection;
 mod etcd;
 mod server;
+mod suggestion;
 mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,12 +22,12 @@ use service_tests::require;
 
 use crate::order::each;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALL_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices";
 const ALL_ENDPOINTS: &str = "/api/v1/endpoints";
 
 /// A new kube-apiserver with one Node. The tests drop it, because an orderly stop would wait for their watches.
-async fn server() -> ApiServer {
+pub(crate) async fn server() -> ApiServer {
     let server = ApiServer::real(require::variable(ASSETS).into(), &ranges()).await.unwrap();
     server.send("POST", "/api/v1/nodes", &json!({"metadata": {"name": "node"}})).await.unwrap();
     server
@@ -70,16 +71,16 @@ fn revision(object: &Value) -> u64 {
 }
 
 /// The name of the Service of a slice or an Endpoints object.
-fn service_of(object: &Value) -> &str {
+pub(crate) fn service_of(object: &Value) -> &str {
     let metadata = &object["metadata"];
     metadata["labels"]["kubernetes.io/service-name"].as_str().or(metadata["name"].as_str()).unwrap()
 }
 
 /// Every watch event of slices or of Endpoints, beginning with the objects that exist.
-struct Events(Arc<Mutex<Vec<Value>>>);
+pub(crate) struct Events(Arc<Mutex<Vec<Value>>>);
 
 impl Events {
-    async fn follow(server: &ApiServer, collection: &str) -> Self {
+    pub(crate) async fn follow(server: &ApiServer, collection: &str) -> Self {
         // A watch without a version would wait for the watch cache, which etcd 3.4 cannot bring up to date.
         let watch =
             request("GET", &format!("{collection}?watch=true&resourceVersion=0"), Bytes::new()).unwrap();
@@ -97,6 +98,11 @@ impl Events {
             }
         });
         Self(events)
+    }
+
+    /// Removes and returns the events so far.
+    pub(crate) fn take(&self) -> Vec<Value> {
+        std::mem::take(&mut self.0.lock())
     }
 
     /// The Service and the revision of each event.

@@ -1,0 +1,129 @@
+//! A control experiment: models of the programs that read EndpointSlices follow the same changes under kube-controller-manager
+//! and under our controller.
+//!
+//! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are
+//! therefore not compared seed by seed. Ours must harm no reader, except as [`both_can_cause`] states. The control checks the
+//! models, which may fail under upstream only where its source explains that.
+
+mod objects;
+mod rules;
+mod script;
+mod trial;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use rstest::rstest;
+use service_tests::api_server::{ASSETS, ApiServer};
+use service_tests::process::Process;
+use service_tests::require;
+use service_tests::seeds::seeds_in;
+use tokio::process::Command;
+
+use self::script::Change;
+use self::trial::{Harm, Symptom, Trial};
+use crate::faults::{BINARY, server};
+
+/// Both programs get these flags. With such small slices, a few pods fill several.
+const FLAGS: [&str; 7] = [
+    "--controllers=endpointslice-controller,endpointslice-mirroring-controller",
+    "--max-endpoints-per-slice=3",
+    "--kube-api-qps=1000",
+    "--kube-api-burst=2000",
+    "--leader-elect=false",
+    "--bind-address=127.0.0.1",
+    "--secure-port=0",
+];
+const CONCURRENT_SEEDS: usize = 16;
+
+#[derive(Clone, Copy)]
+enum Program {
+    Upstream,
+    Ours,
+}
+
+impl Program {
+    fn start(self, server: &ApiServer, dir: &Path) -> Process {
+        let mut command = match self {
+            Self::Upstream => {
+                Command::new(Path::new(&require::variable(ASSETS)).join("kube-controller-manager"))
+            }
+            Self::Ours => {
+                let mut command = Command::new(std::env::var("SCM_BINARY").unwrap_or_else(|_| BINARY.into()));
+                command.arg("run");
+                command
+            }
+        };
+        std::fs::write(dir.join("kubeconfig"), server.kubeconfig()).unwrap();
+        command.args(FLAGS).arg("--kubeconfig").arg(dir.join("kubeconfig"));
+        Process::start(command, &dir.join("log")).unwrap()
+    }
+}
+
+/// Runs every seed. Upstream writes the first slices, and `program` takes over from it and later from itself.
+async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Duration) -> Vec<Harm> {
+    let dir = tempfile::tempdir().unwrap();
+    let mut trials =
+        join_all(seeds_in("READER_SEEDS", 4).map(|seed| Trial::create(server, side, seed))).await;
+    let mut running: Option<Process> = None;
+    for (index, program) in [Program::Upstream, program, program].into_iter().enumerate() {
+        if let Some(process) = running.take() {
+            process.kill().await.unwrap();
+        }
+        stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.prepare(index)).await;
+        running = Some(program.start(server, dir.path()));
+        stream::iter(&mut trials).for_each_concurrent(CONCURRENT_SEEDS, |trial| trial.run(index)).await;
+    }
+    // No condition shows that a controller will not write again.
+    tokio::time::sleep(idle).await;
+    join_all(trials.iter_mut().map(|trial| trial.observe(Change::Idle, false))).await;
+    let mut process = running.unwrap();
+    process.check_running().unwrap();
+    process.kill().await.unwrap();
+
+    let harms: Vec<Harm> = trials.into_iter().flat_map(|trial| trial.harms).collect();
+    let mut counts = BTreeMap::new();
+    for harm in &harms {
+        *counts.entry((harm.change, harm.reader, harm.symptom)).or_insert(0) += 1;
+    }
+    println!("{side}: steps that harmed a reader: {counts:?}");
+    harms
+}
+
+/// If one reconcile finds an address with another pod, both programs treat it as a new endpoint, which may go to another slice.
+fn both_can_cause(harm: &Harm) -> bool {
+    harm.change == Change::ReuseAddresses
+        && harm.at_takeover
+        && harm.reader == "Cilium"
+        && harm.symptom == Symptom::WrongSet
+}
+
+/// Whether upstream's random packing or its random order of updates can cause this.
+fn upstream_can_cause(harm: &Harm) -> bool {
+    match harm.change {
+        Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),
+        Change::TargetPort => harm.reader == "Linkerd",
+        Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
+        Change::ReuseAddresses => both_can_cause(harm),
+        Change::Rollout | Change::PortRollout => harm.symptom == Symptom::EmptySet,
+        Change::Scale | Change::ScaleFromZero | Change::RemoveSelector | Change::Idle => false,
+    }
+}
+
+#[rstest]
+#[case::busy(Duration::from_millis(500))]
+#[case::then_idle(Duration::from_secs(75))]
+#[tokio::test]
+#[ignore = "needs kube-apiserver and kube-controller-manager"]
+async fn no_reader_loses_a_ready_pod(#[case] idle: Duration) {
+    let server = server().await;
+    let control = run_side(&server, "upstream", Program::Upstream, idle).await;
+    let ours = run_side(&server, "ours", Program::Ours, idle).await;
+    let unexpected = control.iter().filter(|harm| !upstream_can_cause(harm));
+    let unexpected = unexpected.chain(ours.iter().filter(|harm| !both_can_cause(harm)));
+    let details: Vec<_> = unexpected.map(|harm| harm.details.as_str()).collect();
+    assert!(details.is_empty(), "{}", details.join("\n"));
+}

@@ -1,0 +1,123 @@
+//! How other programs turn a Service's slice events into the backends of one port, according to their source.
+//!
+//! Each model takes the worst case: every event is applied alone, the least useful duplicate wins, and there is no fallback to
+//! terminating endpoints.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// An endpoint at the port that the readers follow.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Endpoint {
+    pub pod: String,
+    pub address: SocketAddr,
+    pub ready: bool,
+    pub serving: bool,
+    /// The number of ports in its slice, which shows whether an edit of the Service has been published.
+    pub port_count: usize,
+    /// Whether its slice mirrors an Endpoints object.
+    pub mirrored: bool,
+}
+
+/// The addresses that get new connections.
+pub(super) type Backends = BTreeSet<SocketAddr>;
+
+/// The state of all readers.
+#[derive(Default)]
+pub(super) struct Readers {
+    slices: BTreeMap<String, Vec<Endpoint>>,
+    linkerd: BTreeMap<String, Endpoint>,
+    cilium: BTreeMap<SocketAddr, Endpoint>,
+}
+
+impl Readers {
+    /// Applies a watch event, and returns the former endpoints of the slice. A deleted slice has no endpoints.
+    pub(super) fn apply(&mut self, slice: &str, new: &[Endpoint]) -> Vec<Endpoint> {
+        let old = self.slices.insert(slice.to_owned(), new.to_vec()).unwrap_or_default();
+
+        // Linkerd (`updateEndpointSlice`, `deleteEndpointSlice`) keeps ready pods by name, and does not check other slices.
+        for endpoint in old.iter().filter(|endpoint| endpoint.ready) {
+            self.linkerd.remove(&endpoint.pod);
+        }
+        for endpoint in new.iter().filter(|endpoint| endpoint.ready) {
+            self.linkerd.insert(endpoint.pod.clone(), endpoint.clone());
+        }
+
+        // Cilium (`runServiceEndpointsReflector`) does the same by address and port, with unready endpoints too.
+        for endpoint in &old {
+            self.cilium.remove(&endpoint.address);
+        }
+        self.cilium.extend(new.iter().map(|endpoint| (endpoint.address, endpoint.clone())));
+        old
+    }
+
+    /// The backends of each reader.
+    pub(super) fn backends(&self) -> [(&'static str, Backends); 6] {
+        let serving = self.endpoints().filter(|endpoint| endpoint.serving);
+        [
+            ("Linkerd", ready(self.linkerd.values())),
+            ("Cilium", ready(self.cilium.values())),
+            // The others merge all slices after each event, and differ in what they treat as duplicates.
+            ("kube-proxy", ready_without_duplicates(self.endpoints(), |address| address)),
+            ("Istio", ready_without_duplicates(self.endpoints(), |address| address.ip())),
+            ("Traefik", ready_without_duplicates(serving, |address| address.ip())),
+            ("CoreDNS", ready(self.endpoints())),
+        ]
+    }
+
+    /// The endpoints of all slices.
+    pub(super) fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        self.slices.values().flatten()
+    }
+
+    /// Restarts the readers from a list of the slices, so that each loss is reported once.
+    pub(super) fn restart(&mut self) {
+        for (slice, endpoints) in std::mem::take(self).slices {
+            self.apply(&slice, &endpoints);
+        }
+    }
+}
+
+pub(super) fn ready<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Backends {
+    endpoints.into_iter().filter(|endpoint| endpoint.ready).map(|endpoint| endpoint.address).collect()
+}
+
+fn ready_without_duplicates<'a, K: Ord>(
+    endpoints: impl Iterator<Item = &'a Endpoint>,
+    key: impl Fn(SocketAddr) -> K,
+) -> Backends {
+    let mut winners = BTreeMap::new();
+    for endpoint in endpoints {
+        let winner = winners.entry(key(endpoint.address)).or_insert(endpoint);
+        if !endpoint.ready {
+            *winner = endpoint;
+        }
+    }
+    ready(winners.into_values())
+}
+
+#[rstest::rstest]
+#[case::the_same_endpoint("web-0", "10.1.0.1:80", &["Linkerd", "Cilium"])]
+#[case::another_port("web-0", "10.1.0.1:81", &["Linkerd"])]
+#[case::another_pod_with_the_address("web-1", "10.1.0.1:80", &["Cilium"])]
+#[case::another_pod("web-1", "10.1.0.2:80", &[])]
+fn deleting_a_slice_hides_its_duplicates_from_some_readers(
+    #[case] pod: &str,
+    #[case] address: &str,
+    #[case] expected: &[&str],
+) {
+    let endpoint = |pod: &str, address: &str| Endpoint {
+        pod: pod.to_owned(),
+        address: address.parse().unwrap(),
+        ready: true,
+        serving: true,
+        port_count: 1,
+        mirrored: false,
+    };
+    let mut readers = Readers::default();
+    readers.apply("old", &[endpoint("web-0", "10.1.0.1:80")]);
+    readers.apply("new", &[endpoint(pod, address)]);
+    readers.apply("old", &[]);
+    let empty = readers.backends().into_iter().filter(|(_, backends)| backends.is_empty());
+    assert_eq!(empty.map(|(reader, _)| reader).collect::<Vec<_>>(), expected);
+}

@@ -1,0 +1,133 @@
+//! Feeds the watch events of one Service to the readers, and records how they are harmed.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use service_tests::api_server::ApiServer;
+use service_tests::eventually::eventually;
+
+use super::objects::{Objects, PORT_NAME};
+use super::rules::{Endpoint, Readers, ready};
+use super::script::{Change, Step, generate};
+use crate::faults::Events;
+use crate::order::each;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Symptom {
+    /// The slices are correct, and the reader's backends are not.
+    WrongSet,
+    /// The reader had no backend after some event, although there were ready pods before and after the step.
+    EmptySet,
+}
+
+pub(super) struct Harm {
+    pub change: Change,
+    /// Whether the change was made while no controller ran.
+    pub at_takeover: bool,
+    pub reader: &'static str,
+    pub symptom: Symptom,
+    /// The seed and the events of the step.
+    pub details: String,
+}
+
+/// One seed on one side of the experiment.
+pub(super) struct Trial {
+    namespace: String,
+    script: [Vec<Step>; 3],
+    objects: Objects,
+    events: Events,
+    readers: Readers,
+    pub harms: Vec<Harm>,
+}
+
+impl Trial {
+    pub(super) async fn create(server: &ApiServer, side: &str, seed: u64) -> Self {
+        let namespace = format!("{side}-seed-{seed}");
+        let slices = format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices");
+        Self {
+            script: generate(seed),
+            objects: Objects::create(server, namespace.clone()).await,
+            events: Events::follow(server, &slices).await,
+            readers: Readers::default(),
+            harms: Vec::new(),
+            namespace,
+        }
+    }
+
+    /// Makes the changes that this controller process finds when it starts.
+    pub(super) async fn prepare(&mut self, process: usize) {
+        self.objects.change_to(&self.script[process][0].workload).await;
+    }
+
+    /// Runs the steps of this controller process.
+    pub(super) async fn run(&mut self, process: usize) {
+        for (index, step) in std::mem::take(&mut self.script[process]).iter().enumerate() {
+            self.objects.change_to(&step.workload).await;
+            self.observe(step.change, index == 0).await;
+        }
+    }
+
+    /// Applies events until the slices list exactly the workload's endpoints, and then checks each reader.
+    pub(super) async fn observe(&mut self, change: Change, at_takeover: bool) {
+        let mut expected = self.objects.workload.endpoints();
+        expected.sort();
+        let wanted = ready(&expected);
+        let may_be_empty = wanted.is_empty() || ready(self.readers.endpoints()).is_empty();
+        let (mut symptoms, mut log) = (BTreeSet::new(), Vec::new());
+        eventually(&format!("the slices of {} after {change:?}", self.namespace), async || {
+            for event in self.events.take() {
+                let slice = event["object"]["metadata"]["name"].as_str().unwrap();
+                let endpoints = endpoints_after(&event);
+                let old = self.readers.apply(slice, &endpoints);
+                log.push(format!("  {slice}: [{}] -> [{}]", describe(&old), describe(&endpoints)));
+                for (reader, backends) in self.readers.backends() {
+                    if backends.is_empty() && !may_be_empty {
+                        symptoms.insert((reader, Symptom::EmptySet));
+                    }
+                }
+            }
+            let mut published: Vec<_> = self.readers.endpoints().cloned().collect();
+            published.retain(|endpoint| endpoint.mirrored == self.objects.workload.lost_selector);
+            published.sort();
+            (published == expected).then_some(())
+        })
+        .await;
+
+        for (reader, backends) in self.readers.backends() {
+            if backends != wanted {
+                symptoms.insert((reader, Symptom::WrongSet));
+                log.push(format!("  {reader} has {backends:?} instead of {wanted:?}"));
+            }
+        }
+        for (reader, symptom) in symptoms {
+            let details =
+                format!("{}, {change:?}: {symptom:?} in {reader}\n{}", self.namespace, log.join("\n"));
+            self.harms.push(Harm { change, at_takeover, reader, symptom, details });
+        }
+        self.readers.restart();
+    }
+}
+
+fn endpoints_after(event: &Value) -> Vec<Endpoint> {
+    let slice = &event["object"];
+    let port = each(&slice["ports"]).find(|port| port["name"] == PORT_NAME);
+    let Some(port) = port.filter(|_| event["type"] != "DELETED") else { return Vec::new() };
+    let port = u16::try_from(port["port"].as_u64().unwrap()).unwrap();
+    let read = |endpoint: &Value| Endpoint {
+        pod: endpoint["targetRef"]["name"].as_str().unwrap().to_owned(),
+        address: SocketAddr::new(endpoint["addresses"][0].as_str().unwrap().parse().unwrap(), port),
+        ready: endpoint["conditions"]["ready"] != false,
+        serving: endpoint["conditions"]["serving"] != false,
+        port_count: each(&slice["ports"]).count(),
+        mirrored: slice["metadata"]["ownerReferences"][0]["kind"] == "Endpoints",
+    };
+    each(&slice["endpoints"]).map(read).collect()
+}
+
+fn describe(endpoints: &[Endpoint]) -> String {
+    let describe = |Endpoint { pod, address, ready, .. }: &Endpoint| {
+        format!("{pod} {address}{}", if *ready { "" } else { " (not ready)" })
+    };
+    endpoints.iter().map(describe).collect::<Vec<_>>().join(", ")
+}
