@@ -19,6 +19,13 @@ pub(crate) fn with_next_step(error: &ClusterError) -> String {
     if matches!(error, ClusterError::InCluster(InClusterError::ReadEnvironmentVariable(_)))
         && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
     {
+        // The commands that read this file by default would have used it.
+        let has_default_file = std::env::home_dir().is_some_and(|home| home.join(".kube/config").is_file());
+        if has_default_file && std::env::var_os("KUBECONFIG").is_none_or(|files| files.is_empty()) {
+            return "no kubeconfig found: this command ignores ~/.kube/config, so that it never changes a cluster by accident; \
+                    select one of that file's contexts with --context, or use --kubeconfig"
+                .to_owned();
+        }
         return "no kubeconfig found; set KUBECONFIG or use --kubeconfig. If you have no cluster, start one with \
                 `service-controller-manager lab`, or pass files with -f to check, explain, ranges or simulate"
             .to_owned();

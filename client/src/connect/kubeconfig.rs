@@ -1,13 +1,12 @@
-//! From a kubeconfig to the settings of a client: which context, and what is wrong with it.
-//!
-//! Owns the reading of the file; connects to nothing and remembers nothing.
+//! Reads kubeconfig files, selects a context, and returns the settings of a client.
 
-use std::path::PathBuf;
+use std::{io, path::PathBuf};
 
 use kube::{
     Config,
-    config::{Cluster, KubeConfigOptions, Kubeconfig, KubeconfigError},
+    config::{AuthInfo, Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError, LoadDataError},
 };
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -19,29 +18,29 @@ pub enum FileError {
     /// It cannot be read or understood.
     #[error(transparent)]
     Read(#[from] KubeconfigError),
-    /// It does not say which of its contexts is meant.
+    /// It selects no context.
     #[error(
         "no current-context is set; use --context or `kubectl config use-context NAME` (available: {})",
         listed(.0)
     )]
     NoCurrentContext(Vec<String>),
-    /// It means a context that it does not have.
+    /// The selected context does not exist.
     #[error("context {name:?} does not exist (available: {})", listed(known))]
     UnknownContext {
-        /// What it means.
+        /// The selected context.
         name: String,
-        /// What it has.
+        /// The contexts that exist.
         known: Vec<String>,
     },
-    /// The context means a cluster that is not there.
+    /// The context's cluster does not exist.
     #[error("context {context:?} refers to the undefined cluster {cluster:?}")]
     UnknownCluster {
         /// The context.
         context: String,
-        /// What it means.
+        /// The name of its cluster.
         cluster: String,
     },
-    /// There is nothing to talk to.
+    /// The cluster has no `server`.
     #[error("the cluster {0:?} has no server")]
     NoServer(String),
     /// The environment has an unusable proxy.
@@ -53,7 +52,7 @@ fn listed(names: &[String]) -> String {
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
-/// What a file says.
+/// The result of reading a kubeconfig.
 #[derive(Debug)]
 pub(super) struct Read {
     /// The settings of its context.
@@ -63,7 +62,7 @@ pub(super) struct Read {
 }
 
 /// Merges `files` as kubectl does (the first to set a value wins) and selects a context. An error names the files at fault.
-pub(super) async fn read(
+pub(super) fn read(
     files: &[PathBuf],
     context: Option<&str>,
     server: Option<&http::Uri>,
@@ -82,13 +81,13 @@ pub(super) async fn read(
             cluster.server = Some(server.to_string());
         }
     }
-    from(merged, context, environment).await.map_err(|error| {
+    from(merged, context, environment).map_err(|error| {
         let names: Vec<_> = files.iter().map(|file| file.to_string_lossy()).collect();
         (names.join(":").into(), Box::new(error))
     })
 }
 
-async fn from(
+fn from(
     mut kubeconfig: Kubeconfig,
     context: Option<&str>,
     environment: &Environment,
@@ -98,17 +97,14 @@ async fn from(
     }
     kubeconfig.clusters.iter_mut().for_each(|named| normalize(&mut named.cluster));
     kubeconfig.auth_infos.iter_mut().for_each(|named| normalize(&mut named.auth_info));
-    let cluster = meant(&kubeconfig)?;
-    let ca_file =
-        cluster.certificate_authority.clone().filter(|_| cluster.certificate_authority_data.is_none());
-    let own_proxy = cluster.proxy_url.as_ref().is_some_and(|url| !url.is_empty());
-    let context = kubeconfig.current_context.clone().unwrap_or_default();
-    let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
-    // kube rereads this file every minute, so a CA that was removed from it is no longer trusted.
-    config.root_cert_file = ca_file.map(PathBuf::from);
-    if !own_proxy {
-        // kube takes HTTPS_PROXY for every server, this machine and those of NO_PROXY included.
-        config.proxy_url = environment.proxy_for(&config.cluster_url)?;
+    let (context, cluster) = current(&kubeconfig)?;
+    let mut config = cluster_config(cluster, environment)?;
+    if let Some(namespace) = &context.namespace {
+        config.default_namespace.clone_from(namespace);
+    }
+    config.auth_info = user(&kubeconfig, context);
+    if let Some(exec) = config.auth_info.exec.as_mut().filter(|exec| exec.provide_cluster_info) {
+        exec.cluster = Some(ExecAuthCluster::try_from(cluster)?);
     }
     if config.accept_invalid_certs {
         tracing::warn!("insecure-skip-tls-verify is set; the API server's certificate is not verified");
@@ -118,7 +114,46 @@ async fn from(
             "the id-token of auth-provider oidc is not refreshed; when it expires, run kubectl, or use an exec plugin"
         );
     }
-    Ok(Read { config, context })
+    Ok(Read { config, context: kubeconfig.current_context.unwrap_or_default() })
+}
+
+/// The settings of a cluster. `Config::from_custom_kubeconfig` is not used, because it also parses `HTTPS_PROXY` and `NO_PROXY`,
+/// and fails on values that kubectl accepts.
+fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config, FileError> {
+    let server = cluster.server.as_deref().unwrap_or_default();
+    let mut config = Config::new(server.parse().map_err(KubeconfigError::ParseClusterUrl)?);
+    config.proxy_url = match &cluster.proxy_url {
+        Some(url) => Some(url.parse().map_err(KubeconfigError::ParseProxyUrl)?),
+        None => environment.proxy_for(&config.cluster_url)?,
+    };
+    config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or_default();
+    config.tls_server_name.clone_from(&cluster.tls_server_name);
+    if cluster.certificate_authority_data.is_none() {
+        // kube rereads this file every minute, so a CA that was removed from it is no longer trusted.
+        config.root_cert_file = cluster.certificate_authority.as_ref().map(PathBuf::from);
+    }
+    // This conversion loads the CA bundle from either field.
+    if let Some(bundle) = ExecAuthCluster::try_from(cluster)?.certificate_authority_data {
+        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bundle).collect();
+        let certificates = certificates.map_err(|error| {
+            let source = config.root_cert_file.clone().unwrap_or_else(|| "certificate-authority-data".into());
+            let error = io::Error::other(format!("invalid PEM: {error}"));
+            KubeconfigError::LoadCertificateAuthority(LoadDataError::ReadFile(error, source))
+        })?;
+        config.root_cert = Some(certificates.iter().map(|certificate| certificate.to_vec()).collect());
+    }
+    Ok(config)
+}
+
+/// The user of a context. As with kubectl, a missing one is not an error, because a server may need no credentials.
+fn user(kubeconfig: &Kubeconfig, context: &Context) -> AuthInfo {
+    let Some(user) = context.user.as_deref() else { return AuthInfo::default() };
+    let named = kubeconfig.auth_infos.iter().find(|named| named.name == user);
+    if named.is_none() && !user.is_empty() {
+        let context = kubeconfig.current_context.as_deref();
+        tracing::warn!(user, context, "user not found in the kubeconfig; sending no credentials");
+    }
+    named.and_then(|named| named.auth_info.clone()).unwrap_or_default()
 }
 
 /// Reads the fields of a cluster or a user as kubectl does: an empty string is unset, and base64 may have line breaks.
@@ -142,8 +177,8 @@ fn normalize<T: Serialize + DeserializeOwned>(section: &mut T) {
     }
 }
 
-/// The cluster that the current context means.
-fn meant(kubeconfig: &Kubeconfig) -> Result<&Cluster, FileError> {
+/// The current context and its cluster.
+fn current(kubeconfig: &Kubeconfig) -> Result<(&Context, &Cluster), FileError> {
     let known = || kubeconfig.contexts.iter().map(|context| context.name.clone()).collect();
     let name = kubeconfig.current_context.as_deref().filter(|name| !name.is_empty());
     let name = name.ok_or_else(|| FileError::NoCurrentContext(known()))?;
@@ -160,14 +195,7 @@ fn meant(kubeconfig: &Kubeconfig) -> Result<&Cluster, FileError> {
     if cluster.server.as_ref().is_none_or(String::is_empty) {
         return Err(FileError::NoServer(context.cluster.clone()));
     }
-    // As with kubectl this is no error, since a server may want no credentials.
-    if let Some(user) = &context.user
-        && !user.is_empty()
-        && !kubeconfig.auth_infos.iter().any(|known| known.name == *user)
-    {
-        tracing::warn!(user, context = name, "user not found in the kubeconfig; sending no credentials");
-    }
-    Ok(cluster)
+    Ok((context, cluster))
 }
 
 #[cfg(test)]
@@ -183,24 +211,24 @@ mod tests {
         {"name": "real", "cluster": {"server": "https://real:2"}}],
         "users": [{"name": "me", "user": {"token": "t"}}]}"#;
 
-    async fn read(text: &str) -> Result<Config, FileError> {
-        let read = from(serde_json::from_str(text).unwrap(), None, &Environment::default()).await;
+    fn read(text: &str) -> Result<Config, FileError> {
+        let read = from(serde_json::from_str(text).unwrap(), None, &Environment::default());
         read.map(|read| read.config)
     }
 
-    #[tokio::test]
-    async fn the_current_context_of_several_is_taken() {
-        assert_eq!(read(WHOLE).await.unwrap().cluster_url.to_string(), "https://real:2/");
+    #[test]
+    fn the_current_context_of_several_is_taken() {
+        assert_eq!(read(WHOLE).unwrap().cluster_url.to_string(), "https://real:2/");
         let other = WHOLE.replace(r#""current-context": "work""#, r#""current-context": "play""#);
-        assert_eq!(read(&other).await.unwrap().cluster_url.to_string(), "http://toy:1/");
+        assert_eq!(read(&other).unwrap().cluster_url.to_string(), "http://toy:1/");
     }
 
-    #[tokio::test]
-    async fn a_context_that_was_taken_stays() {
+    #[test]
+    fn a_context_that_was_taken_stays() {
         let file = || serde_json::from_str(WHOLE).unwrap();
-        let read = from(file(), Some("play"), &Environment::default()).await.unwrap();
+        let read = from(file(), Some("play"), &Environment::default()).unwrap();
         assert_eq!((read.context.as_str(), read.config.cluster_url.host()), ("play", Some("toy")));
-        assert!(from(file(), Some("gone"), &Environment::default()).await.is_err());
+        assert!(from(file(), Some("gone"), &Environment::default()).is_err());
     }
 
     #[rstest]
@@ -213,30 +241,30 @@ mod tests {
     )]
     #[case::cluster(r#""cluster": "real""#, r#""cluster": "reel""#, "undefined cluster \"reel\"")]
     #[case::server(r#""server": "https://real:2""#, "", "the cluster \"real\" has no server")]
-    #[tokio::test]
-    async fn what_is_missing_is_named(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
-        let error = read(&WHOLE.replace(from, to)).await.unwrap_err().to_string();
+    #[test]
+    fn what_is_missing_is_named(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
+        let error = read(&WHOLE.replace(from, to)).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
 
-    #[tokio::test]
-    async fn an_empty_file_has_no_context() {
-        let error = read("{}").await.unwrap_err().to_string();
+    #[test]
+    fn an_empty_file_has_no_context() {
+        let error = read("{}").unwrap_err().to_string();
         assert!(error.contains("available: none"), "{error}");
     }
 
-    #[tokio::test]
-    async fn a_user_who_is_not_there_is_nobody() {
-        let config = read(&WHOLE.replace(r#""name": "me""#, r#""name": "you""#)).await.unwrap();
+    #[test]
+    fn an_undefined_user_has_no_credentials() {
+        let config = read(&WHOLE.replace(r#""name": "me""#, r#""name": "you""#)).unwrap();
         assert!(config.auth_info.token.is_none());
     }
 
-    #[tokio::test]
-    async fn a_proxy_of_the_file_wins() {
+    #[test]
+    fn a_proxy_of_the_file_wins() {
         let own = WHOLE.replace(
             r#""server": "https://real:2""#,
             r#""server": "https://real:2", "proxy-url": "http://p:1""#,
         );
-        assert_eq!(read(&own).await.unwrap().proxy_url.unwrap().to_string(), "http://p:1/");
+        assert_eq!(read(&own).unwrap().proxy_url.unwrap().to_string(), "http://p:1/");
     }
 }

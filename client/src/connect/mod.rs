@@ -5,6 +5,7 @@
 mod connection;
 mod error;
 mod kubeconfig;
+mod plain_http;
 mod plugin;
 mod proxy;
 mod superseded;
@@ -64,15 +65,14 @@ struct Source {
 
 impl Source {
     /// Reads the settings as they are now, and remembers where they lead.
-    async fn read(&mut self) -> Result<Config, ClusterError> {
+    fn read(&mut self) -> Result<Config, ClusterError> {
         let address = self.address.as_deref().map(server_url).transpose()?;
-        let config = if self.files.is_empty() {
+        let mut config = if self.files.is_empty() {
             in_cluster(address)?
         } else {
             let environment = proxy::Environment::of_process();
             let Read { config, context } =
                 kubeconfig::read(&self.files, self.context.as_deref(), address.as_ref(), &environment)
-                    .await
                     .map_err(|(file, source)| ClusterError::Kubeconfig { file, source })?;
             self.context = Some(context);
             config
@@ -83,13 +83,16 @@ impl Source {
         }
         match &self.server {
             Some(before) if before != now => {
-                Err(ClusterError::Moved { before: before.to_string(), now: now.to_string() })
+                return Err(ClusterError::Moved { before: before.to_string(), now: now.to_string() });
             }
-            _ => {
+            Some(_) => {}
+            None => {
                 self.server = Some(now.clone());
-                Ok(config)
+                plain_http::warn_about_credentials(&config);
             }
         }
+        plain_http::withhold_credentials(&mut config);
+        Ok(config)
     }
 }
 
@@ -188,7 +191,7 @@ pub async fn connect_as_kubectl(place: impl Into<Place>, watched: Watched) -> Re
 
 /// Builds a client without sending a request, and returns it with the server's URL.
 async fn build(mut source: Source, watched: Watched) -> Result<(Client, String), ClusterError> {
-    let config = source.read().await?;
+    let config = source.read()?;
     let url = config.cluster_url.to_string();
     if let Some(authority) = config.cluster_url.authority() {
         watched.requests.name_host(authority.as_str());
@@ -284,7 +287,7 @@ async fn client(config: Config, source: Source, watched: Watched) -> Result<Clie
     let first = session(config, trusted.clone()).await?;
     let reload = move || -> BoxFuture<'static, Result<Session, ClusterError>> {
         let (mut source, trusted) = (source.clone(), trusted.clone());
-        Box::pin(async move { session(source.read().await?, trusted).await })
+        Box::pin(async move { session(source.read()?, trusted).await })
     };
     let connection = Connection::new(first, Box::new(reload), watched);
     let connection = connection.map_request(move |mut request: Request<Body>| {

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use http::{Uri, uri::InvalidUri};
 use ipnet::IpNet;
 
-/// A proxy that is no URL.
+/// A proxy that is not a valid URL.
 #[derive(Debug, thiserror::Error)]
 #[error("the proxy {text:?} is not a valid URL: {source}; check HTTPS_PROXY and HTTP_PROXY")]
 pub struct ProxyError {
@@ -15,14 +15,14 @@ pub struct ProxyError {
     source: InvalidUri,
 }
 
-/// What the environment says of proxies.
+/// The proxy variables.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Environment {
     /// `HTTPS_PROXY`, for servers that speak https.
     https: Option<String>,
     /// `HTTP_PROXY`, for servers that speak http.
     http: Option<String>,
-    /// `NO_PROXY`: who is reached without one.
+    /// `NO_PROXY`: the hosts that are reached directly.
     bypass: String,
 }
 
@@ -46,7 +46,8 @@ impl Environment {
         let Some(proxy) = (if https { &self.https } else { &self.http }) else { return Ok(None) };
         let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_ascii_lowercase();
         let port = server.port_u16().unwrap_or(if https { 443 } else { 80 });
-        if is_here(&host) || self.bypass.split(',').any(|entry| passes(entry.trim(), &host, port)) {
+        if is_loopback(server) || self.bypass.split(',').any(|entry| matches_host(entry.trim(), &host, port))
+        {
             return Ok(None);
         }
         // `proxy:3128` is an authority without a scheme.
@@ -60,14 +61,16 @@ fn redacted(url: &str) -> String {
     url.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, host)| format!("***@{host}"))
 }
 
-/// A server on this machine never stands behind a proxy.
-fn is_here(host: &str) -> bool {
-    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+/// Whether a URL names this host by `localhost` or a loopback address.
+pub(super) fn is_loopback(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse().is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }
 
-/// Whether an entry of `NO_PROXY` means a host: `*`, an address, a CIDR, a domain with what is below it, or with a dot in
-/// front only what is below it; domains and addresses perhaps with a port.
-fn passes(entry: &str, host: &str, port: u16) -> bool {
+/// Whether an entry of `NO_PROXY` matches a host. An entry is `*`, a CIDR, an address, a domain with its subdomains, or only the
+/// subdomains if it starts with a dot. Domains and addresses may have a port. Any other entry matches nothing.
+fn matches_host(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" {
         return true;
     }

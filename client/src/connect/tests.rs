@@ -227,15 +227,15 @@ async fn credentials_that_are_refused_later_are_read_again(#[case] command: bool
     tokio::time::timeout(Duration::from_mins(1), again).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_kubeconfig_that_leads_elsewhere_is_not_followed() {
+#[test]
+fn a_kubeconfig_that_leads_elsewhere_is_not_followed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("kubeconfig");
     write_kubeconfig(&file, "http://one:1", "{}", "c");
     let mut source = Source { files: vec![file.clone()], ..Source::default() };
-    source.read().await.unwrap();
+    source.read().unwrap();
     write_kubeconfig(&file, "http://two:1", "{}", "c");
-    let error = source.read().await.unwrap_err().to_string();
+    let error = source.read().unwrap_err().to_string();
     assert!(error.contains("changed from http://one:1/ to http://two:1/"), "{error}");
 }
 
@@ -294,8 +294,8 @@ async fn a_plugin_runs_again_only_when_its_token_has_expired(#[case] seconds_lef
     assert_eq!(std::fs::read_to_string(at("runs")).unwrap().lines().count(), runs);
 }
 
-#[tokio::test]
-async fn kubeconfig_files_are_merged_and_the_first_value_wins() {
+#[test]
+fn kubeconfig_files_are_merged_and_the_first_value_wins() {
     let dir = tempfile::tempdir().unwrap();
     let files = ["empty", "unset", "current", "first", "second"].map(|name| dir.path().join(name));
     std::fs::write(&files[0], "").unwrap();
@@ -304,11 +304,11 @@ async fn kubeconfig_files_are_merged_and_the_first_value_wins() {
     write_kubeconfig(&files[3], "http://one:1", "{}", "d");
     write_kubeconfig(&files[4], "http://two:1", "{}", "d");
     let mut source = Source { files: files.to_vec(), ..Source::default() };
-    assert_eq!(source.read().await.unwrap().cluster_url, "http://one:1/");
+    assert_eq!(source.read().unwrap().cluster_url, "http://one:1/");
     let mut overridden = Source { address: Some("three:1".into()), server: None, ..source.clone() };
-    assert_eq!(overridden.read().await.unwrap().cluster_url, "https://three:1/");
+    assert_eq!(overridden.read().unwrap().cluster_url, "https://three:1/");
     std::fs::write(&files[4], "clusters: 7").unwrap();
-    let error = source.read().await.unwrap_err().to_string();
+    let error = source.read().unwrap_err().to_string();
     assert!(error.starts_with(&format!("kubeconfig {}: ", files[4].display())), "{error}");
 }
 
@@ -336,4 +336,15 @@ async fn an_http_proxy_gets_a_connect_request_with_its_credentials() {
 #[case("unknown", false)]
 fn old_versions_are_recognised(#[case] version: &str, #[case] unsupported: bool) {
     assert_eq!(is_unsupported(version), unsupported);
+}
+
+#[tokio::test]
+async fn a_token_review_is_not_sent_to_another_host_without_tls() {
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = Config::new("http://api.invalid".parse().unwrap());
+    config.proxy_url = Some(format!("http://{}", proxy.local_addr().unwrap()).parse().unwrap());
+    let client = client(config, Source::default(), Watched::default()).await.unwrap();
+    let review = Request::post("/apis/authentication.k8s.io/v1/tokenreviews?").body(Vec::new()).unwrap();
+    let error = client.request_text(review).await.unwrap_err().to_string();
+    assert!(error.contains("not sent for review"), "{error}");
 }

@@ -37,7 +37,7 @@ use tokio::{
 };
 use tower::{BoxError, Service, ServiceBuilder, service_fn, util::BoxService};
 
-use super::{plugin::PluginToken, superseded::end_when_silent};
+use super::{plain_http, plugin::PluginToken, superseded::end_when_silent};
 use crate::{error::with_causes, protobuf::ContentType};
 
 /// Idle time before a TCP keepalive probe, and the time between probes. A rebooted peer resets the connection at the next one.
@@ -100,6 +100,7 @@ pub(super) fn build(
         streams: Semaphore::new(MULTIPLEXED_WRITES),
         trusted,
         plugin,
+        is_exposed: plain_http::is_exposed(config),
     });
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
@@ -215,6 +216,8 @@ struct Connections {
     state: Mutex<State>,
     streams: Semaphore,
     plugin: Option<PluginToken>,
+    /// Whether requests reach another host without TLS.
+    is_exposed: bool,
     /// The oldest generation whose watches may stay open. It advances only after a successful response.
     trusted: watch::Sender<u64>,
 }
@@ -230,6 +233,9 @@ struct State {
 
 impl Connections {
     async fn send(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Box<DynBody>>, BoxError> {
+        if self.is_exposed && request.uri().path().ends_with("/apis/authentication.k8s.io/v1/tokenreviews") {
+            return Err(plain_http::TokenReviewWithheld.into());
+        }
         if let Some(plugin) = self.plugin.clone() {
             let authorization = plugin.authorization().await?;
             request.headers_mut().insert(header::AUTHORIZATION, authorization);

@@ -3,11 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod check;
+mod connection;
 mod crd_reference;
 mod demo;
 mod explain;
 mod guides;
 mod input;
+mod logs;
 mod optional_controllers;
 mod ranges;
 mod release;
