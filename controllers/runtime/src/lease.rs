@@ -101,6 +101,8 @@ pub struct Election {
     seen: Option<(LeaseSpec, Instant)>,
     /// The Lease as this replica last stored it.
     stored: Option<Lease>,
+    /// Whether the last update failed, but may have been stored. Repeating it would then only conflict.
+    is_update_in_doubt: bool,
     /// Since when this replica has left a free Lease to the others.
     deferring_since: Option<Instant>,
     /// The error of the last attempt.
@@ -131,6 +133,7 @@ impl Election {
             leadership,
             seen: None,
             stored: None,
+            is_update_in_doubt: false,
             deferring_since: None,
             error: None,
             failures,
@@ -290,8 +293,10 @@ impl Election {
     }
 
     async fn take_or_renew(&mut self) -> Answer<Attempt> {
-        // As in client-go, the leader reads the Lease only after a conflict.
-        if let Some(stored) = self.stored.clone()
+        // As in client-go, the leader reads the Lease only after a conflict or a failed update.
+        let must_read = std::mem::take(&mut self.is_update_in_doubt);
+        if !must_read
+            && let Some(stored) = self.stored.clone()
             && let attempt @ Attempt::Leads(_) = self.store(Some(stored), true).await?
         {
             return Ok(attempt);
@@ -334,6 +339,11 @@ impl Election {
                 ..ObjectMeta::default()
             };
             self.api.create(&PostParams::default(), &Lease { metadata, spec }).await
+        };
+        self.is_update_in_doubt = match &response {
+            Ok(_) => false,
+            Err(kube::Error::Api(status)) => status.code >= 500,
+            Err(_) => true,
         };
         match response.map_err(|error| request_error_of(&error)) {
             Ok(stored) => {

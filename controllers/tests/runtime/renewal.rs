@@ -18,6 +18,8 @@ enum Fault {
     Status(u16),
     /// It is carried out, and its connection breaks.
     LostResponse,
+    /// It is carried out, and a response with this status follows after a delay.
+    LateResponse(Duration, u16),
 }
 
 /// Leads for five minutes. `fault` gets the number of each request after the election, and the time since the election.
@@ -45,7 +47,7 @@ async fn lead(
             match fault_of_request {
                 Fault::Status(code) => return respond(code, "failed".to_owned()),
                 Fault::Delay(delay) => sleep(delay).await,
-                Fault::None | Fault::LostResponse => {}
+                Fault::None | Fault::LostResponse | Fault::LateResponse(..) => {}
             }
             if request.method() == Method::PUT {
                 let body = request.into_body().collect_bytes().await.unwrap();
@@ -59,6 +61,12 @@ async fn lead(
             }
             if matches!(fault_of_request, Fault::LostResponse) {
                 return Err(std::io::Error::other("connection reset"));
+            }
+            if let Fault::LateResponse(delay, code) = fault_of_request {
+                sleep(delay).await;
+                if code != 200 {
+                    return respond(code, "failed".to_owned());
+                }
             }
             respond(200, stored.lock().to_string())
         }
@@ -102,4 +110,20 @@ async fn a_lasting_failure_ends_the_term_after_one_attempt_a_second() {
     let (end, methods) = lead(|_, _| Fault::Status(500)).await;
     assert!(matches!(&end, Some(TermEnd::Overdue(why)) if why.contains("500")), "{end:?}");
     assert_eq!(methods.len(), 10);
+}
+
+#[rstest::rstest]
+#[case::timeout(6000, 200)]
+#[case::gateway_timeout(4500, 504)]
+#[case::etcd_timeout(4500, 500)]
+#[tokio::test(start_paused = true)]
+async fn an_update_that_may_be_stored_is_followed_by_a_read(#[case] millis: u64, #[case] code: u16) {
+    let (end, methods) = lead(move |number, _| match number {
+        1 => Fault::LateResponse(Duration::from_millis(millis), code),
+        2..=4 => Fault::Delay(Duration::from_secs(2)),
+        _ => Fault::None,
+    })
+    .await;
+    assert_eq!(end, None);
+    assert_eq!(methods[..4], [Method::PUT, Method::GET, Method::PUT, Method::PUT]);
 }
