@@ -68,14 +68,6 @@ spec:
           annotations:
             summary: "{{ $value }} pods are excluded from endpoints because their Node does not exist"
             description: "Run `service-controller-manager explain service NAMESPACE/NAME` to list them."
-        - alert: ServiceSlicesAreTooMany
-          expr: sum(endpoint_slice_controller_num_endpoint_slices{job="service-controller-manager"}) > 2 * sum(endpoint_slice_controller_desired_endpoint_slices{job="service-controller-manager"}) + 10
-          for: 1h
-          labels:
-            severity: warning
-          annotations:
-            summary: "There are twice as many EndpointSlices as needed"
-            description: "Slices are repacked a minute after the last change. Check for rejected writes or constant pod churn."
     - name: service-watches
       rules:
         - alert: ServiceWatchesBreak
@@ -93,8 +85,11 @@ spec:
           annotations:
             summary: "The cache of {{ $labels.kind }} has been stale for over two minutes"
             description: Changes are not being processed. The pod's log names the cause.
+        # `increase` misses the objects of the first list, which are counted before the first scrape.
         - alert: ServiceObjectsUnreadable
-          expr: increase(service_controller_unreadable_objects_total[15m]) > 0
+          expr: >-
+            increase(service_controller_unreadable_objects_total[15m]) > 0
+            or (service_controller_unreadable_objects_total > 0 unless last_over_time(service_controller_unreadable_objects_total[1h] offset 15m))
           labels:
             severity: warning
           annotations:

@@ -48,10 +48,15 @@ spec:
             summary: "No metrics from the webhook; while it is down, pools are ignored or, if it is strict, Services are rejected"
             description: "Either no replica is running, or Prometheus is not bound to the ClusterRole service-controller-manager-metrics."
         # Only kube-apiserver's metrics show a webhook that runs but cannot be reached.
+        # kube-apiserver creates each series at its first failure, which `increase` misses, so a new series counts too.
         - alert: ServiceWebhookUnreachable
           expr: >-
             sum(increase(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate).service-control-plane.io"}[10m])) > 0
             or sum(increase(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate).service-control-plane.io", error_type="calling_webhook_error"}[10m])) > 0
+            or sum(apiserver_admission_webhook_fail_open_count{name=~"(mutate|validate).service-control-plane.io"}
+            unless last_over_time(apiserver_admission_webhook_fail_open_count[1h] offset 10m)) > 0
+            or sum(apiserver_admission_webhook_rejection_count{name=~"(mutate|validate).service-control-plane.io", error_type="calling_webhook_error"}
+            unless last_over_time(apiserver_admission_webhook_rejection_count[1h] offset 10m)) > 0
           labels:
             severity: warning
           annotations:

@@ -98,6 +98,16 @@ impl RequestMetrics {
         let _ = self.host.set(host.into());
     }
 
+    /// Exports the counters of common failures at zero, so that `rate` shows the first one. Call it after [`Self::name_host`].
+    pub fn export_failures(&self) {
+        for code in ["<error>", "401", "403", "404", "409", "422", "429", "500", "503", "504"] {
+            for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
+                let label = Answered { code: code.to_owned(), method: method.to_owned(), host: self.host() };
+                drop(self.answers.get_or_create(&label));
+            }
+        }
+    }
+
     fn host(&self) -> Arc<str> {
         self.host.get().cloned().unwrap_or_else(|| "".into())
     }

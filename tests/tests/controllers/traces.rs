@@ -141,7 +141,12 @@ async fn an_optional_controller_has_traces_metrics_and_a_log_level() {
         r#"workqueue_depth{name="load-balancer-controller"}"#,
         r#"rest_client_rate_limiter_duration_seconds_count{verb="PATCH""#,
     ] {
-        assert!(metrics.contains(series), "{series} is not in {metrics}");
+        // The counters exist from the start.
+        let has_counted = |line: &str| !line.ends_with(" 0") || line.starts_with("workqueue_depth");
+        assert!(
+            metrics.lines().any(|line| line.starts_with(series) && has_counted(line)),
+            "{series} is not in {metrics}"
+        );
     }
     let (_, levels) = beside.ask_controllers("/debug/levels", None).await.unwrap();
     assert_eq!(serde_json::from_str::<Value>(&levels).unwrap()["controllers"], json!({NAME: 4}));

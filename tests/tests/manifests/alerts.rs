@@ -160,3 +160,15 @@ fn each_alert_fires_for_its_fault() {
     });
     monitored.promtool(&cases.collect::<Vec<_>>());
 }
+
+#[test]
+fn a_counter_starts_at_zero_only_if_a_healthy_process_exports_it() {
+    let Fixture { healthy, faults, .. } = fixture();
+    for Fault { job, series, .. } in &faults {
+        for (name, values) in series {
+            let is_counter = name.contains("_total{") || name.contains("_count{");
+            let is_exported = healthy.get(job).is_some_and(|exported| exported.contains_key(name));
+            assert!(!is_counter || is_exported || !values.starts_with('0'), "{job}: {name}");
+        }
+    }
+}

@@ -13,8 +13,6 @@ const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
 const ALERTS: &str = include_str!("../../../manifests/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../manifests/monitoring/dashboard.json");
 const KUSTOMIZATION: &str = include_str!("../../../manifests/monitoring/kustomization.yaml");
-/// All series: a counter of what did not happen yet is in no scrape.
-const LISTED: &str = include_str!("../../../controllers/tests/runtime/metrics.rs");
 const OF_THE_LEDGER: &str = "--controllers=*,service-allocation-controller,ip-address-audit-controller,node-port-audit-controller,node-port-range-controller,service-pool-controller";
 
 /// The rules: name of the alert and the rule.
@@ -97,6 +95,16 @@ async fn every_metric_that_is_asked_for_exists() {
     beside.until_logged(&["leading"]).await.unwrap();
     let (code, text) = beside.ask_controllers("/metrics", None).await.unwrap();
     assert_eq!(code, 200, "{text}");
+    // Nothing has failed, but `rate` needs a sample from before the first failure.
+    for series in [
+        r#"endpoint_slice_controller_syncs{result="error"} 0"#,
+        r#"endpoints_controller_changes{operation="delete"} 0"#,
+        r#"service_controller_unreadable_objects_total{kind="pods"} 0"#,
+        r#"service_controller_restores_total{kind="nodeports"} 0"#,
+        r#"rest_client_requests_total{code="429",method="PUT","#,
+    ] {
+        assert!(text.contains(series), "{series} is not in\n{text}");
+    }
     let known = families(&text);
     let rules = rules().into_iter().map(|(name, rule)| (name, rule["expr"].as_str().unwrap().to_owned()));
     let mut missing = Vec::new();
@@ -107,12 +115,11 @@ async fn every_metric_that_is_asked_for_exists() {
         for name in asked.0 {
             let of_histogram = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end));
             let is_histogram = |name: &str| known.get(name).is_some_and(|family| family.kind == "histogram");
-            let is_counter = LISTED.contains(&format!("\n{name} counter"));
-            if !known.contains_key(&name) && !of_histogram.is_some_and(is_histogram) && !is_counter {
+            if !known.contains_key(&name) && !of_histogram.is_some_and(is_histogram) {
                 missing.push(format!("{whose}: {name}"));
             }
         }
     }
-    assert!(missing.is_empty(), "nobody has these:\n{}", missing.join("\n"));
+    assert!(missing.is_empty(), "a healthy process does not export these:\n{}", missing.join("\n"));
     beside.stop().await.unwrap();
 }

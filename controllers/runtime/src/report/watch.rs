@@ -28,6 +28,7 @@ impl WatchReport {
     /// Reports on the resource with this plural name.
     #[must_use]
     pub fn new(resource: &'static str, metrics: &WatchMetrics, failures: &Arc<FailureLog>) -> Self {
+        metrics.add(resource);
         Self { resource, metrics: metrics.clone(), failures: Arc::clone(failures), readers: Mutex::default() }
     }
 

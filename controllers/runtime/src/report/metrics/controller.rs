@@ -102,6 +102,16 @@ impl ControllerMetrics {
         new
     }
 
+    /// Creates the counters at zero, so that the first failure or write is an increase.
+    pub(super) fn export_zeros(&self) {
+        for result in [SyncResult::Success, SyncResult::Error, SyncResult::Stale] {
+            drop(self.syncs.get_or_create(&ResultLabel { result: Word(result.name()) }));
+        }
+        for verb in [Verb::Create, Verb::Update, Verb::Merge, Verb::Delete] {
+            drop(self.changes.get_or_create(&OperationLabel { operation: Word(verb.name()) }));
+        }
+    }
+
     pub(super) fn synced(&self, result: SyncResult, seconds: f64) {
         self.syncs.get_or_create(&ResultLabel { result: Word(result.name()) }).inc();
         self.duration.observe(seconds);

@@ -164,6 +164,7 @@ impl Metrics {
 
     /// Exports the depth of a work queue and the number of keys added to it, for as long as `read` returns them.
     pub(crate) fn attach_queue(&self, controller: ControllerId, read: ReadQueue) {
+        self.of(controller).export_zeros();
         self.0.queues.add(controller);
         self.0.source.attach_queue(controller, read);
     }

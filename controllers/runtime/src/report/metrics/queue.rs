@@ -104,6 +104,9 @@ impl QueueMetrics {
         for family in [&self.retries, &self.rejections, &self.repairs] {
             drop(family.get_or_create(&QueueLabel::of(controller)));
         }
+        for family in [&self.waited, &self.worked] {
+            drop(family.get_or_create(&QueueLabel::of(controller)));
+        }
         self.running.lock().entry(controller).or_default();
     }
 

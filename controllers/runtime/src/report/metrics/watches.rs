@@ -79,6 +79,13 @@ impl WatchMetrics {
         &self.health
     }
 
+    /// Creates the series of a watch at zero, so that the first occurrence of a fault is an increase.
+    pub(crate) fn add(&self, resource: &'static str) {
+        for family in [&self.lists, &self.errors, &self.unreadable, &self.restores, &self.lags] {
+            drop(family.get_or_create(&WatchLabel { kind: Word(resource) }));
+        }
+    }
+
     /// A list of a kind began.
     pub fn listed(&self, kind: ObjectKind) {
         self.count_list(kind.resource());
