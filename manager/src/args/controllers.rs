@@ -34,7 +34,7 @@ pub enum Controller {
     EndpointSliceMirroring,
     /// Keeps the finalizers and conditions of ServiceCIDRs.
     ServiceCidr,
-    /// Gives Services their addresses and ports, where the API server does not.
+    /// Allocates the addresses and ports of Services, where the API server does not.
     ServiceAllocation,
     /// Compares IPAddresses with Services and ServiceCIDRs.
     IpAddressAudit,
@@ -42,7 +42,7 @@ pub enum Controller {
     NodePortAudit,
     /// Keeps the finalizers and conditions of NodePortRanges.
     NodePortRange,
-    /// Says how full ServicePools are.
+    /// Reports how full ServicePools are.
     ServicePool,
     /// Deletes what owners leave behind; only in the lab.
     GarbageCollector,
@@ -80,6 +80,10 @@ impl Controller {
         Self::NodePortRange,
         Self::ServicePool,
     ];
+
+    /// Those that replace the endpoint controllers of kube-controller-manager.
+    pub(crate) const ENDPOINTS: [Self; 3] =
+        [Self::EndpointSlice, Self::Endpoints, Self::EndpointSliceMirroring];
 
     /// The name in `--controllers`.
     pub const fn name(self) -> &'static str {
@@ -131,7 +135,20 @@ fn optional(name: &str) -> Option<ControllerId> {
     OPTIONAL.into_iter().find(|id| id.name() == name || id.name().strip_suffix("-controller") == Some(name))
 }
 
-/// Controllers of kube-controller-manager 1.36 that are not ours.
+/// Whether an unknown name can be that of a newer upstream controller, rather than a misspelling of one of ours.
+fn may_be_upstreams(name: &str) -> bool {
+    let stem = name.trim_end_matches("-controller");
+    let is_close = |ours: &str| {
+        strsim::osa_distance(name, ours) <= 2
+            || strsim::osa_distance(stem, ours.trim_end_matches("-controller")) <= 2
+    };
+    let is_word = |word: &str| {
+        !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    };
+    name.split('-').all(is_word) && !name.starts_with("endpoint") && !names().into_iter().any(is_close)
+}
+
+/// Controllers of kube-controller-manager that a list may enable, without effect. Any other can only be disabled.
 const OTHERS: &[&str] = &[
     "bootstrap-signer-controller",
     "certificatesigningrequest-approving-controller",
@@ -159,6 +176,7 @@ const OTHERS: &[&str] = &[
     "persistentvolumeclaim-protection-controller",
     "pod-garbage-collector-controller",
     "podcertificaterequest-cleaner-controller",
+    "podgroup-protection-controller",
     "replicaset-controller",
     "replicationcontroller-controller",
     "resourceclaim-controller",
@@ -217,22 +235,22 @@ const OTHERS_BEFORE: &[&str] = &[
     "ttl-after-finished",
 ];
 
-/// A list that cannot be meant.
+/// An invalid list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SelectionError {
-    /// Nobody knows it.
-    #[error("unknown controller {0:?}; expected one of {known}", known = names())]
+    /// A name is unknown.
+    #[error("unknown controller {0:?}; expected one of {known}", known = names().join(", "))]
     Unknown(String),
     /// `none` and something else.
     #[error("`none` cannot be combined with other names")]
     NoneWithOthers,
-    /// Nothing.
+    /// A name is empty.
     #[error("a name is empty; use `none` to run no controllers")]
     Empty,
 }
 
-fn names() -> String {
-    [&Controller::ALL.map(Controller::name)[..], &OPTIONAL.map(ControllerId::name)].concat().join(", ")
+fn names() -> Vec<&'static str> {
+    [&Controller::ALL.map(Controller::name)[..], &OPTIONAL.map(ControllerId::name)].concat()
 }
 
 /// A list of names: `*` for all, `name`, `-name`, or `none` alone. An earlier entry wins over a later one.
@@ -257,6 +275,12 @@ impl ControllerSelection {
             .map(|entry| !entry.starts_with('-'))
     }
 
+    /// Whether the list enables a controller that kube-controller-manager lacks, so that it cannot have been copied from there.
+    pub(crate) fn enables_extension(&self) -> bool {
+        Controller::BY_NAME.into_iter().any(|controller| self.enables(controller))
+            || OPTIONAL.into_iter().any(|controller| self.mention(controller) == Some(true))
+    }
+
     /// Whether the list contains `*`.
     pub(crate) fn has_star(&self) -> bool {
         self.text.split(',').any(|entry| entry.trim() == "*")
@@ -267,19 +291,19 @@ impl ControllerSelection {
         self.enabled.iter().copied()
     }
 
-    /// Names that kube-controller-manager knows and nobody runs here; worth a warning.
+    /// Names that deserve a warning: upstream's controllers that are enabled, and unknown ones that are disabled.
     pub fn not_ours(&self) -> &[String] {
         &self.not_ours
     }
 
-    /// Whether `*` is in the list and the controller is not named beside it.
+    /// Whether `*` is in the list and the controller is not named.
     pub fn leaves_to_star(&self, controller: Controller) -> bool {
         let mut entries = self.text.split(',').map(str::trim);
         let named = |entry: &str| Controller::by_name(entry.strip_prefix('-').unwrap_or(entry));
         self.has_star() && entries.all(|entry| named(entry) != Some(controller))
     }
 
-    /// Whether a controller is asked for by its name and not just by `*`.
+    /// Whether a controller is enabled by its name and not just by `*`.
     pub fn names(&self, controller: Controller) -> bool {
         self.text.split(',').any(|entry| Controller::by_name(entry.trim()) == Some(controller))
     }
@@ -312,6 +336,7 @@ impl FromStr for ControllerSelection {
                         selection.not_ours.push(name.to_owned());
                     }
                 }
+                _ if !enable && may_be_upstreams(name) => selection.not_ours.push(name.to_owned()),
                 _ => return Err(SelectionError::Unknown(name.to_owned())),
             }
         }
@@ -374,13 +399,25 @@ mod tests {
         assert!(!selection.names(Controller::EndpointSlice));
     }
 
+    #[test]
+    fn an_unknown_controller_can_be_disabled() {
+        let selection: ControllerSelection = "*,-not-yet-invented-controller".parse().unwrap();
+        assert_eq!(selection.not_ours(), ["not-yet-invented-controller"]);
+        assert!(selection.enables(Controller::EndpointSlice));
+    }
+
     #[rstest]
+    #[case("not-yet-invented-controller")]
+    #[case("*,-endpointslice-mirror")]
+    #[case("*,-servicecidr")]
+    #[case("*,-service-cidr-controler")]
+    #[case("*,--endpoint")]
     #[case("endpoints-controler")]
     #[case("-*")]
     #[case("")]
     #[case("endpoints-controller,,endpointslice-controller")]
     #[case("none,endpoints-controller")]
-    fn refused(#[case] text: &str) {
+    fn rejected(#[case] text: &str) {
         assert!(text.parse::<ControllerSelection>().is_err());
     }
 }

@@ -1,23 +1,25 @@
 //! Command lines that were copied from kube-controller-manager: the flags that `run` accepts for them, and a correction for the rest.
 
-use std::ffi::OsString;
+use std::{ffi::OsString, str::FromStr};
 
-use clap::{ArgAction, Args, Command, error::ErrorKind};
+use clap::{Arg, ArgAction, Args, Command, error::ErrorKind};
+
+use super::{Controller, ControllerSelection};
+
+/// The port of every example. The default is also kube-controller-manager's, which exits if it cannot listen there.
+const SUGGESTED_PORT: u16 = 10270;
+/// With upstream's values, we would disable the controllers that it has left to us, and take its port and its Lease.
+const NOT_SHARED: [&str; 4] =
+    ["--controllers", "--secure-port", "--leader-elect-resource-name", "--leader-elect-resource-namespace"];
 
 /// The flags of kube-controller-manager that `run` does not have. `*` stands for any ending.
 const INAPPLICABLE: &str = "
     allocate-node-cidrs allow-metric-* allow-untagged-cloud attach-detach-reconcile-sync-period authentication-*
     authorization-kubeconfig authorization-webhook-* cert-dir cidr-allocator-type client-ca-file cloud-*
-    cluster-* concurrent-cron-job-syncs concurrent-daemonset-syncs concurrent-deployment-syncs
-    concurrent-ephemeralvolume-syncs concurrent-gc-syncs concurrent-horizontal-pod-autoscaler-syncs
-    concurrent-job-syncs concurrent-namespace-syncs concurrent-rc-syncs concurrent-replicaset-syncs
-    concurrent-resource-quota-syncs concurrent-service-syncs concurrent-serviceaccount-token-syncs
-    concurrent-statefulset-syncs concurrent-ttl-after-finished-syncs
-    concurrent-validating-admission-policy-status-syncs configure-cloud-routes contention-profiling
-    controller-start-interval disable-* disabled-metrics emulated-version enable-*
-    external-cloud-volume-plugin feature-gates flex-volume-plugin-dir horizontal-pod-*
+    cluster-* concurrent-* configure-cloud-routes contention-profiling controller-* disable-* disabled-metrics
+    emulated-version enable-* external-cloud-volume-plugin feature-gates flex-volume-plugin-dir horizontal-pod-*
     http2-max-streams-per-connection large-cluster-size-threshold leader-migration-config
-    legacy-service-account-token-clean-up-period log-flush-frequency log-json-* log-text-* min-resync-period
+    legacy-service-account-token-clean-up-period log-flush-frequency log-json-* log-text-* min-*
     namespace-sync-period node-* permit-* profiling pv-recycler-* pvclaimbinder-sync-period requestheader-*
     resource-quota-sync-period root-ca-file route-reconciliation-period secondary-node-eviction-rate
     service-account-private-key-file service-cluster-ip-range show-hidden-metrics-for-version
@@ -69,7 +71,7 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
     for flag in join_values(words) {
         match run.try_get_matches_from_mut(["run", flag.as_str()]).map_err(|error| error.kind()) {
             Ok(_) | Err(ErrorKind::MissingRequiredArgument) => keep(&mut kept, flag, &run),
-            Err(ErrorKind::UnknownArgument) if is_inapplicable(name(&flag)) => {
+            Err(ErrorKind::UnknownArgument) if is_inapplicable(name(&flag), &run) => {
                 inapplicable.push(format!("'{}'", name(&flag)));
             }
             Err(_) => invalid.push(format!("'{}'", name(&flag))),
@@ -90,6 +92,13 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
             invalid.join(", ")
         ));
     }
+    let replaced = separate_from_upstream(&mut kept);
+    if !replaced.is_empty() {
+        parts.push(format!(
+            "not copied, because the two programs need different values: {}",
+            replaced.join(", ")
+        ));
+    }
     if words.iter().any(|word| name(word) == "--use-service-account-credentials") {
         parts.push(
             "all controllers act as the kubeconfig's user, usually system:kube-controller-manager, so bind the roles of \
@@ -99,6 +108,31 @@ pub(super) fn correction(root: &Command, arguments: &[OsString]) -> Option<Strin
     let command = [*program, "run"].into_iter().chain(kept.iter().map(String::as_str));
     parts.push(format!("use: {}", command.map(shell_word).collect::<Vec<_>>().join(" ")));
     Some(parts.join("; "))
+}
+
+/// Changes `flags` so that the command can run on the same node as the kube-controller-manager that they were copied from.
+/// Returns the quoted names of the flags that it removed or replaced.
+fn separate_from_upstream(flags: &mut Vec<String>) -> Vec<String> {
+    let selection: Option<ControllerSelection> = value(flags, "--controllers");
+    let given_port: Option<u16> = value(flags, "--secure-port");
+    if selection.is_some_and(|selection| selection.enables_extension()) {
+        // The command was written for this program.
+        if given_port.is_none() {
+            flags.push(format!("--secure-port={SUGGESTED_PORT}"));
+        }
+        return Vec::new();
+    }
+
+    let removed = flags.extract_if(.., |flag| NOT_SHARED.contains(&name(flag)));
+    let removed = removed.map(|flag| format!("'{}'", name(&flag))).collect();
+    let port = if given_port == Some(SUGGESTED_PORT) { SUGGESTED_PORT + 1 } else { SUGGESTED_PORT };
+    flags.push(format!("--controllers={}", Controller::ENDPOINTS.map(Controller::name).join(",")));
+    flags.push(format!("--secure-port={port}"));
+    removed
+}
+
+fn value<T: FromStr>(flags: &[String], name: &str) -> Option<T> {
+    flags.iter().find_map(|flag| flag.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
 /// Rewrites `--flag value` as `--flag=value`. A value may begin with one dash, as in `--controllers -ttl`.
@@ -119,8 +153,13 @@ fn name(flag: &str) -> &str {
     if flag.starts_with("-v") { "--v" } else { flag.split_once('=').map_or(flag, |(name, _)| name) }
 }
 
-fn is_inapplicable(flag: &str) -> bool {
+/// Whether an unknown flag is upstream's. A misspelling of one of ours may match a pattern too, and is left to clap's suggestion.
+fn is_inapplicable(flag: &str, run: &Command) -> bool {
     let name = flag.trim_start_matches('-');
+    let mut ours = run.get_arguments().filter_map(Arg::get_long);
+    if name.contains("endpoint") || ours.any(|known| strsim::osa_distance(name, known) <= 2) {
+        return false;
+    }
     INAPPLICABLE
         .split_whitespace()
         .any(|pattern| pattern.strip_suffix('*').map_or(name == pattern, |prefix| name.starts_with(prefix)))
@@ -157,16 +196,52 @@ mod tests {
     use super::*;
     use crate::args::Program;
 
+    const ENDPOINTS: &str =
+        "--controllers=endpointslice-controller,endpoints-controller,endpointslice-mirroring-controller";
+
+    /// The flags of the suggested command, which must be valid and must drop nothing silently.
+    fn suggestion(given: &str) -> String {
+        let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
+        let message = correction(&Program::command(), &arguments).unwrap();
+        let (_, command) = message.split_once("; use: ").unwrap();
+        Program::try_parse_from(command.replace('\'', "").split(' ')).unwrap();
+        for flag in given.split(' ').filter(|word| word.starts_with("--")) {
+            assert!(message.contains(name(flag)), "{flag} is dropped silently: {message}");
+        }
+        command.strip_prefix("scm run ").unwrap().to_owned()
+    }
+
     #[rstest::rstest]
+    #[case("--allocate-node-cidrs --cluster-cidr 10.0.0.0/8 --controllers=*,tokencleaner", 10270)]
+    #[case("--controllers * --cert-dir=/a --controllers -endpoint,-endpointslice", 10270)]
+    #[case("--profiling --controllers=deployment,not-yet-invented", 10270)]
     #[case(
-        "--allocate-node-cidrs --cluster-cidr 10.0.0.0/8 --controllers=*,tokencleaner",
-        "'--controllers=*,tokencleaner'"
+        "--profiling --leader-elect-resource-name=kube-controller-manager --leader-elect-resource-namespace=a",
+        10270
     )]
+    #[case("--profiling --secure-port 10257", 10270)]
+    #[case("--profiling --secure-port=10270", 10271)]
+    #[case("--concurrent-resourceclaim-syncs=5", 10270)]
+    #[case("--controller-shutdown-timeout=5s", 10270)]
+    fn upstream_keeps_its_controllers_its_port_and_its_lease(#[case] given: &str, #[case] port: u16) {
+        assert_eq!(suggestion(given), format!("{ENDPOINTS} --secure-port={port}"));
+    }
+
+    #[test]
+    fn a_command_for_our_own_controllers_keeps_them() {
+        assert_eq!(
+            suggestion(
+                "--controllers=* --profiling --controllers service-pool --leader-elect-resource-name=pools"
+            ),
+            "'--controllers=*,service-pool' --leader-elect-resource-name=pools --secure-port=10270"
+        );
+    }
+
+    #[rstest::rstest]
     #[case(
         "--profiling -v 2 --kube-api-qps -1 --master=https://a:1 --v=3",
         "--v=3 --kube-api-qps=-1 --master=https://a:1"
     )]
-    #[case("--controllers -route --cert-dir=/a --controllers=endpoint", "--controllers=-route,endpoint")]
     #[case(
         "--vmodule=gc*=4 --not-yet-invented=1 --profiling=false --leader-elect-resource-lock=leases",
         "--leader-elect-resource-lock=leases"
@@ -176,15 +251,8 @@ mod tests {
         "--tls-cert-file=a --tls-private-key-file=c"
     )]
     #[case("--allow-untagged-cloud=true --v=2", "--v=2")]
-    fn one_correction_is_enough(#[case] given: &str, #[case] corrected: &str) {
-        let arguments: Vec<OsString> = format!("scm run {given}").split(' ').map(Into::into).collect();
-        let message = correction(&Program::command(), &arguments).unwrap();
-        let (_, command) = message.split_once("; use: ").unwrap();
-        assert_eq!(command, format!("scm run {corrected}"));
-        Program::try_parse_from(command.replace('\'', "").split(' ')).unwrap();
-        for flag in given.split(' ').filter(|word| word.starts_with("--")) {
-            assert!(message.contains(name(flag)), "{flag} is dropped silently: {message}");
-        }
+    fn one_correction_is_enough(#[case] given: &str, #[case] kept: &str) {
+        assert_eq!(suggestion(given), format!("{kept} {ENDPOINTS} --secure-port=10270"));
     }
 
     #[test]

@@ -122,6 +122,23 @@ pub(super) fn set(
     set
 }
 
+/// Logs the controllers of this process, and warns if the list looks like the one for kube-controller-manager.
+pub(super) fn log_enabled(set: &ControllerSet, selection: &ControllerSelection) {
+    let enabled = selection.enabled().filter(|&one| in_set(one).is_some() || of_the_ledger(one).is_some());
+    let mut names: Vec<&str> = enabled.map(Controller::name).collect();
+    names.extend(set.load_balancer.as_ref().map(|_| ControllerId::LoadBalancer.name()));
+    names.extend(set.health.as_ref().map(|_| ControllerId::EndpointHealth.name()));
+    tracing::info!(controllers = names.join(","), "enabled controllers");
+
+    let publishes_endpoints = Controller::ENDPOINTS.into_iter().any(|one| selection.enables(one));
+    if !publishes_endpoints && !selection.enables_extension() && !selection.names(Controller::ServiceCidr) {
+        tracing::warn!(
+            "--controllers enables no endpoint controller, so this process publishes no endpoints; \
+             if you copied the flag from kube-controller-manager, remove it"
+        );
+    }
+}
+
 /// Warns about controllers that only kube-controller-manager has.
 pub(super) fn warn_of_others(selection: &ControllerSelection) {
     for name in selection.not_ours() {

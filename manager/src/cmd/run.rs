@@ -64,6 +64,7 @@ pub(super) async fn run(
         client = cluster::connect_with(place, watched, connection.kube_api_content_type) => client?,
         () = shutdown.cancelled() => return Ok(()),
     };
+    settings.metrics.requests().export_failures();
     settings.kube_api_qps = args.rate.kube_api_qps;
     settings.kube_api_burst = args.rate.kube_api_burst;
     let listeners = traces.into_iter().map(|traces| Arc::new(traces) as Arc<dyn Listener>);
@@ -81,6 +82,7 @@ pub(super) async fn run(
     of_ledger.gauges = gauges;
     let is_named = |controller| args.controllers.selection.mention(controller) == Some(true);
     let set = controllers::set(settings.clone(), of_ledger, is_named, optional, &mut registry);
+    controllers::log_enabled(&set, &args.controllers.selection);
     let shadow = args.shadow.then(|| Differences::new(&mut registry, args.shadow_grace.0));
     let access = Arc::new(Access::new(client.clone(), args.serving.authorization_always_allow_paths.clone()));
     let page = reconciles.map(|reconciles| {
@@ -112,10 +114,7 @@ pub(super) async fn run(
     let serving = tokio::spawn(admin.serve(shown, shutdown.child_token()));
     tokio::spawn(certificate.keep_fresh());
     if !args.shadow {
-        let selection = args.controllers.selection.clone();
-        let enabled = move |controller: service_controllers::controller::Controller| {
-            crate::args::Controller::by_name(controller.name()).is_some_and(|named| selection.enables(named))
-        };
+        let enabled = move |controller| settings.controllers.contains(&controller);
         tokio::spawn(service_controllers::overlap::warn_once(
             client.clone(),
             enabled,
@@ -143,7 +142,7 @@ pub(super) async fn run(
     Ok(stopped?)
 }
 
-/// What the page says it is of.
+/// The cluster's name in the web UI.
 fn client_title(args: &RunArgs) -> String {
     let from = args.kubeconfig.as_ref().and_then(|file| file.file_name());
     from.map_or_else(|| "this cluster".to_owned(), |file| file.to_string_lossy().into_owned())

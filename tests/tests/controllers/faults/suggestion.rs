@@ -1,0 +1,92 @@
+//! The command that `run` suggests for kube-controller-manager's command line works on the same node as that program.
+
+use std::path::Path;
+
+use service_tests::api_server::ASSETS;
+use service_tests::eventually::eventually;
+use service_tests::launch::kubeconfig_as;
+use service_tests::process::Process;
+use service_tests::{guide, require};
+use tokio::process::Command;
+
+use super::{BINARY, Namespace, follow_both, server, until_both_ready};
+
+/// kubeadm's flags after the guide's edit, without those that name certificates.
+const FLAGS: [&str; 7] = [
+    "--kubeconfig=controller-manager.conf",
+    "--authorization-kubeconfig=controller-manager.conf",
+    "--bind-address=127.0.0.1",
+    "--cluster-name=kubernetes",
+    "--controllers=*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller",
+    "--leader-elect=true",
+    "--use-service-account-credentials=true",
+];
+
+fn shell(script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]);
+    command
+}
+
+/// Starts a program in `dir`, and waits until it logs `listening`.
+async fn start(mut command: Command, listening: &str, dir: &Path) -> Process {
+    command.current_dir(dir);
+    let mut process = Process::start(command, &dir.join(listening)).unwrap();
+    eventually(listening, async || {
+        process.check_running().unwrap();
+        process.output().contains(listening).then_some(())
+    })
+    .await;
+    process
+}
+
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver, kube-controller-manager and kubectl"]
+async fn the_suggested_command_publishes_endpoints_in_both_start_orders() {
+    // Both programs use fixed ports. kube-apiserver needs a default route to choose its address.
+    require::private_namespaces();
+    let route = "ip link add eth0 up type veth peer name peer; ip link set peer up
+        ip address add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1";
+    assert!(shell(route).status().await.unwrap().success());
+    let (server, dir) = (server().await, tempfile::tempdir().unwrap());
+    let dir = dir.path();
+    let kubeconfig = kubeconfig_as(&server.target.url(), Some("system:kube-controller-manager"));
+    std::fs::write(dir.join("controller-manager.conf"), kubeconfig).unwrap();
+    std::fs::write(dir.join("admin.conf"), server.kubeconfig()).unwrap();
+    guide::follow(
+        guide::section(&guide::page("api-access.md"), "kube-controller-manager's command line"),
+        |script| {
+            let mut command = shell(script).into_std();
+            command.env("KUBECONFIG", dir.join("admin.conf")).env("HOME", dir);
+            let output = command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output().unwrap();
+            (output.status.success(), format!("{output:?}"))
+        },
+    );
+
+    let rejected = Command::new(BINARY).arg("run").args(FLAGS).output().await.unwrap();
+    let message = String::from_utf8(rejected.stderr).unwrap();
+    let (_, suggestion) = message.split_once("; use: ").expect(&message);
+    let (namespace, both) = (Namespace::of(&server), follow_both(&server).await);
+    namespace.add_pod("web", "web", "10.1.0.1").await;
+
+    for (service, ours_is_first) in [("ours-first", true), ("upstream-first", false)] {
+        let mut upstream =
+            Command::new(Path::new(&require::variable(ASSETS)).join("kube-controller-manager"));
+        // The Node has no kubelet, so its pod would be marked unready.
+        upstream.args(FLAGS).arg("--controllers=-node-lifecycle-controller");
+        let upstream = start(upstream, "Serving securely", dir);
+        let ours = start(shell(&format!("exec {suggestion}")), "enabled controllers", dir);
+        let (ours, mut upstream) = if ours_is_first {
+            (ours.await, upstream.await)
+        } else {
+            let upstream = upstream.await;
+            (ours.await, upstream)
+        };
+
+        namespace.add_service(service, "web").await;
+        until_both_ready(&both, service, &["10.1.0.1"]).await;
+        upstream.check_running().unwrap();
+        upstream.kill().await.unwrap();
+        assert!(ours.terminate().await.unwrap().success());
+    }
+}
