@@ -12,14 +12,15 @@
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
+#   systemd         systemd-analyze from Debian
 #   dhcpcd          dhcpcd from Debian, without its service
 #   keepalived      keepalived from Debian, for the benchmarks
 #   linters         ShellCheck from Debian; ruff and mypy from PyPI; cargo-machete, cargo-deny and actionlint from conda-forge;
 #                   Biome and TypeScript from npm
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
-# Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, keepalived and
-# ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
+# Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, systemd,
+# keepalived and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
 
 kubernetes=1.34.3
@@ -196,6 +197,7 @@ install_group() {
             print_export GUEST_KERNEL "${GUEST_KERNEL:-$cache/$kernel}"
             ;;
         browser) apt_install chromium:chromium chromedriver:chromium-driver ;;
+        systemd) apt_install systemd-analyze:systemd ;;
         keepalived) apt_install keepalived:keepalived ;;
         promtool)
             if ! command -v promtool >/dev/null; then
@@ -222,7 +224,7 @@ install_group() {
     esac
 }
 
-[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser dhcpcd promtool linters
+[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser dhcpcd systemd promtool linters
 mkdir -p "$cache"
 exec 4>"$cache/.lock"
 flock 4

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use service_tests::guide;
 
 use crate::{
+    control_plane,
     harness::{Cluster, commands},
     load_balancer, scrapes, verify,
 };
@@ -83,6 +84,7 @@ fn the_kind_guide_works_on_a_helm_installation() {
         "10.96.200.0/24"
     );
     cluster.sh("kubectl get loadbalancerpool lan");
+    control_plane::the_static_pod_publishes_endpoints(&cluster);
 }
 
 fn serves_metrics(cluster: &Cluster) {
@@ -104,6 +106,7 @@ fn runs_outside_the_cluster(cluster: &Cluster) {
             cluster.try_sh(command)
         }
     });
+    assert_eq!(cluster.sh("stat -c %a scm.kubeconfig"), "600");
 }
 
 fn rejects_the_placeholder(cluster: &Cluster) {

@@ -6,6 +6,7 @@ mod alerts;
 mod base;
 mod chart;
 mod chart_lookups;
+mod control_plane;
 mod crds;
 mod files;
 mod image;

@@ -1,0 +1,42 @@
+//! The static pod, installed as the guide describes.
+
+use crate::harness::{Cluster, commands};
+
+const MANIFEST: &str = include_str!("../../../manifests/control-plane/static-pod.yaml");
+const CREATE_SERVICE: &str = "kubectl create -f - <<END
+apiVersion: v1
+kind: Service
+metadata: {name: static-pods, namespace: kube-system}
+spec: {clusterIP: None, selector: {tier: control-plane}}
+END";
+const READY_PODS: &str = "kubectl -n kube-system get endpointslices -l kubernetes.io/service-name=static-pods \
+    -o jsonpath='{.items[*].endpoints[?(@.conditions.ready==true)].targetRef.name}'";
+
+/// Needs a cluster in which no other endpoint controllers run.
+pub(crate) fn the_static_pod_publishes_endpoints(cluster: &Cluster) {
+    cluster.follow("Run on a control plane node");
+    cluster.on_node("n1", &commands("on-a-cluster.md", "The kubeconfig"));
+    // A node of kind cannot see the checkout.
+    let upload = format!(
+        "cd /run; mkdir -p manifests/control-plane\ncat > manifests/control-plane/static-pod.yaml <<'END'\n{MANIFEST}END\n"
+    );
+    cluster.on_node("n1", &(upload + &commands("on-a-cluster.md", "The static pod")));
+
+    cluster.sh(CREATE_SERVICE);
+    for pod in ["service-controller-manager-", "kube-controller-manager-"] {
+        cluster.until(READY_PODS, pod);
+    }
+    cluster.until(
+        "kubectl -n kube-system logs -l component=service-controller-manager --tail=-1",
+        "static-pods",
+    );
+    let access = cluster.on_node(
+        "n1",
+        "export KUBECONFIG=/etc/kubernetes/service-controller-manager/kubeconfig
+        stat -c %a $KUBECONFIG; kubectl auth can-i list secrets || true",
+    );
+    assert_eq!(access, "640\nno");
+
+    cluster.on_node("n1", "rm /etc/kubernetes/manifests/service-controller-manager.yaml");
+    cluster.sh("kubectl -n kube-system delete service static-pods; kubectl delete -f manifests/control-plane/rbac.yaml");
+}

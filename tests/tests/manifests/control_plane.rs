@@ -1,0 +1,56 @@
+//! The static pod and the systemd unit agree with the Deployment and with each other. The cluster tests run the pod.
+
+use serde_json::{Value, json};
+use service_tests::require;
+
+use crate::files::{kustomize, objects, read, sh};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+const INSTALLED: &str = "/usr/local/bin/service-controller-manager";
+const UNIT: &str = "manifests/control-plane/service-controller-manager.service";
+
+fn static_pod() -> Value {
+    objects(&read("manifests/control-plane/static-pod.yaml"))[0]["spec"].clone()
+}
+
+#[test]
+fn the_static_pod_is_as_confined_as_the_deployment() {
+    let deployment = &objects(&read("manifests/deployment.yaml"))[0]["spec"]["template"]["spec"];
+    for field in ["/securityContext", "/containers/0/securityContext", "/containers/0/resources"] {
+        assert_eq!(static_pod().pointer(field).unwrap(), deployment.pointer(field).unwrap(), "{field}");
+    }
+}
+
+#[test]
+fn the_unit_has_the_command_and_the_kubeconfig_of_the_static_pod() {
+    let unit = read(UNIT).replace("\\\n", " ");
+    let setting = |prefix: &str| unit.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
+    let command = setting("ExecStart=")
+        .replace("${CREDENTIALS_DIRECTORY}/kubeconfig", setting("LoadCredential=kubeconfig:"));
+    let arguments: Vec<&str> = command.strip_prefix(INSTALLED).unwrap().split_whitespace().collect();
+    assert_eq!(json!(arguments), static_pod()["containers"][0]["args"]);
+}
+
+#[test]
+#[ignore = "needs kubectl"]
+fn their_user_has_exactly_the_permissions_of_the_deployment() {
+    let (theirs, deployment) = (objects(&read("manifests/control-plane/rbac.yaml")), kustomize(""));
+    for kind in ["ClusterRole", "Role"] {
+        let rules =
+            |all: &[Value]| all.iter().find(|object| object["kind"] == kind).unwrap()["rules"].clone();
+        assert_eq!(rules(&theirs), rules(&deployment), "{kind}");
+    }
+}
+
+#[test]
+#[ignore = "needs systemd-analyze"]
+fn systemd_accepts_the_unit() {
+    require::programs(&["systemd-analyze"]);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("service-controller-manager.service");
+    // The program must exist.
+    std::fs::write(&file, read(UNIT).replace(INSTALLED, BINARY)).unwrap();
+    // Without this flag, an unknown setting does not affect the exit status.
+    let result = sh(&format!("systemd-analyze verify --recursive-errors=no '{}'", file.display()));
+    assert_eq!(result, Ok(String::new()));
+}
