@@ -1,4 +1,4 @@
-//! A pod as the endpoint controllers read it.
+//! A pod reduced to the fields that endpoints depend on.
 
 use serde::Deserialize;
 

@@ -9,6 +9,7 @@ pub(crate) mod lenient;
 pub mod messages;
 pub mod partial;
 mod pod;
+mod pod_with_reason;
 mod salvage;
 mod service;
 mod slice;
@@ -29,6 +30,7 @@ pub use self::pod::{
     AllocatableWire, ConditionWire, ContainerPortWire, ContainerWire, IpWire, NodeStatusWire, NodeWire,
     PodSpecWire, PodStatusWire, PodWire,
 };
+pub use self::pod_with_reason::PodWithReason;
 pub use self::service::{
     IntOrText, IpAddressSpecWire, IpAddressWire, ParentWire, ServicePortWire, ServiceSpecWire, ServiceWire,
 };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
-use service_client::objects::{EndpointPodWire, Lenient, ObjectKind, Read, Watched};
+use service_client::objects::{Lenient, ObjectKind, PodWithReason, Read, Watched};
 use service_client::text::Text;
 use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::Controller;
@@ -70,8 +70,9 @@ impl EndpointControllers {
                 false
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
-            this.watch(runtime, |state, pod: EndpointPodWire| {
-                state.apply_pod(&pod.0);
+            this.watch(runtime, |state, watched: PodWithReason| {
+                state.apply_pod(&watched.pod);
+                state.index.record_termination(&watched);
                 false
             });
         }

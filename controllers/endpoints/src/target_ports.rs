@@ -1,4 +1,8 @@
-//! Which numbers a Service's ports have on a pod.
+//! Resolves a Service's target ports on a pod, and warns of those that the pod lacks.
+
+use std::sync::Arc;
+
+use service_controllers_runtime::controller::Controller;
 
 use crate::cache::{NamedPort, Pod, Port, Ports, Service, ServicePort, TargetPort};
 
@@ -35,4 +39,27 @@ pub fn resolve(service: &Service, pod: &Pod) -> Ports {
 #[must_use]
 pub(crate) fn all_by_number(service: &Service) -> bool {
     service.ports.iter().all(|port| matches!(port.target, TargetPort::Number(_)))
+}
+
+/// Logs one warning for each named target port that some of these pods lack. They are ready endpoints all the same.
+pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
+    for port in &service.ports {
+        let TargetPort::Name(name) = &port.target else { continue };
+        let mut lacking =
+            pods.iter().filter(|pod| pod.is_listed() && number(port, &pod.named_ports).is_none());
+        let Some(first) = lacking.next() else { continue };
+        let names: Vec<String> =
+            first.named_ports.iter().map(|port| format!("{}/{}", port.name, port.protocol.name())).collect();
+        tracing::warn!(
+            target: Controller::Slices.names().target,
+            controller = Controller::Slices.name(),
+            namespace = &*service.namespace,
+            service = &*service.name,
+            pod = &*first.name,
+            affected = 1 + lacking.count(),
+            "a pod lacks the targetPort {name}/{} and gets no traffic on it; its named ports are [{}]",
+            port.protocol.name(),
+            names.join(", ")
+        );
+    }
 }

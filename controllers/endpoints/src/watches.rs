@@ -1,4 +1,4 @@
-//! From watch events to keys: each event updates the cache and enqueues the Services that it affects. Pure.
+//! From watch events to keys: each event updates the cache and enqueues the Services that it affects.
 
 use std::sync::Arc;
 
@@ -10,12 +10,14 @@ use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceKe
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
+use service_controllers_runtime::line_of;
 use service_controllers_runtime::reconcile::WorkItem;
 use service_controllers_runtime::reconcile::pacing::Urgency;
 use service_controllers_runtime::report::trigger::Event;
 
 use crate::overlay::Observed;
 use crate::state::{KeyState, State, cached_slices};
+use crate::target_ports;
 
 /// The controllers that publish pods.
 const OF_PODS: [Controller; 2] = [Controller::Slices, Controller::Endpoints];
@@ -96,7 +98,31 @@ impl State {
         self.service_changed(&change);
     }
 
+    /// Logs the changes of a Service that may lead to no write. A standby logs nothing.
+    fn log_service_change(&self, ServiceChange { namespace, name, old, new }: &ServiceChange) {
+        let (Some(&controller), Some(old)) = (self.running.first(), old) else { return };
+        // A relist shows a recreated Service only by its new UID.
+        if new.as_ref().is_none_or(|new| new.uid != old.uid) {
+            let (namespace, service) = (&**namespace, &**name);
+            line_of!(
+                controller,
+                info,
+                controller = controller.name(),
+                namespace,
+                service,
+                "the Service was deleted"
+            );
+        }
+        if let Some(new) =
+            new.as_ref().filter(|new| controller == Controller::Slices && new.ports != old.ports)
+            && let Some(objects) = self.index.namespace(namespace)
+        {
+            target_ports::warn_of_missing(new, &objects.pods.pods_of(name).collect::<Vec<_>>());
+        }
+    }
+
     fn service_changed(&mut self, change: &ServiceChange) {
+        self.log_service_change(change);
         let ServiceChange { namespace, name, old, new } = change;
         let item = |controller| {
             let mut item =
@@ -153,9 +179,9 @@ impl State {
         } else {
             self.forget_if_unused(&key);
         }
-        // After a selector is added or removed, the other controller waits for this slice before it deletes its own.
+        // After a selector is added or removed, this slice decides what the other controller removes from its own.
         let other = Key::new(other, namespace, service);
-        if slice.is_changed && !slice.is_gone && !cached_slices(&self.index, &other).is_empty() {
+        if slice.is_changed && !cached_slices(&self.index, &other).is_empty() {
             self.enqueue(WorkItem::new(other, Urgency::Settle, Event::SliceChanged).about(Some(&slice.name)));
         }
     }

@@ -66,7 +66,7 @@ async fn a_reconcile_is_one_line_that_says_why_what_and_how_long() {
         assert_eq!(line.object(), Some(format!("{}/hello", beside.server.namespace)), "{form}");
         assert_eq!(field("controller"), "endpointslice-controller");
         assert_eq!(field("trigger"), "pod web-1 not ready");
-        assert_eq!(field("left"), "web-1 (not ready)");
+        assert_eq!(field("left"), "web-1 (not ready) at 10.1.0.5 on n");
         assert_eq!(field("decision"), "1 endpoint no longer ready; 1 slice updated, 1/100 full");
         assert_eq!(field("slices"), after["metadata"]["name"].as_str().unwrap());
         let version = |slice: &Value| slice["metadata"]["resourceVersion"].as_str().unwrap().to_owned();
@@ -97,8 +97,8 @@ async fn the_number_of_a_reconcile_stands_in_its_events_too() {
     beside.stop().await.unwrap();
 }
 
-/// Runs `logs` on what the controllers said.
-fn logs(log: &str, arguments: &[&str]) -> (String, String) {
+/// Runs `logs` on the controllers' output. Returns its standard output and standard error.
+pub(crate) fn logs(log: &str, arguments: &[&str]) -> (String, String) {
     let mut command = Command::new(BINARY);
     command.arg("logs").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().unwrap();
@@ -130,7 +130,7 @@ async fn the_log_says_why_a_pod_left() {
     let decisions: Vec<&str> = writes.iter().filter_map(|line| line.field("decision")).collect();
     assert_eq!(decisions.iter().filter(|decision| decision.contains("+1 endpoint")).count(), 1, "{log}");
     assert!(decisions.last().unwrap().starts_with("-1 endpoint"), "{log}");
-    assert_eq!(writes.last().unwrap().field("left"), Some("web-1 (not selected)"));
+    assert_eq!(writes.last().unwrap().field("left"), Some("web-1 (not selected) at 10.1.0.5 on n"));
     assert!(
         !log.contains("reconcile{") && !log.contains("reconciling object"),
         "a span repeats fields: {log}"
@@ -145,29 +145,55 @@ async fn the_log_says_why_a_pod_left() {
 #[tokio::test]
 async fn the_default_log_follows_a_pod_through_a_rollout() {
     let beside = start(&[SLICES_ALONE]).await;
-    beside.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1""#]).await.unwrap();
+    beside.until_logged(&[r#"endpoints="1 of 1 ready" joined="web-1 at 10.1.0.5 on n""#]).await.unwrap();
     beside.send("POST", PODS, &pod("web-2", "n")).await.unwrap();
     let finalizers = |list: Value| json!({"metadata": {"finalizers": list}});
     beside.send("PATCH", &format!("{PODS}/web-1"), &finalizers(json!(["example.test/hold"]))).await.unwrap();
     let steps = [
-        ("PATCH", "web-2/status", status("10.1.0.6", false), r#""1 of 2 ready" unready="web-2""#),
-        ("PATCH", "web-2/status", status("10.1.0.6", true), r#""2 of 2 ready" joined="web-2""#),
-        ("DELETE", "web-1?gracePeriodSeconds=0", Value::Null, r#""1 of 2 ready" left="web-1 (terminating)""#),
+        (
+            "PATCH",
+            "web-2/status",
+            status("10.1.0.6", false),
+            r#""1 of 2 ready" unready="web-2 at 10.1.0.6 on n""#,
+        ),
+        (
+            "PATCH",
+            "web-2/status",
+            status("10.1.0.6", true),
+            r#""2 of 2 ready" joined="web-2 at 10.1.0.6 on n""#,
+        ),
+        (
+            "DELETE",
+            "web-1?gracePeriodSeconds=0",
+            Value::Null,
+            r#""1 of 2 ready" left="web-1 (terminating) at 10.1.0.5 on n""#,
+        ),
         (
             "PATCH",
             "web-1/status",
             status("10.1.0.5", false),
-            r#""1 of 2 ready" left="web-1 (no longer serving)""#,
+            r#""1 of 2 ready" left="web-1 (no longer serving) at 10.1.0.5 on n""#,
         ),
-        ("PATCH", "web-1", finalizers(Value::Null), r#""1 of 1 ready" left="web-1 (deleted)""#),
-        ("PATCH", "web-2/status", status("10.1.0.6", false), r#""0 of 1 ready" left="web-2 (not ready)""#),
+        (
+            "PATCH",
+            "web-1",
+            finalizers(Value::Null),
+            r#""1 of 1 ready" left="web-1 (deleted) at 10.1.0.5 on n""#,
+        ),
+        (
+            "PATCH",
+            "web-2/status",
+            status("10.1.0.6", false),
+            r#""0 of 1 ready" left="web-2 (not ready) at 10.1.0.6 on n""#,
+        ),
+        ("PATCH", "web-2/status", status("10.1.0.7", false), "web-2 (its address changed) at 10.1.0.6"),
     ];
     for (method, path, body, expected) in steps {
         beside.send(method, &format!("{PODS}/{path}"), &body).await.unwrap();
         beside.until_logged(&[expected]).await.unwrap();
     }
     let (shown, _) = logs(&beside.output(), &["--object", "web-2"]);
-    for expected in ["unready=web-2", "joined=web-2", "0 of 1 ready"] {
+    for expected in ["unready=\"web-2", "joined=\"web-2", "0 of 1 ready"] {
         assert!(shown.contains(expected), "{expected}: {shown}");
     }
 
@@ -185,8 +211,14 @@ async fn the_default_log_follows_a_pod_through_a_rollout() {
         beside.send("PATCH", &format!("{SERVICES}/hello"), &json!({"spec": spec})).await.unwrap();
         beside.until_logged(&expected).await.unwrap();
     }
-    let (shown, _) = logs(&beside.output(), &["--object", "web-34"]);
-    assert!(shown.contains("web-34 (publishNotReadyAddresses)"), "{shown}");
+    for object in ["web-34", "10.1.0.34"] {
+        let (shown, _) = logs(&beside.output(), &["--object", object]);
+        for expected in
+            ["web-34 (publishNotReadyAddresses)", "web-34 (not selected)", "app=hello -> app=other"]
+        {
+            assert!(shown.contains(expected), "{object}: {shown}");
+        }
+    }
     beside.stop().await.unwrap();
 }
 

@@ -3,6 +3,7 @@
 use prost::Message;
 
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
+use crate::objects::pod_with_reason::{PodWithReason, choose_reason};
 use crate::objects::{
     AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
     PodStatusWire, PodWire,
@@ -41,6 +42,8 @@ struct PodStatus {
     phase: String,
     #[prost(message, repeated, tag = 2)]
     conditions: Vec<Condition>,
+    #[prost(string, tag = 4)]
+    reason: String,
     #[prost(string, tag = 6)]
     pod_ip: String,
     #[prost(message, repeated, tag = 12)]
@@ -49,7 +52,15 @@ struct PodStatus {
 
 /// Decodes a pod with all its conditions, or with those of one type.
 pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, DecodeError> {
-    let Pod { metadata, spec, status: PodStatus { phase, mut conditions, pod_ip, pod_ips } } =
+    pod_with_reason(raw, condition_type).map(|decoded| decoded.pod)
+}
+
+/// Like [`pod`], with the reason for stopping it.
+pub(crate) fn pod_with_reason(
+    raw: &[u8],
+    condition_type: Option<&str>,
+) -> Result<PodWithReason, DecodeError> {
+    let Pod { metadata, spec, status: PodStatus { phase, mut conditions, reason, pod_ip, pod_ips } } =
         Pod::decode(raw)?;
     let metadata = PodMetaWire {
         name: metadata.name,
@@ -59,9 +70,10 @@ pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, D
         deletion_timestamp: metadata.deletion_timestamp.map(|_| IgnoredValue),
         labels: pairs(metadata.labels),
     };
+    let reason = choose_reason(reason, conditions.iter().map(|one| [&one.r#type, &one.status, &one.reason]));
     conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
-    let conditions = convert(conditions);
-    Ok(PodWire { metadata, spec, status: PodStatusWire { phase, pod_ip, pod_ips, conditions } })
+    let status = PodStatusWire { phase, pod_ip, pod_ips, conditions: convert(conditions) };
+    Ok(PodWithReason { pod: PodWire { metadata, spec, status }, reason })
 }
 
 /// `PodCondition` or `NodeCondition`.
@@ -73,10 +85,12 @@ struct Condition {
     status: String,
     #[prost(message, required, tag = 4)]
     last_transition_time: Time,
+    #[prost(string, tag = 5)]
+    reason: String,
 }
 
 impl From<Condition> for ConditionWire {
-    fn from(Condition { r#type, status, last_transition_time }: Condition) -> Self {
+    fn from(Condition { r#type, status, last_transition_time, .. }: Condition) -> Self {
         Self { r#type, status, last_transition_time: last_transition_time.rfc3339() }
     }
 }

@@ -14,6 +14,7 @@ use service_controllers_runtime::report::reconcile::EndpointChanges;
 
 use crate::requests::slices::SliceWrite;
 use crate::state::State;
+use crate::target_ports;
 
 /// The endpoints of some slices with their ports, by pod and address.
 type Endpoints<'a> = BTreeMap<(Option<&'a Text>, Option<&'a Address>), (&'a Endpoint, &'a Ports)>;
@@ -73,27 +74,18 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
     let (old, new) = before_and_after(writes);
     let mut counts = BTreeMap::new();
     let mut named = EndpointChanges::default();
-    for (endpoint, change) in changes(&old, &new) {
+    let changes = changes(&old, &new);
+    for &(endpoint, change) in &changes {
         *counts.entry(change).or_default() += 1;
-        let pod = endpoint.pod().map(|pod| &**pod);
-        let address = endpoint.addresses.first().map(Address::to_string);
-        let (list, why) = match change {
-            Change::Added if !endpoint.is_ready() => (Some(&mut named.unready), None),
-            Change::Added | Change::Ready => {
-                let is_early = endpoint.serving == Some(false);
-                (Some(&mut named.joined), is_early.then_some("publishNotReadyAddresses"))
-            }
-            Change::Serving => (Some(&mut named.joined), Some(change.words())),
-            Change::NotReady if endpoint.terminating == Some(true) => {
-                (Some(&mut named.left), Some("terminating"))
-            }
-            Change::NotReady => (Some(&mut named.left), Some("not ready")),
-            Change::NotServing => (Some(&mut named.left), Some(change.words())),
-            Change::Removed => (Some(&mut named.left), pod.and_then(|pod| why_left(&state.index, key, pod))),
-            _ => (None, None),
+        let list = match change {
+            Change::Added if !endpoint.is_ready() => Some(&mut named.unready),
+            Change::Added | Change::Ready | Change::Serving => Some(&mut named.joined),
+            Change::NotReady | Change::NotServing | Change::Removed => Some(&mut named.left),
+            _ => None,
         };
-        if let Some((list, name)) = list.zip(pod.or(address.as_deref())) {
-            list.insert(why.map_or_else(|| name.to_owned(), |why| format!("{name} ({why})")));
+        let why = why_changed(&state.index, key, endpoint, change);
+        if let Some(list) = list {
+            list.extend(EndpointChanges::entry(endpoint, why.as_deref()));
         }
         line_of!(
             key.controller,
@@ -101,8 +93,8 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
             controller = key.controller.name(),
             namespace = &*key.namespace,
             service = &*key.name,
-            pod,
-            address,
+            pod = endpoint.pod().map(|pod| &**pod),
+            address = endpoint.addresses.first().map(Address::to_string),
             why,
             id = %attempt.id(),
             "endpoint {}",
@@ -111,8 +103,22 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
     }
     // After a selector was added or removed, the other controller has the Service's endpoints.
     let service = state.index.service(&key.namespace, &key.name);
-    if service.is_some_and(|service| service.has_slices() == (key.controller == Controller::Slices)) {
-        named.readiness = Some(describe_readiness(&state.slices(key)));
+    if let Some(service) =
+        service.filter(|service| service.has_slices() == (key.controller == Controller::Slices))
+    {
+        let has_named_ports = service.has_slices() && !target_ports::all_by_number(service);
+        let expected_ports = if has_named_ports { service.ports.len() } else { 0 };
+        named.readiness = Some(describe_readiness(&state.slices(key), expected_ports));
+        if has_named_ports && let Some(namespace) = state.index.namespace(&key.namespace) {
+            let joined = changes.iter().filter(|(endpoint, change)| {
+                matches!(change, Change::Added | Change::Ready) && endpoint.is_ready()
+            });
+            let mut pods: Vec<_> = joined
+                .filter_map(|(endpoint, _)| namespace.pods.pod_of(&key.name, endpoint.pod()?))
+                .collect();
+            pods.dedup();
+            target_ports::warn_of_missing(service, &pods);
+        }
     }
     attempt.changed_endpoints(named);
     let counts = counts.into_iter().map(|(change, count)| describe_count(change, count));
@@ -129,15 +135,20 @@ fn describe_count(change: Change, count: usize) -> String {
     }
 }
 
-/// Counts the ready endpoints, as in `9 of 12 ready`. A dual-stack Service has a count for each IP family.
-fn describe_readiness(slices: &[Arc<Slice>]) -> String {
-    let mut families: BTreeMap<AddressType, (usize, usize)> = BTreeMap::new();
+/// Counts the ready endpoints of each IP family, as in `9 of 12 ready`, and those among them with too few ports.
+fn describe_readiness(slices: &[Arc<Slice>], expected_ports: usize) -> String {
+    let mut families: BTreeMap<AddressType, [usize; 3]> = BTreeMap::new();
     for slice in slices.iter().filter(|slice| !slice.deleting) {
-        let (ready, all) = families.entry(slice.family).or_default();
-        *ready += slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
+        let [ready, all, lacking] = families.entry(slice.family).or_default();
+        let count = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()).count();
+        *ready += count;
         *all += slice.endpoints.len();
+        *lacking += if slice.ports.iter().count() < expected_ports { count } else { 0 };
     }
-    let describe = |(ready, all): (usize, usize)| format!("{ready} of {all} ready");
+    let describe = |[ready, all, lacking]: [usize; 3]| match lacking {
+        0 => format!("{ready} of {all} ready"),
+        _ => format!("{ready} of {all} ready ({lacking} without a targetPort)"),
+    };
     if families.len() <= 1 {
         return describe(families.into_values().next().unwrap_or_default());
     }
@@ -146,22 +157,17 @@ fn describe_readiness(slices: &[Arc<Slice>]) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-/// Why a pod is not a ready endpoint of a Service, according to the cache.
-fn why_left(index: &Index, key: &Key, name: &str) -> Option<&'static str> {
-    let service =
-        index.service(&key.namespace, &key.name).filter(|_| key.controller == Controller::Slices)?;
-    let pods = &index.namespace(&key.namespace)?.pods;
-    let Some((pod, _)) = pods.get(name) else { return Some("deleted") };
-    let reasons = [
-        (service.external_name, "the Service is an ExternalName"),
-        (service.selector.is_none(), "the Service has no selector"),
-        (pod.finished, "failed or succeeded"),
-        (pods.pod_of(&key.name, name).is_none(), "not selected"),
-        (pod.node.as_ref().is_some_and(|node| !index.nodes.contains_key(node)), "its Node is gone"),
-        (pod.terminating, "terminating"),
-        (!pod.ready, "not ready"),
-    ];
-    reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
+/// The reason for a change, unless it is the usual one for joining.
+fn why_changed(index: &Index, key: &Key, endpoint: &Endpoint, change: Change) -> Option<String> {
+    match change {
+        Change::Added | Change::Ready if endpoint.is_ready() && endpoint.serving == Some(false) => {
+            Some("publishNotReadyAddresses".to_owned())
+        }
+        Change::Serving | Change::NotServing => Some(change.words().to_owned()),
+        Change::NotReady => index.why_left(key, endpoint).or_else(|| Some("not ready".to_owned())),
+        Change::Removed => index.why_left(key, endpoint),
+        _ => None,
+    }
 }
 
 fn before_and_after<'a>(writes: &'a [SliceWrite]) -> (Endpoints<'a>, Endpoints<'a>) {
@@ -194,7 +200,7 @@ fn changes<'a>(old: &Endpoints<'a>, new: &Endpoints<'a>) -> Vec<(&'a Endpoint, C
     removed.chain(others).collect()
 }
 
-/// Says that the ports of an endpoint changed, or that a new endpoint has none.
+/// Reports that the ports of an endpoint changed, or that a new endpoint has none.
 fn describe_ports(old: &Endpoints<'_>, new: &Endpoints<'_>) -> Option<String> {
     let list = |ports: &Ports| {
         let ports = ports.iter().map(|port| {

@@ -8,6 +8,7 @@ pub mod endpoints;
 pub(crate) mod listing;
 pub mod oddities;
 pub mod pods;
+mod reasons;
 pub mod sizes;
 pub mod slice_set;
 pub mod slices;
@@ -23,6 +24,7 @@ use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
 use self::listing::Listings;
 use self::pods::{PodChange, PodIndex};
+use self::reasons::Termination;
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use crate::cache::{Interners, Node, Pod, Service, SliceKeeper};
@@ -36,6 +38,8 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
+    /// Why pods stop, by name.
+    terminations: HashMap<Text, Termination>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
     /// Slices made from pods, by Service.
@@ -119,6 +123,8 @@ pub struct Index {
     pub nodes: HashMap<Text, Node>,
     /// How many of them are in no zone.
     zoneless: usize,
+    /// Those whose `Ready` condition is `False` or `Unknown`.
+    unready_nodes: BTreeSet<Text>,
     /// Addresses allocated for Services, and for which.
     pub addresses: BTreeMap<IpAddr, Parent>,
     /// The zones' shares of the cluster's CPU; maintained only while a Service uses them.
@@ -181,6 +187,7 @@ impl Index {
     pub fn apply_node(&mut self, wire: &NodeWire) -> NodeChange {
         let name = self.shared.texts.text(&wire.metadata.name);
         self.listings.nodes.see("", &name);
+        self.record_node_readiness(&name, wire);
         let node = Node::read(wire, &mut self.shared);
         self.zoneless += usize::from(node.zone.is_none());
         let old = self.nodes.insert(Arc::clone(&name), node);
@@ -199,6 +206,7 @@ impl Index {
     pub fn delete_node(&mut self, name: &str) -> NodeChange {
         let Some((name, old)) = self.nodes.remove_entry(name) else { return NodeChange::default() };
         self.zoneless -= usize::from(old.zone.is_none());
+        self.unready_nodes.remove(&name);
         let services = self.services_on(&name);
         NodeChange { name, services, gone: true, moved: false, shares: self.shares_changed() }
     }
@@ -294,6 +302,7 @@ impl Index {
     pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodFact {
         let name = self.shared.texts.text(name);
         let (namespace, space) = self.open_namespace(namespace);
+        space.terminations.remove(&name);
         let change = space.pods.remove(&name);
         PodFact { namespace, name, change }
     }

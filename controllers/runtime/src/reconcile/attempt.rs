@@ -1,5 +1,6 @@
 //! One reconcile of one key. It records the requests and decisions, from which the log line, the Events and the trace are made.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use super::pacing::WriteHistory;
 use super::schedule::Work;
 use crate::controller::{ControllerId, Key, ObjectName};
 use crate::report::cause::Cause;
+use crate::report::delay::Delay;
 use crate::report::events::Reporter;
 use crate::report::failures::Origin;
 use crate::report::log::{About, Failure, FailureLog};
@@ -32,6 +34,7 @@ pub struct Attempt<K = Key> {
     look: Look,
     waited: Times,
     retries: u32,
+    delay: Option<Arc<Delay>>,
     metrics: Metrics,
     listeners: Told,
     record: Mutex<Record>,
@@ -102,6 +105,7 @@ impl<K> Attempt<K> {
             look: listeners.begin(),
             waited: Times::default(),
             retries: 0,
+            delay: None,
             metrics: metrics.clone(),
             listeners: listeners.clone(),
             record: Mutex::default(),
@@ -110,7 +114,7 @@ impl<K> Attempt<K> {
 
     pub(super) fn after(self, work: &Work) -> Self {
         self.record.lock().trigger = work.trigger.clone();
-        Self { waited: work.waited, retries: work.retries, ..self }
+        Self { waited: work.waited, retries: work.retries, delay: work.delay.clone(), ..self }
     }
 
     /// What is reconciled.
@@ -320,6 +324,7 @@ impl<K> Attempt<K> {
             controller: self.controller,
             object: &self.object,
             endpoints: &record.endpoints,
+            delay: self.delay.as_deref(),
             trigger: &record.trigger,
             decision: record.summary.unwrap_or(Decision::Words(&words)),
             written: &record.written,

@@ -7,6 +7,7 @@
 //! client-go's workers sleep. Other retries have a few permits of their own. If they fail again, they keep them for a moment,
 //! or until their key has a new event.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use super::limiter::{Limiter, Priority, Ticket};
 use super::pacing::{Urgency, WriteHistory};
 use crate::controller::{Key, ObjectName};
+use crate::report::delay::Delay;
 use crate::report::look::Times;
 use crate::report::trigger::{Event, Trigger};
 
@@ -98,6 +100,7 @@ struct Entry {
     is_budgeted: bool,
     backoff: Backoff,
     retries: u32,
+    delay: Option<Arc<Delay>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -141,6 +144,8 @@ pub(super) struct Work {
     pub(super) trigger: Trigger,
     pub(super) waited: Times,
     pub(super) retries: u32,
+    pub(super) delay: Option<Arc<Delay>>,
+    started: Instant,
     priority: Priority,
 }
 
@@ -239,7 +244,7 @@ impl Schedule {
         };
         let running =
             Entry { phase: Phase::Running, lane: entry.lane, backoff: entry.backoff, ..Entry::default() };
-        let Entry { events, trigger, priority, retries, .. } = std::mem::replace(entry, running);
+        let Entry { events, trigger, priority, retries, delay, .. } = std::mem::replace(entry, running);
         let first = events.map_or(due, |events| events.first);
         let due = due.min(now);
         Turn::Run(Work {
@@ -250,6 +255,8 @@ impl Schedule {
                 ..Times::default()
             },
             retries,
+            delay,
+            started: now,
             priority,
         })
     }
@@ -290,6 +297,10 @@ impl Schedule {
         let has_retry_after = matches!(error, Some(RequestError::Busy { after: Some(_), .. }));
         entry.retry_at = Some(now + backoff);
         entry.retries = work.retries.saturating_add(1);
+        entry.delay = match error {
+            Some(error) => Some(Arc::new(Delay::extend(work.delay.as_deref(), work.started, error))),
+            None => work.delay,
+        };
         entry.priority = entry.priority.min(work.priority);
         entry.is_budgeted = error.is_some() && !has_retry_after;
         entry.awaits_server =

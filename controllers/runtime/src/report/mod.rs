@@ -2,6 +2,7 @@
 
 pub use service_client::cause;
 
+pub(crate) mod delay;
 pub mod events;
 pub mod failures;
 pub mod lines;

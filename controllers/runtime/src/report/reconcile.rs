@@ -2,27 +2,27 @@
 //!
 //! The description is built only if it is logged or a listener wants it. Failed writes are logged by `log`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, btree_set};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::delay::Delay;
 use super::lines::{self, Named, enabled_of, line_of};
 use super::look::{Look, LookId, LookIds, Times};
 use super::metrics::Planned;
 use super::trigger::Trigger;
 use super::words;
 pub use super::written::Written;
+use crate::cache::Endpoint;
 use crate::controller::{Controller, ControllerId, Key, ObjectName};
 
 /// How many endpoints one log field names.
 const NAMES_PER_LINE: usize = 20;
-/// How many lines of a reconcile name endpoints. The others appear only at the debug level.
-const LINES_WITH_NAMES: usize = 25;
 
-/// The endpoints that a reconcile changed, by the name of their pod or by their address.
+/// The endpoints that a reconcile changed, each as an [`entry`](Self::entry).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct EndpointChanges {
@@ -37,16 +37,32 @@ pub struct EndpointChanges {
 }
 
 impl EndpointChanges {
-    /// The fields `joined`, `left` and `unready` of a reconcile's line with this number.
-    fn fields(&self, line: usize) -> [Option<String>; 3] {
-        [&self.joined, &self.left, &self.unready].map(|names| {
-            let mut remaining = names.iter().map(String::as_str).skip(line * NAMES_PER_LINE);
-            let named = remaining.by_ref().take(NAMES_PER_LINE).collect::<Vec<_>>().join(", ");
-            match remaining.len() {
-                0 => (!named.is_empty()).then_some(named),
-                more => Some(format!("{named} and {more} more")),
-            }
-        })
+    /// Describes an endpoint, as in `web-1 (not ready) at 10.1.0.5 on node-a`. One without a pod is named by its address.
+    #[must_use]
+    pub fn entry(endpoint: &Endpoint, why: Option<&str>) -> Option<String> {
+        let pod = endpoint.pod().map(|pod| &**pod);
+        let address = endpoint.addresses.first().map(ToString::to_string);
+        let mut text = pod.or(address.as_deref())?.to_owned();
+        text.extend(why.into_iter().flat_map(|why| [" (", why, ")"]));
+        text.extend(pod.and(address.as_deref()).into_iter().flat_map(|address| [" at ", address]));
+        text.extend(endpoint.node.iter().flat_map(|node| [" on ", &**node]));
+        Some(text)
+    }
+
+    /// The fields `joined`, `left` and `unready` of as many lines as it takes to name every endpoint.
+    fn lines(&self) -> impl Iterator<Item = [Option<String>; 3]> {
+        let mut lists = [&self.joined, &self.left, &self.unready].map(BTreeSet::iter);
+        std::iter::repeat_with(move || lists.each_mut().map(take_field))
+            .take_while(|fields| fields.iter().any(Option::is_some))
+    }
+}
+
+/// Takes the names for one field, and counts those that remain.
+fn take_field(remaining: &mut btree_set::Iter<'_, String>) -> Option<String> {
+    let named = remaining.take(NAMES_PER_LINE).map(String::as_str).collect::<Vec<_>>().join(", ");
+    match remaining.len() {
+        0 => (!named.is_empty()).then_some(named),
+        more => Some(format!("{named} and {more} more")),
     }
 }
 
@@ -97,7 +113,18 @@ impl Reconcile<'_> {
         let controller = key.controller.into();
         let object = &key.clone().into();
         let endpoints = &EndpointChanges::default();
-        receive(&Report { id, controller, object, trigger, decision, endpoints, written, failed, times })
+        receive(&Report {
+            id,
+            controller,
+            object,
+            trigger,
+            decision,
+            endpoints,
+            delay: None,
+            written,
+            failed,
+            times,
+        })
     }
 
     /// The decision in words, as `+2 endpoints, 1 no longer ready; 1 slice updated, 99/100 full`.
@@ -140,6 +167,7 @@ pub struct Report<'a> {
     pub trigger: &'a Trigger,
     pub(crate) decision: Decision<'a>,
     pub(crate) endpoints: &'a EndpointChanges,
+    pub(crate) delay: Option<&'a Delay>,
     /// The writes that were stored.
     pub written: &'a [Written],
     /// How many writes failed.
@@ -160,7 +188,8 @@ impl Report<'_> {
         let (objects, failed) = (objects(controller, self.written), (self.failed > 0).then_some(self.failed));
         let Times { gathering, queued, planning, writing } = self.times;
         let (what, objects_are) = subject_of(controller);
-        let [joined, left, unready] = self.endpoints.fields(0);
+        let mut endpoint_lines = self.endpoints.lines();
+        let [joined, left, unready] = endpoint_lines.next().unwrap_or_default();
         line_of!(
             controller,
             info,
@@ -177,6 +206,9 @@ impl Report<'_> {
             joined,
             left,
             unready,
+            delayed = self.delay.map(|delay| tracing::field::debug(words::short(delay.since.elapsed()))),
+            tries = self.delay.map(|delay| delay.tries),
+            why = self.delay.map(|delay| delay.cause.to_string()),
             writes = self.written.len(),
             failed,
             slices = (objects_are == Objects::Slices).then_some(&*objects),
@@ -189,14 +221,14 @@ impl Report<'_> {
             id = %self.id,
             "wrote {what}"
         );
-        let more = (1..LINES_WITH_NAMES).map(|line| self.endpoints.fields(line));
-        for [joined, left, unready] in more.take_while(|fields| fields.iter().any(Option::is_some)) {
+        for [joined, left, unready] in endpoint_lines {
             line_of!(
                 controller,
                 info,
                 controller = controller.name(),
                 namespace = named.namespace,
                 service = named.service,
+                trigger = self.trigger.to_string(),
                 joined,
                 left,
                 unready,
@@ -309,5 +341,22 @@ impl Told {
         for listener in self.listeners.iter().filter(|listener| listener.wants(report.id)) {
             listener.reported(report);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_endpoint_of_a_large_change_is_on_exactly_one_line() {
+        let left = (0..5001).map(|number| format!("web-{number}")).collect();
+        let changes =
+            EndpointChanges { left, joined: ["new".to_owned()].into(), ..EndpointChanges::default() };
+        let fields: Vec<String> = changes.lines().flatten().flatten().collect();
+        assert!(fields[1].ends_with(" and 4981 more"), "{}", fields[1]);
+        let named =
+            fields.iter().flat_map(|field| field.split(", ")).filter_map(|entry| entry.split(' ').next());
+        assert!(named.eq(changes.joined.iter().chain(&changes.left)));
     }
 }

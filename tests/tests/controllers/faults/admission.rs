@@ -25,7 +25,7 @@ const FIRST: &str = "10.1.0.1";
 const SECOND: &str = "10.1.0.2";
 
 /// How the webhook responds to a create or an update of a slice or an Endpoints object.
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     Allow,
     Delay,
     Hold(Duration),
@@ -35,6 +35,14 @@ pub(super) enum Verdict {
 
 /// Starts a webhook, and then the controllers with two workers for slices.
 pub(super) async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static) -> Beside {
+    let flags = ["--leader-elect=false", "--concurrent-service-endpoint-syncs=2"];
+    Beside::on(server_with_webhook(decide).await, BINARY, Account::Controllers, &flags).await.unwrap()
+}
+
+/// Starts a webhook, and a kube-apiserver that calls it.
+pub(crate) async fn server_with_webhook(
+    decide: impl Fn(&Value) -> Verdict + Clone + Send + Sync + 'static,
+) -> ApiServer {
     let review = move |Json(review): Json<Value>| async move {
         let request = &review["request"];
         let mut response = json!({"uid": request["uid"], "allowed": true});
@@ -69,8 +77,7 @@ pub(super) async fn cluster(decide: impl Fn(&Value) -> Verdict + Clone + Send + 
     ));
     let server = server().await;
     register(&server, &json!({"url": url, "caBundle": STANDARD.encode(authority.pem())})).await;
-    let flags = ["--leader-elect=false", "--concurrent-service-endpoint-syncs=2"];
-    Beside::on(server, BINARY, Account::Controllers, &flags).await.unwrap()
+    server
 }
 
 async fn register(server: &ApiServer, client: &Value) {
@@ -172,8 +179,13 @@ async fn a_slice_stays_until_its_replacement_is_stored(#[case] removes_selector:
     } else {
         namespace.add_service("web", "web").await;
     }
-    let is_replaced =
-        async || matches!(&slices.objects("web")[..], [new] if new["metadata"]["uid"] != old).then_some(());
+    // A slice also stays alongside its mirror, so that its endpoint does not move.
+    let expected = (usize::from(removes_selector), 1);
+    let is_replaced = async || {
+        let objects = slices.objects("web");
+        let kept = objects.iter().filter(|slice| slice["metadata"]["uid"] == old).count();
+        ((kept, objects.len() - kept) == expected).then_some(())
+    };
     eventually("the replacement", is_replaced).await;
     assert_eq!(rejections.load(SeqCst), 0);
     let (states, _) = slices.replay("web");

@@ -1,0 +1,39 @@
+//! Ordinary incidents on kube-apiserver. At the default level, `logs --object` must show the cause of each.
+//!
+//! They happen concurrently, so they share one server and one log. No object's name hints at a cause, so that the output of
+//! `--nocapture` can be given to a reader who has to find it.
+
+mod allocation;
+mod cluster;
+mod endpoints;
+
+use std::panic::AssertUnwindSafe;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+
+use self::cluster::Cluster;
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn the_default_log_explains_each_incident() {
+    let cluster = &Cluster::start().await;
+    let incidents = [
+        ("wrong selector", endpoints::wrong_selector(cluster).boxed_local()),
+        ("deleted Service", endpoints::deleted_service(cluster).boxed_local()),
+        ("failed Node", endpoints::failed_node(cluster).boxed_local()),
+        ("blocked writes", endpoints::blocked_writes(cluster).boxed_local()),
+        ("renamed port", endpoints::renamed_port(cluster).boxed_local()),
+        ("stopped pods", endpoints::stopped_pods(cluster).boxed_local()),
+        ("drained Node", endpoints::drained_node(cluster).boxed_local()),
+        ("full pool", allocation::full_pool(cluster).boxed_local()),
+        ("reused node port", allocation::reused_node_port(cluster).boxed_local()),
+    ];
+    let failures = incidents.map(|(name, incident)| {
+        AssertUnwindSafe(incident).catch_unwind().map(move |result| result.is_err().then_some(name))
+    });
+    let unexplained: Vec<&str> = join_all(failures).await.into_iter().flatten().collect();
+    // This comes last, because the other Services could get addresses from its range.
+    allocation::service_cidr_in_use(cluster).await;
+    assert!(unexplained.is_empty(), "the log does not explain {unexplained:?}");
+}
