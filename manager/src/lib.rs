@@ -85,9 +85,9 @@ fn dispatch(arguments: Vec<OsString>, commit: Option<&str>) -> ExitCode {
     });
     match parsed.map_err(|error| error.format(&mut command)) {
         Ok((args::Action::Library(command), flags)) => run(args::Cli { command: *command }, flags),
-        Ok((args::Action::Announce(args), flags)) => run_to_completion(
+        Ok((args::Action::Announce(args), flags)) => run_and_report(
             async { Box::pin(cmd::announce::run(*args, &flags.levels)).await.map(|()| true) },
-            FAILED,
+            |error| log_fatal(error, FAILED),
         ),
         Ok((args::Action::Check(args), _)) => run_to_completion(cmd::check::run(&args), WRONG_USE),
         Ok((args::Action::Probe(args), _)) => run_to_completion(cmd::probe::run(&args), WRONG_USE),
@@ -130,16 +130,21 @@ fn run_to_completion<E: std::fmt::Display>(
     command: impl Future<Output = Result<bool, E>>,
     on_error: u8,
 ) -> ExitCode {
+    run_and_report(command, |error| complain(error, on_error))
+}
+
+/// Like [`run_to_completion`], but passes an error's message to `report`.
+fn run_and_report<E: std::fmt::Display>(
+    command: impl Future<Output = Result<bool, E>>,
+    report: impl FnOnce(&str) -> ExitCode,
+) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return complain(&format!("cannot start threads: {error}"), on_error),
+        Err(error) => return report(&format!("cannot start threads: {error}")),
     };
     let result = runtime.block_on(command);
     runtime.shutdown_timeout(LAST);
-    result.map_or_else(
-        |error| complain(&error.to_string(), on_error),
-        |passed| ExitCode::from(u8::from(!passed)),
-    )
+    result.map_or_else(|error| report(&error.to_string()), |passed| ExitCode::from(u8::from(!passed)))
 }
 
 fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
@@ -160,10 +165,8 @@ fn run(cli: args::Cli, flags: args::AddedFlags) -> ExitCode {
     };
     match ended {
         Ok(()) => ExitCode::SUCCESS,
-        // A program reads all of it; without a log there is no other way to say it.
-        Err(error) if for_programs && tracing::dispatcher::has_been_set() => {
-            tracing::error!("{}", first_line(&error.to_string()));
-            ExitCode::from(failed)
+        Err(error) if for_programs || (!compares && error.stops_a_component()) => {
+            log_fatal(&error.to_string(), failed)
         }
         Err(error) => complain(&error.to_string(), failed),
     }
@@ -190,6 +193,15 @@ fn runtime(command: &args::Command) -> std::io::Result<tokio::runtime::Runtime> 
 #[allow(clippy::print_stderr)]
 fn complain(text: &str, code: u8) -> ExitCode {
     eprintln!("error: {}", first_line(text));
+    ExitCode::from(code)
+}
+
+/// Reports a fatal error as the log's last line, so that it has a time and the log's format. Prints it if logging is off.
+fn log_fatal(text: &str, code: u8) -> ExitCode {
+    if !tracing::event_enabled!(tracing::Level::ERROR) {
+        return complain(text, code);
+    }
+    tracing::error!("{}", first_line(text));
     ExitCode::from(code)
 }
 

@@ -130,6 +130,17 @@ pub enum CommandError {
     Demo(#[from] DemoError),
 }
 
+impl CommandError {
+    /// Whether a running component failed, as opposed to a command that could not start.
+    pub(crate) fn stops_a_component(&self) -> bool {
+        matches!(
+            self,
+            Self::Controllers(_)
+                | Self::Proxy(proxy::ProxyError::Agent(_) | proxy::ProxyError::ConfigChanged(_))
+        )
+    }
+}
+
 /// The error of a start, with the flag that helps.
 fn start_hint(error: &BuildError) -> String {
     match error {
