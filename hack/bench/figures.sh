@@ -11,13 +11,14 @@
 #   packet-loss    false moves under broadcast loss, next to keepalived
 #   health         health checks, which have no peer
 #   check          how `check` scales, which has no peer
+#   logs           how `logs` scales, which has no peer
 #
 #   SCM_BINARY      the binary to measure (default: a new release build)
 #   BENCH_EXAMPLES  a directory with the example program "tools" (default: a new debug build, because it only drives the load)
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-groups=(controllers admission faults proxy load-balancer packet-loss health check)
+groups=(controllers admission faults proxy load-balancer packet-loss health check logs)
 (($#)) || set -- "${groups[@]}"
 for group; do
     if [[ " ${groups[*]} " != *" $group "* ]]; then
@@ -62,5 +63,6 @@ for group; do
     packet-loss) hack/bench/failover.py --soak 600 --busy-loops 0 --broadcast-loss 20 ;;
     health) hack/bench/health.py "$SCM_BINARY" ;;
     check) hack/bench/check.py 1000 10000 ;;
+    logs) hack/bench/logs.py ;;
     esac
 done

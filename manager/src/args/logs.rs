@@ -10,10 +10,10 @@ use crate::logs::ObjectName;
 /// Arguments of `logs`.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct LogsArgs {
-    /// Logs of `run` or `lab`, in any log format and optionally gzipped; `-` is standard input.
+    /// Logs to merge by time, in any log format and optionally gzipped; `-` is standard input.
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
-    /// Show only lines about this object, address or node port, such as `shop/web`, `svc/web` or `30080`. A name alone
+    /// Show only lines about this object, address or node port, such as `shop/web`, `node/a`, `10.1.0.5:80` or `30080`. A name alone
     /// matches in every namespace.
     #[arg(long, env = "SCM_OBJECT", value_name = "[NAMESPACE/]NAME")]
     pub object: Option<ObjectName>,

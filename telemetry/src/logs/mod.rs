@@ -1,12 +1,20 @@
-//! Reading the log again: lines of any of its forms in, what somebody wants to see of them out. Pure; `cmd::logs` has the
-//! streams.
+//! Reads, selects and formats log lines for the command `logs`.
+//!
+//! ```text
+//! reader: bytes -> records (join fragments) -> scan (find our lines) -> parse -> Line -> select -> render
+//! ```
 
+mod address;
 mod line;
 mod parse;
+mod reader;
+mod records;
 mod render;
+mod scan;
 mod select;
 
 pub use self::line::Line;
-pub use self::parse::parse;
+pub use self::reader::{Entry, Reader};
 pub use self::render::{Form, render, unreadable};
+pub use self::scan::parse;
 pub use self::select::{ObjectName, ObjectNameError, ObjectNames, Selection};

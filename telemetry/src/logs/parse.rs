@@ -1,21 +1,24 @@
-//! From the bytes of a line to what it says, whichever of the three forms it has.
-
-use std::borrow::Cow;
+//! Parses our three log formats: text, JSON and logfmt.
 
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 use tracing::Level;
 
 use super::Line;
 use crate::logfmt::unquoted;
 
-/// The fields of lines for people that may stand without quotes: their values end where the next one begins.
-const FIELDS: [&str; 48] = [
+/// The length of a time with nanoseconds and an offset.
+const MAX_TIME: usize = 35;
+
+/// The fields of the text format whose values may lack quotes. Such a value ends where the next field begins.
+const FIELDS: &[&str] = &[
     "address",
     "affected",
     "again",
     "controller",
     "decision",
+    "delayed",
     "dropped",
     "endpoint",
     "error",
@@ -34,6 +37,7 @@ const FIELDS: [&str; 48] = [
     "lost",
     "name",
     "namespace",
+    "node",
     "nodeportrange",
     "object",
     "objects",
@@ -50,6 +54,7 @@ const FIELDS: [&str; 48] = [
     "span",
     "tries",
     "trigger",
+    "url",
     "verb",
     "versions",
     "watch",
@@ -61,96 +66,100 @@ const FIELDS: [&str; 48] = [
     "path",
 ];
 
-/// What a line says; nothing if it is none of this program's.
-#[must_use]
-pub fn parse(text: &str) -> Option<Line> {
-    let text = without_colours(text.trim_end());
-    let text = without_pod(&text);
-    let json = text.find('{').filter(|at| *at == 0 || text[..*at].trim().parse::<Timestamp>().is_ok());
-    if let Some(line) = json.and_then(|at| of_json(&text[at..])) {
-        return Some(line);
-    }
-    // `kubectl logs --timestamps` puts a time in front.
-    let behind =
-        text.split_once(' ').filter(|(time, _)| time.parse::<Timestamp>().is_ok()).map(|(_, rest)| rest);
-    [Some(text), behind].into_iter().flatten().find_map(|text| of_logfmt(text).or_else(|| of_text(text)))
+/// A line of the JSON format.
+#[derive(Deserialize)]
+pub(super) struct JsonLine {
+    timestamp: String,
+    level: String,
+    fields: Map<String, Value>,
+    #[serde(default)]
+    spans: Vec<Map<String, Value>>,
 }
 
-/// A text without the sequences by which terminals colour it.
-fn without_colours(text: &str) -> Cow<'_, str> {
-    if !text.contains('\u{1b}') {
-        return Cow::Borrowed(text);
-    }
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, sequence)) = rest.split_once("\u{1b}[") {
-        out.push_str(before);
-        let end = sequence.find(|c: char| c.is_ascii_alphabetic()).map_or(sequence.len(), |end| end + 1);
-        rest = &sequence[end..];
-    }
-    out.push_str(rest);
-    Cow::Owned(out)
-}
-
-/// A text without the `[pod/NAME/CONTAINER] ` that `kubectl logs --prefix` puts in front.
-fn without_pod(text: &str) -> &str {
-    let prefixed = text.strip_prefix("[pod/").and_then(|rest| rest.split_once("] "));
-    prefixed.map_or(text, |(_, rest)| rest)
-}
-
-fn of_json(text: &str) -> Option<Line> {
-    let value: Map<String, Value> = serde_json::from_str(text).ok()?;
-    let time = value.get("timestamp")?.as_str()?.parse().ok()?;
-    let level = level(value.get("level")?.as_str()?)?;
-    let fields = value.get("fields")?.as_object()?;
-    let message = fields.get("message").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let mut line = Line { time, level, message, fields: Vec::new() };
-    let spans =
-        value.get("spans").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_object);
-    for (name, value) in std::iter::once(fields).chain(spans).flatten() {
-        if name != "message" {
-            line.add(name, value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned));
+impl JsonLine {
+    pub(super) fn into_line(self) -> Option<Line> {
+        let (time, level) = (self.timestamp.parse().ok()?, level(&self.level.to_ascii_uppercase())?);
+        let message = self.fields.get("message").and_then(Value::as_str).unwrap_or_default().to_owned();
+        let mut line = Line { time, level, message, fields: Vec::new() };
+        for (name, value) in std::iter::once(self.fields).chain(self.spans).flatten() {
+            if name != "message" {
+                line.add(&name, value.as_str().map_or_else(|| value.to_string(), ToOwned::to_owned));
+            }
         }
+        Some(line)
     }
-    Some(line)
 }
 
-fn of_logfmt(text: &str) -> Option<Line> {
-    let rest = text.strip_prefix("ts=")?;
-    let (time, rest) = unquoted(rest)?;
-    let (level_name, rest) = unquoted(rest.strip_prefix(" level=")?)?;
-    let (message, mut rest) = unquoted(rest.strip_prefix(" msg=")?)?;
-    let mut line = Line { time: time.parse().ok()?, level: level(&level_name)?, message, fields: Vec::new() };
+/// The time and level with which a line of the text or logfmt format begins.
+pub(super) struct Header<'a> {
+    time: Timestamp,
+    level: Level,
+    is_logfmt: bool,
+    /// The message and the fields.
+    body: &'a str,
+}
+
+impl<'a> Header<'a> {
+    /// Reads the header at the start of `text`. This is tried at every position of a prefix, so it fails quickly.
+    pub(super) fn read(text: &'a str) -> Option<Self> {
+        if let Some(rest) = text.strip_prefix("ts=") {
+            let (time, rest) = leading_time(rest)?;
+            let (name, rest) = rest.strip_prefix(" level=")?.split_once(' ')?;
+            let level = level(&name.to_ascii_uppercase())?;
+            return Some(Self { time, level, is_logfmt: true, body: rest.strip_prefix("msg=")? });
+        }
+        let (time, rest) = leading_time(text)?;
+        let (name, body) = rest.strip_prefix(' ')?.trim_start().split_once(' ')?;
+        Some(Self { time, level: level(name)?, is_logfmt: false, body })
+    }
+
+    /// Parses the rest of the line.
+    pub(super) fn into_line(self) -> Option<Line> {
+        let Self { time, level, is_logfmt, body } = self;
+        if is_logfmt { of_logfmt(time, level, body) } else { Some(of_text(time, level, body)) }
+    }
+}
+
+/// The RFC 3339 time that is the first word of `text`, and the remaining text.
+pub(super) fn leading_time(text: &str) -> Option<(Timestamp, &str)> {
+    if !matches!(text.as_bytes(), [b'0'..=b'9', _, _, _, b'-', _, _, b'-', _, _, b'T', ..]) {
+        return None;
+    }
+    let length = text.bytes().take(MAX_TIME).take_while(|byte| *byte != b' ').count();
+    let (time, rest) = text.split_at_checked(length)?;
+    Some((time.parse().ok()?, rest))
+}
+
+fn of_logfmt(time: Timestamp, level: Level, body: &str) -> Option<Line> {
+    let (message, mut rest) = unquoted(body)?;
+    let mut line = Line { time, level, message, fields: Vec::new() };
     while let Some(next) = rest.strip_prefix(' ') {
         let (name, value) = next.split_once('=').filter(|(name, _)| is_name(name))?;
-        let (value, behind) = unquoted(value)?;
+        let (value, after) = unquoted(value)?;
         line.add(name, value);
-        rest = behind;
+        rest = after;
     }
     rest.is_empty().then_some(line)
 }
 
-fn of_text(text: &str) -> Option<Line> {
-    let (time, rest) = text.split_once(' ')?;
-    let (level_name, rest) = rest.trim_start().split_once(' ')?;
-    let (time, level) = (time.parse().ok()?, level(level_name)?);
-    let (spans, rest) = spans(rest);
+fn of_text(time: Timestamp, level: Level, body: &str) -> Line {
+    let (spans, rest) = spans(body);
     let (message, mut rest) = rest.split_at(next_field(rest).unwrap_or(rest.len()));
     let mut line = Line { time, level, message: message.to_owned(), fields: Vec::new() };
-    while let Some((name, value, behind)) = field(rest) {
+    while let Some((name, value, after)) = field(rest) {
         line.add(name, value);
-        rest = behind;
+        rest = after;
     }
     for mut of_span in spans {
-        while let Some((name, value, behind)) = field(of_span) {
+        while let Some((name, value, after)) = field(of_span) {
             line.add(name, value);
-            of_span = behind;
+            of_span = after;
         }
     }
-    Some(line)
+    line
 }
 
-/// The fields of the spans in front of a line for people, each with a blank in front, and what comes behind them.
+/// The fields of each span that precedes the message, and the remaining text.
 fn spans(text: &str) -> (Vec<&str>, &str) {
     let (mut spans, mut rest) = (Vec::new(), text);
     while let Some((name, inside)) = rest.split_once('{')
@@ -164,7 +173,7 @@ fn spans(text: &str) -> (Vec<&str>, &str) {
     (spans, rest)
 }
 
-/// A field at the front of a text, which may begin with a blank: name, value and what is left.
+/// The name and value of the first field, and the remaining text.
 fn field(text: &str) -> Option<(&str, String, &str)> {
     let (name, value) = text.trim_start().split_once('=').filter(|(name, _)| is_name(name))?;
     if value.starts_with('"') {
@@ -175,10 +184,10 @@ fn field(text: &str) -> Option<(&str, String, &str)> {
     Some((name, value[..end].to_owned(), &value[end..]))
 }
 
-/// Where the next field begins, with the blank in front of it.
+/// The position of the space before the next field.
 fn next_field(text: &str) -> Option<usize> {
     text.match_indices(' ').map(|(at, _)| at).find(|at| {
-        let name = text[at + 1..].split_once('=');
+        let name = text[at + 1..].split(' ').next().and_then(|word| word.split_once('='));
         name.is_some_and(|(name, value)| FIELDS.contains(&name) || (is_name(name) && value.starts_with('"')))
     })
 }
@@ -188,23 +197,23 @@ fn is_name(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '.')
 }
 
-fn level(text: &str) -> Option<Level> {
-    ["error", "warn", "info", "debug", "trace"]
-        .iter()
-        .any(|level| text.eq_ignore_ascii_case(level))
-        .then(|| text.parse().ok())
-        .flatten()
+/// Accepts only upper case, because journalctl prints a host's name after the time, and that may be `debug`.
+fn level(name: &str) -> Option<Level> {
+    [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE]
+        .into_iter()
+        .find(|level| level.as_str() == name)
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use rstest::rstest;
 
+    use super::super::parse;
     use super::*;
 
-    const TEXT: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices="hello-x" versions="7->9" queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
-    const JSON: &str = r#"{"timestamp":"2026-11-30T13:59:57.903820Z","level":"INFO","fields":{"message":"wrote slices","controller":"endpointslice-controller","namespace":"demo","service":"hello","trigger":"pod web-1 not ready and 2 more events","decision":"1 endpoint no longer ready; 1 slice updated, 3/100 full","writes":1,"slices":"hello-x","versions":"7->9","queued":"87µs","planning":"12µs","writing":"1.23ms","id":"00c0ffee00c0ffee"},"target":"service_controllers::endpointslice"}"#;
-    const LOGFMT: &str = r#"ts=2026-11-30T13:59:57.903820Z level=info msg="wrote slices" controller=endpointslice-controller namespace=demo service=hello trigger="pod web-1 not ready and 2 more events" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices=hello-x versions=7->9 queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
+    pub(in crate::logs) const TEXT: &str = r#"2026-11-30T13:59:57.903820Z  INFO wrote slices controller="endpointslice-controller" namespace="demo" service="hello" trigger="pod web-1 not ready and 2 more events" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices="hello-x" versions="7->9" queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
+    pub(in crate::logs) const JSON: &str = r#"{"timestamp":"2026-11-30T13:59:57.903820Z","level":"INFO","fields":{"message":"wrote slices","controller":"endpointslice-controller","namespace":"demo","service":"hello","trigger":"pod web-1 not ready and 2 more events","decision":"1 endpoint no longer ready; 1 slice updated, 3/100 full","writes":1,"slices":"hello-x","versions":"7->9","queued":"87µs","planning":"12µs","writing":"1.23ms","id":"00c0ffee00c0ffee"},"target":"service_controllers::endpointslice"}"#;
+    pub(in crate::logs) const LOGFMT: &str = r#"ts=2026-11-30T13:59:57.903820Z level=info msg="wrote slices" controller=endpointslice-controller namespace=demo service=hello trigger="pod web-1 not ready and 2 more events" decision="1 endpoint no longer ready; 1 slice updated, 3/100 full" writes=1 slices=hello-x versions=7->9 queued=87µs planning=12µs writing=1.23ms id=00c0ffee00c0ffee"#;
 
     fn sorted(text: &str) -> Option<Line> {
         let mut line = parse(text)?;
@@ -213,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_line_says_the_same_in_every_form() {
+    fn all_formats_give_the_same_line() {
         let line = sorted(TEXT).unwrap();
         assert_eq!((line.level, line.message.as_str()), (Level::INFO, "wrote slices"));
         assert_eq!(line.object().as_deref(), Some("demo/hello"));
@@ -221,17 +230,6 @@ mod tests {
         assert_eq!(line.field("id"), Some("00c0ffee00c0ffee"));
         assert_eq!(sorted(JSON).as_ref(), Some(&line));
         assert_eq!(sorted(LOGFMT).as_ref(), Some(&line));
-    }
-
-    #[rstest]
-    #[case("")]
-    #[case("[pod/scm-0/manager] ")]
-    #[case("2026-11-30T13:59:58.000000001Z ")]
-    #[case("[pod/scm-0/manager] 2026-11-30T13:59:58Z ")]
-    fn what_kubectl_puts_in_front_is_left_out(#[case] prefix: &str) {
-        for line in [TEXT, JSON, LOGFMT] {
-            assert_eq!(parse(&format!("{prefix}{line}\n")), parse(line), "{prefix}{line}");
-        }
     }
 
     #[test]
@@ -261,7 +259,7 @@ mod tests {
     #[case("ts=2026-11-30T13:59:57Z level=info msg=\"open")]
     #[case("ts=yesterday level=info msg=x")]
     #[case("I1130 13:59:57.903820       1 controller.go:1] klog")]
-    fn what_is_no_line_is_none(#[case] text: &str) {
+    fn other_text_is_not_recognized(#[case] text: &str) {
         assert_eq!(parse(text), None);
     }
 }

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 use jiff::Timestamp;
 use tracing::Level;
 
-use super::Line;
+use super::{Line, address};
+
+/// kubectl's names for the resource of Nodes.
+const NODE_KINDS: [&str; 3] = ["no", "node", "nodes"];
 
 /// An object by its name, with its namespace where it has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,15 +22,28 @@ pub struct ObjectName {
     pub name: String,
 }
 
-/// A text that names no object.
+impl ObjectName {
+    /// Whether it has the form `node/NAME`.
+    #[must_use]
+    pub fn is_node(&self) -> bool {
+        self.namespace
+            .as_deref()
+            .is_some_and(|prefix| NODE_KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind)))
+    }
+}
+
+/// An invalid object name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected NAMESPACE/NAME, KIND/NAME or NAME")]
+#[error("expected NAMESPACE/NAME, KIND/NAME or NAME, or an IP address")]
 pub struct ObjectNameError;
 
 impl FromStr for ObjectName {
     type Err = ObjectNameError;
 
     fn from_str(text: &str) -> Result<Self, ObjectNameError> {
+        if let Some(address) = address::parse(text.trim()) {
+            return Ok(Self { namespace: None, name: address.to_string() });
+        }
         let (namespace, name) = match text.split_once('/') {
             Some((namespace, name)) => (Some(namespace.to_owned()), name),
             None => (None, text),
@@ -49,7 +66,7 @@ impl fmt::Display for ObjectName {
 }
 
 /// The name of the object that a request of a line is about.
-fn asked_of(line: &Line) -> Option<&str> {
+fn request_target(line: &Line) -> Option<&str> {
     line.field("object").and_then(|object| Some(object.split_once('/')?.1))
 }
 
@@ -60,37 +77,45 @@ fn cluster_wide(line: &Line) -> impl Iterator<Item = &str> {
     let objects = line.field("objects").into_iter().flat_map(|objects| objects.split([',', ' ']));
     let of_kinds =
         objects.filter_map(|object| object.split_once('/')).filter(|(kind, _)| *kind != "services");
-    let asked = asked_of(line).filter(|_| line.field("namespace").is_none());
+    let target = request_target(line).filter(|_| line.field("namespace").is_none());
     kinds
         .into_iter()
         .filter_map(|kind| line.field(kind))
         .chain(of_kinds.map(|(_, name)| name))
-        .chain(asked)
+        .chain(target)
         .chain(line.field("address"))
-        .chain(mentioned_addresses(line))
+        .chain(nodes(line))
 }
 
-/// The IP addresses in a line's message and decision. Load balancer and probed addresses have no objects, so they appear only there.
-fn mentioned_addresses(line: &Line) -> impl Iterator<Item = &str> {
-    let texts = line.field("decision").into_iter().chain([line.message.as_str()]);
-    texts.flat_map(|text| text.split([' ', ',', ';', '(', ')', '[', ']', '"'])).filter_map(|word| {
-        let word = word.trim_end_matches('.');
-        let before_port = word.rsplit_once(':').map_or(word, |(address, _)| address);
-        [word, before_port].into_iter().find(|text| text.parse::<std::net::IpAddr>().is_ok())
-    })
+/// The IP addresses anywhere in a line.
+fn addresses(line: &Line) -> impl Iterator<Item = IpAddr> {
+    let values = line.fields.iter().map(|(_, value)| value);
+    values.chain([&line.message]).flat_map(|text| address::find_all(text))
+}
+
+/// The changed endpoints of a line, each as `NAME[ (REASON)][ at ADDRESS][ on NODE]`.
+fn endpoints(line: &Line) -> impl Iterator<Item = &str> {
+    let lists = ["joined", "left", "unready"].into_iter().filter_map(|field| line.field(field));
+    lists.flat_map(|list| list.split(", "))
+}
+
+/// The Nodes of a line: those of its endpoints, its trigger and its field `node`.
+fn nodes(line: &Line) -> impl Iterator<Item = &str> {
+    let of_endpoints = endpoints(line).filter_map(|endpoint| {
+        let after_reason = endpoint.rsplit(')').next()?;
+        Some(after_reason.split_once(" on ")?.1)
+    });
+    let trigger = line.field("trigger").and_then(|trigger| trigger.strip_prefix("node "));
+    of_endpoints.chain(trigger).chain(line.field("node")).filter_map(|text| text.split([' ', ',']).next())
 }
 
 /// The namespaced objects of a line: its Service, its trigger, the written slices and the changed pods.
 fn namespaced(line: &Line) -> impl Iterator<Item = &str> {
     let written = line.field("slices").into_iter().flat_map(|slices| slices.split([',', ' ']));
-    let called = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
-    let pods = ["joined", "left", "unready"]
-        .into_iter()
-        .filter_map(|field| line.field(field))
-        .flat_map(|pods| pods.split(", "))
-        .filter_map(|pod| pod.split(' ').next());
+    let trigger = line.field("trigger").and_then(|trigger| trigger.split(' ').nth(1));
+    let pods = endpoints(line).filter_map(|endpoint| endpoint.split(' ').next());
     let fields = ["service", "pod"].into_iter().filter_map(|field| line.field(field));
-    written.chain(called).chain(pods).chain(fields).chain(asked_of(line))
+    written.chain(trigger).chain(pods).chain(fields).chain(request_target(line))
 }
 
 /// A controller's name as the web UI shows it.
@@ -98,15 +123,33 @@ fn short_name(controller: &str) -> &str {
     controller.strip_suffix("-controller").unwrap_or(controller)
 }
 
-/// Objects by their names.
+/// The part of a line in which a name is searched.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    AllObjects,
+    Namespace(String),
+    Nodes,
+    Addresses,
+}
+
+/// A set of object names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ObjectNames(BTreeMap<Option<String>, BTreeSet<String>>);
+pub struct ObjectNames(BTreeMap<Scope, BTreeSet<String>>);
 
 impl FromIterator<ObjectName> for ObjectNames {
     fn from_iter<I: IntoIterator<Item = ObjectName>>(all: I) -> Self {
         let mut names = Self::default();
-        for ObjectName { namespace, name } in all {
-            names.0.entry(namespace).or_default().insert(name);
+        for object in all {
+            // `node` is also a valid namespace, and an address is a valid name, so both readings match.
+            let scopes = [
+                object.is_node().then_some(Scope::Nodes),
+                (object.namespace.is_none() && object.name.parse::<IpAddr>().is_ok())
+                    .then_some(Scope::Addresses),
+                Some(object.namespace.map_or(Scope::AllObjects, Scope::Namespace)),
+            ];
+            for scope in scopes.into_iter().flatten() {
+                names.0.entry(scope).or_default().insert(object.name.clone());
+            }
         }
         names
     }
@@ -115,15 +158,19 @@ impl FromIterator<ObjectName> for ObjectNames {
 impl ObjectNames {
     /// Whether a line is about one of them. A name without a namespace matches in every namespace.
     fn are_in(&self, line: &Line) -> bool {
-        let namespace = line.field("namespace").and_then(|own| self.0.get(&Some(own.to_owned())));
-        self.0
-            .get(&None)
-            .is_some_and(|own| cluster_wide(line).chain(namespaced(line)).any(|name| own.contains(name)))
-            || namespace.is_some_and(|own| namespaced(line).any(|name| own.contains(name)))
+        self.0.iter().any(|(scope, names)| match scope {
+            Scope::AllObjects => cluster_wide(line).chain(namespaced(line)).any(|name| names.contains(name)),
+            Scope::Namespace(namespace) => {
+                line.field("namespace") == Some(namespace.as_str())
+                    && namespaced(line).any(|name| names.contains(name))
+            }
+            Scope::Nodes => nodes(line).any(|name| names.contains(name)),
+            Scope::Addresses => addresses(line).any(|address| names.contains(&address.to_string())),
+        })
     }
 }
 
-/// Which lines are wanted: those for which all of this holds.
+/// The conditions that a selected line must all meet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Selection {
     /// About one of these objects.
@@ -141,7 +188,7 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Whether only lines about something are wanted: what is no line of this log is about nothing.
+    /// Whether the selection names a subject, and so excludes unrecognized lines.
     #[must_use]
     pub fn is_about_something(&self) -> bool {
         self.objects.is_some() || self.namespace.is_some() || self.controller.is_some() || self.id.is_some()
@@ -244,8 +291,40 @@ mod tests {
         assert_eq!(about(address).takes(&Line { message: message.to_owned(), ..line() }), expected);
     }
 
+    #[rstest]
+    #[case("node-a", true)]
+    #[case("node/node-b", true)]
+    #[case("Node/node-c", true)]
+    #[case("nodes/192.0.2.9", true)]
+    #[case("node/node", false)]
+    #[case("node/web-1", false)]
+    #[case("node/10.0.0.12", false)]
+    #[case("disk", false)]
+    #[case("on", false)]
+    #[case("10.0.0.12", true)]
+    #[case("10.0.0.12:8080", true)]
+    #[case("10.0.0.12:8080:", true)]
+    #[case("/10.0.0.12:8080", true)]
+    #[case("http://10.0.0.12:8080/healthz", true)]
+    #[case("[::ffff:10.0.0.12]:80", true)]
+    #[case("10.0.0.1", false)]
+    #[case("10.0.0.1:2", false)]
+    #[case("0.0.0.12", false)]
+    #[case("fd00::15", true)]
+    #[case("[fd00::15]", true)]
+    #[case("[FD00:0:0:0:0:0:0:15]:8080", true)]
+    #[case("https://[fd00::15]/", true)]
+    #[case("fd00::1", false)]
+    #[case("fd00::", false)]
+    #[case("fd00::15:80", false)]
+    #[case("192.0.2.7:53", true)]
+    fn nodes_and_the_addresses_of_endpoints_are_found(#[case] object: &str, #[case] expected: bool) {
+        let line = r#"2026-11-30T13:59:57Z  INFO wrote slices namespace="demo" trigger="node node-c deleted" joined="web-1 at 10.0.0.12 on node-a, 192.0.2.7 on 192.0.2.9" left="web-2 (failed: low on disk space) at fd00::15 on node-b and 4 more""#;
+        assert_eq!(about(object).takes(&parse(line).unwrap()), expected);
+    }
+
     #[test]
-    fn all_that_is_asked_for_has_to_hold() {
+    fn all_conditions_must_hold() {
         let at = |text: &str| Some(text.parse().unwrap());
         let none = Selection::default();
         for (selection, expected) in [
@@ -269,7 +348,7 @@ mod tests {
     #[case("/hello")]
     #[case("demo/")]
     #[case("a/b/c")]
-    fn what_names_no_object_is_refused(#[case] text: &str) {
+    fn an_invalid_name_is_rejected(#[case] text: &str) {
         assert!(text.parse::<ObjectName>().is_err());
     }
 }

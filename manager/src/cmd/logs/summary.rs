@@ -1,0 +1,110 @@
+//! Counts the entries that `logs` reads, and explains at the end why its output may be empty or incomplete.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::{
+    args::LogsArgs,
+    logs::{Entry, Selection},
+};
+
+/// The most controllers that a hint names.
+const HINTED_CONTROLLERS: usize = 20;
+/// The threads of one process can log slightly out of order.
+const TOLERATED_DISORDER: SignedDuration = SignedDuration::from_secs(1);
+/// journalctl prints these in place of a long or coloured message.
+const JOURNAL_PLACEHOLDERS: [&str; 3] = [r#""MESSAGE":null"#, r#""MESSAGE" : null"#, " blob data]"];
+const FORMATS: &str = "expected this program's log in the format text, json or logfmt, either alone or within \
+    the output of journalctl, a CRI runtime, Docker, kubectl logs, stern or grep";
+
+#[derive(Debug, Default)]
+pub(super) struct Summary<'a> {
+    pub(super) read: u64,
+    unrecognized: u64,
+    omitted_by_journal: u64,
+    /// Whether a line was recognized, for each file that is not empty.
+    files: BTreeMap<&'a Path, bool>,
+    last_match: Option<Timestamp>,
+    out_of_order: bool,
+    controllers: BTreeSet<String>,
+}
+
+impl<'a> Summary<'a> {
+    pub(super) fn count(&mut self, file: &'a Path, entry: &Entry, is_printed: bool) {
+        self.read += 1;
+        *self.files.entry(file).or_default() |= entry.is_ok();
+        match entry {
+            Ok(line) if is_printed => {
+                let previous = self.last_match.replace(line.time);
+                self.out_of_order |=
+                    previous.is_some_and(|time| time.duration_since(line.time) > TOLERATED_DISORDER);
+            }
+            Ok(line) => {
+                if self.last_match.is_none() && self.controllers.len() < HINTED_CONTROLLERS {
+                    self.controllers.extend(line.field("controller").map(str::to_owned));
+                }
+            }
+            Err(record) => {
+                self.unrecognized += 1;
+                let text = String::from_utf8_lossy(record);
+                self.omitted_by_journal +=
+                    u64::from(JOURNAL_PLACEHOLDERS.iter().any(|mark| text.contains(mark)));
+            }
+        }
+    }
+
+    /// The lines to print on standard error.
+    pub(super) fn notes(&self, args: &LogsArgs, selection: &Selection) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.read == 0 {
+            notes.push(format!("warning: the input is empty; {FORMATS}"));
+        }
+        let foreign: Vec<String> =
+            self.files.iter().filter(|(_, recognized)| !**recognized).map(|(file, _)| name(file)).collect();
+        if !foreign.is_empty() {
+            notes.push(format!("warning: recognized no line of {}; {FORMATS}", foreign.join(", ")));
+        }
+        if self.omitted_by_journal > 0 {
+            let count = self.omitted_by_journal;
+            notes.push(format!("warning: journalctl omitted {count} of the messages; run it with --all"));
+        }
+        if self.unrecognized == self.read {
+            return notes;
+        }
+        if self.unrecognized > 0 {
+            let action = if selection.is_about_something() { "skipped" } else { "passed through" };
+            let noun = if self.unrecognized == 1 { "line" } else { "lines" };
+            notes.push(format!("note: {action} {} unrecognized {noun} of {}", self.unrecognized, self.read));
+        }
+        if self.out_of_order {
+            notes.push(
+                "note: an input is not in time order; to merge logs, give each as a separate file".to_owned(),
+            );
+        }
+        if self.last_match.is_none() {
+            notes.push(format!("note: no lines matched ({} read){}", self.read, self.hint(args)));
+        }
+        notes
+    }
+
+    fn hint(&self, args: &LogsArgs) -> String {
+        let has_namespace =
+            args.object.as_ref().is_some_and(|object| object.namespace.is_some() && !object.is_node());
+        if args.controller.is_some() && !self.controllers.is_empty() {
+            let controllers: Vec<&str> = self.controllers.iter().map(String::as_str).collect();
+            format!("; controllers in this log: {}", controllers.join(", "))
+        } else if has_namespace && args.namespace.is_none() {
+            "; give the name alone to search all namespaces".to_owned()
+        } else {
+            String::new()
+        }
+    }
+}
+
+fn name(file: &Path) -> String {
+    if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
+}

@@ -1,0 +1,139 @@
+//! Joins the input lines that belong to one record.
+//!
+//! Container runtimes split a line at 16 KiB, and `jq` and `journalctl -o json-pretty` spread an object over many lines.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+use super::parse::{Header, leading_time};
+
+/// A longer record is cut into pieces, which bounds the memory of a reader.
+pub(super) const MAX_RECORD: usize = 1 << 20;
+
+/// The sequence to which a fragment belongs. A runtime interleaves the fragments of a container's two streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Stream {
+    Stdout,
+    Stderr,
+    #[serde(skip)]
+    IndentedJson,
+}
+
+struct Fragment {
+    stream: Stream,
+    /// A fragment can end in the middle of a character.
+    content: Vec<u8>,
+    is_last: bool,
+}
+
+impl Fragment {
+    /// Reads the CRI's format: `TIME STREAM TAG CONTENT`, where the tag is `P` for a partial line and `F` for its end.
+    fn of_cri(line: &[u8]) -> Option<Self> {
+        let mut words = line.splitn(4, |byte| *byte == b' ');
+        let time = str::from_utf8(words.next()?).ok()?;
+        let stream = match words.next()? {
+            b"stdout" => Stream::Stdout,
+            b"stderr" => Stream::Stderr,
+            _ => return None,
+        };
+        let is_last = match words.next()? {
+            b"F" => true,
+            b"P" => false,
+            _ => return None,
+        };
+        // grep's file name may precede the time, but a quote means that the line is inside a string.
+        let has_time = time.char_indices().any(|(start, _)| leading_time(&time[start..]).is_some());
+        (has_time && !time.contains('"')).then(|| Self {
+            stream,
+            content: words.next().unwrap_or_default().to_vec(),
+            is_last,
+        })
+    }
+
+    /// Reads Docker's `json-file` format, in which only the last fragment ends with a newline.
+    fn of_docker(line: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Docker {
+            log: String,
+            stream: Stream,
+        }
+
+        let json = &line[line.iter().position(|byte| *byte == b'{')?..];
+        if !json.starts_with(br#"{"log""#) {
+            return None;
+        }
+        let Docker { log, stream } = serde_json::from_slice(json).ok()?;
+        Some(Self { stream, content: log.trim_end_matches('\n').into(), is_last: log.ends_with('\n') })
+    }
+
+    /// Reads a line that opens an object or continues `open_object`, which ends at a brace with the same indentation.
+    fn of_indented_json(line: &[u8], open_object: Option<&[u8]>) -> Option<Self> {
+        let indentation = |text: &[u8]| text.len() - text.trim_ascii_start().len();
+        let is_last = match open_object {
+            Some(object) => line.get(indentation(object)) == Some(&b'}'),
+            None if line.trim_ascii() == b"{" => false,
+            None => return None,
+        };
+        Some(Self { stream: Stream::IndentedJson, content: line.to_vec(), is_last })
+    }
+
+    fn starts_a_log_line(&self) -> bool {
+        self.content.starts_with(br#"{"timestamp":"#)
+            || Header::read(&String::from_utf8_lossy(&self.content)).is_some()
+    }
+}
+
+/// Holds the incomplete records of one input.
+#[derive(Debug, Default)]
+pub(super) struct Joiner {
+    incomplete: BTreeMap<Stream, Vec<u8>>,
+}
+
+impl Joiner {
+    /// Takes a line without its terminator, and returns the records that it completes.
+    pub(super) fn push(&mut self, line: Vec<u8>) -> Vec<Vec<u8>> {
+        let mut records = Vec::new();
+        if !matches!(line[..], [b' ' | b'\t', ..] | [b'}']) {
+            records.extend(self.incomplete.remove(&Stream::IndentedJson));
+        }
+        let fragment =
+            Fragment::of_indented_json(&line, self.incomplete.get(&Stream::IndentedJson).map(Vec::as_slice))
+                .or_else(|| Fragment::of_cri(&line))
+                .or_else(|| Fragment::of_docker(&line));
+        let Some(fragment) = fragment.filter(|own| !own.is_last || self.incomplete.contains_key(&own.stream))
+        else {
+            records.push(line);
+            return records;
+        };
+        // grep may have dropped the end of the previous record, which must not swallow this one.
+        if fragment.starts_a_log_line() {
+            records.extend(self.incomplete.remove(&fragment.stream));
+        }
+        let record = self.incomplete.entry(fragment.stream).or_default();
+        record.extend(fragment.content);
+        if fragment.is_last || record.len() >= MAX_RECORD {
+            records.extend(self.incomplete.remove(&fragment.stream));
+        }
+        records
+    }
+
+    /// Returns the records that are still incomplete at the end of the input.
+    pub(super) fn finish(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.incomplete).into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_without_an_end_does_not_grow_without_limit() {
+        let fragment = format!("2026-01-01T00:00:00Z stderr P {}", "x".repeat(MAX_RECORD / 2));
+        let mut joiner = Joiner::default();
+        let completed: Vec<usize> = (0..4).map(|_| joiner.push(fragment.clone().into()).len()).collect();
+        assert_eq!(completed, [0, 1, 0, 1]);
+    }
+}

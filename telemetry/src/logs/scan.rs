@@ -1,0 +1,77 @@
+//! Finds our log lines in the output of other programs.
+//!
+//! One rule covers journald, container runtimes, kubectl, stern and grep: a line starts at the first place where one of our
+//! formats begins. A JSON string or array of bytes on the way there is decoded and searched in the same way.
+
+use std::borrow::Cow;
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::Line;
+use super::parse::{Header, JsonLine};
+
+/// Parses the first of our log lines in `text`, whatever precedes or encloses it.
+#[must_use]
+pub fn parse(text: &str) -> Option<Line> {
+    find_lines(text).into_iter().next()
+}
+
+/// Returns all of our log lines in one record. Only a JSON document can hold several.
+pub(super) fn find_lines(record: &str) -> Vec<Line> {
+    let text = without_colours(record);
+    let mut rest = text.trim_end();
+    let mut lines = Vec::new();
+    while let Some(first) = rest.chars().next() {
+        if let Some(header) = Header::read(rest) {
+            lines.extend(header.into_line());
+            break;
+        }
+        if first == '"' {
+            // The escapes of a truncated string would be misread.
+            let Some((string, after)) = leading_json::<String>(rest) else { break };
+            lines.extend(string.lines().flat_map(find_lines));
+            rest = after;
+        } else if first == '['
+            && let Some((bytes, after)) = leading_json::<Vec<u8>>(rest)
+        {
+            lines.extend(find_lines(&String::from_utf8_lossy(&bytes)));
+            rest = after;
+        } else if first == '{'
+            && let Some((json, after)) = leading_json::<Value>(rest)
+            && let Ok(json) = serde_json::from_value::<JsonLine>(json)
+        {
+            // `Value` limits the depth, without which nested objects would take quadratic time.
+            lines.extend(json.into_line());
+            rest = after;
+        } else {
+            rest = &rest[first.len_utf8()..];
+        }
+    }
+    // A log collector may keep the original line next to its own copy.
+    lines.dedup();
+    lines
+}
+
+/// The JSON value at the start of `text`, and the remaining text.
+fn leading_json<T: DeserializeOwned>(text: &str) -> Option<(T, &str)> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    let value = values.next()?.ok()?;
+    Some((value, text.get(values.byte_offset()..)?))
+}
+
+/// Removes a terminal's control sequences. grep inserts them anywhere, even within a word.
+fn without_colours(text: &str) -> Cow<'_, str> {
+    if !text.contains('\u{1b}') {
+        return Cow::Borrowed(text);
+    }
+    let mut plain = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some((before, sequence)) = rest.split_once("\u{1b}[") {
+        plain.push_str(before);
+        let end = sequence.find(|c: char| c.is_ascii_alphabetic()).map_or(sequence.len(), |end| end + 1);
+        rest = &sequence[end..];
+    }
+    plain.push_str(rest);
+    Cow::Owned(plain)
+}

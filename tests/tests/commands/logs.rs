@@ -1,0 +1,97 @@
+//! `logs` on several files, on a stream and on other programs' logs, and the last line of a leader.
+
+use std::{fs, process::Stdio};
+
+use serde_json::json;
+use service_controller_manager::logs::parse;
+use service_tests::{
+    account::Account, api_server::ApiServer, beside::Beside, guide::TIMEOUT, person::has,
+    process::clear_settings,
+};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    process::Command,
+    time::timeout,
+};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_control-plane-under-test");
+
+fn command() -> Command {
+    let mut command = Command::new(BINARY);
+    clear_settings(&mut command).arg("logs").kill_on_drop(true);
+    command
+}
+
+/// Runs `logs` on files named `0.log`, `1.log` and so on. Returns its standard output and standard error.
+async fn logs(flags: &[&str], files: &[&str]) -> (String, String) {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = command();
+    for (number, content) in files.iter().enumerate() {
+        let name = format!("{number}.log");
+        fs::write(directory.path().join(&name), content).unwrap();
+        command.arg(name);
+    }
+    let output = command.args(flags).current_dir(&directory).output().await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[tokio::test]
+async fn files_are_merged_by_time_and_a_stack_trace_stays_with_its_line() {
+    let first = "2026-01-01T13:58:00Z  INFO b\nstack\ntrace\n2026-01-01T14:04:00Z  INFO d\n";
+    let second =
+        "scm-0 manager ts=2026-01-01T13:57:00Z level=info msg=a\nts=2026-01-01T13:59:00Z level=info msg=c\n";
+    for files in [[first, "", second], [second, first, ""]] {
+        let (output, notes) = logs(&[], &files).await;
+        let messages: Vec<&str> = output.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+        assert_eq!(messages, ["a", "b", "stack", "trace", "c", "d"]);
+        assert_eq!(notes, "note: passed through 2 unrecognized lines of 6\n");
+    }
+    has(&logs(&[], &[&[first, second].concat()]).await.1, &["not in time order"]);
+}
+
+#[tokio::test]
+async fn a_line_of_a_stream_is_printed_while_the_next_is_incomplete() {
+    let mut process = command().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let input = b"2026-01-01T13:58:00Z  INFO first\n2026-01-01T13:58:01Z stderr P 2026\n2026";
+    process.stdin.as_mut().unwrap().write_all(input).await.unwrap();
+    let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
+    let line = timeout(TIMEOUT, lines.next_line()).await.unwrap().unwrap().unwrap();
+    has(&line, &["INFO first"]);
+}
+
+#[tokio::test]
+async fn input_that_is_not_our_log_is_named_with_the_expected_formats() {
+    let klog = "I0101 13:58:00.000000       1 controller.go:1] syncing default/web\n";
+    let ours = "2026-01-01T13:58:00Z  INFO wrote slices namespace=\"default\" service=\"web\"\n";
+    for (files, expected) in [
+        (&[klog][..], "recognized no line of 0.log"),
+        (&[ours, klog], "recognized no line of 1.log"),
+        (&[""], "the input is empty"),
+        (&[r#"{"MESSAGE":null}"#], "run it with --all"),
+    ] {
+        for flags in [&["--object", "default/web"][..], &[]] {
+            let (_, notes) = logs(flags, files).await;
+            has(&notes, &[expected, "text, json or logfmt", "journalctl"]);
+            assert!(!notes.contains("matched"), "{notes}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_fatal_error_of_a_leader_is_a_log_line() {
+    let server = ApiServer::lab(BINARY, &["--controllers=none"]).await.unwrap();
+    let flags = ["--leader-elect-resource-name=test"];
+    let beside = Beside::on(server, BINARY, Account::Admin, &flags).await.unwrap();
+    beside.until_logged(&["leading"]).await.unwrap();
+    let takeover = json!({"spec": {"holderIdentity": "successor", "leaseDurationSeconds": 3600}});
+    beside
+        .send("PATCH", "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/test", &takeover)
+        .await
+        .unwrap();
+    beside.until_logged(&["ERROR"]).await.unwrap();
+    let log = beside.output();
+    let fatal = log.lines().filter_map(parse).find(|line| line.level.as_str() == "ERROR").unwrap();
+    has(&fatal.message.to_lowercase(), &["lease"]);
+    beside.server.stop().await.unwrap();
+}
