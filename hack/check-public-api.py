@@ -30,7 +30,7 @@ RELEASE = "99dd3d5"
 # This trait only allows constants as patterns, and no constant can hold an Arc.
 UNOBSERVABLE = ("::text::Labels: StructuralPartialEq",)
 # Types that are re-exported under their released names, which signatures no longer use.
-RENAMED = {"Allocations": "Ledger", "AllocationTracker": "LiveLedger"}
+RENAMED = {"Allocations": "Ledger", "AllocationTracker": "LiveLedger", "SliceKeeper": "SliceManager"}
 
 
 def document(tree: Path) -> dict[str, Json]:

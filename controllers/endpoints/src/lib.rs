@@ -15,7 +15,6 @@
 mod compat;
 mod contested;
 mod context;
-mod deferral;
 pub mod differences;
 pub mod endpoints;
 pub mod endpointslice;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use service_client::text::Text;
-use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceKeeper};
+use service_controllers_runtime::cache::{Seconds, Service, Slice, SliceManager};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::index::pods::PodIndex;
@@ -16,7 +16,6 @@ use service_controllers_runtime::report::metrics::WatchMetrics;
 use service_controllers_runtime::report::trigger::Event;
 use tokio::time::Instant;
 
-use crate::deferral::Deferral;
 use crate::endpointslice::events::ServiceEvents;
 use crate::overlay::{Observed, Overlay};
 use crate::relists::{Awaited, Relists};
@@ -62,9 +61,6 @@ pub(crate) struct KeyState {
     /// The highest resource version of our own writes. Those came from our caches, so they cannot be ahead of them.
     pub(crate) last_written: u64,
     pub(crate) repairs: Repairs,
-    pub(crate) deferral: Deferral,
-    /// When to merge slices.
-    pub(crate) repack_at: Option<Instant>,
     pub(crate) slice_events: ServiceEvents,
     /// The numbers of excess and invalid addresses in the last Events of the mirroring controller.
     pub(crate) not_mirrored: (usize, usize),
@@ -275,17 +271,6 @@ impl KeyState {
         }
     }
 
-    /// Makes the next plan cover the pods whose changes were deferred, and take its trigger time from those that became ready.
-    pub(crate) fn replan_deferred(&mut self, pods: &PodIndex) {
-        let Some(changed) = &mut self.changed_pods else { return };
-        for name in self.deferral.deadlines.keys() {
-            changed.insert(name.clone());
-            if pods.get(name).is_some_and(|(pod, _)| pod.ready) {
-                self.trigger_times.forget(name);
-            }
-        }
-    }
-
     /// Whether anything has happened that no plan has seen.
     pub(crate) fn has_changes(&self) -> bool {
         self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())
@@ -322,11 +307,11 @@ impl KeyState {
 }
 
 /// Which slices a controller manages.
-pub(crate) fn keeper(key: &Key) -> SliceKeeper {
-    if key.controller == Controller::Mirrors { SliceKeeper::Mirrors } else { SliceKeeper::Slices }
+pub(crate) fn manager(key: &Key) -> SliceManager {
+    if key.controller == Controller::Mirrors { SliceManager::Mirrors } else { SliceManager::Slices }
 }
 
 /// The slices of a key as the watch delivered them.
 pub(crate) fn cached_slices<'a>(index: &'a Index, key: &Key) -> &'a [Arc<Slice>] {
-    index.namespace(&key.namespace).map_or(&[], |namespace| namespace.slices_of(keeper(key), &key.name))
+    index.namespace(&key.namespace).map_or(&[], |namespace| namespace.slices_of(manager(key), &key.name))
 }

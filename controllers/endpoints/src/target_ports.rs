@@ -46,7 +46,7 @@ pub(crate) fn warn_of_missing(service: &Service, pods: &[&Arc<Pod>]) {
     for port in &service.ports {
         let TargetPort::Name(name) = &port.target else { continue };
         let mut lacking =
-            pods.iter().filter(|pod| pod.is_listed() && number(port, &pod.named_ports).is_none());
+            pods.iter().filter(|pod| pod.can_be_endpoint() && number(port, &pod.named_ports).is_none());
         let Some(first) = lacking.next() else { continue };
         let names: Vec<String> =
             first.named_ports.iter().map(|port| format!("{}/{}", port.name, port.protocol.name())).collect();

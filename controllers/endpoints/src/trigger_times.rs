@@ -1,7 +1,4 @@
-//! The moment of the change behind a write, for the annotation `last-change-trigger-time`.
-//!
-//! Owns which readiness changes of a Service's pods have been seen; never writes anything.
-//! (Rule: Kubernetes SLI "network programming latency".)
+//! Computes the annotation `last-change-trigger-time`, from which proxies measure Kubernetes' network programming latency.
 
 use std::sync::Arc;
 
@@ -11,7 +8,7 @@ use smallvec::SmallVec;
 use crate::cache::{Pod, Seconds, Service};
 use crate::text::Text;
 
-/// What has been seen of one Service and its pods.
+/// The creation time of a Service and the readiness transitions of its pods, as of its last plan.
 #[derive(Debug, Default)]
 pub(crate) struct TriggerTimes {
     known: bool,
@@ -20,14 +17,13 @@ pub(crate) struct TriggerTimes {
 }
 
 impl TriggerTimes {
-    /// Whether the Service has been looked at before.
+    /// Whether the Service has been planned before.
     #[must_use]
     pub(crate) fn is_known(&self) -> bool {
         self.known
     }
 
-    /// Looks at all pods of the Service; gives the earliest time that is new. The first look at a
-    /// Service gives its creation time, whatever its pods say.
+    /// Records all pods of the Service, and returns the earliest new transition. The first call returns the Service's creation time.
     pub(crate) fn observe_all<'a>(
         &mut self,
         service: &Service,
@@ -48,8 +44,7 @@ impl TriggerTimes {
         self.observe_service(service, earliest)
     }
 
-    /// Looks at the pods that changed since the last look; a pod that is no longer the Service's is
-    /// given without its state.
+    /// Does the same for the pods that changed since the last plan. A pod is `None` if the Service no longer selects it.
     pub(crate) fn observe<'a>(
         &mut self,
         service: &Service,
@@ -67,11 +62,6 @@ impl TriggerTimes {
             }
         }
         self.observe_service(service, earliest)
-    }
-
-    /// Makes the transition time of a pod count as new again.
-    pub(crate) fn forget(&mut self, pod: &Text) {
-        self.pods.remove(pod);
     }
 
     fn observe_service(&mut self, service: &Service, mut earliest: Option<Seconds>) -> Option<Seconds> {

@@ -6,7 +6,7 @@ use service_client::objects::{
     EndpointsWire, IdentityWire, NodeWire, ObjectKind, PodWire, ServiceWire, SliceWire,
 };
 use service_client::text::{Labels, Text};
-use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceKeeper, TargetPort};
+use service_controllers_runtime::cache::{self, Endpoint, Service, Slice, SliceManager, TargetPort};
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::effect::Effect;
 use service_controllers_runtime::index::{Home, NodeChange, PodFact, ServiceChange};
@@ -168,10 +168,10 @@ impl State {
         old.is_some_and(|old| old.version > new.version)
     }
 
-    fn slice_changed(&mut self, namespace: &Text, (keeper, service): &Home, slice: &Observed) {
-        let (own, other) = match keeper {
-            SliceKeeper::Slices => (Controller::Slices, Controller::Mirrors),
-            SliceKeeper::Mirrors => (Controller::Mirrors, Controller::Slices),
+    fn slice_changed(&mut self, namespace: &Text, (manager, service): &Home, slice: &Observed) {
+        let (own, other) = match manager {
+            SliceManager::Slices => (Controller::Slices, Controller::Mirrors),
+            SliceManager::Mirrors => (Controller::Mirrors, Controller::Slices),
         };
         let key = Key::new(own, namespace, service);
         if self.keys.get_mut(&key).map_or(slice.is_changed, |state| state.slices.observe(slice)) {

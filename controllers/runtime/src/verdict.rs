@@ -1,37 +1,35 @@
-//! Whether a pod is an endpoint of a Service, and why not: the one decision that the plans of slices and of `Endpoints`
-//! make, and that explanations show.
+//! Decides whether a selected pod is an endpoint of its Service, and with which conditions. Pure.
 //!
-//! Pure. Owns the list of reasons for which a selected pod is left out; that list is complete. Never which pods a Service
-//! selects and never where an endpoint is written.
+//! The planners and the diagnostics both call these functions, so they cannot disagree.
 
 use crate::cache::{AddressType, Pod, Service};
 use crate::text::Address;
 
-/// Why a pod that a Service selects is no endpoint.
+/// Every reason for which a selected pod is not an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum LeftOut {
     /// Its phase is Succeeded or Failed.
     TerminalPhase,
     /// It has no address yet, or none any more.
     NoAddress,
-    /// It is bound to no node.
+    /// It is not bound to a Node.
     NoNode,
     /// The node that it is bound to does not exist.
     NodeUnknown,
-    /// It has addresses, and none of the family.
+    /// It has no address in this IP family.
     NoAddressOfFamily,
-    /// It is being deleted, and `Endpoints` have no such addresses.
+    /// It is being deleted. Unlike slices, Endpoints objects omit such pods.
     Terminating,
-    /// It has none of the Service's ports, and `Endpoints` have no address without a port.
+    /// It has none of the Service's named target ports. Unlike slices, Endpoints objects omit such pods.
     NamedPortMissing,
 }
 
 impl LeftOut {
-    /// Those for which a pod is in no slice.
+    /// The reasons that apply to slices.
     pub const OF_SLICES: [Self; 5] =
         [Self::TerminalPhase, Self::NoAddress, Self::NoAddressOfFamily, Self::NoNode, Self::NodeUnknown];
 
-    /// What it is called, in labels of metrics and in explanations.
+    /// Its name in metric labels and explanations.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -46,21 +44,21 @@ impl LeftOut {
     }
 }
 
-/// What an endpoint's conditions say (KEP-1672).
+/// The conditions of an endpoint (KEP-1672).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Conditions {
-    /// May be sent to: never true of a terminating pod, unless the Service publishes pods whatever they say.
+    /// The pod is serving and not terminating, or the Service has `publishNotReadyAddresses`.
     pub ready: bool,
-    /// The pod's readiness alone.
+    /// The pod is Ready, even if it is terminating.
     pub serving: bool,
     /// The pod is being deleted.
     pub terminating: bool,
 }
 
-/// What a pod is in the slices of one family; `node_exists` is of the node that it is bound to.
+/// The conditions of a pod's endpoint in the slices of one IP family. `node_exists` refers to the pod's Node.
 ///
 /// # Errors
-/// Why it is no endpoint there.
+/// Returns the reason if the pod is not an endpoint in that family.
 pub fn in_slices(
     service: &Service,
     pod: &Pod,
@@ -78,7 +76,7 @@ pub fn in_slices(
     })
 }
 
-/// Why a pod is in no slice of a Service, of any family; none if it is in some.
+/// Why a pod is in no slice of a Service, or `None` if it is an endpoint in any IP family.
 #[must_use]
 pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftOut> {
     let mut why = None;
@@ -88,11 +86,11 @@ pub fn left_out(service: &Service, pod: &Pod, node_exists: bool) -> Option<LeftO
     why
 }
 
-/// Whether a pod stands in the `Endpoints` of a Service as ready; `has_ports` says whether it has one of the Service's
-/// ports at all. Only the Service's first family counts.
+/// Whether a pod is a ready address in the Service's Endpoints object, which has only the primary IP family. `has_ports` is whether
+/// the pod has any of the Service's target ports.
 ///
 /// # Errors
-/// Why it is not in them.
+/// Returns the reason if the object omits the pod.
 pub fn in_endpoints(
     service: &Service,
     pod: &Pod,
@@ -125,7 +123,7 @@ pub fn endpoints_address<'a>(service: &Service, pod: &'a Pod) -> Option<&'a Addr
     pod.ips.iter().find(|ip| service.families.first().is_none_or(|family| family.holds(ip)))
 }
 
-/// What holds for every family.
+/// The requirements that do not depend on the IP family. With `publishNotReadyAddresses`, a pod needs no Node.
 fn can_serve(service: &Service, pod: &Pod, node_exists: bool) -> Result<(), LeftOut> {
     match &pod.node {
         _ if pod.finished => Err(LeftOut::TerminalPhase),

@@ -56,10 +56,10 @@ proptest! {
         let mut shared = Interners::default();
         let (old, old_labels) = Pod::read(&before, &mut shared);
         let (new, new_labels) = Pod::read(&after, &mut shared);
-        let bound = old.is_bound_as_before(&after);
-        prop_assert_eq!(bound && old.is_as_before(&after), old == new);
+        let bound = old.has_same_spec(&after);
+        prop_assert_eq!(bound && old.has_same_status(&after), old == new);
         if bound {
-            prop_assert_eq!(old.moved_on(&after), new);
+            prop_assert_eq!(old.with_status_of(&after), new);
         }
         prop_assert_eq!(old_labels.are(&after.metadata.labels.0), old_labels == new_labels);
     }

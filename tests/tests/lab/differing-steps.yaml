@@ -302,10 +302,6 @@ eps-selector-removed: &slice-deleted
     - {op: replace, path: /writes, value: {endpointslices: {delete: 1}}}
   11: [*deleted]
 eps-to-externalname: *slice-deleted
-mirror-selector-all-controllers:
-  7:
-    - {op: remove, path: /expectObjects/0/items/1}
-    - {op: add, path: /writes/endpointslices/delete, value: 1}
 
 # C7: a second slice replaces the one that a finalizer holds, and follows the pods.
 eps-slice-held-by-finalizer:

@@ -131,7 +131,7 @@ pub fn check(snapshot: &Snapshot, scope: &Scope, question: &Question) -> CheckRe
         }
         let no_pods = explanation.findings.iter().find(|found| found.reason == Code::NoPods.name());
         let lacks_pods =
-            service.has_slices() && no_pods.is_none() && is_read && !snapshot.knows_pods_of(service);
+            service.selects_pods() && no_pods.is_none() && is_read && !snapshot.knows_pods_of(service);
         without_pods += usize::from(lacks_pods);
         report.unchecked_selectors += usize::from(
             lacks_pods

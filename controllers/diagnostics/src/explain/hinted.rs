@@ -12,7 +12,7 @@ use crate::index::topology::Topology;
 
 /// The hints of each family.
 pub(super) fn facts(service: &Service, planned: &Planned, topology: &Topology) -> Vec<HintFacts> {
-    if !service.has_slices() {
+    if !service.selects_pods() {
         return Vec::new();
     }
     service.slice_families().iter().map(|family| of_family(service, *family, planned, topology)).collect()

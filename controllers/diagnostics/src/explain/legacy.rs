@@ -12,7 +12,7 @@ use super::kind::Kind;
 use super::planned::{Planned, pairs};
 use super::report::{EndpointsFacts, Many, SliceState};
 use super::snapshot::Snapshot;
-use crate::cache::{Pod, Service, SliceKeeper};
+use crate::cache::{Pod, Service, SliceManager};
 use crate::endpoints::plan::{self as endpoints_plan, CAPACITY, Desired};
 use crate::index::endpoints::EndpointsObject;
 use crate::mirroring::plan as mirroring_plan;
@@ -29,7 +29,7 @@ const MIRRORED: usize = 1000;
 /// What `Endpoints` should have of a Service's pods; none of a Service that they are not made for.
 pub(super) fn desired(snapshot: &Snapshot, service: &Service) -> Option<Desired> {
     let pods = snapshot.selected_pods(service).map(|pod| &**pod);
-    (service.has_slices() && snapshot.can_plan(service))
+    (service.selects_pods() && snapshot.can_plan(service))
         .then(|| endpoints_plan::desired(service, pods, |node| snapshot.index.nodes.contains_key(node)))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn facts(
     };
     match desired {
         Some(desired) => of_pods(&mut facts, service, desired, known, subsets.map_or(&[], Vec::as_slice)),
-        None if service.has_slices() => {
+        None if service.selects_pods() => {
             (facts.state, facts.message) =
                 ("Unknown", "not compared, because the pods or their addresses are unknown".to_owned());
         }
@@ -175,7 +175,7 @@ fn of_hand(
     }
     let subsets = object.subsets.as_deref().map(Vec::as_slice).unwrap_or_default();
     let space = snapshot.index.namespace(&service.namespace);
-    let mirrors = space.map_or(&[][..], |space| space.slices_of(SliceKeeper::Mirrors, &service.name));
+    let mirrors = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
     let plan = mirroring_plan::plan(&service.name, object, subsets, mirrors, MIRRORED);
     let wrong = pairs(mirrors, &plan.writes).iter().filter(|pair| pair.state() != SliceState::Right).count();
     facts.over_capacity = plan.skipped > 0;

@@ -14,7 +14,7 @@ use super::report::{API_VERSION, Finding, PodState, SliceFacts, SliceState};
 use super::service::{changes, events, plan, slice_facts, unknown};
 use super::snapshot::Snapshot;
 use super::{Question, details, legacy, pods};
-use crate::cache::{Endpoint, Pod, Service, Slice, SliceKeeper};
+use crate::cache::{Endpoint, Pod, Service, Slice, SliceManager};
 use crate::index::Namespace;
 use crate::text::Labels;
 
@@ -49,7 +49,7 @@ pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question
 }
 
 fn near_service(service: &Service, labels: &Labels) -> Option<NearService> {
-    let selector = service.selector.as_ref().filter(|_| service.has_slices())?;
+    let selector = service.selector.as_ref().filter(|_| service.selects_pods())?;
     let (message, label) = near::describe(label_off(selector, labels)?);
     Some(NearService { service: service.name.to_string(), message, label })
 }
@@ -123,7 +123,7 @@ type Parts = (SliceFacts, String, Vec<SliceEndpoint>, Vec<Finding>);
 fn of_ours(
     snapshot: &Snapshot,
     space: &Namespace,
-    keeper: SliceKeeper,
+    keeper: SliceManager,
     slice: &Arc<Slice>,
     question: &Question,
 ) -> Parts {
@@ -141,7 +141,7 @@ fn of_ours(
         return (facts, name, slice.endpoints.iter().map(|e| endpoint(e, None)).collect(), findings);
     };
     let planned = plan(snapshot, service, question);
-    if keeper == SliceKeeper::Slices {
+    if keeper == SliceManager::Slices {
         facts.capacity = Some(question.max_endpoints_per_slice);
         let own = |pair: &&super::planned::Pair| pair.old.as_ref().is_some_and(|old| old.name == slice.name);
         if let Some(pair) = planned.pairs.iter().find(own) {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashSet};
 
 use super::report::{EndpointConditions, EndpointHints, FamilyVerdict, SliceState};
-use crate::cache::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceKeeper};
+use crate::cache::{AddressType, Endpoint, Pod, Port, Service, Slice, SliceManager};
 use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::endpointslice::plan::{self, SlicePlan};
 use crate::index::Index;
@@ -65,7 +65,7 @@ impl Pair {
         for endpoint in new.endpoints.iter() {
             match known.get(&endpoint.addresses) {
                 None => added += 1,
-                Some(before) if !before.equals_beside_hints(endpoint) => {
+                Some(before) if !before.equals_ignoring_hints(endpoint) => {
                     (changed, kept) = (changed + 1, kept + 1);
                 }
                 Some(before) => {
@@ -123,10 +123,10 @@ impl Planned {
     /// Where pods are not known, slices are taken to be right as they are.
     pub(crate) fn of_pods(index: &Index, service: &Service, max_per_slice: usize, pods_known: bool) -> Self {
         let space = index.namespace(&service.namespace);
-        let slices = space.map_or(&[][..], |space| space.slices_of(SliceKeeper::Slices, &service.name));
+        let slices = space.map_or(&[][..], |space| space.slices_of(SliceManager::Slices, &service.name));
         let plan = if !pods_known {
             SlicePlan::default()
-        } else if service.has_slices() {
+        } else if service.selects_pods() {
             let live: Vec<Arc<Slice>> = slices.iter().filter(|s| !s.deleting).cloned().collect();
             let inputs = Inputs {
                 service,
@@ -140,7 +140,16 @@ impl Planned {
             let pods: Vec<&Pod> = pods.map(|pod| &**pod).collect();
             plan::plan(&inputs, &Scope::All(pods)).unwrap_or_default()
         } else {
-            plan::without_pods(service, slices)
+            let mirror = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
+            // The cache has no addresses for an Endpoints object that the controller wrote. They are those of the slices.
+            let is_from_pods = index
+                .endpoints(&service.namespace, &service.name)
+                .is_some_and(|object| object.subsets.is_none());
+            plan::without_selector(
+                service,
+                slices,
+                if is_from_pods && mirror.is_empty() { slices } else { mirror },
+            )
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }
@@ -259,7 +268,7 @@ pub(crate) fn difference(now: &Endpoint, then: &Endpoint) -> Option<String> {
     if (&now.node, &now.zone) != (&then.node, &then.zone) {
         parts.push("node or zone changes".to_owned());
     }
-    if parts.is_empty() && !now.equals_beside_hints(then) {
+    if parts.is_empty() && !now.equals_ignoring_hints(then) {
         parts.push("endpoint changes".to_owned());
     }
     (!parts.is_empty()).then(|| parts.join("; "))

@@ -56,7 +56,8 @@ pub(super) fn brief_verdict(
 ) -> PodVerdict {
     let node = pod.node.as_ref().and_then(|name| snapshot.index.nodes.get(name));
     let missing = missing_ports(service, pod);
-    let key = (!pod.ready || !pod.is_listed()).then(|| (service.namespace.to_string(), pod.name.to_string()));
+    let key =
+        (!pod.ready || !pod.can_be_endpoint()).then(|| (service.namespace.to_string(), pod.name.to_string()));
     let detail = key.and_then(|key| snapshot.pods.get(&key));
     // A redacted address may be of either family.
     let any_family = [IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED)];

@@ -23,7 +23,7 @@ pub(super) fn facts(
     written: bool,
 ) -> Vec<PolicyFacts> {
     let key = (service.namespace.to_string(), service.name.to_string());
-    let Some(object) = snapshot.services.get(&key).filter(|_| service.has_slices()) else {
+    let Some(object) = snapshot.services.get(&key).filter(|_| service.selects_pods()) else {
         return Vec::new();
     };
     let spec = spec_of(object);

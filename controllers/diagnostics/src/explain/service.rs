@@ -15,7 +15,7 @@ use super::snapshot::Snapshot;
 use super::unseen::Unseen;
 use super::wire::HistoryWire;
 use super::{Question, findings, hinted, legacy, near, pods, policies};
-use crate::cache::{Hinting, Service, Slice, SliceKeeper};
+use crate::cache::{Hinting, Service, Slice, SliceManager};
 use crate::keys;
 
 /// The most Services of a list that get near misses, because each search scans all pods.
@@ -85,7 +85,7 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
         gap.means = "showing pods simulated from their workloads, which are assumed to be ready";
     }
     let is_listed = explanation.unknown.iter().any(|unknown| unknown.kind == "Pod");
-    if service.has_slices() && !snapshot.knows_pods_of(service) && !is_listed {
+    if service.selects_pods() && !snapshot.knows_pods_of(service) && !is_listed {
         let why = "the input has no pods or workload manifests for this Service";
         explanation.unknown.push(Unknown::of_kind(Kind::Pod, why));
     }
@@ -195,7 +195,7 @@ fn slices(snapshot: &Snapshot, service: &Service, planned: &Planned, capacity: u
         })
         .collect();
     if let Some(space) = snapshot.index.namespace(&service.namespace) {
-        let mirrors = space.slices_of(SliceKeeper::Mirrors, &service.name).iter();
+        let mirrors = space.slices_of(SliceManager::Mirrors, &service.name).iter();
         facts.extend(mirrors.map(|slice| SliceFacts { state: SliceState::Right, ..slice_facts(slice) }));
     }
     let key = (service.namespace.to_string(), service.name.to_string());

@@ -69,7 +69,7 @@ impl Manifests {
         start(snapshot, &self.workloads, &mut applied.notes);
         for (key, before) in serving {
             let has_selector =
-                snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.has_slices());
+                snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.selects_pods());
             if before > 0 && ready_pods(snapshot, &key).is_empty() {
                 let message = format!(
                     "The change removes every endpoint: the Service has {} now and would have none.",
@@ -92,7 +92,8 @@ fn is_excerpt(snapshot: &Snapshot, object: &EndpointsWire) -> bool {
     let addresses = || {
         object.subsets.iter().flat_map(|subset| subset.addresses.iter().chain(&subset.not_ready_addresses))
     };
-    let Some(service) = snapshot.index.service(namespace, name).filter(|service| service.has_slices()) else {
+    let Some(service) = snapshot.index.service(namespace, name).filter(|service| service.selects_pods())
+    else {
         return false;
     };
     let of_pods: BTreeSet<String> =
@@ -112,7 +113,7 @@ fn store(snapshot: &mut Snapshot, kind: Kind, json: &[u8]) -> Result<(), serde_j
         snapshot.index.endpoints_gone(&metadata.namespace, &metadata.name);
         snapshot.related.manual_endpoints.insert((metadata.namespace.clone(), metadata.name.clone()));
         metadata.name.clone()
-    } else if kind == Kind::EndpointSlice && crate::cache::keeper(&metadata).is_none() {
+    } else if kind == Kind::EndpointSlice && crate::cache::manager(&metadata).is_none() {
         label(&metadata, keys::SERVICE_NAME).unwrap_or_default().to_owned()
     } else {
         return snapshot.add(kind, json);
@@ -138,7 +139,7 @@ pub(crate) fn ready_pods<'a>(snapshot: &'a Snapshot, (namespace, name): &Key) ->
             || snapshot.related.gets_sidecars(&service.namespace, &pod.name)
     };
     let is_ready =
-        |pod: &Pod| pod.is_listed() && (service.publish_not_ready || (pod.ready && !pod.terminating));
+        |pod: &Pod| pod.can_be_endpoint() && (service.publish_not_ready || (pod.ready && !pod.terminating));
     snapshot.selected_pods(service).filter(|pod| is_ready(pod) && has_port(pod)).collect()
 }
 

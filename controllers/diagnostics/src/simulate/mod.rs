@@ -29,7 +29,6 @@ use crate::explain::report::{API_VERSION, Unknown};
 use crate::explain::{Question, Snapshot, Subject};
 use crate::input::{Input, Object};
 use crate::objects::{MetaWire, partial};
-use crate::words::counted;
 
 /// The Services whose writes are shown and counted. The default is all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -172,13 +171,6 @@ impl Simulator {
             }
         }
         let mut steps = std::mem::take(&mut world.steps);
-        let packed = world::could_be_packed(&world);
-        if let (Some(last), true) = (steps.last_mut(), packed > 0) {
-            last.notes.push(format!(
-                "the slices of {} would be compacted after a minute without changes",
-                counted(packed, "Service")
-            ));
-        }
         for step in &mut steps {
             step.writes.retain(|write| asked.includes(&world.snapshot, &write.service));
             step.totals = Totals::of(&step.writes);

@@ -9,9 +9,8 @@ use super::pods::Scheduler;
 use super::report::{Step, Write};
 use super::{lines, values};
 use crate::api::{Verb, Write as Request};
-use crate::cache::{Service, Slice, SliceKeeper};
+use crate::cache::{Service, Slice, SliceManager};
 use crate::endpoints::plan as endpoints_plan;
-use crate::endpointslice::plan;
 use crate::explain::Snapshot;
 use crate::explain::kind::Kind;
 use crate::explain::planned::{Pair, Planned, pairs};
@@ -62,9 +61,19 @@ impl World<'_> {
             if self.snapshot.related.rejected.contains(&(namespace.to_string(), service.to_string())) {
                 continue;
             }
-            self.slices(&namespace, &service, &mut writes);
-            self.endpoints(&namespace, &service, &mut writes);
-            self.mirrors(&namespace, &service, &mut writes);
+            let mut controllers = [Self::slices, Self::endpoints, Self::mirrors];
+            // Without a selector, the mirror decides what remains of the pods' slices.
+            if self
+                .snapshot
+                .index
+                .service(&namespace, &service)
+                .is_some_and(|service| service.selector.is_none())
+            {
+                controllers.rotate_left(1);
+            }
+            for reconcile in controllers {
+                reconcile(self, &namespace, &service, &mut writes);
+            }
             (self.planned)();
         }
         notes.extend(values::notes(&self.snapshot));
@@ -91,7 +100,7 @@ impl World<'_> {
 
     fn mirrors(&mut self, namespace: &Text, name: &Text, out: &mut Vec<Write>) {
         let Some(space) = self.snapshot.index.namespace(namespace) else { return };
-        let slices = space.slices_of(SliceKeeper::Mirrors, name);
+        let slices = space.slices_of(SliceManager::Mirrors, name);
         let service: Option<&Arc<Service>> = space.services.get(name);
         let object = space.endpoints.get(name).filter(|object| {
             mirroring_plan::is_mirrored(object) && service.is_some_and(|service| service.selector.is_none())
@@ -163,7 +172,7 @@ impl World<'_> {
         let index = &self.snapshot.index;
         let Some(service) = index.service(namespace, name).cloned() else { return };
         let known = index.endpoints(namespace, name).cloned();
-        if !service.has_slices() {
+        if !service.selects_pods() {
             let left = known.filter(|known| service.external_name && known.is_made_here());
             let Some(known) = left else { return };
             let Ok(sent) = endpoints_request::delete(namespace, name, &known) else { return };
@@ -222,16 +231,4 @@ fn verb(verb: Verb) -> &'static str {
 fn size(namespace: &Text, slice: &Arc<Slice>) -> usize {
     let same = SliceWrite::Update { old: Arc::clone(slice), new: Slice::clone(slice) };
     request(namespace, &same).map_or(0, |sent| sent.body.len())
-}
-
-/// The number of Services whose slices the controller would compact once they stop changing.
-pub(super) fn could_be_packed(world: &World<'_>) -> usize {
-    let spaces = world.snapshot.index.namespaces.values();
-    let services = spaces.flat_map(|space| space.services.values().map(move |service| (space, service)));
-    services
-        .filter(|(space, service)| {
-            let slices = space.slices_of(SliceKeeper::Slices, &service.name);
-            service.has_slices() && plan::repack::repack(service, slices, world.max_per_slice).is_some()
-        })
-        .count()
 }

@@ -43,7 +43,22 @@ impl ServiceEvents {
         std::mem::take(&mut self.zones_incomplete) || !left_out.is_empty() || self.hints.len() < hints
     }
 
-    /// What became of the topology hints, as notes: one for each new state, not for each plan.
+    /// The Events that follow from a plan and have not been emitted yet. `changed` is as in [`Self::left_out`].
+    pub(crate) fn for_plan(
+        &mut self,
+        service: &Service,
+        pods: &PodIndex,
+        index: &Index,
+        plan: &SlicePlan,
+        changed: Option<&BTreeSet<Text>>,
+    ) -> Vec<Note> {
+        let mut events = self.hints(service, plan);
+        events.extend(self.left_out(service, pods, plan, changed));
+        events.extend(self.incomplete_zones(service, pods, index));
+        events
+    }
+
+    /// The Events for hints of `topology-mode: Auto` that were enabled or disabled since the last plan.
     pub(crate) fn hints(&mut self, service: &Service, plan: &SlicePlan) -> Vec<Note> {
         let mut notes = Vec::new();
         if !service.topology_auto {
@@ -65,14 +80,14 @@ impl ServiceEvents {
             if before.as_ref().is_some_and(|(_, before)| *before == state) {
                 continue;
             }
-            let goes_along = before.is_none() && state == HintState::Given;
+            let starts_with_hints = before.is_none() && state == HintState::Given;
             match before {
                 Some(before) => before.1 = state,
                 None => self.hints.push((*family, state)),
             }
-            // One says that the Service has hints now; another family has to say no more than that it lacks them.
+            // If both IP families get hints from the start, one Event is enough.
             let others = self.hints.iter().filter(|(other, _)| other != family);
-            if goes_along && others.into_iter().any(|(_, told)| *told == HintState::Given) {
+            if starts_with_hints && others.into_iter().any(|(_, reported)| *reported == HintState::Given) {
                 continue;
             }
             let family = family.name();
@@ -94,8 +109,7 @@ impl ServiceEvents {
         notes
     }
 
-    /// Hints by zone that only a part of the ready endpoints can have, as a note, once until that is over: readers ignore
-    /// the hints of all of them then (KEP-3015).
+    /// The Event for a Service in which only some ready endpoints have a zone. Proxies then ignore all of its hints (KEP-3015).
     pub(crate) fn incomplete_zones(
         &mut self,
         service: &Service,
@@ -106,7 +120,7 @@ impl ServiceEvents {
         let (mut ready, mut without) = (0, Vec::new());
         if by_zone && !index.all_nodes_have_zones() {
             let used = |pod: &&Arc<Pod>| {
-                pod.is_listed() && (service.publish_not_ready || (pod.ready && !pod.terminating))
+                pod.can_be_endpoint() && (service.publish_not_ready || (pod.ready && !pod.terminating))
             };
             for pod in pods.pods_of(&service.name).filter(used) {
                 let node = pod.node.as_ref().and_then(|name| Some((name, index.nodes.get(name)?)));
@@ -122,9 +136,9 @@ impl ServiceEvents {
             return None;
         }
         let (count, (pod, node)) = (without.len(), without.first()?);
-        let asked = service.traffic.map_or("", Traffic::name);
+        let requested = service.traffic.map_or("", Traffic::name);
         let message = format!(
-            "trafficDistribution {asked} has no effect: {count} of {ready} ready endpoints have no zone, for example \
+            "trafficDistribution {requested} has no effect: {count} of {ready} ready endpoints have no zone, for example \
              Pod {pod} on Node {node}, so proxies ignore all hints; label the Node with {}",
             crate::keys::ZONE
         );

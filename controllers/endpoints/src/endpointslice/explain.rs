@@ -1,12 +1,11 @@
-//! Why a Service's endpoints are what they are, pod by pod, in words.
+//! Describes the pods that do not become the endpoints that a user would expect, for the debug log.
 
 use crate::cache::{NamedPort, Pod, Service, ServicePort, TargetPort};
 use crate::index::Index;
 use crate::target_ports;
 use crate::verdict::{self, LeftOut};
 
-/// What is worth knowing about the endpoints of a Service: pods left out, ports not found, names
-/// that occur twice. Nothing if all is plain.
+/// Returns one line for each pod that is skipped, lacks a named target port, or has that name twice.
 #[must_use]
 pub fn explain(index: &Index, namespace: &str, name: &str) -> Vec<String> {
     let Some(space) = index.namespace(namespace) else { return Vec::new() };

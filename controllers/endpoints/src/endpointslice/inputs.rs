@@ -1,4 +1,4 @@
-//! What the plan of a Service's slices is made from.
+//! The cached objects from which the EndpointSlices of a Service are planned.
 
 use std::sync::Arc;
 
@@ -8,34 +8,34 @@ use crate::cache::{Node, Pod, Seconds, Service, Slice};
 use crate::index::topology::Topology;
 use crate::text::Text;
 
-/// All that decides over the slices of one Service.
+/// Everything that a plan depends on, except the pods, which are in the [`Scope`].
 #[derive(Debug)]
 pub struct Inputs<'a> {
     /// The Service.
     pub service: &'a Service,
-    /// The slices that carry its name and this controller's.
+    /// The existing slices whose labels name this Service and this controller, without those that are being deleted.
     pub slices: &'a [Arc<Slice>],
-    /// Nodes by name.
+    /// The Nodes, by name.
     pub nodes: &'a HashMap<Text, Node>,
-    /// The zones' shares of the cluster's CPU.
+    /// Each zone's share of the cluster's allocatable CPU, for `topology-mode: Auto`.
     pub topology: &'a Topology,
-    /// At most so many endpoints are put into one slice.
+    /// The value of `--max-endpoints-per-slice`.
     pub max_per_slice: usize,
-    /// The moment of the change behind this plan, for the annotation.
+    /// When the change that triggered this plan happened, for the annotation `last-change-trigger-time`.
     pub trigger: Option<Seconds>,
 }
 
-/// Which pods the plan has to look at.
+/// The pods that a plan covers.
 #[derive(Debug)]
 pub enum Scope<'a> {
-    /// These are all pods of the Service.
+    /// A full plan covers every pod that the Service selects.
     All(Vec<&'a Pod>),
-    /// Only these pods have changed since the slices were last put right; a pod that is no longer
-    /// the Service's is given without its state.
+    /// An incremental plan covers the pods that changed since the last successful reconcile. It assumes that everything else is
+    /// up to date, so it does not have to read the other pods of a large Service.
     Pods {
-        /// The changed pods by name.
+        /// The changed pods, by name. A pod is `None` if it was deleted or is no longer selected.
         changed: Vec<(Text, Option<&'a Pod>)>,
-        /// Positions in [`Inputs::slices`] of the slices that hold endpoints of these pods.
+        /// The indexes in [`Inputs::slices`] of the slices that contain those pods.
         touched: Vec<usize>,
     },
 }

@@ -103,7 +103,7 @@ pub fn plan(
         out.removed += old.endpoints.len() - kept;
         let changed = |e: &&Endpoint| {
             let now = wanted.places.get(&identity(e)).and_then(|place| wanted.endpoints.get(*place));
-            now.is_some_and(|now| !now.equals_beside_hints(e))
+            now.is_some_and(|now| !now.equals_ignoring_hints(e))
         };
         out.updated += old.endpoints.iter().filter(changed).count();
         let own = |key: &str| key == keys::MANAGED_BY || key == keys::SERVICE_NAME;
@@ -211,7 +211,7 @@ fn same_endpoints(old: &[Endpoint], new: &[Endpoint]) -> bool {
         let found = by_address.get_mut(&wanted.addresses);
         found.is_some_and(|list| {
             list.iter()
-                .position(|e| e.equals_beside_hints(wanted))
+                .position(|e| e.equals_ignoring_hints(wanted))
                 .map(|place| list.swap_remove(place))
                 .is_some()
         })

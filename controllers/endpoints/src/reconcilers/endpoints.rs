@@ -119,7 +119,7 @@ impl EndpointsController {
             return old.filter(|_| state.is_orphaned).map(Job::Delete);
         };
         state.is_orphaned = false;
-        if !service.has_slices() {
+        if !service.selects_pods() {
             state.begin_plan_without_pods();
             // An ExternalName keeps nothing that was made from pods. Otherwise the object now belongs to the user.
             return old.filter(|old| service.external_name && old.is_made_here()).map(Job::Delete);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use service_client::api::Answer;
 use service_client::objects::ObjectKind;
-use service_controllers_runtime::cache::SliceKeeper;
+use service_controllers_runtime::cache::SliceManager;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
@@ -86,7 +86,7 @@ impl MirrorController {
         match (state.index.service(namespace, name), state.index.endpoints(namespace, name)) {
             (None, _) if is_undecodable(ObjectKind::Services) => Source::Unknown,
             (_, None) if is_undecodable(ObjectKind::Endpoints) => Source::Unknown,
-            (Some(service), _) if service.has_slices() && state.running.contains(&Controller::Slices) => {
+            (Some(service), _) if service.selects_pods() && state.running.contains(&Controller::Slices) => {
                 Source::Pods
             }
             (Some(service), Some(endpoints))
@@ -124,7 +124,7 @@ impl MirrorController {
 
     /// Succeeds when the EndpointSlice controller has stored a slice for a Service that gained a selector.
     async fn require_slices_from_pods(&self, attempt: &Attempt) -> Result<(), Error> {
-        let slices = self.0.read_slices(attempt, SliceKeeper::Slices).await?;
+        let slices = self.0.read_slices(attempt, SliceManager::Slices).await?;
         // Ownership is not required, because a placeholder is kept whoever owns it.
         if slices.iter().any(|slice| !slice.deleting) { Ok(()) } else { Err(Error::Postponed) }
     }

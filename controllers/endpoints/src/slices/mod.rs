@@ -10,14 +10,14 @@ use std::sync::Arc;
 use futures::{FutureExt as _, StreamExt as _, stream};
 use service_client::api::{Answer, RequestError, Resource, Verb};
 use service_client::objects::{MetaWire, SliceWire};
-use service_controllers_runtime::cache::{self, Slice, SliceKeeper};
+use service_controllers_runtime::cache::{self, Slice, SliceManager};
 use service_controllers_runtime::reconcile::{Attempt, WriteTarget};
 use service_controllers_runtime::report::metrics::Planned;
 use service_controllers_runtime::report::note::Note;
 
 use crate::context::{Context, requires_read};
 use crate::requests::slices::{SliceWrite, request_as};
-use crate::state::keeper;
+use crate::state::manager;
 
 /// How many writes of one Service are in flight at a time. Each holds a seat of the API server while admission runs.
 const CONCURRENT_WRITES: usize = 4;
@@ -27,12 +27,12 @@ impl Context {
     pub(crate) async fn read_slices(
         &self,
         attempt: &Attempt,
-        keeper: SliceKeeper,
+        manager: SliceManager,
     ) -> Answer<Vec<Arc<Slice>>> {
         let key = attempt.key();
         let found =
             attempt.read("list", "endpointslices", self.api.slices_of(&key.namespace, &key.name)).await?;
-        let managed = found.into_iter().filter(|slice| cache::keeper(&slice.metadata) == Some(keeper));
+        let managed = found.into_iter().filter(|slice| cache::manager(&slice.metadata) == Some(manager));
         let shared = &mut self.state.lock().index.shared;
         Ok(managed.map(|slice| Arc::new(Slice::read(slice, shared))).collect())
     }
@@ -44,7 +44,7 @@ impl Context {
         else {
             return Ok(());
         };
-        let found = self.read_slices(attempt, keeper(key)).await;
+        let found = self.read_slices(attempt, manager(key)).await;
         self.update(|state| {
             let overlay = &mut state.of(key).slices;
             match &found {
@@ -64,7 +64,7 @@ impl Context {
         found.map(drop)
     }
 
-    /// Sends the writes of a plan. A write that removes endpoints is sent only after their replacement is stored.
+    /// Sends the writes of a plan. They are ordered by [`order::Stage`].
     pub(crate) async fn write_slices(
         &self,
         attempt: &Attempt,
@@ -82,18 +82,18 @@ impl Context {
         let lone_update = matches!(writes[..], [SliceWrite::Update { .. }]);
         let mut stored = Vec::new();
         let mut result = Ok(());
-        for stage in order::stages(writes) {
+        for (stage, writes) in order::stages(&writes) {
+            if result.is_err() && stage.requires_success() && !self.api.is_shadow() {
+                break;
+            }
             let requests: Vec<_> =
-                stage.iter().map(|write| self.write_slice(attempt, write, lone_update).boxed()).collect();
+                writes.iter().map(|write| self.write_slice(attempt, write, lone_update).boxed()).collect();
             let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENT_WRITES).collect().await;
-            for (write, response) in stage.into_iter().zip(responses) {
+            for (write, response) in writes.into_iter().zip(responses) {
                 match response {
-                    Ok(()) => stored.push(write),
+                    Ok(()) => stored.push(write.clone()),
                     Err(error) => result = result.and(Err(error)),
                 }
-            }
-            if result.is_err() && !self.api.is_shadow() {
-                break;
             }
         }
         self.update(|state| state.end_requests(key));

@@ -1,38 +1,59 @@
-//! Orders the writes of a plan so that an endpoint is stored in its new slice before it leaves its old one. Pure.
+//! Orders the writes of a plan so that readers see new endpoints before they lose the old ones. Pure.
+
+use std::collections::BTreeMap;
 
 use foldhash::HashSet;
-use service_client::text::Address;
-use service_controllers_runtime::cache::Slice;
+use service_client::text::{Address, Text};
+use service_controllers_runtime::cache::{Endpoint, Slice};
 
 use crate::requests::slices::SliceWrite;
 
-/// Splits writes into stages. A stage may be sent only after every write of the earlier stages has succeeded.
-///
-/// Creates and most updates come first, so a rejected create does not keep an unready pod in service. Updates that give
-/// endpoints to another slice follow, and deletes come last.
-pub(super) fn stages(writes: Vec<SliceWrite>) -> [Vec<SliceWrite>; 3] {
+/// The writes of one stage are sent concurrently, after those of the earlier stages have returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    /// Creates and most updates.
+    First,
+    /// Updates that leave a slice without a ready endpoint. If they came first, the whole Service could briefly have none.
+    Draining,
+    /// Updates that give an endpoint to another slice, because its ports have changed.
+    Moving,
+    Deleting,
+}
+
+impl Stage {
+    /// Whether a failed write of an earlier stage cancels this one. A rejected create must not keep an unready pod in service.
+    pub(super) fn requires_success(self) -> bool {
+        self >= Self::Moving
+    }
+}
+
+pub(super) fn stages(writes: &[SliceWrite]) -> BTreeMap<Stage, Vec<&SliceWrite>> {
     let mut arriving = HashSet::default();
     if writes.len() > 1 {
-        for write in &writes {
-            match write {
-                SliceWrite::Create(new) => arriving.extend(addresses(new)),
-                SliceWrite::Update { old, new } => arriving.extend(&addresses(new) - &addresses(old)),
-                SliceWrite::Delete(_) => {}
-            }
+        for write in writes {
+            let (old, new) = write.before_and_after();
+            arriving.extend(&members(new) - &members(old));
         }
     }
-    let mut stages: [Vec<SliceWrite>; 3] = Default::default();
+    let gives_away =
+        |old, new| !arriving.is_empty() && !(&members(old) - &members(new)).is_disjoint(&arriving);
+    let mut stages: BTreeMap<Stage, Vec<&SliceWrite>> = BTreeMap::new();
     for write in writes {
-        let stage = match &write {
-            SliceWrite::Create(_) => 0,
-            SliceWrite::Update { old, new } => usize::from(
-                !arriving.is_empty() && !(&addresses(old) - &addresses(new)).is_disjoint(&arriving),
-            ),
-            SliceWrite::Delete(_) => 2,
+        let stage = match write.before_and_after() {
+            (_, None) => Stage::Deleting,
+            (old, new) if gives_away(old, new) => Stage::Moving,
+            (Some(_), Some(new)) if !new.endpoints.iter().any(Endpoint::is_ready) => Stage::Draining,
+            _ => Stage::First,
         };
-        stages[stage].push(write);
+        stages.entry(stage).or_default().push(write);
     }
     stages
+}
+
+/// Identifies the endpoints of a slice. The pod counts too, because an address that another pod reuses has not moved.
+fn members(slice: Option<&Slice>) -> HashSet<(&[Address], Option<&Text>)> {
+    let endpoints = slice.into_iter().flat_map(|slice| slice.endpoints.iter());
+    endpoints.map(|endpoint| (&endpoint.addresses[..], endpoint.pod())).collect()
 }
 
 /// Whether the writes change where traffic goes, rather than only metadata or the distribution of endpoints over slices.
@@ -49,8 +70,4 @@ pub(crate) fn changes_traffic(writes: &[SliceWrite]) -> bool {
         }
     }
     before != after
-}
-
-fn addresses(slice: &Slice) -> HashSet<Address> {
-    slice.endpoints.iter().flat_map(|endpoint| endpoint.addresses.iter().cloned()).collect()
 }

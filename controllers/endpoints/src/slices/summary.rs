@@ -40,7 +40,7 @@ impl Change {
             (false, true) => Self::Ready,
             (false, false) if is_serving(old) && !is_serving(new) => Self::NotServing,
             (false, false) if !is_serving(old) && is_serving(new) => Self::Serving,
-            _ if !old.equals_beside_hints(new) => Self::Modified,
+            _ if !old.equals_ignoring_hints(new) => Self::Modified,
             _ if old.hints == new.hints => return None,
             _ if old.hints.is_none() => Self::Hinted,
             _ if new.hints.is_none() => Self::NotHinted,
@@ -104,9 +104,9 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
     // After a selector was added or removed, the other controller has the Service's endpoints.
     let service = state.index.service(&key.namespace, &key.name);
     if let Some(service) =
-        service.filter(|service| service.has_slices() == (key.controller == Controller::Slices))
+        service.filter(|service| service.selects_pods() == (key.controller == Controller::Slices))
     {
-        let has_named_ports = service.has_slices() && !target_ports::all_by_number(service);
+        let has_named_ports = service.selects_pods() && !target_ports::all_by_number(service);
         let expected_ports = if has_named_ports { service.ports.len() } else { 0 };
         named.readiness = Some(describe_readiness(&state.slices(key), expected_ports));
         if has_named_ports && let Some(namespace) = state.index.namespace(&key.namespace) {

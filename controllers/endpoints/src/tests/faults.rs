@@ -277,6 +277,7 @@ fn manager(sim: &Sim) -> &str {
 fn slices_outlive_a_removed_selector_until_the_mirror_is_stored() {
     let mut sim = served();
     sim.change_service("web", |service| service.spec.selector = None);
+    sim.foreign_endpoints(endpoints("web", &["192.0.2.1"]));
     while_creates_are_rejected(&mut sim);
     assert_eq!(manager(&sim), keys::SLICE_MANAGER);
     sim.settle();

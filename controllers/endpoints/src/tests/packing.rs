@@ -3,15 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::reconcilers::endpointslice::REPACK_AFTER;
 use proptest::prelude::*;
 use service_client::keys;
 use service_client::objects::{
     EndpointConditionsWire, EndpointWire, MetaWire, OwnerWire, Pairs, PortWire, RefWire, SliceWire,
 };
-use service_controllers_runtime::controller::{Controller, Key};
 
-use super::server::{Fate, Sim, named_port, pod, service, with_ports};
+use super::server::{Sim, named_port, pod, service, with_ports};
 
 const MAX: usize = 4;
 /// Pods are in the groups 0 and 1; group 2 has a port that no pod has, and this one no port.
@@ -214,6 +212,17 @@ fn ours(pods: &BTreeSet<u8>, found: &[There]) -> Outcome {
     out
 }
 
+/// The one intended difference: a slice whose ports are no longer used gets those of its pods, where upstream redistributes the pods.
+fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &There) -> There {
+    let group_of = |pod: &u8| wanted.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
+    match slice.members.iter().find_map(|(pod, _)| group_of(pod)) {
+        Some(group) if !wanted.contains_key(&slice.group) => {
+            There { group, labelled: false, ..slice.clone() }
+        }
+        _ => slice.clone(),
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
@@ -226,86 +235,7 @@ proptest! {
         for i in &pods {
             wanted.entry(i % 2).or_default().insert(*i);
         }
-        prop_assert_eq!(ours(&pods, &found), model(&wanted, &found));
-    }
-}
-
-/// Lets time pass, and then reconciles the slices of `web`.
-async fn reconcile_after(sim: &mut Sim, wait: std::time::Duration) {
-    tokio::time::advance(wait).await;
-    sim.reconcile(&Key::new(Controller::Slices, &"default".into(), &"web".into()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn slices_that_could_be_fewer_are_packed_after_a_minute_one_after_the_other() {
-    let mut sim = Sim::new(100);
-    sim.service(service("web", "web"));
-    for i in 0..350_u16 {
-        sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.{}.{}", i / 250, i % 250)));
-    }
-    sim.settle();
-    assert_eq!(sim.slices.len(), 4);
-    // One endpoint stays in each slice.
-    let kept: Vec<String> = sim
-        .slices
-        .values()
-        .map(|slice| slice.endpoints[0].target_ref.as_ref().unwrap().name.clone().unwrap())
-        .collect();
-    for name in sim.pods.keys().cloned().collect::<Vec<_>>() {
-        if !kept.contains(&name) {
-            sim.remove_pod(&name);
-        }
-    }
-    sim.settle();
-    assert_eq!((sim.slices.len(), sim.listed("web").len()), (4, 4));
-    reconcile_after(&mut sim, REPACK_AFTER / 2).await;
-    assert_eq!(sim.slices.len(), 4, "something may still happen");
-    sim.always_complete = Some("web".to_owned());
-    for left in (1_u32..4).rev() {
-        let before: usize = sim.writes.values().sum();
-        reconcile_after(&mut sim, REPACK_AFTER / 2).await;
-        assert_eq!(sim.slices.len(), usize::try_from(left).unwrap());
-        assert_eq!(sim.writes.values().sum::<usize>() - before, 2, "one is filled and one deleted");
-    }
-    reconcile_after(&mut sim, REPACK_AFTER * 9).await;
-    assert_eq!((sim.slices.len(), sim.listed("web")), (1, sim.wanted("web")));
-    sim.restart();
-    assert_eq!(sim.settle(), 0);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_answer_that_is_lost_while_slices_are_packed_leaves_nothing_twice() {
-    for fates in [
-        vec![Fate::Lost],
-        vec![Fate::Timeout],
-        vec![Fate::Conflict],
-        vec![Fate::Lost, Fate::Done],
-        vec![Fate::Timeout, Fate::Done],
-    ] {
-        let mut sim = Sim::new(2);
-        sim.service(service("web", "web"));
-        for i in 0..4 {
-            sim.pod(pod(&format!("p{i}"), "web", &format!("10.0.0.{i}")));
-        }
-        sim.settle();
-        let of = |sim: &Sim| {
-            sim.slices
-                .values()
-                .map(|s| s.endpoints[0].target_ref.as_ref().unwrap().name.clone().unwrap())
-                .collect::<Vec<_>>()
-        };
-        for name in of(&sim) {
-            sim.remove_pod(&name);
-        }
-        sim.settle();
-        assert_eq!(sim.slices.len(), 2);
-        sim.fates = fates.clone();
-        reconcile_after(&mut sim, REPACK_AFTER * 2).await;
-        sim.fates.clear();
-        reconcile_after(&mut sim, REPACK_AFTER * 2).await;
-        sim.settle();
-        reconcile_after(&mut sim, REPACK_AFTER * 4).await;
-        sim.settle();
-        assert_eq!(sim.listed("web"), sim.wanted("web"), "{fates:?}");
+        let updated: Vec<There> = found.iter().map(|slice| with_new_ports(&wanted, slice)).collect();
+        prop_assert_eq!(ours(&pods, &found), model(&wanted, &updated));
     }
 }

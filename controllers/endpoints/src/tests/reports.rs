@@ -31,6 +31,7 @@ fn p02_dropping_the_selector_leaves_one_source_of_truth() {
     sim.change_service("sel", |s| s.spec.selector = None);
     sim.settle();
     sim.remove_pod("s1");
+    sim.foreign_endpoints(super::objects::endpoints("sel", &["192.0.2.1"]));
     sim.settle();
     let naming: Vec<&SliceWire> = sim.slices_of("sel").filter(|s| !s.endpoints.is_empty()).collect();
     assert_eq!(naming.len(), 1, "one slice names the address: the mirror of an object the user can edit");

@@ -1,4 +1,4 @@
-//! An endpoint of a slice as it is kept: well under 200 bytes.
+//! The cached form of an endpoint of an EndpointSlice.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use super::{Interners, Target};
 use crate::objects::EndpointWire;
 use crate::text::{Address, Text};
 
-/// Whom an endpoint should serve.
+/// The topology hints of an endpoint, which name the zones and Nodes whose proxies should prefer it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Hints {
-    /// Zones.
+    /// `hints.forZones`.
     pub zones: SmallVec<[Text; 1]>,
-    /// Nodes.
+    /// `hints.forNodes`.
     pub nodes: SmallVec<[Text; 1]>,
 }
 
 impl Hints {
-    /// Hints for a node of which nothing but the name is known.
+    /// The hints for a Node whose zone is unknown.
     #[must_use]
     pub fn for_node(name: &Text) -> Self {
         Self { zones: SmallVec::new(), nodes: [Arc::clone(name)].into_iter().collect() }
@@ -29,28 +29,28 @@ impl Hints {
 /// An endpoint of a slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Addresses, one in practice.
+    /// The IP addresses. In practice there is one.
     pub addresses: SmallVec<[Address; 1]>,
-    /// Ready for traffic.
+    /// `conditions.ready`: the endpoint should receive new connections.
     pub ready: Option<bool>,
-    /// Serving, terminating or not.
+    /// `conditions.serving`: the pod is Ready, even if it is terminating.
     pub serving: Option<bool>,
-    /// Terminating.
+    /// `conditions.terminating`: the pod is being deleted.
     pub terminating: Option<bool>,
-    /// Host name.
+    /// `hostname`, from which DNS makes a record for this endpoint.
     pub hostname: Option<Text>,
-    /// What it stands for.
+    /// `targetRef`, which is usually a pod.
     pub target: Option<Target>,
-    /// Node.
+    /// `nodeName`.
     pub node: Option<Text>,
-    /// Zone.
+    /// The zone of that Node.
     pub zone: Option<Text>,
-    /// Whom it should serve.
+    /// The topology hints.
     pub hints: Option<Arc<Hints>>,
 }
 
 impl Endpoint {
-    /// Reads an endpoint of a slice in `namespace`.
+    /// Converts a decoded endpoint of a slice in `namespace`.
     pub fn read(wire: EndpointWire, namespace: &str, shared: &mut Interners) -> Self {
         let hints = wire.hints.map(|h| Hints {
             zones: h.for_zones.iter().map(|z| shared.texts.text(&z.name)).collect(),
@@ -69,7 +69,7 @@ impl Endpoint {
         }
     }
 
-    /// The name of the pod it stands for.
+    /// The name of the pod in `targetRef`.
     #[must_use]
     pub fn pod(&self) -> Option<&Text> {
         match &self.target {
@@ -79,27 +79,27 @@ impl Endpoint {
         }
     }
 
-    /// Whether proxies may send traffic here; an unknown condition counts as ready (API reference).
+    /// Whether the endpoint is ready. The API defines an absent condition as ready.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.ready != Some(false)
     }
 
-    /// Whether both stand for the same thing: addresses, host name and the object referred to.
+    /// Whether both have the same addresses, hostname and pod name, which is how upstream identifies an endpoint.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.addresses == other.addresses && self.hostname == other.hostname && self.pod() == other.pod()
     }
 
-    /// The object it stands for, whatever its version.
+    /// `targetRef` without its `resourceVersion`.
     #[must_use]
     pub fn unversioned_target(&self) -> Option<Cow<'_, Target>> {
         self.target.as_ref().map(Target::unversioned)
     }
 
-    /// Whether both are equal but for their hints and the version of the object referred to.
+    /// Whether both are equal, ignoring their hints and the `resourceVersion` in `targetRef`.
     #[must_use]
-    pub fn equals_beside_hints(&self, other: &Self) -> bool {
+    pub fn equals_ignoring_hints(&self, other: &Self) -> bool {
         self.is_same(other)
             && (self.ready, self.serving, self.terminating) == (other.ready, other.serving, other.terminating)
             && self.node == other.node

@@ -1,6 +1,6 @@
-//! The caches' own small structs: what a controller reads of each object, with shared strings.
+//! The cached form of each Kubernetes object: only the fields that the controllers read, with interned strings.
 //!
-//! Owns the conversion from the wire; never an index and never a decision.
+//! Each type's `read` converts a decoded API object, which is a `*Wire` type. The module `index` stores and finds the results.
 
 mod endpoint;
 mod node;
@@ -20,14 +20,15 @@ pub use node::{Node, milli};
 pub use pod::{NamedPort, Pod};
 pub use port::{Port, Ports, Protocol};
 pub use service::{Hinting, Service, ServicePort, TargetPort, Traffic};
-pub use slice::{AddressType, Owner, Slice, SliceKeeper, keeper};
-pub use target::RefBody;
-pub use target::{PodAt, Target};
+pub use slice::{AddressType, Owner, Slice, SliceManager, manager};
+// These are the names in releases up to 0.4.0.
+pub use slice::{SliceManager as SliceKeeper, manager as keeper};
+pub use target::{PodAt, RefBody, Target};
 
 use crate::objects::MetaWire;
 use crate::text::{Interner, Text};
 
-/// The tables of values that objects share.
+/// Interns the values that many objects have in common, so that each is stored once.
 #[derive(Debug, Default)]
 pub struct Interners {
     /// Strings and label sets.
@@ -37,7 +38,7 @@ pub struct Interners {
     hints: HashSet<Arc<Hints>>,
 }
 
-pub(super) fn share<T: Hash + Eq + Clone>(table: &mut HashSet<T>, value: T) -> T {
+pub(super) fn intern<T: Hash + Eq + Clone>(table: &mut HashSet<T>, value: T) -> T {
     if let Some(known) = table.get(&value) {
         return known.clone();
     }
@@ -50,38 +51,38 @@ impl Interners {
         (!text.is_empty()).then(|| self.texts.text(text))
     }
 
-    /// The shared copy of a list of ports.
+    /// Interns a list of ports.
     pub fn ports(&mut self, ports: Ports) -> Ports {
-        share(&mut self.ports, ports)
+        intern(&mut self.ports, ports)
     }
 
-    /// The shared copy of hints.
+    /// Interns the hints of an endpoint.
     pub fn hints(&mut self, hints: Hints) -> Arc<Hints> {
-        share(&mut self.hints, Arc::new(hints))
+        intern(&mut self.hints, Arc::new(hints))
     }
 }
 
-/// Seconds since 1970.
+/// A Unix timestamp in seconds.
 pub type Seconds = i64;
 
-/// Reads an RFC 3339 time.
+/// Parses an RFC 3339 timestamp.
 pub fn seconds(text: Option<&String>) -> Option<Seconds> {
     text.and_then(|t| t.parse::<jiff::Timestamp>().ok()).map(jiff::Timestamp::as_second)
 }
 
-/// Writes a time as the API spells it; an impossible one as the epoch.
+/// Formats a timestamp as in the API. One that is out of range becomes the Unix epoch.
 #[must_use]
 pub fn rfc3339(time: Seconds) -> String {
     jiff::Timestamp::from_second(time).unwrap_or(jiff::Timestamp::UNIX_EPOCH).to_string()
 }
 
-/// The version of an object as a number; 0 if it is none.
+/// An object's `resourceVersion`, or 0 if that is not a number.
 #[must_use]
 pub fn version(meta: &MetaWire) -> u64 {
     meta.resource_version.parse().unwrap_or(0)
 }
 
-/// A label of an object.
+/// The value of an object's label.
 #[must_use]
 pub fn label<'a>(meta: &'a MetaWire, key: &str) -> Option<&'a str> {
     meta.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str())

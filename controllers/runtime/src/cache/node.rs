@@ -1,4 +1,4 @@
-//! A node as it is kept.
+//! The cached form of a Node.
 
 use std::sync::Arc;
 
@@ -9,25 +9,25 @@ use crate::keys;
 use crate::objects::NodeWire;
 use crate::text::Text;
 
-/// A node.
+/// The fields of a Node that determine the zones and hints of endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Zone, if it has one.
+    /// The label `topology.kubernetes.io/zone`.
     pub zone: Option<Text>,
-    /// Allocatable CPU in thousandths; 0 if not given.
+    /// `status.allocatable.cpu` in millicores, or 0 if it is absent.
     pub cpu: i64,
     /// Whether the Ready condition is True.
     pub ready: bool,
-    /// Whether it belongs to the control plane and is left out of the topology account.
+    /// Whether it has a control plane role label. Its CPU then does not count for `topology-mode: Auto`.
     pub control_plane: bool,
-    /// Hints of an endpoint here that should serve its zone; none without a zone.
+    /// The hints of its endpoints under `PreferSameZone`, or `None` if it has no zone.
     pub zone_hints: Option<Arc<Hints>>,
-    /// Hints of an endpoint here that should serve its node, and its zone if there is one.
+    /// The hints of its endpoints under `PreferSameNode`: the Node, and its zone if it has one.
     pub node_hints: Arc<Hints>,
 }
 
 impl Node {
-    /// Reads a node.
+    /// Converts a decoded Node.
     pub fn read(wire: &NodeWire, shared: &mut Interners) -> Self {
         let label =
             |key: &str| wire.metadata.labels.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
@@ -46,7 +46,7 @@ impl Node {
     }
 }
 
-/// A quantity in thousandths, rounded up; 0 for what is none. (API reference, "Quantity".)
+/// Parses a resource quantity into thousandths, rounded up. Returns 0 if it is invalid.
 #[must_use]
 pub fn milli(quantity: &str) -> i64 {
     const SUFFIXES: [(&str, f64); 15] = [

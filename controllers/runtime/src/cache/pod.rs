@@ -1,56 +1,55 @@
-//! A pod as it is kept.
+//! The cached form of a pod.
 
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::{Interners, Protocol, Seconds, seconds, share};
+use super::{Interners, Protocol, Seconds, intern, seconds};
 use crate::objects::{ContainerWire, PodWire};
 use crate::text::{Address, Labels, Text, Uid};
 
-/// A container port that has a name.
+/// A named container port, to which a Service's `targetPort` can refer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NamedPort {
     /// The name.
     pub name: Text,
     /// The protocol.
     pub protocol: Protocol,
-    /// The number.
+    /// `containerPort`.
     pub number: i32,
 }
 
-/// A pod.
+/// The fields of a pod that determine its endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// Name.
+    /// `metadata.name`.
     pub name: Text,
-    /// Uid.
+    /// `metadata.uid`.
     pub uid: Uid,
-    /// Node it is bound to.
+    /// `spec.nodeName`.
     pub node: Option<Text>,
-    /// Addresses in the order of its status, in canonical spelling.
+    /// `status.podIPs`, in canonical form.
     pub ips: SmallVec<[Address; 1]>,
-    /// Host name asked for.
+    /// `spec.hostname`.
     pub hostname: Option<Text>,
-    /// Subdomain asked for.
+    /// `spec.subdomain`. Only the Service of this name publishes the hostname.
     pub subdomain: Option<Text>,
-    /// Ports with names, containers first, then sidecars.
+    /// The named ports of its containers, followed by those of its sidecars.
     pub named_ports: Arc<[NamedPort]>,
-    /// When the Ready condition last changed.
+    /// The `lastTransitionTime` of the Ready condition.
     pub ready_since: Option<Seconds>,
     /// Whether the Ready condition is True.
     pub ready: bool,
-    /// Whether deletion has been asked for.
+    /// Whether it has a `deletionTimestamp`.
     pub terminating: bool,
     /// Whether its phase is Succeeded or Failed.
     pub finished: bool,
 }
 
 impl Pod {
-    /// Whether reading `wire` would give this pod again, but for what [`Pod::is_bound_as_before`] looks
-    /// at. Looks nothing up and keeps nothing.
+    /// Whether `wire` has the same readiness, deletion state, terminal phase and addresses. This is cheaper than [`Pod::read`].
     #[must_use]
-    pub fn is_as_before(&self, wire: &PodWire) -> bool {
+    pub fn has_same_status(&self, wire: &PodWire) -> bool {
         let (ready, ready_since) = readiness(wire);
         self.ready == ready
             && self.ready_since == ready_since
@@ -59,9 +58,9 @@ impl Pod {
             && addresses(wire).eq(self.ips.iter().cloned())
     }
 
-    /// Whether `wire` is this pod, bound and made as before: what does not change while a pod runs.
+    /// Whether `wire` has the same UID and the same cached fields of `spec`, which do not change while a pod runs.
     #[must_use]
-    pub fn is_bound_as_before(&self, wire: &PodWire) -> bool {
+    pub fn has_same_spec(&self, wire: &PodWire) -> bool {
         let spec = &wire.spec;
         let is = |known: &Option<Text>, text: &str| known.as_deref().unwrap_or_default() == text;
         self.uid == Uid::from(wire.metadata.uid.as_str())
@@ -71,9 +70,9 @@ impl Pod {
             && ports_with_names(wire).eq(self.named_ports.iter().map(|p| (&*p.name, p.protocol, p.number)))
     }
 
-    /// This pod as `wire` has it, if it is bound as before.
+    /// This pod with the status and the deletion state of `wire`, which must satisfy [`Pod::has_same_spec`].
     #[must_use]
-    pub fn moved_on(&self, wire: &PodWire) -> Self {
+    pub fn with_status_of(&self, wire: &PodWire) -> Self {
         let (ready, ready_since) = readiness(wire);
         Self {
             ips: addresses(wire).collect(),
@@ -85,7 +84,7 @@ impl Pod {
         }
     }
 
-    /// Reads a pod; its labels are returned beside it, since they are kept per set of labels.
+    /// Converts a decoded pod. Its labels are returned separately, because the index groups pods by their labels.
     pub fn read(wire: &PodWire, shared: &mut Interners) -> (Self, Labels) {
         let (ready, ready_since) = readiness(wire);
         let pod = Self {
@@ -104,9 +103,9 @@ impl Pod {
         (pod, shared.texts.labels(&wire.metadata.labels.0))
     }
 
-    /// Whether the pod can be an endpoint at all: it has an address and has not finished.
+    /// Whether the pod has an address and is not in a terminal phase, which every endpoint requires.
     #[must_use]
-    pub fn is_listed(&self) -> bool {
+    pub fn can_be_endpoint(&self) -> bool {
         !self.finished && !self.ips.is_empty()
     }
 }
@@ -121,7 +120,7 @@ fn is_finished(phase: &str) -> bool {
     matches!(phase, "Succeeded" | "Failed")
 }
 
-/// The addresses of its status in canonical spelling; the older field counts where the list has none.
+/// `status.podIPs` in canonical form, or `status.podIP` if that list is empty.
 fn addresses(wire: &PodWire) -> impl Iterator<Item = Address> {
     let listed = wire.status.pod_ips.iter().map(|ip| ip.ip.as_str()).filter(|ip| !ip.is_empty());
     let first =
@@ -129,7 +128,7 @@ fn addresses(wire: &PodWire) -> impl Iterator<Item = Address> {
     listed.chain(first).map(|ip| Address::from(ip).canonical())
 }
 
-/// The ports with names, of containers and then of sidecars.
+/// The named ports of the containers, followed by those of the sidecars.
 fn ports_with_names(wire: &PodWire) -> impl Iterator<Item = (&str, Protocol, i32)> {
     let sidecars = wire.spec.init_containers.iter().filter(|c| c.restart_policy.as_deref() == Some("Always"));
     let ports = wire.spec.containers.iter().chain(sidecars).flat_map(|c: &ContainerWire| &c.ports);
@@ -142,5 +141,5 @@ fn named_ports(wire: &PodWire, shared: &mut Interners) -> Arc<[NamedPort]> {
     let ports: Vec<NamedPort> = ports_with_names(wire)
         .map(|(name, protocol, number)| NamedPort { name: shared.texts.text(name), protocol, number })
         .collect();
-    share(&mut shared.named_ports, ports.into())
+    intern(&mut shared.named_ports, ports.into())
 }

@@ -1,4 +1,4 @@
-//! Ports of slices and subsets.
+//! The cached form of the ports of an EndpointSlice or of an Endpoints subset.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The name the API uses.
+    /// The value in the API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -49,19 +49,19 @@ impl From<Option<&str>> for Protocol {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Port {
-    /// Name, may be empty.
+    /// The name of the Service's port, which may be empty.
     pub name: Text,
-    /// Protocol.
+    /// The protocol.
     pub protocol: Protocol,
-    /// Number; none means all ports.
+    /// The port number on the endpoints. `None` means all ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<i32>,
-    /// Application protocol.
+    /// `appProtocol`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app_protocol: Option<Text>,
 }
 
-/// The ports of a slice in the order of the Service; lists that differ in order only are equal.
+/// The ports of a slice. Comparisons ignore their order.
 #[derive(Clone, Debug, Serialize)]
 pub struct Ports(Arc<[Port]>);
 

@@ -1,4 +1,4 @@
-//! A Service as it is kept.
+//! The cached form of a Service.
 
 use smallvec::SmallVec;
 
@@ -7,44 +7,44 @@ use crate::keys;
 use crate::objects::{IntOrText, ServiceWire};
 use crate::text::{Address, Labels, Text, Uid};
 
-/// The port of the pods that a Service's port leads to.
+/// The `targetPort` of a Service's port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetPort {
     /// This number on every pod.
     Number(i32),
-    /// Whatever number the pod's port of this name has.
+    /// The container port of this name, whose number can differ between pods.
     Name(Text),
 }
 
 /// A port of a Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServicePort {
-    /// Name, may be empty.
+    /// The name, which may be empty.
     pub name: Text,
-    /// Protocol.
+    /// The protocol.
     pub protocol: Protocol,
-    /// Where it leads.
+    /// `targetPort`, which defaults to `port`.
     pub target: TargetPort,
-    /// Application protocol.
+    /// `appProtocol`.
     pub app_protocol: Option<Text>,
 }
 
-/// The hints a Service asks for by its field `trafficDistribution` (KEP-3015).
+/// A value of `spec.trafficDistribution` (KEP-3015).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Traffic {
-    /// `PreferClose`: the endpoint's zone.
+    /// `PreferClose`, the older name of `PreferSameZone`.
     Close,
-    /// `PreferSameZone`: the same.
+    /// `PreferSameZone`: an endpoint is hinted for its zone.
     SameZone,
-    /// `PreferSameNode`: the endpoint's zone and node.
+    /// `PreferSameNode`: an endpoint is hinted for its Node and its zone.
     SameNode,
 }
 
 impl Traffic {
-    /// All that is known; any other value asks for nothing.
+    /// Every known value. Any other is ignored.
     pub const ALL: [Self; 3] = [Self::Close, Self::SameZone, Self::SameNode];
 
-    /// The name the API uses.
+    /// The value in the API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -55,36 +55,36 @@ impl Traffic {
     }
 }
 
-/// What a Service's endpoints get their hints from.
+/// The setting from which a Service's endpoints get their topology hints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Hinting {
-    /// Nothing: they have none.
+    /// The endpoints have no hints.
     #[default]
     Off,
-    /// The annotation topology-mode; it comes before the field.
+    /// The annotation `topology-mode: Auto`, which takes precedence over the field.
     TopologyMode,
     /// The field `trafficDistribution`.
     Field(Traffic),
 }
 
-/// A Service.
+/// The fields of a Service that determine its endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// Namespace.
+    /// `metadata.namespace`.
     pub namespace: Text,
-    /// Name.
+    /// `metadata.name`.
     pub name: Text,
-    /// Uid.
+    /// `metadata.uid`.
     pub uid: Uid,
-    /// When it was made.
+    /// `metadata.creationTimestamp`.
     pub created: Seconds,
-    /// Whether deletion has been asked for.
+    /// Whether it has a `deletionTimestamp`.
     pub deleting: bool,
-    /// Labels.
+    /// `metadata.labels`, which its slices inherit.
     pub labels: Labels,
-    /// Selector; none if there is none or it is empty.
+    /// `spec.selector`, or `None` if that is absent or empty.
     pub selector: Option<Labels>,
-    /// Ports.
+    /// `spec.ports`.
     pub ports: Vec<ServicePort>,
     /// Its IP families. A headless Service that was stored before dual stack has none.
     pub families: SmallVec<[AddressType; 2]>,
@@ -92,11 +92,11 @@ pub struct Service {
     pub headless: bool,
     /// Whether it is of type `ExternalName`.
     pub external_name: bool,
-    /// Whether pods count as ready whatever they say.
+    /// `spec.publishNotReadyAddresses`.
     pub publish_not_ready: bool,
-    /// Hints by field.
+    /// `spec.trafficDistribution`.
     pub traffic: Option<Traffic>,
-    /// Hints by annotation: topology-mode Auto.
+    /// Whether the annotation `topology-mode` is `Auto`. The older `topology-aware-hints` takes precedence if it is set.
     pub topology_auto: bool,
 }
 
@@ -107,7 +107,7 @@ impl Service {
         if self.families.is_empty() { &[AddressType::IPv4, AddressType::IPv6] } else { &self.families }
     }
 
-    /// Reads a Service.
+    /// Converts a decoded Service.
     pub fn read(wire: &ServiceWire, shared: &mut Interners) -> Self {
         let annotation =
             |key: &str| wire.metadata.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
@@ -149,12 +149,12 @@ impl Service {
                 .spec
                 .traffic_distribution
                 .as_deref()
-                .and_then(|asked| Traffic::ALL.into_iter().find(|traffic| traffic.name() == asked)),
+                .and_then(|value| Traffic::ALL.into_iter().find(|traffic| traffic.name() == value)),
             topology_auto: matches!(mode, Some("Auto" | "auto")),
         }
     }
 
-    /// What its endpoints get their hints from.
+    /// The setting from which its endpoints get their topology hints.
     #[must_use]
     pub fn hinting(&self) -> Hinting {
         match self.traffic {
@@ -164,9 +164,9 @@ impl Service {
         }
     }
 
-    /// Whether slices are made for it from pods.
+    /// Whether the EndpointSlice controller creates slices for it.
     #[must_use]
-    pub fn has_slices(&self) -> bool {
+    pub fn selects_pods(&self) -> bool {
         self.selector.is_some() && !self.external_name
     }
 }

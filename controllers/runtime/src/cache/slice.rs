@@ -1,4 +1,4 @@
-//! A slice as it is kept.
+//! The cached form of an EndpointSlice.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use crate::keys;
 use crate::objects::{MetaWire, OwnerWire, SliceWire};
 use crate::text::{Address, Labels, Text, Uid};
 
-/// The family or kind of the addresses in a slice.
+/// The `addressType` of a slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize)]
 pub enum AddressType {
     /// IPv4 addresses.
     IPv4,
     /// IPv6 addresses.
     IPv6,
-    /// Host names; no controller of ours makes these.
+    /// Domain names. Our controllers never create such slices.
     #[serde(rename = "FQDN")]
     Fqdn,
 }
 
 impl AddressType {
-    /// The name the API uses.
+    /// The value in the API.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -40,60 +40,60 @@ impl AddressType {
     }
 }
 
-/// A controller of ours that keeps slices.
+/// The controller that a slice's label `endpointslice.kubernetes.io/managed-by` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum SliceKeeper {
+pub enum SliceManager {
     /// The EndpointSlice controller.
     Slices,
     /// The mirroring controller.
     Mirrors,
 }
 
-/// An `EndpointSlice` that a controller of ours keeps.
+/// An EndpointSlice that one of our controllers manages.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Slice {
-    /// Name.
+    /// `metadata.name`, which is empty until the slice is created.
     pub name: Text,
-    /// Uid.
+    /// `metadata.uid`.
     pub uid: Uid,
-    /// Version of the object.
+    /// `metadata.resourceVersion`.
     pub version: u64,
-    /// Counts changes of content and labels.
+    /// `metadata.generation`, which also counts changes of labels.
     pub generation: i64,
-    /// Prefix the name was generated from.
+    /// `metadata.generateName`.
     pub generate_name: Option<Text>,
-    /// Labels.
+    /// `metadata.labels`.
     pub labels: Labels,
-    /// Annotations.
+    /// `metadata.annotations`.
     pub annotations: Labels,
-    /// Owners.
+    /// `metadata.ownerReferences`.
     pub owners: Arc<[Owner]>,
-    /// Finalizers.
+    /// `metadata.finalizers`.
     pub finalizers: Arc<[Text]>,
-    /// Whether deletion has been asked for.
+    /// Whether it has a `deletionTimestamp`.
     pub deleting: bool,
-    /// Family.
+    /// `addressType`, which is immutable.
     pub family: AddressType,
-    /// Ports.
+    /// The ports, which apply to all of its endpoints.
     pub ports: Ports,
-    /// Endpoints.
+    /// The endpoints.
     pub endpoints: Arc<Vec<Endpoint>>,
 }
 
-/// An owner of an object.
+/// An owner reference.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Owner {
-    /// Group and version.
+    /// The owner's `apiVersion`.
     pub api_version: Text,
-    /// Kind.
+    /// The owner's kind.
     pub kind: Text,
-    /// Name.
+    /// The owner's name.
     pub name: Text,
-    /// Uid.
+    /// The owner's UID.
     pub uid: Uid,
     /// Whether it is the managing controller.
     pub controller: Option<bool>,
-    /// Whether its deletion waits for the object.
+    /// `blockOwnerDeletion`.
     pub block: Option<bool>,
 }
 
@@ -127,7 +127,7 @@ impl Owner {
         }
     }
 
-    /// The reference that a controller puts on what it makes for an object of API version v1.
+    /// A controller reference to an object of the core API group.
     #[must_use]
     pub fn controller(kind: &str, name: &Text, uid: &Uid) -> Self {
         Self {
@@ -141,18 +141,18 @@ impl Owner {
     }
 }
 
-/// Who keeps a slice with these labels.
+/// Which of our controllers manages a slice, according to its `managed-by` label.
 #[must_use]
-pub fn keeper(meta: &MetaWire) -> Option<SliceKeeper> {
+pub fn manager(meta: &MetaWire) -> Option<SliceManager> {
     match label(meta, keys::MANAGED_BY) {
-        Some(keys::SLICE_MANAGER) => Some(SliceKeeper::Slices),
-        Some(keys::MIRROR_MANAGER) => Some(SliceKeeper::Mirrors),
+        Some(keys::SLICE_MANAGER) => Some(SliceManager::Slices),
+        Some(keys::MIRROR_MANAGER) => Some(SliceManager::Mirrors),
         _ => None,
     }
 }
 
 impl Slice {
-    /// Reads a slice.
+    /// Converts a decoded slice.
     pub fn read(mut wire: SliceWire, shared: &mut Interners) -> Self {
         let meta = &wire.metadata;
         Self {
@@ -182,13 +182,13 @@ impl Slice {
         }
     }
 
-    /// Whether the object with this uid owns the slice.
+    /// Whether the slice has an owner reference to this object of the core API group.
     #[must_use]
     pub fn is_owned_by(&self, kind: &str, uid: &Uid) -> bool {
         self.owners.iter().any(|o| &*o.kind == kind && &*o.api_version == "v1" && o.uid == *uid)
     }
 
-    /// The Service it belongs to, by its label.
+    /// The label `kubernetes.io/service-name`.
     #[must_use]
     pub fn service(&self) -> Option<&Text> {
         self.labels.get(keys::SERVICE_NAME)

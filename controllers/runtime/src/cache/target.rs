@@ -1,4 +1,4 @@
-//! What an endpoint stands for: read, kept and written.
+//! The cached form of an endpoint's `targetRef`, and its serialization.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,35 +9,35 @@ use super::Interners;
 use crate::objects::RefWire;
 use crate::text::{Text, Uid};
 
-/// What an endpoint stands for.
+/// The `targetRef` of an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Target {
     /// A pod in the slice's own namespace.
     Pod {
         /// Its name.
         name: Text,
-        /// Its uid.
+        /// Its UID.
         uid: Uid,
     },
-    /// The same, and a version of the pod.
+    /// Such a pod with a `resourceVersion`, which older controllers wrote.
     PodAt(Box<PodAt>),
-    /// Anything else, as it was written.
+    /// Any other reference, unchanged.
     Other(Box<RefWire>),
 }
 
-/// A pod in the slice's own namespace at one of its versions.
+/// A reference to a pod in the slice's own namespace that includes a `resourceVersion`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PodAt {
     /// Its name.
     pub name: Text,
-    /// Its uid.
+    /// Its UID.
     pub uid: Uid,
-    /// Version of the pod.
+    /// Its `resourceVersion`.
     pub version: Text,
 }
 
 impl Target {
-    /// Reads a reference found in an object of `namespace`.
+    /// Converts a decoded reference of an object in `namespace`.
     pub fn read(wire: RefWire, namespace: &str, shared: &mut Interners) -> Self {
         match &wire {
             RefWire {
@@ -61,7 +61,7 @@ impl Target {
         }
     }
 
-    /// The same object, whatever its version: that says nothing about an endpoint.
+    /// The reference without its `resourceVersion`, which is irrelevant when endpoints are compared.
     #[must_use]
     pub fn unversioned(&self) -> Cow<'_, Self> {
         match self {
@@ -73,7 +73,7 @@ impl Target {
         }
     }
 
-    /// The uid of the object.
+    /// The UID of the referenced object.
     #[must_use]
     pub fn uid(&self) -> Uid {
         match self {
@@ -84,7 +84,7 @@ impl Target {
     }
 }
 
-/// A reference in the form it has on the wire.
+/// An `ObjectReference` for the body of a request.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RefBody<'a> {

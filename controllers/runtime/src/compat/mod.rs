@@ -5,6 +5,7 @@
 )]
 #![allow(deprecated)]
 
+mod cache;
 pub mod events;
 mod index;
 pub(crate) mod pacing;

@@ -47,11 +47,11 @@ impl Effect {
     }
 
     fn of_joining(pod: &Arc<Pod>) -> Self {
-        if pod.is_listed() { Self::In } else { Self::Look }
+        if pod.can_be_endpoint() { Self::In } else { Self::Look }
     }
 
     fn of_leaving(pod: &Arc<Pod>) -> Self {
-        match (pod.is_listed(), pod.ready) {
+        match (pod.can_be_endpoint(), pod.ready) {
             (false, _) => Self::Look,
             (true, true) => Self::Out,
             // It gets no traffic, so its removal is not urgent.
@@ -63,15 +63,15 @@ impl Effect {
         let moved = old.terminating != new.terminating || old.ips != new.ips;
         // Every update of a terminating pod counts as a change.
         let times = if new.terminating { Self::Look } else { Self::Times };
-        if !old.is_listed() && !new.is_listed() {
+        if !old.can_be_endpoint() && !new.can_be_endpoint() {
             return if moved || old.ready != new.ready { Self::Look } else { times };
         }
         let times_only = Pod { ready_since: old.ready_since, ..new.clone() } == *old;
         if times_only {
             return times;
         }
-        let was_used = old.is_listed() && old.ready;
-        let stays = new.is_listed() && new.ready && new.ips == old.ips;
+        let was_used = old.can_be_endpoint() && old.ready;
+        let stays = new.can_be_endpoint() && new.ready && new.ips == old.ips;
         let ends = !stays || (new.terminating && !old.terminating);
         if was_used && ends { Self::Out } else { Self::In }
     }

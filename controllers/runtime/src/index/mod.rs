@@ -27,7 +27,7 @@ use self::pods::{PodChange, PodIndex};
 use self::reasons::Termination;
 use self::slice_set::SliceSet;
 use self::topology::Topology;
-use crate::cache::{Interners, Node, Pod, Service, SliceKeeper};
+use crate::cache::{Interners, Node, Pod, Service, SliceManager};
 #[allow(deprecated)]
 pub use crate::compat::events;
 use crate::objects::{NodeWire, PodWire, ServiceWire};
@@ -53,23 +53,23 @@ pub struct Namespace {
 }
 
 /// The controller that manages a slice, and the name of its Service.
-pub type Home = (SliceKeeper, Text);
+pub type Home = (SliceManager, Text);
 
 impl Namespace {
     /// The slices that a controller manages for a Service.
-    pub fn set(&mut self, keeper: SliceKeeper, service: &Text) -> &mut SliceSet {
-        match keeper {
-            SliceKeeper::Slices => self.slices.entry(Arc::clone(service)).or_insert_with(SliceSet::indexed),
-            SliceKeeper::Mirrors => self.mirrors.entry(Arc::clone(service)).or_default(),
+    pub fn set(&mut self, manager: SliceManager, service: &Text) -> &mut SliceSet {
+        match manager {
+            SliceManager::Slices => self.slices.entry(Arc::clone(service)).or_insert_with(SliceSet::indexed),
+            SliceManager::Mirrors => self.mirrors.entry(Arc::clone(service)).or_default(),
         }
     }
 
     /// The slices that a controller manages for a Service, in no order.
     #[must_use]
-    pub fn slices_of(&self, keeper: SliceKeeper, service: &str) -> &[Arc<crate::cache::Slice>] {
-        let sets = match keeper {
-            SliceKeeper::Slices => &self.slices,
-            SliceKeeper::Mirrors => &self.mirrors,
+    pub fn slices_of(&self, manager: SliceManager, service: &str) -> &[Arc<crate::cache::Slice>] {
+        let sets = match manager {
+            SliceManager::Slices => &self.slices,
+            SliceManager::Mirrors => &self.mirrors,
         };
         sets.get(service).map_or(&[], SliceSet::slices)
     }
@@ -246,7 +246,7 @@ impl Index {
         let name = Arc::clone(&new.name);
         let (namespace, space) = self.open_namespace(&wire.metadata.namespace);
         let old = space.services.insert(Arc::clone(&name), Arc::clone(&new));
-        let selector = new.selector.as_ref().filter(|_| new.has_slices());
+        let selector = new.selector.as_ref().filter(|_| new.selects_pods());
         space.pods.select(&name, selector);
         self.listings.services.see(&namespace, &name);
         let key = (Arc::clone(&namespace), Arc::clone(&name));
@@ -275,14 +275,14 @@ impl Index {
             labels.are(&wire.metadata.labels.0).then_some((namespace, pod, labels))
         });
         if let Some((namespace, pod, labels)) = known
-            && pod.is_bound_as_before(wire)
+            && pod.has_same_spec(wire)
         {
-            if pod.is_as_before(wire) {
+            if pod.has_same_status(wire) {
                 // Most updates of a pod change nothing that an endpoint depends on.
                 self.listings.pods.see(namespace, &pod.name);
                 return None;
             }
-            let (namespace, pod, labels) = (Arc::clone(namespace), pod.moved_on(wire), labels.clone());
+            let (namespace, pod, labels) = (Arc::clone(namespace), pod.with_status_of(wire), labels.clone());
             return self.put_pod(namespace, pod, &labels);
         }
         let (pod, labels) = Pod::read(wire, &mut self.shared);

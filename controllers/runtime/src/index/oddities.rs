@@ -1,7 +1,7 @@
 //! What of the endpoints is not as a person would expect it, counted when somebody asks.
 
 use super::{Index, Namespace};
-use crate::cache::{Service, SliceKeeper};
+use crate::cache::{Service, SliceManager};
 use crate::keys;
 use crate::verdict::{self, LeftOut};
 
@@ -19,7 +19,7 @@ impl Index {
     /// Counts what is odd in a namespace.
     pub fn count_oddities(&self, namespace: &str, all: &mut Oddities) {
         let Some(space) = self.namespace(namespace) else { return };
-        for service in space.services.values().filter(|service| service.has_slices()) {
+        for service in space.services.values().filter(|service| service.selects_pods()) {
             for pod in space.pods.pods_of(&service.name) {
                 let node_exists = pod.node.as_ref().is_some_and(|node| self.nodes.contains_key(node));
                 let why = verdict::left_out(service, pod, node_exists);
@@ -41,7 +41,7 @@ fn disagree(space: &Namespace, service: &Service) -> bool {
         return false;
     }
     let Some(family) = service.families.first() else { return false };
-    let slices = space.slices_of(SliceKeeper::Slices, &service.name).iter();
+    let slices = space.slices_of(SliceManager::Slices, &service.name).iter();
     let served = slices.filter(|slice| slice.family == *family && !slice.deleting);
     let with_ports = served.filter(|slice| !slice.ports.is_empty() || service.ports.is_empty());
     let ready: usize = with_ports.map(|slice| slice.endpoints.iter().filter(|e| e.is_ready()).count()).sum();

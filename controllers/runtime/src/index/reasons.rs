@@ -59,7 +59,7 @@ impl Index {
             (service.selector.is_none(), "the Service has no selector"),
             (matches!(&endpoint.target, Some(Target::Pod { uid, .. }) if *uid != pod.uid), "recreated"),
             (pods.pod_of(&key.name, name).is_none(), "not selected"),
-            (pod.is_listed() && !pod.ips.contains(endpoint.addresses.first()?), "its address changed"),
+            (pod.can_be_endpoint() && !pod.ips.contains(endpoint.addresses.first()?), "its address changed"),
         ];
         let reason = reasons.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
         reason.or_else(|| self.why_unavailable(&key.namespace, pod))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Home, Index};
-use crate::cache::{self, Slice, SliceKeeper};
+use crate::cache::{self, Slice, SliceManager};
 use crate::keys;
 use crate::objects::{MetaWire, SliceWire};
 use crate::text::Text;
@@ -15,7 +15,7 @@ pub struct SliceLeft {
     pub home: Home,
     /// What it was.
     pub old: Option<Arc<Slice>>,
-    /// Whether the same controller is still named as its keeper.
+    /// Whether the same controller is still named as its manager.
     pub still_kept: bool,
 }
 
@@ -42,9 +42,9 @@ pub struct SliceChange {
 }
 
 /// Who keeps a slice with this metadata, and for which Service.
-pub(crate) fn home(meta: &MetaWire) -> Option<(SliceKeeper, &str)> {
+pub(crate) fn home(meta: &MetaWire) -> Option<(SliceManager, &str)> {
     let service = cache::label(meta, keys::SERVICE_NAME).filter(|s| !s.is_empty())?;
-    Some((cache::keeper(meta)?, service))
+    Some((cache::manager(meta)?, service))
 }
 
 impl Index {
@@ -70,10 +70,10 @@ impl Index {
         }
         let (namespace, name) = self.names(&meta.namespace, &meta.name);
         self.listings.slices.see(&namespace, &name);
-        let now = now.map(|(keeper, service)| (keeper, self.shared.texts.text(service)));
+        let now = now.map(|(manager, service)| (manager, self.shared.texts.text(service)));
         let left = before.filter(|before| now.as_ref() != Some(before)).map(|home| {
             // Another Service's now, or nobody's, but still this controller's: nobody asked it to stop.
-            let still_kept = cache::keeper(meta) == Some(home.0);
+            let still_kept = cache::manager(meta) == Some(home.0);
             let old = self.forget_slice(&namespace, &name, &home);
             SliceLeft { home, old, still_kept }
         });
@@ -94,7 +94,7 @@ impl Index {
     pub(crate) fn forget_slice(&mut self, namespace: &str, name: &str, home: &Home) -> Option<Arc<Slice>> {
         let space = self.namespaces.get_mut(namespace)?;
         space.homes.remove(name);
-        let sets = if home.0 == SliceKeeper::Slices { &mut space.slices } else { &mut space.mirrors };
+        let sets = if home.0 == SliceManager::Slices { &mut space.slices } else { &mut space.mirrors };
         let set = sets.get_mut(&home.1)?;
         let old = set.remove(name);
         set.settle();

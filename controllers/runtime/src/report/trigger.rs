@@ -17,7 +17,7 @@ pub enum Event {
     Start,
     /// The API server was restored from a backup.
     Restored,
-    /// The Service has been idle, so its slices are merged.
+    /// The slices of an idle Service are merged. Only the deprecated step-by-step interface does that.
     Packing,
     /// A Service was added.
     ServiceAdded,

@@ -29,7 +29,7 @@ use super::{Outcome, parse};
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/crowd-0/endpointslices";
 const PATIENCE: Duration = Duration::from_mins(2);
-/// Longer than any write is deferred.
+/// A turn ends when no slice has been written for this long.
 const QUIET: Duration = Duration::from_secs(5);
 /// From a new pod's address until it is ready, from an old pod's deletion until it stops serving, and from then until it is gone.
 const STARTUP: Duration = Duration::from_secs(2);
@@ -90,8 +90,6 @@ pub(crate) async fn compare(assets: &Path) -> Outcome<()> {
         }
         println!();
     }
-    // An open watch would delay the shutdown.
-    drop(rollout);
     Ok(server.stop().await?)
 }
 

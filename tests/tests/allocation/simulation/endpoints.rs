@@ -235,7 +235,7 @@ impl Cluster {
         self.add_service("default", &name, "web").await;
     }
 
-    /// The mirror of the Endpoints then replaces the slices.
+    /// The slices then keep only the endpoints that are mirrored from the Endpoints.
     async fn remove_selector(&mut self) {
         let Some(key) = self.pick("services", "/restored-") else { return };
         let endpoints = self.run.server.state().objects.get("endpoints", &key).cloned();

@@ -21,7 +21,7 @@ use super::server::{Connection, Invariants, Server};
 pub(super) const LEASE: Duration = Duration::from_secs(15);
 pub(super) const RETRY_PERIOD: Duration = Duration::from_secs(2);
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
-/// Longer than the longest retry delay, grace period and wait before slices are merged.
+/// Longer than the longest retry delay and grace period.
 const QUIET: Duration = Duration::from_secs(85);
 
 /// What a process is started with.

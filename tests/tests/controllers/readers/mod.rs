@@ -2,7 +2,7 @@
 //! and under our controller.
 //!
 //! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are
-//! therefore not compared seed by seed. Ours must harm no reader, except as [`both_can_cause`] states. The control checks the
+//! therefore not compared seed by seed. Ours must harm no reader at all. The control checks the
 //! models, which may fail under upstream only where its source explains that.
 
 mod objects;
@@ -93,21 +93,13 @@ async fn run_side(server: &ApiServer, side: &str, program: Program, idle: Durati
     harms
 }
 
-/// If one reconcile finds an address with another pod, both programs treat it as a new endpoint, which may go to another slice.
-fn both_can_cause(harm: &Harm) -> bool {
-    harm.change == Change::ReuseAddresses
-        && harm.at_takeover
-        && harm.reader == "Cilium"
-        && harm.symptom == Symptom::WrongSet
-}
-
 /// Whether upstream's random packing or its random order of updates can cause this.
 fn upstream_can_cause(harm: &Harm) -> bool {
     match harm.change {
         Change::SecondPort => matches!(harm.reader, "Linkerd" | "Cilium"),
         Change::TargetPort => harm.reader == "Linkerd",
         Change::ReuseNames => harm.at_takeover && harm.reader == "Linkerd",
-        Change::ReuseAddresses => both_can_cause(harm),
+        Change::ReuseAddresses => harm.at_takeover && harm.reader == "Cilium",
         Change::Rollout | Change::PortRollout => harm.symptom == Symptom::EmptySet,
         Change::Scale | Change::ScaleFromZero | Change::RemoveSelector | Change::Idle => false,
     }
@@ -123,7 +115,7 @@ async fn no_reader_loses_a_ready_pod(#[case] idle: Duration) {
     let control = run_side(&server, "upstream", Program::Upstream, idle).await;
     let ours = run_side(&server, "ours", Program::Ours, idle).await;
     let unexpected = control.iter().filter(|harm| !upstream_can_cause(harm));
-    let unexpected = unexpected.chain(ours.iter().filter(|harm| !both_can_cause(harm)));
+    let unexpected = unexpected.chain(&ours);
     let details: Vec<_> = unexpected.map(|harm| harm.details.as_str()).collect();
     assert!(details.is_empty(), "{}", details.join("\n"));
 }

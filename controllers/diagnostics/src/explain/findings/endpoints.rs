@@ -165,14 +165,14 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         let has_objects = object.is_some() || slices.count() > 0;
         let searched =
             case.is_new() || case.snapshot.knows(Kind::EndpointSlice) || case.snapshot.knows(Kind::Endpoints);
-        if has_any || (case.service.has_slices() && has_objects) {
+        if has_any || (case.service.selects_pods() && has_objects) {
             found.push(
                 Code::NoReadyEndpoint
                     .problem("The Service's EndpointSlices and Endpoints list no ready address."),
             );
         } else if case.is_new() && has_objects {
             found.push(Code::NoEndpoints.warning("The Service has no selector and its endpoints are empty. The application may fill them at run time."));
-        } else if !case.service.has_slices() && searched {
+        } else if !case.service.selects_pods() && searched {
             let meant = unattached(case).or_else(|| namesake(case));
             let workload = if meant.is_some() { Fit::Likely } else { Fit::Possible };
             let finding = Code::NoEndpoints.problem(format!(
@@ -216,7 +216,7 @@ fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             )
         };
         let code =
-            if case.service.has_slices() { Code::NamedPortMissing } else { Code::EndpointPortMismatch };
+            if case.service.selects_pods() { Code::NamedPortMissing } else { Code::EndpointPortMismatch };
         found.push(code.problem(message));
     }
 }

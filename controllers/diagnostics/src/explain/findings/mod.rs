@@ -238,10 +238,10 @@ pub(super) fn of_service(
     let of_manifest = snapshot.related.findings.get(&ObjectId::service(key)).into_iter().flatten();
     found.extend(of_manifest.map(|(finding, _)| finding.clone()));
     found.extend(unknown_codes(snapshot.ignored_by(&ObjectId::service(key))));
-    if service.has_slices() {
+    if service.selects_pods() {
         found.extend(selector::check(&case));
     }
-    if service.has_slices() && pods_known {
+    if service.selects_pods() && pods_known {
         pods::check(&case, &mut found);
         ports::check(&case, &mut found);
         listeners::check(&case, &mut found);
@@ -288,7 +288,7 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
             });
         for (finding, _) in findings {
             let may_be_backend = finding.reason == Code::UnknownKind.name()
-                && service.has_slices()
+                && service.selects_pods()
                 && snapshot.selected_pods(service).next().is_none();
             if (is_backend || may_be_backend) && !is_ignored(snapshot.ignored_by(id), finding.reason) {
                 found.push(in_object(id, finding));

@@ -9,7 +9,7 @@ use service_allocators::pools::Value;
 use service_allocators::{ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing};
 
 use super::{Snapshot, Subject};
-use crate::cache::{NamedPort, Pod, Service, SliceKeeper};
+use crate::cache::{NamedPort, Pod, Service, SliceManager};
 use crate::explain::claims;
 use crate::explain::code::IGNORE_ANNOTATION;
 use crate::explain::kind::Kind;
@@ -54,7 +54,7 @@ impl Snapshot {
     /// Whether endpoints are published for a Service.
     pub(crate) fn has_endpoints(&self, service: &Service) -> bool {
         self.index.namespace(&service.namespace).is_some_and(|space| {
-            let slices = space.slices_of(SliceKeeper::Slices, &service.name);
+            let slices = space.slices_of(SliceManager::Slices, &service.name);
             slices.iter().any(|slice| !slice.endpoints.is_empty())
                 || space.endpoints.get(&service.name).is_some_and(|object| object.ready > 0)
         })

@@ -252,7 +252,7 @@ impl Snapshot {
     /// The selector of a Service in the format of a `labelSelector` parameter, if it selects pods.
     #[must_use]
     pub fn selector_of(&self, namespace: &str, name: &str) -> Option<String> {
-        let service = self.index.service(namespace, name).filter(|service| service.has_slices())?;
+        let service = self.index.service(namespace, name).filter(|service| service.selects_pods())?;
         let pairs = service.selector.as_ref()?.iter().map(|(key, value)| format!("{key}={value}"));
         Some(pairs.collect::<Vec<_>>().join(","))
     }
@@ -362,7 +362,7 @@ impl Snapshot {
         if self.subject.namespace().is_some() {
             let meta: MetaWire = partial::metadata(json)?;
             if !self.subject.concerns(&meta.namespace, label(&meta, keys::SERVICE_NAME).unwrap_or_default()) {
-                self.published_in.extend(crate::cache::keeper(&meta).map(|_| meta.namespace));
+                self.published_in.extend(crate::cache::manager(&meta).map(|_| meta.namespace));
                 return Ok(());
             }
         }
@@ -383,7 +383,7 @@ impl Snapshot {
             self.listed_in.insert((key.0.clone(), service.to_owned()), format!("EndpointSlice {}", key.1));
         }
         self.health.add_slice(&wire, service, json);
-        if crate::cache::keeper(meta).is_none() {
+        if crate::cache::manager(meta).is_none() {
             self.foreign_of.entry((key.0.clone(), service.to_owned())).or_default().insert(key.1.clone());
             self.foreign.insert(key, ForeignSlice::new(&wire));
         } else {

@@ -2,6 +2,7 @@
 
 mod apply;
 pub mod reconcile;
+pub mod repack;
 pub mod state;
 
 use crate::endpointslice::{events, explain, inputs, plan};

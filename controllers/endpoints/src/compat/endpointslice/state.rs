@@ -36,7 +36,7 @@ use crate::trigger_times::{TriggerTimes, sooner};
 const WHO: Controller = Controller::Slices;
 
 /// Slices that could be fewer are packed when nothing has happened to their Service for so long.
-pub const REPACK_AFTER: Duration = crate::reconcilers::endpointslice::REPACK_AFTER;
+pub const REPACK_AFTER: Duration = Duration::from_mins(1);
 /// And then one after the other.
 const REPACK_NEXT: Duration = Duration::from_secs(1);
 

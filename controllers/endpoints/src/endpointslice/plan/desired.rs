@@ -1,130 +1,120 @@
-//! The endpoints a Service should have, grouped by the ports they are reached at.
+//! Turns the pods of a Service into the endpoints that it should have.
+//!
+//! A selected pod is an endpoint if it has an address and a Node, and its phase is neither Succeeded nor Failed. The diagnostics need
+//! the same decision, so [`verdict::in_slices`] makes it. That function also sets the three conditions:
+//!
+//! * `serving` is the pod's Ready condition.
+//! * `terminating` is true once the pod has a deletion timestamp.
+//! * `ready` is true if the pod is serving and not terminating. With `publishNotReadyAddresses`, it is always true, and the pod
+//!   needs no Node.
+//!
+//! Proxies send traffic to ready endpoints. If there are none, they fall back to those that are terminating but still serving.
 
 use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::super::inputs::{Inputs, Scope};
-use super::group_of;
 use crate::cache::{
     AddressType, Endpoint, Hinting, Hints, NamedPort, Node, Pod, Ports, Service, Target, Traffic,
 };
+use crate::endpointslice::inputs::{Inputs, Scope};
 use crate::target_ports;
 use crate::text::Text;
 use crate::verdict::{self, Conditions, LeftOut};
 
-/// Endpoints that share their ports and so may share a slice.
-#[derive(Debug)]
-pub(crate) struct Group {
-    /// The ports.
-    pub ports: Ports,
-    wanted: Vec<Option<Endpoint>>,
-    by_pod: HashMap<Text, usize>,
-}
-
-impl Group {
-    /// A group without endpoints.
-    #[must_use]
-    pub(crate) fn new(ports: Ports) -> Self {
-        Self { ports, wanted: Vec::new(), by_pod: HashMap::default() }
-    }
-
-    fn want(&mut self, pod: &Text, endpoint: Endpoint) {
-        self.by_pod.insert(Arc::clone(pod), self.wanted.len());
-        self.wanted.push(Some(endpoint));
-    }
-
-    /// Takes the wanted endpoint that stands for the same thing as `found`; each is given once.
-    pub(crate) fn take(&mut self, found: &Endpoint) -> Option<Endpoint> {
-        let slot = self.by_pod.get(found.pod()?)?;
-        let wanted = &mut self.wanted[*slot];
-        if wanted.as_ref().is_some_and(|w| w.is_same(found)) { wanted.take() } else { None }
-    }
-
-    /// The wanted endpoints that no slice had.
-    pub(crate) fn rest(&mut self) -> std::collections::VecDeque<Endpoint> {
-        self.wanted.drain(..).flatten().collect()
-    }
-}
-
-/// The groups of a Service in one family.
+/// The desired endpoints of a Service in one IP family.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
-    /// The groups.
-    pub groups: Vec<Group>,
-    /// Pods left out because their node is not known.
+pub(super) struct DesiredEndpoints {
+    pub groups: Vec<PortGroup>,
+    /// The pods that are skipped because they have no Node, or their Node does not exist.
     pub without_node: Vec<Text>,
+    /// The index in `groups` for each list of container ports, so that target ports are not resolved again for every pod.
+    resolved: Vec<(Arc<[NamedPort]>, usize)>,
 }
 
-/// The endpoints that the pods in `scope` should be.
-#[must_use]
-pub(crate) fn groups(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType) -> Wanted {
-    let mut wanted = Wanted::default();
-    let mut resolver = Resolver::default();
-    match scope {
-        Scope::All(pods) => {
-            resolver.expected = pods.len();
-            for pod in pods {
-                want(inputs, family, pod, &mut resolver, &mut wanted);
-            }
+/// Endpoints with the same ports. Only these can share a slice, because a slice has one list of ports.
+///
+/// A Service has several groups if its pods give a named `targetPort` different numbers.
+#[derive(Debug, Default)]
+pub(super) struct PortGroup {
+    pub ports: Ports,
+    /// An endpoint becomes `None` when an existing slice takes it.
+    endpoints: Vec<Option<Endpoint>>,
+    index_by_pod: HashMap<Text, usize>,
+}
+
+impl DesiredEndpoints {
+    pub(super) fn new(inputs: &Inputs<'_>, scope: &Scope<'_>, family: AddressType) -> Self {
+        let pods = match scope {
+            Scope::All(pods) => pods,
+            Scope::Pods { changed, .. } => &changed.iter().filter_map(|(_, pod)| *pod).collect(),
+        };
+        let mut desired = Self::default();
+        for pod in pods {
+            desired.add(inputs, family, pod);
         }
-        Scope::Pods { changed, .. } => {
-            for pod in changed.iter().filter_map(|(_, pod)| *pod) {
-                want(inputs, family, pod, &mut resolver, &mut wanted);
+        desired
+    }
+
+    fn add(&mut self, inputs: &Inputs<'_>, family: AddressType, pod: &Pod) {
+        let node = pod.node.as_ref().and_then(|name| inputs.nodes.get(name));
+        let verdict = verdict::in_slices(inputs.service, pod, node.is_some(), family);
+        if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
+            return;
+        }
+        // As in upstream, a pod that is skipped for another reason still has a group, which keeps an empty slice with its ports.
+        let group = self.group_for(inputs.service, pod);
+        match verdict {
+            Ok(conditions) => {
+                group.index_by_pod.insert(Arc::clone(&pod.name), group.endpoints.len());
+                group.endpoints.push(Some(endpoint(pod, node, inputs.service, family, conditions)));
             }
+            Err(LeftOut::NoNode | LeftOut::NodeUnknown) => self.without_node.push(Arc::clone(&pod.name)),
+            Err(_) => {}
         }
     }
-    wanted
-}
 
-/// Remembers the group of pods that name their ports alike.
-#[derive(Default)]
-struct Resolver {
-    known: Vec<(NamedPorts, usize)>,
-    /// The room to reserve in the first group, which usually gets all pods.
-    expected: usize,
-}
-
-/// Named ports of pods; none where all pods count alike.
-type NamedPorts = Option<Arc<[NamedPort]>>;
-
-impl Resolver {
-    fn group(&mut self, service: &Service, pod: &Pod, groups: &mut Vec<Group>) -> usize {
-        let known = self.known.iter().find(|(named, _)| match named {
-            None => true,
-            Some(named) => Arc::ptr_eq(named, &pod.named_ports),
+    /// Finds or adds the group with the pod's target ports.
+    fn group_for(&mut self, service: &Service, pod: &Pod) -> &mut PortGroup {
+        // The cache interns container ports, so equal lists are the same allocation.
+        let resolved = self.resolved.iter().find(|(named_ports, _)| {
+            Arc::ptr_eq(named_ports, &pod.named_ports) || target_ports::all_by_number(service)
         });
-        if let Some((_, group)) = known {
-            return *group;
+        if let Some(&(_, index)) = resolved {
+            return &mut self.groups[index];
         }
-        let named = (!target_ports::all_by_number(service)).then(|| Arc::clone(&pod.named_ports));
-        let group = group_of(groups, &target_ports::resolve(service, pod));
-        let room = std::mem::take(&mut self.expected);
-        groups[group].wanted.reserve(room);
-        groups[group].by_pod.reserve(room);
-        self.known.push((named, group));
-        group
+        let ports = target_ports::resolve(service, pod);
+        let index = self.groups.iter().position(|group| group.ports == ports).unwrap_or_else(|| {
+            self.groups.push(PortGroup { ports, ..PortGroup::default() });
+            self.groups.len() - 1
+        });
+        self.resolved.push((Arc::clone(&pod.named_ports), index));
+        &mut self.groups[index]
+    }
+
+    /// The ports that an existing slice should have: its own if they are still in use, and otherwise the new ports of its pods.
+    /// Returns `None` if neither its ports nor its pods are needed.
+    pub(super) fn ports_for(&self, ports: &Ports, endpoints: &[Endpoint]) -> Option<&Ports> {
+        let group_of = |pod: &Text| self.groups.iter().find(|group| group.index_by_pod.contains_key(pod));
+        let with_same_ports = self.groups.iter().find(|group| group.ports == *ports);
+        let group =
+            with_same_ports.or_else(|| endpoints.iter().filter_map(Endpoint::pod).find_map(group_of))?;
+        Some(&group.ports)
     }
 }
 
-fn want(inputs: &Inputs<'_>, family: AddressType, pod: &Pod, resolver: &mut Resolver, wanted: &mut Wanted) {
-    let node = pod.node.as_ref().and_then(|name| inputs.nodes.get(name));
-    let verdict = verdict::in_slices(inputs.service, pod, node.is_some(), family);
-    if matches!(verdict, Err(LeftOut::TerminalPhase | LeftOut::NoAddress)) {
-        return;
+impl PortGroup {
+    /// Takes the desired endpoint of a pod. It is returned only once, so a duplicate in another slice is removed.
+    pub(super) fn take(&mut self, pod: &Text) -> Option<Endpoint> {
+        self.endpoints[*self.index_by_pod.get(pod)?].take()
     }
-    let group = resolver.group(inputs.service, pod, &mut wanted.groups);
-    match verdict {
-        Ok(conditions) => {
-            let endpoint = endpoint(pod, node, inputs.service, family, conditions);
-            wanted.groups[group].want(&pod.name, endpoint);
-        }
-        Err(LeftOut::NoNode | LeftOut::NodeUnknown) => wanted.without_node.push(Arc::clone(&pod.name)),
-        Err(_) => {}
+
+    /// The endpoints that no existing slice has taken.
+    pub(super) fn into_remaining(self) -> impl Iterator<Item = Endpoint> {
+        self.endpoints.into_iter().flatten()
     }
 }
 
-/// The endpoint that a pod with these conditions is in one family.
 fn endpoint(
     pod: &Pod,
     node: Option<&Node>,
@@ -132,17 +122,6 @@ fn endpoint(
     family: AddressType,
     conditions: Conditions,
 ) -> Endpoint {
-    let hints = match service.hinting() {
-        Hinting::Field(Traffic::Close | Traffic::SameZone) if conditions.ready => {
-            node.and_then(|n| n.zone_hints.clone())
-        }
-        Hinting::Field(Traffic::SameNode) if conditions.ready => match (node, &pod.node) {
-            (Some(node), _) => Some(Arc::clone(&node.node_hints)),
-            (None, Some(name)) => Some(Arc::new(Hints::for_node(name))),
-            (None, None) => None,
-        },
-        Hinting::Field(_) | Hinting::TopologyMode | Hinting::Off => None,
-    };
     Endpoint {
         addresses: pod.ips.iter().filter(|ip| family.holds(ip)).cloned().collect(),
         ready: Some(conditions.ready),
@@ -151,7 +130,20 @@ fn endpoint(
         hostname: pod.hostname.clone().filter(|_| pod.subdomain.as_ref() == Some(&service.name)),
         target: Some(Target::Pod { name: Arc::clone(&pod.name), uid: pod.uid.clone() }),
         node: pod.node.clone(),
-        zone: node.and_then(|n| n.zone.clone()),
-        hints,
+        zone: node.and_then(|node| node.zone.clone()),
+        hints: if conditions.ready { traffic_distribution_hints(pod, node, service) } else { None },
+    }
+}
+
+/// The hints that `spec.trafficDistribution` gives a ready endpoint: its own zone and, with `PreferSameNode`, also its own Node.
+/// A proxy prefers the endpoints whose hints name its Node or its zone.
+fn traffic_distribution_hints(pod: &Pod, node: Option<&Node>, service: &Service) -> Option<Arc<Hints>> {
+    match service.hinting() {
+        Hinting::Field(Traffic::Close | Traffic::SameZone) => node?.zone_hints.clone(),
+        Hinting::Field(Traffic::SameNode) => match node {
+            Some(node) => Some(Arc::clone(&node.node_hints)),
+            None => Some(Arc::new(Hints::for_node(pod.node.as_ref()?))),
+        },
+        Hinting::TopologyMode | Hinting::Off => None,
     }
 }

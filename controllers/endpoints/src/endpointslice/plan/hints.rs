@@ -1,48 +1,51 @@
-//! Topology hints by the annotation topology-mode Auto: each zone is served by a number of endpoints
-//! in proportion to its CPU, or there are no hints at all (KEP-2433).
+//! Assigns the zone hints of a Service with the annotation `topology-mode: Auto` (KEP-2433).
 //!
-//! Hints by the field trafficDistribution are a property of each endpoint alone; see `desired`.
+//! A proxy uses only the endpoints that are hinted for its zone. A zone's traffic is assumed to be proportional to the CPU of its Nodes,
+//! so each zone gets that share of the ready endpoints, from other zones if necessary. If there are too few to give each zone its
+//! minimum, all hints are withheld, and proxies use every endpoint. As in upstream, the shares are approximate, to save writes.
+//!
+//! The hints of `spec.trafficDistribution` depend only on an endpoint's own Node, so `desired` sets those.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use super::packer::{Fate, Work};
+use super::draft::{Action, Draft};
 use crate::cache::{Endpoint, Hints};
 use crate::index::topology::Topology;
 use crate::text::Text;
 
-/// A zone may get so much more traffic than its share before hints are given up.
-const OVERLOAD: f64 = 0.2;
-/// What is left of a zone's share of the endpoints when it is overloaded to the limit.
-const LEAST: f64 = 1.0 / (1.0 + OVERLOAD);
+/// An endpoint may get this much more than an even share of the traffic.
+const OVERLOAD_THRESHOLD: f64 = 0.2;
+/// The fraction of its proportional number of endpoints that keeps a zone within that threshold.
+const MINIMUM_FRACTION: f64 = 1.0 / (1.0 + OVERLOAD_THRESHOLD);
 
-/// What became of the hints of a Service in one family.
+/// Whether the endpoints of one IP family have hints.
 #[derive(Clone, Debug, PartialEq)]
 pub enum HintOutcome {
     /// All ready endpoints have hints.
     Given,
-    /// None has.
+    /// No endpoint has hints.
     Withheld(Withheld),
 }
 
 /// Why hints are withheld.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Withheld {
-    /// The kind of reason.
+    /// The cause.
     pub cause: WithheldCause,
-    /// The numbers behind it, in words.
+    /// The numbers or the object behind the cause, for the Event.
     pub detail: String,
 }
 
-/// The reasons for which hints are withheld; the list is complete.
+/// Every cause for which hints are withheld.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WithheldCause {
     /// A ready node lacks its zone or its CPU.
     InsufficientNodeInfo,
     /// All ready nodes are in one zone, or there are none.
     SingleZone,
-    /// Fewer ready endpoints than zones.
+    /// There are fewer ready endpoints than zones.
     InsufficientEndpoints,
     /// Some zone could not be given enough endpoints.
     OverloadThreshold,
@@ -64,54 +67,52 @@ impl WithheldCause {
     }
 }
 
-/// What a zone is to get.
+/// How many ready endpoints should be hinted for a zone.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Allocation {
-    minimum: usize,
+    /// With more, another zone would fall below its minimum.
     maximum: usize,
+    /// The number that is proportional to the zone's CPU, but at least the zone's minimum.
     desired: f64,
 }
 
 type Allocations = BTreeMap<Text, Allocation>;
+type CountByZone = BTreeMap<Text, usize>;
 
-/// Gives hints to the endpoints of a family's slices, or takes them all away. Slices whose hints are
-/// still good are left alone, and a slice is only written if its hints really change.
-pub(crate) fn assign(works: &mut [Work], topology: &Topology) -> HintOutcome {
-    let ready = live(works).flat_map(|w| w.endpoints.iter()).filter(|e| e.is_ready()).count();
-    let outcome = match allocations(topology, ready) {
-        Ok(allocations) => distribute(works, &allocations),
-        Err(withheld) => Err(withheld),
-    };
-    let outcome = match outcome {
+/// Sets the hints of all ready endpoints of an IP family, or removes all hints.
+pub(super) fn assign(drafts: &mut [Draft], topology: &Topology) -> HintOutcome {
+    let ready = ready_endpoints(drafts).count();
+    let outcome = match allocations(topology, ready).and_then(|allocations| distribute(drafts, &allocations))
+    {
         Ok(()) => HintOutcome::Given,
         Err(mut withheld) => {
             if withheld.cause == WithheldCause::OverloadThreshold {
-                withheld.detail += &zone_report(works, topology, ready);
+                withheld.detail += &zone_report(drafts, topology, ready);
             }
-            withhold(works);
+            remove_hints(drafts);
             HintOutcome::Withheld(withheld)
         }
     };
-    for work in works.iter_mut() {
-        if let (Fate::Keep, Some(old)) = (work.fate, &work.old)
-            && work.endpoints != old.endpoints
-        {
-            work.fate = Fate::Write;
+    for draft in drafts.iter_mut().filter(|draft| draft.action == Action::Keep) {
+        if draft.existing.as_ref().is_some_and(|slice| slice.endpoints != draft.endpoints) {
+            draft.action = Action::Write;
         }
     }
     outcome
 }
 
-fn live(works: &[Work]) -> impl Iterator<Item = &Work> {
-    works.iter().filter(|w| w.fate != Fate::Drop)
+fn ready_endpoints(drafts: &[Draft]) -> impl Iterator<Item = &Endpoint> {
+    let remaining = drafts.iter().filter(|draft| !draft.is_deleted());
+    remaining.flat_map(|draft| draft.endpoints.iter()).filter(|endpoint| endpoint.is_ready())
 }
 
-/// The fewest of so many endpoints that have to serve a zone with this share of the CPU.
+/// How many of the ready `endpoints` a zone with this share of the CPU needs to stay within the overload threshold.
 #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)] // counts of endpoints
 pub fn minimum(share: f64, endpoints: usize) -> usize {
-    (share * endpoints as f64 * LEAST).ceil() as usize
+    (share * endpoints as f64 * MINIMUM_FRACTION).ceil() as usize
 }
 
+/// Step 1: divides the ready endpoints among the zones, unless there are too few to give each zone its minimum.
 fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withheld> {
     let shares = match topology {
         Topology::Shares(shares) => shares,
@@ -137,21 +138,18 @@ fn allocations(topology: &Topology, ready: usize) -> Result<Allocations, Withhel
     #[allow(clippy::cast_precision_loss)]
     let allocation = |share: f64| {
         let minimum = minimum(share, ready);
-        Allocation { minimum, maximum: minimum + spare, desired: (share * ready as f64).max(minimum as f64) }
+        Allocation { maximum: minimum + spare, desired: (share * ready as f64).max(minimum as f64) }
     };
     Ok(shares.iter().map(|(zone, share)| (Arc::clone(zone), allocation(*share))).collect())
 }
 
-/// Says for each zone what it should get and what it has, and which number of endpoints would be enough.
+/// Describes each zone's required and actual endpoints, and the next total that would be enough.
 #[allow(clippy::cast_precision_loss)]
-fn zone_report(works: &[Work], topology: &Topology, ready: usize) -> String {
+fn zone_report(drafts: &[Draft], topology: &Topology, ready: usize) -> String {
     let Topology::Shares(shares) = topology else { return String::new() };
     let mut text = String::new();
     for (zone, share) in shares {
-        let has = live(works)
-            .flat_map(|w| w.endpoints.iter())
-            .filter(|e| e.is_ready() && e.zone.as_ref() == Some(zone))
-            .count();
+        let has = ready_endpoints(drafts).filter(|endpoint| endpoint.zone.as_ref() == Some(zone)).count();
         let _ = write!(
             text,
             "; {zone}: wanted share {:.0}% (at least {} endpoints), reached {:.0}% ({has})",
@@ -167,40 +165,48 @@ fn zone_report(works: &[Work], topology: &Topology, ready: usize) -> String {
     text
 }
 
-fn withhold(works: &mut [Work]) {
-    for work in works.iter_mut().filter(|w| w.fate != Fate::Drop) {
-        if work.endpoints.iter().any(|e| e.hints.is_some()) {
-            for endpoint in Arc::make_mut(&mut work.endpoints) {
+fn remove_hints(drafts: &mut [Draft]) {
+    for draft in drafts.iter_mut().filter(|draft| !draft.is_deleted()) {
+        if draft.endpoints.iter().any(|endpoint| endpoint.hints.is_some()) {
+            for endpoint in Arc::make_mut(&mut draft.endpoints) {
                 endpoint.hints = None;
             }
         }
     }
 }
 
-fn distribute(works: &mut [Work], allocations: &Allocations) -> Result<(), Withheld> {
-    let mut given: BTreeMap<Text, usize> = BTreeMap::new();
-    let mut open = Vec::new();
-    for (index, work) in works.iter().enumerate().filter(|(_, w)| w.fate != Fate::Drop) {
-        match kept_hints(work, &given, allocations) {
-            Some(kept) => kept.into_iter().for_each(|(zone, n)| *given.entry(zone).or_default() += n),
-            None => open.push(index),
+fn distribute(drafts: &mut [Draft], allocations: &Allocations) -> Result<(), Withheld> {
+    // Step 2: unchanged slices keep their hints if those are still valid.
+    let mut hinted = CountByZone::new();
+    let mut to_assign: Vec<&mut Endpoint> = Vec::new();
+    for draft in drafts.iter_mut().filter(|draft| !draft.is_deleted()) {
+        if let Some(counts) = counts_if_hints_are_kept(draft, &hinted, allocations) {
+            hinted = counts;
+        } else {
+            let endpoints = Arc::make_mut(&mut draft.endpoints).iter_mut();
+            to_assign.extend(endpoints.filter(|endpoint| endpoint.is_ready()));
         }
     }
-    for index in &open {
-        for endpoint in Arc::make_mut(&mut works[*index].endpoints).iter_mut().filter(|e| e.is_ready()) {
-            let Some(zone) = endpoint.zone.clone() else {
-                let who = endpoint.pod().map_or("an endpoint", |pod| &**pod);
-                let detail = format!("{who} is ready but has no zone");
-                return Err(Withheld { cause: WithheldCause::EndpointWithoutZone, detail });
-            };
-            endpoint.hints = Some(for_zone(&zone));
-            *given.entry(zone).or_default() += 1;
-        }
+    // Step 3: every other ready endpoint is hinted for its own zone.
+    for endpoint in &mut to_assign {
+        let Some(zone) = endpoint.zone.clone() else {
+            let name = endpoint.pod().map_or("an endpoint", |pod| &**pod);
+            let detail = format!("{name} is ready but has no zone");
+            return Err(Withheld { cause: WithheldCause::EndpointWithoutZone, detail });
+        };
+        endpoint.hints = Some(for_zone(&zone));
+        *hinted.entry(zone).or_default() += 1;
     }
-    let (mut giving, mut receiving) = balance(allocations, &given);
-    for index in open {
-        for endpoint in Arc::make_mut(&mut works[index].endpoints).iter_mut().filter(|e| e.is_ready()) {
-            hand_over(endpoint, &mut giving, &mut receiving);
+    // Step 4: zones with a surplus give some of those endpoints to zones with a deficit.
+    let (mut to_give, mut to_receive) = transfers(allocations, &hinted);
+    for endpoint in to_assign {
+        let surplus = endpoint.zone.as_ref().and_then(|zone| to_give.get_mut(zone));
+        if let Some(surplus) = surplus.filter(|surplus| **surplus > 0)
+            && let Some((zone, deficit)) = to_receive.iter_mut().find(|(_, deficit)| **deficit > 0)
+        {
+            endpoint.hints = Some(for_zone(zone));
+            *surplus -= 1;
+            *deficit -= 1;
         }
     }
     Ok(())
@@ -210,73 +216,57 @@ fn for_zone(zone: &Text) -> Arc<Hints> {
     Arc::new(Hints { zones: [Arc::clone(zone)].into_iter().collect(), ..Hints::default() })
 }
 
-/// The hints of a slice that is not written otherwise, if they are still good: complete, for zones
-/// alone and for such that count, and not more of a zone than may be.
-fn kept_hints(
-    work: &Work,
-    given: &BTreeMap<Text, usize>,
+/// Returns `hinted` with the slice's hints added, or `None` if they must be assigned again. They are kept if the slice needs no other
+/// write, every ready endpoint is hinted only for known zones, and no zone exceeds its maximum.
+fn counts_if_hints_are_kept(
+    draft: &Draft,
+    hinted: &CountByZone,
     allocations: &Allocations,
-) -> Option<BTreeMap<Text, usize>> {
-    if work.fate != Fate::Keep {
+) -> Option<CountByZone> {
+    if draft.action != Action::Keep {
         return None;
     }
-    let mut kept: BTreeMap<Text, usize> = BTreeMap::new();
-    for endpoint in work.endpoints.iter().filter(|e| e.is_ready()) {
-        let hints = endpoint.hints.as_ref().filter(|h| h.nodes.is_empty());
-        let zones = hints.map_or(&[][..], |h| &h.zones[..]);
-        if zones.is_empty() {
-            return None;
-        }
-        for zone in zones {
-            allocations.get(zone)?;
-            *kept.entry(Arc::clone(zone)).or_default() += 1;
+    let mut counts = hinted.clone();
+    for endpoint in draft.endpoints.iter().filter(|endpoint| endpoint.is_ready()) {
+        let hints =
+            endpoint.hints.as_ref().filter(|hints| hints.nodes.is_empty() && !hints.zones.is_empty())?;
+        for zone in &hints.zones {
+            let count = counts.entry(Arc::clone(zone)).or_default();
+            *count += 1;
+            if *count > allocations.get(zone)?.maximum {
+                return None;
+            }
         }
     }
-    let fits = |(zone, n): (&Text, &usize)| {
-        given.get(zone).unwrap_or(&0) + n <= allocations.get(zone).map_or(0, |a| a.maximum)
-    };
-    kept.iter().all(fits).then_some(kept)
+    Some(counts)
 }
 
-type Moves = BTreeMap<Text, usize>;
-
-/// How many endpoints each zone gives to others, and how many each gets.
+/// Returns how many endpoints each zone gives, and how many each receives. One endpoint at a time goes from the largest surplus to the
+/// largest deficit.
 #[allow(clippy::cast_precision_loss)]
-fn balance(allocations: &Allocations, given: &BTreeMap<Text, usize>) -> (Moves, Moves) {
-    let mut spare: Vec<(&Text, f64)> = Vec::new();
-    let mut lacking: Vec<(&Text, f64)> = Vec::new();
+fn transfers(allocations: &Allocations, hinted: &CountByZone) -> (CountByZone, CountByZone) {
+    let mut surpluses: Vec<(&Text, f64)> = Vec::new();
+    let mut deficits: Vec<(&Text, f64)> = Vec::new();
     for (zone, allocation) in allocations {
-        let difference = given.get(zone).copied().unwrap_or(0) as f64 - allocation.desired;
+        let difference = hinted.get(zone).copied().unwrap_or(0) as f64 - allocation.desired;
         if difference > 0.0 {
-            spare.push((zone, difference));
+            surpluses.push((zone, difference));
         } else if difference < 0.0 {
-            lacking.push((zone, -difference));
+            deficits.push((zone, -difference));
         }
     }
-    let (mut giving, mut receiving) = (Moves::new(), Moves::new());
-    let most = |zones: &[(&Text, f64)]| (0..zones.len()).max_by(|a, b| zones[*a].1.total_cmp(&zones[*b].1));
-    while let (Some(from), Some(to)) = (most(&spare), most(&lacking)) {
-        let (give, take) = (spare[from].1, lacking[to].1);
-        if give < 0.5 || take < 0.5 || (give < 1.0 && take < 1.0) {
+    let (mut to_give, mut to_receive) = (CountByZone::new(), CountByZone::new());
+    while let Some((giver, surplus)) = surpluses.iter_mut().max_by(|a, b| a.1.total_cmp(&b.1))
+        && let Some((receiver, deficit)) = deficits.iter_mut().max_by(|a, b| a.1.total_cmp(&b.1))
+    {
+        // These are upstream's thresholds. A fraction of an endpoint is not worth sending traffic to another zone.
+        if *surplus < 0.5 || *deficit < 0.5 || (*surplus < 1.0 && *deficit < 1.0) {
             break;
         }
-        spare[from].1 -= 1.0;
-        lacking[to].1 -= 1.0;
-        *giving.entry(Arc::clone(spare[from].0)).or_default() += 1;
-        *receiving.entry(Arc::clone(lacking[to].0)).or_default() += 1;
+        *surplus -= 1.0;
+        *deficit -= 1.0;
+        *to_give.entry(Arc::clone(giver)).or_default() += 1;
+        *to_receive.entry(Arc::clone(receiver)).or_default() += 1;
     }
-    (giving, receiving)
-}
-
-/// Gives an endpoint of a zone with too many to a zone with too few.
-fn hand_over(endpoint: &mut Endpoint, giving: &mut Moves, receiving: &mut Moves) {
-    let Some(left) = endpoint.zone.as_ref().and_then(|zone| giving.get_mut(zone)).filter(|left| **left > 0)
-    else {
-        return;
-    };
-    if let Some((zone, wanted)) = receiving.iter_mut().find(|(_, wanted)| **wanted > 0) {
-        endpoint.hints = Some(for_zone(zone));
-        *left -= 1;
-        *wanted -= 1;
-    }
+    (to_give, to_receive)
 }

@@ -1,346 +1,242 @@
-//! Which endpoint goes into which slice, with as few writes as possible (KEP-752).
+//! Assigns endpoints to slices (KEP-752).
 //!
-//! An endpoint stays where it is. Slices that are written anyway are filled first, the fullest
-//! before the others; what is left goes into the one other slice that it fills best, or into a new
-//! one. A slice without endpoints is deleted. Merging slices is left to `repack`.
+//! The API server sends every changed slice to every node, so the goal is to write few slices, not to keep them full:
+//!
+//! 1. Update or remove the endpoints of the existing slices. A slice that becomes empty is deleted.
+//! 2. Add new endpoints to the slices that step 1 found outdated, because those are written anyway.
+//! 3. Fill new slices with the remaining endpoints. The last, partial batch goes into an existing slice if one has room for all of it.
+//!
+//! Slices are never merged, and a pod moves only if its slice cannot have its ports or is not owned by the Service. Some readers forget
+//! a pod name (Linkerd) or an address (Cilium) when it leaves one slice, even if another slice has it.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::HashSet;
+use foldhash::{HashMap, HashSet};
 
-use super::super::inputs::{Inputs, Scope};
-use super::desired::Group;
-use super::{group_of, labels_differ};
-use crate::cache::{AddressType, Endpoint, Ports, Slice};
+use super::SlicePlan;
+use super::desired::DesiredEndpoints;
+use super::draft::{Action, Draft};
+use super::writes::slice_labels;
+use crate::cache::{AddressType, Endpoint, Hinting, Hints, Ports, Service, Slice};
+use crate::endpointslice::inputs::{Inputs, Scope};
+use crate::keys;
 use crate::text::Text;
 
-/// Above this many endpoints, the changes of a rollout rarely fall into the same slice by chance.
-pub(crate) const LARGE_SERVICE: usize = 500;
-
-/// What is to happen to a slice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It stays as it is.
-    Keep,
-    /// It is written (created, if it is new).
-    Write,
-    /// It is deleted.
-    Drop,
-}
-
-/// A slice that is being planned.
-#[derive(Clone, Debug)]
-pub(crate) struct Work {
-    /// The slice as it is; none for a new one.
-    pub old: Option<Arc<Slice>>,
-    /// Its ports.
-    pub ports: Ports,
-    /// Its endpoints as they will be.
-    pub endpoints: Arc<Vec<Endpoint>>,
-    /// What is to happen to it.
-    pub fate: Fate,
-    /// The group it belongs to and whether the pods in scope may be in it.
-    pub group: Option<(usize, Look)>,
-    /// Whether its labels are replaced when it is written: one that is only filled up, or given other
-    /// hints, keeps those it has.
-    pub relabel: bool,
-}
-
-impl Work {
-    fn new_slice(group: usize, ports: &Ports) -> Self {
-        Self {
-            old: None,
-            ports: ports.clone(),
-            endpoints: Arc::default(),
-            fate: Fate::Write,
-            group: Some((group, Look::Not)),
-            relabel: true,
-        }
-    }
-}
-
-/// Which endpoints of a slice have to be checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
-    /// Every endpoint must be wanted.
-    Whole,
-    /// Endpoints of unchanged pods are known to be right.
-    Changed,
-    /// It holds no endpoint of a changed pod.
-    Not,
-}
-
-/// How many endpoints moved.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
-    /// New in their slices.
-    pub added: usize,
-    /// Gone from their slices.
-    pub removed: usize,
-    /// Changed where they are, but for hints.
-    pub changed: usize,
-    /// Of these, ready now and not before.
-    pub readied: usize,
-    /// Of these, not ready any more.
-    pub unready: usize,
-}
-
-/// Lays out the slices of a family, each with its group; those without a group or an owner are dropped.
-#[must_use]
-pub(crate) fn works(
+/// Returns a draft of every existing and new slice of an IP family, and counts the changed endpoints in `plan`.
+pub(super) fn pack(
     inputs: &Inputs<'_>,
     scope: &Scope<'_>,
     family: AddressType,
-    groups: &mut Vec<Group>,
-) -> Vec<Work> {
-    let mut works = Vec::with_capacity(inputs.slices.len() + 1);
-    for (index, slice) in inputs.slices.iter().enumerate().filter(|(_, s)| s.family == family) {
-        let look = match scope {
-            Scope::All(_) => Look::Whole,
-            Scope::Pods { touched, .. } if touched.contains(&index) => Look::Changed,
-            Scope::Pods { .. } => Look::Not,
-        };
-        let known = groups.iter().position(|g| g.ports == slice.ports);
-        let owned = slice.is_owned_by("Service", &inputs.service.uid);
-        let (fate, group) = match (look, known) {
-            _ if !owned => (Fate::Drop, None),
-            (Look::Whole, None) => (Fate::Drop, None),
-            (Look::Whole, Some(group)) => {
-                let fate = if labels_differ(slice, inputs.service) { Fate::Write } else { Fate::Keep };
-                (fate, Some((group, look)))
+    mut desired: DesiredEndpoints,
+    plan: &mut SlicePlan,
+) -> Vec<Draft> {
+    let mut drafts = update_existing_slices(inputs, scope, family, &mut desired, plan);
+    for group in desired.groups {
+        let ports = group.ports.clone();
+        let mut remaining: VecDeque<Endpoint> = group.into_remaining().collect();
+        plan.added += remaining.len();
+        keep_reused_addresses(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+        fill_outdated_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+        fill_other_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+    }
+    drafts
+}
+
+/// Step 1. Afterwards, `desired` has only the endpoints that are in no slice.
+fn update_existing_slices(
+    inputs: &Inputs<'_>,
+    scope: &Scope<'_>,
+    family: AddressType,
+    desired: &mut DesiredEndpoints,
+    plan: &mut SlicePlan,
+) -> Vec<Draft> {
+    let service = inputs.service;
+    let changed_pods: Option<HashSet<&Text>> = match scope {
+        Scope::All(_) => None,
+        Scope::Pods { changed, .. } => Some(changed.iter().map(|(name, _)| name).collect()),
+    };
+    let is_in_scope = |endpoint: &Endpoint| {
+        changed_pods.as_ref().is_none_or(|pods| endpoint.pod().is_some_and(|pod| pods.contains(pod)))
+    };
+    let mut drafts = Vec::new();
+    for (index, slice) in inputs.slices.iter().enumerate().filter(|(_, slice)| slice.family == family) {
+        let mut draft = Draft::unchanged(slice);
+        if !slice.is_owned_by("Service", &service.uid) {
+            // It usually belongs to a deleted Service of the same name, so the garbage collector may delete it at any time.
+            draft.action = Action::Delete;
+        } else if let Scope::Pods { touched, .. } = scope {
+            if touched.contains(&index) {
+                update_endpoints(&mut draft, service, desired, is_in_scope, plan);
             }
-            (Look::Changed, None) => (Fate::Keep, Some((group_of(groups, &slice.ports), look))),
-            (Look::Changed | Look::Not, group) => (Fate::Keep, group.map(|group| (group, look))),
-        };
-        works.push(Work {
-            ports: slice.ports.clone(),
-            endpoints: Arc::clone(&slice.endpoints),
-            old: Some(Arc::clone(slice)),
-            fate,
-            group,
-            relabel: fate == Fate::Write,
-        });
-    }
-    works
-}
-
-/// What settling made of a slice's endpoints.
-struct Settled {
-    endpoints: Option<Vec<Endpoint>>,
-    content_changed: bool,
-    /// How many endpoints are still there and not what they were.
-    changed: usize,
-    /// Of these, how many are ready now and were not.
-    readied: usize,
-    /// Of these, how many are not ready any more.
-    unready: usize,
-}
-
-/// Replaces each endpoint by its wanted state and drops those without one; where only hints differ,
-/// nothing else is touched. Endpoints that the scope does not concern are right as they are.
-fn settle(found: &[Endpoint], group: &mut Group, rules: &Rules<'_>) -> Settled {
-    let (mut content_changed, mut hints_changed) = (false, false);
-    let (mut changed, mut readied, mut unready) = (0, 0, 0);
-    let mut wanted = Vec::new();
-    for (index, endpoint) in found.iter().enumerate().filter(|(_, e)| rules.concerns(e)) {
-        let fresh = group.take(endpoint);
-        if let Some(same) = fresh.as_ref().filter(|fresh| fresh.equals_beside_hints(endpoint)) {
-            hints_changed |= !rules.agree_on_hints(same, endpoint);
+        } else if let Some(ports) = desired.ports_for(&slice.ports, &slice.endpoints) {
+            update_ports_and_labels(&mut draft, slice, ports, service);
+            update_endpoints(&mut draft, service, desired, is_in_scope, plan);
         } else {
-            content_changed = true;
-            if let Some(fresh) = &fresh {
-                changed += 1;
-                readied += usize::from(fresh.is_ready() && !endpoint.is_ready());
-                unready += usize::from(!fresh.is_ready() && endpoint.is_ready());
+            draft.action = Action::Delete;
+        }
+        drafts.push(draft);
+    }
+    drafts
+}
+
+fn update_ports_and_labels(draft: &mut Draft, slice: &Slice, ports: &Ports, service: &Service) {
+    if slice.ports != *ports {
+        draft.ports = ports.clone();
+        draft.mark_outdated();
+    }
+    if !slice.labels.equal_without(&service.labels, keys::is_reserved) {
+        draft.mark_outdated();
+    }
+}
+
+/// Replaces each endpoint in scope with the desired endpoint of the same pod, or removes it if there is none.
+/// If only hints differ in the whole slice, only those are replaced.
+fn update_endpoints(
+    draft: &mut Draft,
+    service: &Service,
+    desired: &mut DesiredEndpoints,
+    is_in_scope: impl Fn(&Endpoint) -> bool,
+    plan: &mut SlicePlan,
+) {
+    let has_new_ports = draft.existing.as_ref().is_some_and(|slice| slice.ports != draft.ports);
+    let mut group = desired.groups.iter_mut().find(|group| group.ports == draft.ports);
+    let stored = Arc::clone(&draft.endpoints);
+    let mut has_changed = false;
+    // The desired endpoint for each index in scope.
+    let mut replacements: Vec<(usize, Option<Endpoint>)> = Vec::new();
+    for (index, old) in stored.iter().enumerate().filter(|(_, old)| is_in_scope(old)) {
+        let new = group.as_mut().and_then(|group| group.take(old.pod()?));
+        match &new {
+            Some(new) if new.equals_ignoring_hints(old) && !has_new_ports => {
+                if needs_other_hints(service, old, new) {
+                    Arc::make_mut(&mut draft.endpoints)[index].hints.clone_from(&new.hints);
+                    draft.action = Action::Write;
+                }
+            }
+            _ => {
+                count_change(plan, old, new.as_ref());
+                has_changed = true;
             }
         }
-        wanted.push((index, fresh));
+        replacements.push((index, new));
     }
-    if !content_changed && !hints_changed {
-        return Settled { endpoints: None, content_changed, changed, readied, unready };
-    }
-    let mut wanted = wanted.into_iter().peekable();
-    let mut out = Vec::with_capacity(found.len());
-    for (index, endpoint) in found.iter().enumerate() {
-        match wanted.next_if(|(at, _)| *at == index) {
-            None => out.push(endpoint.clone()),
-            Some((_, Some(fresh))) if !content_changed => out.push(rules.rehinted(endpoint, fresh)),
-            Some((_, fresh)) => out.extend(fresh),
-        }
-    }
-    Settled { endpoints: Some(out), content_changed, changed, readied, unready }
-}
-
-/// Stores the settled endpoints. Returns whether the slice may be filled first.
-fn apply(work: &mut Work, settled: Settled, counts: &mut Counts) -> bool {
-    let Some(endpoints) = settled.endpoints else { return false };
-    counts.removed += work.endpoints.len().saturating_sub(endpoints.len());
-    counts.changed += settled.changed;
-    counts.readied += settled.readied;
-    counts.unready += settled.unready;
-    work.fate = if endpoints.is_empty() && settled.content_changed { Fate::Drop } else { Fate::Write };
-    work.endpoints = Arc::new(endpoints);
-    work.relabel |= settled.content_changed;
-    settled.content_changed
-}
-
-/// What packing needs in addition to the slices and the endpoints.
-#[derive(Clone, Debug)]
-pub(crate) struct Rules<'a> {
-    /// At most so many endpoints are put into one slice.
-    pub max: usize,
-    /// Whether hints are given later, and those in the slices do not count here.
-    pub hints_later: bool,
-    /// Whether endpoints that are not ready may keep what hints they have.
-    pub ready_hints_only: bool,
-    /// The pods in scope; none means all.
-    pub changed: Option<HashSet<&'a Text>>,
-}
-
-impl<'a> Rules<'a> {
-    /// The rules for planning these inputs.
-    #[must_use]
-    pub(crate) fn new(inputs: &Inputs<'_>, scope: &'a Scope<'_>) -> Self {
-        let changed = match scope {
-            Scope::All(_) => None,
-            Scope::Pods { changed, .. } => Some(changed.iter().map(|(name, _)| name).collect()),
-        };
-        Self {
-            max: inputs.max_per_slice,
-            hints_later: inputs.service.topology_auto,
-            ready_hints_only: inputs.service.traffic.is_some(),
-            changed,
-        }
-    }
-
-    fn agree_on_hints(&self, wanted: &Endpoint, found: &Endpoint) -> bool {
-        self.hints_later
-            || (self.ready_hints_only && !wanted.is_ready())
-            || wanted.hints == found.hints
-            || (self.ready_hints_only && wanted.hints.is_none() && has_blank_hints(found))
-    }
-
-    /// An endpoint with the hints it should have.
-    fn rehinted(&self, found: &Endpoint, wanted: Endpoint) -> Endpoint {
-        if self.agree_on_hints(&wanted, found) {
-            found.clone()
-        } else {
-            Endpoint { hints: wanted.hints, ..found.clone() }
-        }
-    }
-
-    fn concerns(&self, endpoint: &Endpoint) -> bool {
-        self.changed.as_ref().is_none_or(|changed| endpoint.pod().is_some_and(|pod| changed.contains(pod)))
+    if has_changed {
+        draft.replace_endpoints(replacements);
     }
 }
 
-/// Whether an endpoint has hints that name no zone or node.
-fn has_blank_hints(endpoint: &Endpoint) -> bool {
-    endpoint.hints.as_ref().is_some_and(|hints| hints.zones.is_empty() && hints.nodes.is_empty())
+/// Whether a difference in hints alone is a reason to write the slice.
+fn needs_other_hints(service: &Service, old: &Endpoint, new: &Endpoint) -> bool {
+    match service.hinting() {
+        // These hints are assigned after packing.
+        Hinting::TopologyMode => false,
+        // Proxies read only the hints of ready endpoints, and treat empty hints as none.
+        Hinting::Field(_) => {
+            let old_hints = old.hints.as_deref().filter(|hints| **hints != Hints::default());
+            new.is_ready() && old_hints != new.hints.as_deref()
+        }
+        Hinting::Off => old.hints.is_some(),
+    }
 }
 
-/// Packs the endpoints of one group.
-pub(crate) fn pack(works: &mut Vec<Work>, index: usize, group: &mut Group, rules: &Rules<'_>) -> Counts {
-    let mut counts = Counts::default();
-    let mut first = Vec::new();
-    let mut others = Vec::new();
-    for (position, work) in works.iter_mut().enumerate() {
-        let Some((own, look)) = work.group else { continue };
-        if own != index || work.fate == Fate::Drop {
-            continue;
+fn count_change(plan: &mut SlicePlan, old: &Endpoint, new: Option<&Endpoint>) {
+    match new {
+        Some(new) if new.is_same(old) => {
+            plan.changed += 1;
+            plan.readied += usize::from(new.is_ready() && !old.is_ready());
+            plan.unready += usize::from(!new.is_ready() && old.is_ready());
         }
-        let labels_differ = work.fate == Fate::Write;
-        let content_changed = look != Look::Not && {
-            let settled = settle(&work.endpoints, group, rules);
-            apply(work, settled, &mut counts)
-        };
-        if work.fate == Fate::Drop {
-            continue;
+        // In upstream's metrics, a pod with another address or hostname is another endpoint.
+        Some(_) => {
+            plan.removed += 1;
+            plan.added += 1;
         }
-        if content_changed || labels_differ { first.push(position) } else { others.push(position) }
+        None => plan.removed += 1,
     }
-    let mut rest = group.rest();
-    counts.added = rest.len();
-    let mut starting = VecDeque::new();
-    if first.iter().chain(&others).map(|position| works[*position].endpoints.len()).sum::<usize>()
-        > LARGE_SERVICE
+}
+
+/// Step 2 begins with the new pods that have the address of a removed one. Each takes the place of its predecessor.
+fn keep_reused_addresses(
+    drafts: &mut [Draft],
+    ports: &Ports,
+    remaining: &mut VecDeque<Endpoint>,
+    max: usize,
+) {
+    if remaining.is_empty() {
+        return;
+    }
+    let mut draft_by_address = HashMap::default();
+    for (index, draft) in
+        drafts.iter().enumerate().filter(|(_, draft)| draft.is_outdated && draft.ports == *ports)
     {
-        (starting, rest) = rest.into_iter().partition(is_starting);
+        let stored = draft.existing.iter().flat_map(|slice| slice.endpoints.iter());
+        draft_by_address.extend(stored.map(|endpoint| (endpoint.addresses.clone(), index)));
     }
-    fill_written(works, first, &mut rest, rules.max);
-    fill_others(works, others, &mut rest, index, &group.ports, rules.max);
-    fill_with_starting(works, &mut starting, index, &group.ports, rules.max);
-    counts
-}
-
-fn is_starting(endpoint: &Endpoint) -> bool {
-    !endpoint.is_ready() && endpoint.terminating != Some(true)
-}
-
-/// Keeps starting pods together, so that one write covers several that become ready.
-///
-/// The slices of the pods that they replace then shrink, which makes each further removal cheaper. A slice is added only if all
-/// others are at least half full.
-fn fill_with_starting(
-    works: &mut Vec<Work>,
-    starting: &mut VecDeque<Endpoint>,
-    group: usize,
-    ports: &Ports,
-    max: usize,
-) {
-    while !starting.is_empty() {
-        let best = works
-            .iter_mut()
-            .filter(|work| work.fate != Fate::Drop && work.ports == *ports && work.endpoints.len() < max)
-            .map(|work| (work.endpoints.iter().filter(|endpoint| is_starting(endpoint)).count(), work))
-            .filter(|(peers, work)| *peers > 0 || work.endpoints.len() * 2 < max)
-            .max_by_key(|(peers, work)| (*peers, max - work.endpoints.len()));
-        match best {
-            Some((_, work)) => fill(work, starting, max),
-            None => works.push(Work::new_slice(group, ports)),
+    for endpoint in std::mem::take(remaining) {
+        match draft_by_address.get(&endpoint.addresses).map(|index| &mut drafts[*index]) {
+            Some(draft) if draft.endpoints.len() < max => {
+                Arc::make_mut(&mut draft.endpoints).push(endpoint);
+                draft.action = Action::Write;
+            }
+            _ => remaining.push_back(endpoint),
         }
     }
 }
 
-/// Fills the slices that are written anyway, the fullest first.
-fn fill_written(works: &mut [Work], mut first: Vec<usize>, rest: &mut VecDeque<Endpoint>, max: usize) {
-    first.sort_by_key(|position| std::cmp::Reverse(works[*position].endpoints.len()));
-    for position in first {
-        if rest.is_empty() {
-            return;
-        }
-        fill(&mut works[position], rest, max);
+/// The rest of step 2. The fullest slice is filled first, so that the emptier ones can drain.
+fn fill_outdated_slices(drafts: &mut [Draft], ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
+    let mut outdated: Vec<&mut Draft> = with_ports(drafts, ports).filter(|draft| draft.is_outdated).collect();
+    outdated.sort_by_key(|draft| Reverse(draft.endpoints.len()));
+    for draft in outdated {
+        fill(draft, remaining, max);
     }
 }
 
-/// Full new slices first; a rest that fits goes into the slice it fills best, or a new one.
-fn fill_others(
-    works: &mut Vec<Work>,
-    mut others: Vec<usize>,
-    rest: &mut VecDeque<Endpoint>,
-    group: usize,
-    ports: &Ports,
-    max: usize,
-) {
-    while !rest.is_empty() {
-        let left = |position: &usize| max.checked_sub(rest.len() + works[*position].endpoints.len());
-        let fits = others.iter().enumerate().filter_map(|(i, position)| left(position).map(|left| (left, i)));
-        let best = if rest.len() < max { fits.min() } else { None };
-        let position = if let Some((_, index)) = best {
-            others.remove(index)
+/// Step 3. One create is cheaper than several updates, so the endpoints are never spread over the gaps of several slices.
+fn fill_other_slices(drafts: &mut Vec<Draft>, ports: &Ports, remaining: &mut VecDeque<Endpoint>, max: usize) {
+    while !remaining.is_empty() {
+        let is_partial_batch = remaining.len() < max;
+        let fullest_with_room = with_ports(drafts, ports)
+            .filter(|draft| is_partial_batch && draft.endpoints.len() + remaining.len() <= max)
+            .min_by_key(|draft| max - draft.endpoints.len());
+        if let Some(draft) = fullest_with_room {
+            fill(draft, remaining, max);
         } else {
-            works.push(Work::new_slice(group, ports));
-            works.len() - 1
-        };
-        fill(&mut works[position], rest, max);
+            let mut draft = Draft::new_slice(ports.clone());
+            fill(&mut draft, remaining, max);
+            drafts.push(draft);
+        }
     }
 }
 
-fn fill(work: &mut Work, rest: &mut VecDeque<Endpoint>, max: usize) {
-    let free = max.saturating_sub(work.endpoints.len()).min(rest.len());
-    if free > 0 {
-        Arc::make_mut(&mut work.endpoints).extend(rest.drain(..free));
-        work.fate = Fate::Write;
+fn with_ports<'a>(drafts: &'a mut [Draft], ports: &Ports) -> impl Iterator<Item = &'a mut Draft> {
+    drafts.iter_mut().filter(move |draft| !draft.is_deleted() && draft.ports == *ports)
+}
+
+fn fill(draft: &mut Draft, remaining: &mut VecDeque<Endpoint>, max: usize) {
+    let count = max.saturating_sub(draft.endpoints.len()).min(remaining.len());
+    if count > 0 {
+        Arc::make_mut(&mut draft.endpoints).extend(remaining.drain(..count));
+        draft.action = Action::Write;
+    }
+}
+
+/// If an IP family would have no slice, it gets one without endpoints and ports. Readers can then distinguish a Service without
+/// endpoints from one that has not been reconciled yet.
+pub(super) fn ensure_placeholder(service: &Service, drafts: &mut Vec<Draft>) {
+    if !drafts.iter().all(Draft::is_deleted) {
+        return;
+    }
+    // Upstream's comparison also ignores the owner, and labels with an empty value.
+    let is_placeholder = |slice: &Slice| {
+        slice.endpoints.is_empty()
+            && slice.ports.is_empty()
+            && slice.labels.valued().eq(slice_labels(service).valued())
+    };
+    match &mut drafts[..] {
+        [draft] if draft.existing.as_deref().is_some_and(is_placeholder) => draft.action = Action::Keep,
+        _ => drafts.push(Draft::new_slice(Ports::default())),
     }
 }

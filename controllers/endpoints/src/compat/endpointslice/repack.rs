@@ -1,13 +1,12 @@
-//! Packs the endpoints of a Service into fewer slices: one slice at a time is emptied into others and deleted.
+//! Merges one slice of a Service into the others.
 //!
-//! Pure. What is added comes before what is removed, so that no endpoint is ever missing for a reader that merges slices.
-//! Slices are only packed while nothing else happens: each write goes to every node, and a shrinking Service may grow again.
+//! The controller does not do this, because some readers forget an endpoint that moves to another slice.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use super::triggered;
 use crate::cache::{Service, Slice};
+use crate::keys;
 use crate::requests::slices::SliceWrite;
 
 /// The writes that empty one slice into others and take it away.
@@ -56,7 +55,7 @@ fn empty_into(source: &Arc<Slice>, targets: &[&Arc<Slice>], max: usize) -> Repac
         left = later;
         let endpoints = target.endpoints.iter().chain(now).cloned().collect();
         let new = Slice {
-            annotations: triggered(&target.annotations, None),
+            annotations: target.annotations.without(|key| key == keys::TRIGGER_TIME),
             endpoints: Arc::new(endpoints),
             ..Slice::clone(target)
         };

@@ -1,0 +1,73 @@
+//! An EndpointSlice while it is being planned.
+
+use std::sync::Arc;
+
+use crate::cache::{Endpoint, Ports, Slice};
+
+/// What the plan does with a slice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Keep,
+    /// Updates the slice, or creates it if it does not exist.
+    Write,
+    Delete,
+}
+
+/// The planned state of one slice.
+#[derive(Debug)]
+pub(super) struct Draft {
+    /// The stored slice, or `None` for a new one.
+    pub existing: Option<Arc<Slice>>,
+    pub ports: Ports,
+    /// These are shared with the stored slice until one of them changes.
+    pub endpoints: Arc<Vec<Endpoint>>,
+    pub action: Action,
+    /// Whether the stored slice has wrong labels, ports or endpoints. As in upstream, wrong hints do not count.
+    /// An outdated slice is the first to get new endpoints, and its labels are copied from the Service again.
+    pub is_outdated: bool,
+}
+
+impl Draft {
+    pub(super) fn new_slice(ports: Ports) -> Self {
+        Self { existing: None, ports, endpoints: Arc::default(), action: Action::Write, is_outdated: false }
+    }
+
+    pub(super) fn unchanged(slice: &Arc<Slice>) -> Self {
+        Self {
+            existing: Some(Arc::clone(slice)),
+            ports: slice.ports.clone(),
+            endpoints: Arc::clone(&slice.endpoints),
+            action: Action::Keep,
+            is_outdated: false,
+        }
+    }
+
+    pub(super) fn mark_outdated(&mut self) {
+        self.action = Action::Write;
+        self.is_outdated = true;
+    }
+
+    /// Replaces the endpoints at these ascending indexes, where `None` removes one. A slice that becomes empty is deleted.
+    pub(super) fn replace_endpoints(&mut self, replacements: Vec<(usize, Option<Endpoint>)>) {
+        let endpoints = Arc::make_mut(&mut self.endpoints);
+        for (index, replacement) in replacements.into_iter().rev() {
+            if let Some(endpoint) = replacement {
+                endpoints[index] = endpoint;
+            } else {
+                endpoints.remove(index);
+            }
+        }
+        self.mark_outdated();
+        if self.endpoints.is_empty() {
+            self.action = Action::Delete;
+        }
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.action == Action::Delete
+    }
+
+    pub(super) fn is_created_or_deleted(&self) -> bool {
+        self.existing.is_none() || self.is_deleted()
+    }
+}

@@ -1,0 +1,144 @@
+//! A pod stays in its slice, because some readers forget an endpoint that moves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rstest::rstest;
+use service_client::keys;
+use service_client::objects::IntOrText;
+use service_controllers_runtime::controller::{Controller, Key};
+
+use super::server::{Sim, pod, service};
+
+fn add_pod(sim: &mut Sim, number: usize) {
+    sim.pod(pod(&format!("p{number}"), "web", &format!("10.0.{}.{}", number / 250, number % 250)));
+}
+
+fn reconcile(sim: &mut Sim) -> Option<Duration> {
+    sim.reconcile(&Key::new(Controller::Slices, &"default".into(), &"web".into()))
+}
+
+fn slice_by_pod(sim: &Sim) -> BTreeMap<String, String> {
+    let of_pods = (keys::MANAGED_BY.to_owned(), keys::SLICE_MANAGER.to_owned());
+    let pairs =
+        sim.slices_of("web").filter(|slice| slice.metadata.labels.0.contains(&of_pods)).flat_map(|slice| {
+            let pods =
+                slice.endpoints.iter().map(|endpoint| endpoint.target_ref.clone().unwrap().name.unwrap());
+            pods.map(|pod| (pod, slice.metadata.name.clone()))
+        });
+    pairs.collect()
+}
+
+/// A Service that has shrunk, so that its three slices of up to ten endpoints have one, two and three.
+fn shrunken() -> Sim {
+    let mut sim = Sim::new(10);
+    sim.service(service("web", "web"));
+    for number in 0..30 {
+        add_pod(&mut sim, number);
+        sim.settle();
+    }
+    for number in (0..30).filter(|number| number % 10 > number / 10) {
+        sim.remove_pod(&format!("p{number}"));
+    }
+    sim.settle();
+    assert_eq!((sim.slices.len(), sim.listed("web").len()), (3, 6));
+    sim
+}
+
+fn change_target_port(sim: &mut Sim) {
+    let mut web = service("web", "web");
+    web.spec.ports[0].target_port = Some(IntOrText::Int(9090));
+    sim.service(web);
+}
+
+fn recreate_pods(sim: &mut Sim) {
+    for number in [0, 10, 20] {
+        sim.remove_pod(&format!("p{number}"));
+        sim.pod(pod(&format!("p{number}"), "web", &format!("10.9.0.{number}")));
+    }
+}
+
+#[rstest]
+#[case::while_the_service_is_idle(|_: &mut Sim| {})]
+#[case::after_a_restart(Sim::restart)]
+#[case::if_the_target_port_changes(change_target_port)]
+#[case::if_it_is_recreated_with_another_address(recreate_pods)]
+#[tokio::test(start_paused = true)]
+async fn a_pod_stays_in_its_slice(#[case] event: fn(&mut Sim)) {
+    let mut sim = shrunken();
+    let before = slice_by_pod(&sim);
+    event(&mut sim);
+    sim.settle();
+    tokio::time::advance(Duration::from_hours(1)).await;
+    assert_eq!(reconcile(&mut sim), None);
+    assert_eq!(slice_by_pod(&sim), before);
+    assert_eq!(sim.listed("web"), sim.wanted("web"));
+}
+
+#[test]
+fn a_starting_pod_of_a_large_service_fills_a_gap_without_delay() {
+    let mut sim = Sim::new(100);
+    for number in 0..600 {
+        add_pod(&mut sim, number);
+    }
+    sim.service(service("web", "web"));
+    reconcile(&mut sim);
+    let slice = slice_by_pod(&sim).remove("p7").unwrap();
+    sim.remove_pod("p7");
+    reconcile(&mut sim);
+    add_pod(&mut sim, 600);
+    sim.set_ready("p600", false);
+    reconcile(&mut sim);
+    assert_eq!(slice_by_pod(&sim)["p600"], slice);
+}
+
+#[test]
+fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_object() {
+    let mut sim = shrunken();
+    let mut expected = slice_by_pod(&sim);
+    sim.change_service("web", |service| service.spec.selector = None);
+    sim.settle();
+    assert_eq!(slice_by_pod(&sim), expected);
+
+    let mut endpoints = sim.endpoints["web"].clone();
+    endpoints.subsets[0]
+        .addresses
+        .retain(|address| !["10.0.0.0", "10.0.0.10"].contains(&address.ip.as_str()));
+    sim.foreign_endpoints(endpoints);
+    sim.settle();
+    expected.retain(|pod, _| pod != "p0" && pod != "p10");
+    assert_eq!(slice_by_pod(&sim), expected);
+
+    sim.foreign_delete_endpoints("web");
+    sim.settle();
+    assert_eq!(sim.slices.len(), 0);
+}
+
+#[test]
+fn a_reused_address_stays_in_its_slice() {
+    let mut sim = shrunken();
+    let mut expected = slice_by_pod(&sim);
+    for number in [0, 10, 20] {
+        let (old, new) = (format!("p{number}"), format!("successor{number}"));
+        sim.remove_pod(&old);
+        sim.pod(pod(&new, "web", &format!("10.0.0.{number}")));
+        let slice = expected.remove(&old).unwrap();
+        expected.insert(new, slice);
+    }
+    sim.settle();
+    assert_eq!(slice_by_pod(&sim), expected);
+}
+
+#[test]
+fn a_new_ready_pod_is_stored_before_the_last_old_one_becomes_unready() {
+    let mut sim = Sim::new(1);
+    sim.service(service("web", "web"));
+    add_pod(&mut sim, 0);
+    sim.settle();
+    sim.set_ready("p0", false);
+    add_pod(&mut sim, 1);
+    sim.settle();
+    let slices = slice_by_pod(&sim);
+    let version = |pod: &str| sim.slices[&slices[pod]].metadata.resource_version.parse::<u64>().unwrap();
+    assert!(version("p1") < version("p0"));
+}
