@@ -23,7 +23,8 @@ pub struct PodWithReason {
 
 impl Watched for PodWithReason {
     const KIND: ObjectKind = ObjectKind::Pods;
-    const PROTOBUF: Option<Decoder<Self>> = Some(|raw| messages::pod_with_reason(raw, Some(READY)));
+    const PROTOBUF: Option<Decoder<Self>> =
+        Some(|raw| messages::pod_with_reason(raw, Some(READY)).map(|(pod, reason)| Self { pod, reason }));
 
     fn version(&self) -> &str {
         self.pod.version()
@@ -31,17 +32,6 @@ impl Watched for PodWithReason {
 
     fn identity(&self) -> IdentityWire {
         self.pod.identity()
-    }
-}
-
-/// Chooses between `status.reason` and the conditions, each given as its type, status and reason.
-pub(super) fn choose_reason<'a>(
-    of_status: String,
-    mut conditions: impl Iterator<Item = [&'a String; 3]>,
-) -> String {
-    match conditions.find(|[kind, status, _]| *kind == "DisruptionTarget" && *status == "True") {
-        Some([_, _, reason]) if of_status.is_empty() => reason.clone(),
-        _ => of_status,
     }
 }
 
@@ -85,8 +75,10 @@ impl From<Condition> for ConditionWire {
 impl From<Pod> for PodWithReason {
     fn from(Pod { metadata, spec, status }: Pod) -> Self {
         let Status { phase, reason, pod_ip, pod_ips, conditions } = status;
-        let reason =
-            choose_reason(reason, conditions.iter().map(|one| [&one.r#type, &one.status, &one.reason]));
+        let reason = messages::choose_reason(
+            reason,
+            conditions.iter().map(|one| [&one.r#type, &one.status, &one.reason]),
+        );
         let conditions =
             conditions.into_iter().filter(|one| one.r#type == READY).map(ConditionWire::from).collect();
         let status = PodStatusWire { phase, pod_ip, pod_ips, conditions };

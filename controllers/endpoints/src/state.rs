@@ -271,6 +271,11 @@ impl KeyState {
         }
     }
 
+    /// Whether the last plan was made from pods, and stored completely.
+    pub(crate) fn has_published_pods(&self) -> bool {
+        self.is_synced && self.trigger_times.is_known()
+    }
+
     /// Whether anything has happened that no plan has seen.
     pub(crate) fn has_changes(&self) -> bool {
         self.changed_pods.as_ref().is_none_or(|pods| !pods.is_empty())

@@ -369,3 +369,11 @@ eps-slice-owner-removed-by-hand:
     - *no-trigger-time
     - {op: replace, path: /writes, value: {endpointslices: {create: 1, delete: 1}}}
   9: [*slice-updated]
+
+# C29: each pod stays in its slice, which gets the new port.
+eps-port-named-to-number:
+  9:
+    - *copy
+    - {op: remove, path: /expectObjects/0/items/0/endpoints/1}
+    - {op: remove, path: /expectObjects/0/items/1/endpoints/0}
+    - {op: replace, path: /writes, value: {endpointslices: {update: 2}}}

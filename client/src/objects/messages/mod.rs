@@ -12,7 +12,7 @@ mod service;
 pub use endpoints::{EndpointPort, EndpointSlice, EndpointSubset, Endpoints};
 pub use meta::{Entry, ObjectMeta, Time};
 pub(crate) use meta::{Identified, PartialObjectMetadata, Status};
-pub(crate) use pod::{Node, pod, pod_with_reason};
+pub(crate) use pod::{Node, choose_reason, pod, pod_with_reason};
 pub use service::{IpAddress, Service};
 
 fn convert<A, B: From<A>>(items: Vec<A>) -> Vec<B> {

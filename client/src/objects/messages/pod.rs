@@ -3,7 +3,6 @@
 use prost::Message;
 
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
-use crate::objects::pod_with_reason::{PodWithReason, choose_reason};
 use crate::objects::{
     AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
     PodStatusWire, PodWire,
@@ -52,14 +51,14 @@ struct PodStatus {
 
 /// Decodes a pod with all its conditions, or with those of one type.
 pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, DecodeError> {
-    pod_with_reason(raw, condition_type).map(|decoded| decoded.pod)
+    pod_with_reason(raw, condition_type).map(|(pod, _)| pod)
 }
 
 /// Like [`pod`], with the reason for stopping it.
 pub(crate) fn pod_with_reason(
     raw: &[u8],
     condition_type: Option<&str>,
-) -> Result<PodWithReason, DecodeError> {
+) -> Result<(PodWire, String), DecodeError> {
     let Pod { metadata, spec, status: PodStatus { phase, mut conditions, reason, pod_ip, pod_ips } } =
         Pod::decode(raw)?;
     let metadata = PodMetaWire {
@@ -73,7 +72,18 @@ pub(crate) fn pod_with_reason(
     let reason = choose_reason(reason, conditions.iter().map(|one| [&one.r#type, &one.status, &one.reason]));
     conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
     let status = PodStatusWire { phase, pod_ip, pod_ips, conditions: convert(conditions) };
-    Ok(PodWithReason { pod: PodWire { metadata, spec, status }, reason })
+    Ok((PodWire { metadata, spec, status }, reason))
+}
+
+/// Chooses between `status.reason` and the conditions, each given as its type, status and reason.
+pub(crate) fn choose_reason<'a>(
+    of_status: String,
+    mut conditions: impl Iterator<Item = [&'a String; 3]>,
+) -> String {
+    match conditions.find(|[kind, status, _]| *kind == "DisruptionTarget" && *status == "True") {
+        Some([_, _, reason]) if of_status.is_empty() => reason.clone(),
+        _ => of_status,
+    }
 }
 
 /// `PodCondition` or `NodeCondition`.

@@ -141,15 +141,7 @@ impl Planned {
             plan::plan(&inputs, &Scope::All(pods)).unwrap_or_default()
         } else {
             let mirror = space.map_or(&[][..], |space| space.slices_of(SliceManager::Mirrors, &service.name));
-            // The cache has no addresses for an Endpoints object that the controller wrote. They are those of the slices.
-            let is_from_pods = index
-                .endpoints(&service.namespace, &service.name)
-                .is_some_and(|object| object.subsets.is_none());
-            plan::without_selector(
-                service,
-                slices,
-                if is_from_pods && mirror.is_empty() { slices } else { mirror },
-            )
+            plan::without_selector(service, slices, mirror)
         };
         Self { pairs: pairs(slices, &plan.writes), plan }
     }

@@ -71,10 +71,16 @@ impl Manifests {
             let has_selector =
                 snapshot.index.service(&key.0, &key.1).is_some_and(|service| service.selects_pods());
             if before > 0 && ready_pods(snapshot, &key).is_empty() {
-                let message = format!(
-                    "The change removes every endpoint: the Service has {} now and would have none.",
-                    counted(before, "ready pod")
-                );
+                let pods = counted(before, "ready pod");
+                let message = if has_selector {
+                    format!(
+                        "The change removes every endpoint: the Service has {pods} now and would have none."
+                    )
+                } else {
+                    format!(
+                        "The Service selects {pods} now and would select none, so its endpoints would no longer follow its pods."
+                    )
+                };
                 let finding = Code::RemovesAllEndpoints.problem_if(has_selector && !self.is_edit, message);
                 snapshot.related.report(ObjectId::service(&key), finding);
             }

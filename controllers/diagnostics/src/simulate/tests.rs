@@ -65,6 +65,7 @@ fn what_is_missing_is_made_and_told_to_every_node() {
     "Update EndpointSlice, Update EndpointSlice, Update Endpoints",
 ])]
 #[case::node_port("service.demo/web.type=NodePort", &["Create NodePort"])]
+#[case::no_selector("service.demo/web.selector=null", &["Create EndpointSlice"])]
 #[case::zone("zone.z3=2", &[""])]
 fn an_edit_is_what_it_costs(#[case] edit: &str, #[case] expected: &[&str]) {
     let simulation = cluster(&[edit]).run(&Asked::default(), &|| {});

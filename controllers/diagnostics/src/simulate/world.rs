@@ -195,7 +195,7 @@ impl World<'_> {
         });
         let version = self.next();
         let uid = known.map_or(Uid::from(format!("sim-{version}").as_str()), |known| known.uid);
-        let object = EndpointsObject { uid, version, ..after };
+        let object = EndpointsObject { uid, version, subsets: Some(Arc::new(desired.subsets)), ..after };
         self.snapshot.index.endpoints_written(namespace, name, object);
         let cut = if desired.truncated { ", truncated" } else { "" };
         let message = format!("{ready} ready, {others} not ready{cut}");

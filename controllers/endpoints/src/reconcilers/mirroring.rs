@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use service_client::api::Answer;
 use service_client::objects::ObjectKind;
-use service_controllers_runtime::cache::SliceManager;
 use service_controllers_runtime::controller::{Controller, Key};
 use service_controllers_runtime::index::endpoints::EndpointsObject;
 use service_controllers_runtime::reconcile::{Attempt, Error, Outcome, Reconciler};
@@ -14,6 +13,7 @@ use service_controllers_runtime::report::note::Note;
 use crate::context::Context;
 use crate::mirroring::plan::{self, MirrorPlan};
 use crate::slices::changes_traffic;
+use crate::state::KeyState;
 
 pub(crate) struct MirrorController(pub(crate) Arc<Context>);
 
@@ -51,7 +51,7 @@ impl Reconciler for MirrorController {
             return Ok(Some(delay));
         }
         if matches!(source, Source::Pods) && !plan.writes.is_empty() && !context.api.is_shadow() {
-            self.require_slices_from_pods(attempt).await?;
+            self.require_slices_from_pods(attempt.key())?;
         }
         let MirrorPlan { writes, skipped, invalid, added, updated, removed } = plan;
         let planned = Planned { added, updated, removed, skipped: skipped + invalid, ..Planned::default() };
@@ -122,11 +122,12 @@ impl MirrorController {
         }
     }
 
-    /// Succeeds when the EndpointSlice controller has stored a slice for a Service that gained a selector.
-    async fn require_slices_from_pods(&self, attempt: &Attempt) -> Result<(), Error> {
-        let slices = self.0.read_slices(attempt, SliceManager::Slices).await?;
-        // Ownership is not required, because a placeholder is kept whoever owns it.
-        if slices.iter().any(|slice| !slice.deleting) { Ok(()) } else { Err(Error::Postponed) }
+    /// Succeeds when the EndpointSlice controller has published the pods of a Service that gained a selector.
+    /// An existing slice does not show that, because it may be left over from an earlier selector.
+    fn require_slices_from_pods(&self, key: &Key) -> Result<(), Error> {
+        let key = Key { controller: Controller::Slices, ..key.clone() };
+        let is_published = self.0.state.lock().keys.get(&key).is_some_and(KeyState::has_published_pods);
+        if is_published { Ok(()) } else { Err(Error::Postponed) }
     }
 }
 

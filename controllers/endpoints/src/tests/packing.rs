@@ -212,11 +212,11 @@ fn ours(pods: &BTreeSet<u8>, found: &[There]) -> Outcome {
     out
 }
 
-/// The one intended difference: a slice whose ports are no longer used gets those of its pods, where upstream redistributes the pods.
+/// The one intended difference: a slice whose pods all have other ports gets those ports, where upstream redistributes the pods.
 fn with_new_ports(wanted: &BTreeMap<u8, BTreeSet<u8>>, slice: &There) -> There {
     let group_of = |pod: &u8| wanted.iter().find(|(_, pods)| pods.contains(pod)).map(|(group, _)| *group);
     match slice.members.iter().find_map(|(pod, _)| group_of(pod)) {
-        Some(group) if !wanted.contains_key(&slice.group) => {
+        Some(group) if slice.members.iter().all(|(pod, _)| group_of(pod) != Some(slice.group)) => {
             There { group, labelled: false, ..slice.clone() }
         }
         _ => slice.clone(),

@@ -101,6 +101,7 @@ fn without_a_selector_a_pod_stays_in_its_slice_until_it_leaves_the_endpoints_obj
     assert_eq!(slice_by_pod(&sim), expected);
 
     let mut endpoints = sim.endpoints["web"].clone();
+    endpoints.subsets[0].ports[0].app_protocol = Some("http".into());
     endpoints.subsets[0]
         .addresses
         .retain(|address| !["10.0.0.0", "10.0.0.10"].contains(&address.ip.as_str()));
@@ -141,4 +142,16 @@ fn a_new_ready_pod_is_stored_before_the_last_old_one_becomes_unready() {
     let slices = slice_by_pod(&sim);
     let version = |pod: &str| sim.slices[&slices[pod]].metadata.resource_version.parse::<u64>().unwrap();
     assert!(version("p1") < version("p0"));
+}
+
+#[test]
+fn a_leftover_slice_does_not_replace_the_mirror_when_the_selector_returns() {
+    let mut sim = shrunken();
+    sim.change_service("web", |service| service.spec.selector = None);
+    sim.settle();
+    sim.service(service("web", "web"));
+    sim.reconcile(&Key::new(Controller::Mirrors, &"default".into(), &"web".into()));
+    assert_eq!(sim.slices.len(), 4);
+    sim.settle();
+    assert_eq!(sim.slices.len(), 3);
 }

@@ -13,6 +13,7 @@ use crate::explain::kind::Kind;
 use crate::explain::related::ObjectId;
 use crate::explain::report::{Finding, SliceState};
 use crate::keys;
+use crate::subsets::Subset;
 use crate::words::{counted, listed};
 
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
@@ -130,14 +131,19 @@ fn namesake(case: &Case<'_, '_>) -> Option<String> {
     (!labels.is_empty()).then(|| format!(" The {workload} has the pod labels {}.", selector::pairs(labels)))
 }
 
+/// The subsets of the Service's Endpoints object, unless the controller keeps them up to date from pods.
+fn manual_subsets<'a>(case: &'a Case<'_, '_>) -> &'a [Subset] {
+    let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
+    let manual = object.filter(|object| !(case.service.selects_pods() && object.is_made_here()));
+    manual.and_then(|object| object.subsets.as_deref()).map_or(&[], Vec::as_slice)
+}
+
 /// Proxies translate a destination once, so one cluster IP cannot lead to another.
 fn chained(case: &Case<'_, '_>) -> Option<Finding> {
-    let object = case
-        .snapshot
-        .index
-        .endpoints(&case.key.0, &case.key.1)
-        .filter(|_| !case.explanation.service.headless)?;
-    let addresses = object.subsets.as_deref()?.iter().flat_map(|subset| &subset.ready);
+    if case.explanation.service.headless {
+        return None;
+    }
+    let addresses = manual_subsets(case).iter().flat_map(|subset| &subset.ready);
     let ip = addresses.filter_map(|address| address.ip.to_string().parse().ok()).find(|ip| {
         let value = Value::Address(*ip);
         case.lookup.holders.contains_key(&value) && !case.snapshot.related.example_values.contains(&value)
@@ -151,7 +157,7 @@ fn chained(case: &Case<'_, '_>) -> Option<Finding> {
 /// Judges a Service by its slices and Endpoints alone.
 fn published(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     let object = case.snapshot.index.endpoints(&case.key.0, &case.key.1);
-    let subsets = object.and_then(|object| object.subsets.as_deref()).map_or(&[][..], Vec::as_slice);
+    let subsets = manual_subsets(case);
     // A mirror says nothing more than its source, which may be newer.
     let slices = case.explanation.slices.iter().filter(|slice| {
         slice.state != SliceState::ToDelete

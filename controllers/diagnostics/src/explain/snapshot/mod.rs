@@ -29,6 +29,7 @@ use super::report::EventFacts;
 use super::wire::{EventWire, HistoryWire};
 use crate::cache::{Interners, Pod, label};
 use crate::index::Index;
+use crate::index::endpoints::EndpointsObject;
 use crate::index::slice_set::SliceSet;
 use crate::keys;
 use crate::objects::{
@@ -416,7 +417,10 @@ impl Snapshot {
             self.remember((&key.0, &key.1), "Endpoints", &key.1, json)?;
         }
         self.published_in.insert(key.0);
-        self.index.apply_endpoints(wire);
+        // Unlike the controllers' cache, this keeps all addresses, because it cannot read them again when a selector is removed.
+        let (namespace, name) = self.index.names(&meta.namespace, &meta.name);
+        let object = EndpointsObject::read(wire, &mut self.index.shared);
+        self.index.endpoints_written(&namespace, &name, object);
         Ok(())
     }
 

@@ -92,13 +92,16 @@ impl DesiredEndpoints {
         &mut self.groups[index]
     }
 
-    /// The ports that an existing slice should have: its own if they are still in use, and otherwise the new ports of its pods.
+    /// The ports that an existing slice should have. It keeps its own, unless all of its remaining pods now have other ports.
     /// Returns `None` if neither its ports nor its pods are needed.
     pub(super) fn ports_for(&self, ports: &Ports, endpoints: &[Endpoint]) -> Option<&Ports> {
         let group_of = |pod: &Text| self.groups.iter().find(|group| group.index_by_pod.contains_key(pod));
-        let with_same_ports = self.groups.iter().find(|group| group.ports == *ports);
-        let group =
-            with_same_ports.or_else(|| endpoints.iter().filter_map(Endpoint::pod).find_map(group_of))?;
+        let groups_of_pods = || endpoints.iter().filter_map(Endpoint::pod).filter_map(group_of);
+        let has_same_ports = |group: &&PortGroup| group.ports == *ports;
+        let group = groups_of_pods()
+            .find(has_same_ports)
+            .or_else(|| groups_of_pods().next())
+            .or_else(|| self.groups.iter().find(has_same_ports))?;
         Some(&group.ports)
     }
 }

@@ -63,6 +63,10 @@ impl Draft {
         }
     }
 
+    pub(super) fn has_shrunk(&self) -> bool {
+        self.existing.as_ref().is_some_and(|slice| self.endpoints.len() < slice.endpoints.len())
+    }
+
     pub(super) fn is_deleted(&self) -> bool {
         self.action == Action::Delete
     }

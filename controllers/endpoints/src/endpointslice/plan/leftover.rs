@@ -6,28 +6,29 @@ use foldhash::HashSet;
 
 use super::SlicePlan;
 use super::writes::with_trigger_time;
-use crate::cache::{Endpoint, Port, Service, Slice};
+use crate::cache::{Endpoint, Service, Slice};
 use crate::requests::slices::SliceWrite;
-use crate::text::Address;
 
-/// Removes the endpoints that the `mirror` of the Service's Endpoints object does not have, and deletes the slices that become empty.
+/// Removes the pods that are not in the `mirror` of the Service's Endpoints object, and deletes the slices that become empty.
 ///
-/// The Endpoints object then decides where traffic goes, and no endpoint moves to another slice. Slices that the Service does not own
-/// were created by a user, and are not changed.
+/// The other pods stay as they are, as with upstream, because removing them would be a move to the mirror. Slices that the Service
+/// does not own were created by a user, and are not changed.
 #[must_use]
 pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<Slice>]) -> SlicePlan {
     if slices.is_empty() {
         return SlicePlan::default();
     }
-    let mirrored: HashSet<_> = mirror
-        .iter()
-        .filter(|slice| !slice.deleting && !service.external_name)
-        .flat_map(|slice| slice.endpoints.iter().flat_map(|endpoint| backends(slice, endpoint)))
-        .collect();
+    let mirror = mirror.iter().filter(|slice| !slice.deleting && !service.external_name);
+    let mirrored = mirror.flat_map(|slice| slice.endpoints.iter());
+    let addresses: HashSet<_> = mirrored.clone().map(|endpoint| &endpoint.addresses).collect();
+    // An Endpoints object has only one IP family, so a pod's other address is found by its name.
+    let pods: HashSet<_> = mirrored.filter_map(Endpoint::pod).collect();
+    let is_mirrored = |endpoint: &&Endpoint| {
+        addresses.contains(&endpoint.addresses) || endpoint.pod().is_some_and(|pod| pods.contains(pod))
+    };
+
     let mut plan = SlicePlan::default();
     for old in slices.iter().filter(|slice| slice.is_owned_by("Service", &service.uid) && !slice.deleting) {
-        let is_mirrored =
-            |endpoint: &&Endpoint| backends(old, endpoint).all(|backend| mirrored.contains(&backend));
         let kept: Vec<Endpoint> = old.endpoints.iter().filter(is_mirrored).cloned().collect();
         plan.removed += old.endpoints.len() - kept.len();
         if kept.is_empty() {
@@ -45,13 +46,4 @@ pub fn without_selector(service: &Service, slices: &[Arc<Slice>], mirror: &[Arc<
 #[must_use]
 pub fn without_pods(service: &Service, slices: &[Arc<Slice>]) -> SlicePlan {
     without_selector(service, slices, &[])
-}
-
-/// The address and readiness of an endpoint with each of its ports. A last item has no port, because a slice may have none.
-fn backends<'a>(
-    slice: &'a Slice,
-    endpoint: &'a Endpoint,
-) -> impl Iterator<Item = (&'a [Address], bool, Option<&'a Port>)> {
-    let ports = slice.ports.iter().map(Some).chain([None]);
-    ports.map(|port| (&endpoint.addresses[..], endpoint.is_ready(), port))
 }

@@ -37,7 +37,7 @@ pub(super) fn pack(
         let ports = group.ports.clone();
         let mut remaining: VecDeque<Endpoint> = group.into_remaining().collect();
         plan.added += remaining.len();
-        keep_reused_addresses(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
+        keep_reused_addresses(&mut drafts, &ports, &mut remaining);
         fill_outdated_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
         fill_other_slices(&mut drafts, &ports, &mut remaining, inputs.max_per_slice);
     }
@@ -158,12 +158,7 @@ fn count_change(plan: &mut SlicePlan, old: &Endpoint, new: Option<&Endpoint>) {
 }
 
 /// Step 2 begins with the new pods that have the address of a removed one. Each takes the place of its predecessor.
-fn keep_reused_addresses(
-    drafts: &mut [Draft],
-    ports: &Ports,
-    remaining: &mut VecDeque<Endpoint>,
-    max: usize,
-) {
+fn keep_reused_addresses(drafts: &mut [Draft], ports: &Ports, remaining: &mut VecDeque<Endpoint>) {
     if remaining.is_empty() {
         return;
     }
@@ -176,7 +171,7 @@ fn keep_reused_addresses(
     }
     for endpoint in std::mem::take(remaining) {
         match draft_by_address.get(&endpoint.addresses).map(|index| &mut drafts[*index]) {
-            Some(draft) if draft.endpoints.len() < max => {
+            Some(draft) if draft.has_shrunk() => {
                 Arc::make_mut(&mut draft.endpoints).push(endpoint);
                 draft.action = Action::Write;
             }
