@@ -1,12 +1,11 @@
 //! Reads kubeconfig files, selects a context, and returns the settings of a client.
 
-use std::{io, path::PathBuf};
+use std::path::PathBuf;
 
 use kube::{
     Config,
-    config::{AuthInfo, Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError, LoadDataError},
+    config::{AuthInfo, Cluster, Context, ExecAuthCluster, Kubeconfig, KubeconfigError},
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
@@ -134,13 +133,10 @@ fn cluster_config(cluster: &Cluster, environment: &Environment) -> Result<Config
     }
     // This conversion loads the CA bundle from either field.
     if let Some(bundle) = ExecAuthCluster::try_from(cluster)?.certificate_authority_data {
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bundle).collect();
-        let certificates = certificates.map_err(|error| {
-            let source = config.root_cert_file.clone().unwrap_or_else(|| "certificate-authority-data".into());
-            let error = io::Error::other(format!("invalid PEM: {error}"));
-            KubeconfigError::LoadCertificateAuthority(LoadDataError::ReadFile(error, source))
-        })?;
-        config.root_cert = Some(certificates.iter().map(|certificate| certificate.to_vec()).collect());
+        // kube uses this parser too. That of rustls rejects a bundle with a byte order mark or an incomplete last block.
+        let blocks = pem::parse_many(bundle).map_err(KubeconfigError::ParseCertificates)?;
+        let certificates = blocks.into_iter().filter(|block| block.tag() == "CERTIFICATE");
+        config.root_cert = Some(certificates.map(pem::Pem::into_contents).collect());
     }
     Ok(config)
 }
@@ -245,6 +241,26 @@ mod tests {
     fn what_is_missing_is_named(#[case] from: &str, #[case] to: &str, #[case] part: &str) {
         let error = read(&WHOLE.replace(from, to)).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
+    }
+
+    #[rstest]
+    #[case::byte_order_mark("\u{feff}BLOCK\nBLOCK\n")]
+    #[case::indented("  BLOCK\n  BLOCK\n")]
+    #[case::no_line_break("BLOCKBLOCK")]
+    #[case::incomplete_block("BLOCK\nBLOCK\n-----BEGIN CERTIFICATE-----\nAQ")]
+    #[case::other_block("BLOCK\n-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\nBLOCK\n")]
+    fn an_untidy_ca_bundle_is_read(#[case] template: &str) {
+        use base64::prelude::*;
+
+        let bundle =
+            template.replace("BLOCK", "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----");
+        let cluster = Cluster {
+            server: Some("https://real:2".to_owned()),
+            certificate_authority_data: Some(BASE64_STANDARD.encode(bundle)),
+            ..Cluster::default()
+        };
+        let config = cluster_config(&cluster, &Environment::default()).unwrap();
+        assert_eq!(config.root_cert.unwrap(), [[1, 2, 3]; 2]);
     }
 
     #[test]

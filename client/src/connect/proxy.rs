@@ -84,8 +84,11 @@ fn matches_host(entry: &str, host: &str, port: u16) -> bool {
         _ => (entry.as_str(), None),
     };
     let name = name.trim_matches(['[', ']']);
-    if name.is_empty() || wanted.is_some_and(|wanted| wanted.parse() != Ok(port)) {
+    if name.is_empty() || wanted.is_some_and(|wanted| !wanted.is_empty() && wanted.parse() != Ok(port)) {
         return false;
+    }
+    if let (Ok(listed), Ok(address)) = (name.parse::<IpAddr>(), host.parse::<IpAddr>()) {
+        return listed.to_canonical() == address.to_canonical();
     }
     let below = name.strip_prefix('*').unwrap_or(name);
     if let Some(domain) = below.strip_prefix('.') {
@@ -145,6 +148,8 @@ mod tests {
     #[case("10.1.2.3", true)]
     #[case("10.1.2.3:6443", true)]
     #[case("10.1.2.3:443", false)]
+    #[case("10.1.2.3:", true)]
+    #[case("::ffff:10.1.2.3", true)]
     #[case("10.1.2.4", false)]
     #[case("10.0.0.0/8", true)]
     #[case(" 192.168.0.0/16 , 10.1.0.0/16,", true)]
@@ -172,6 +177,7 @@ mod tests {
     #[case("fd00::1", true)]
     #[case("[fd00::1]:6443", true)]
     #[case("[fd00::1]:443", false)]
+    #[case("fd00:0:0:0:0:0:0:1", true)]
     #[case("fd00::/16", true)]
     fn an_ipv6_address_is_passed_by(#[case] bypass: &str, #[case] direct: bool) {
         assert_eq!(proxy("https://[fd00::1]:6443", bypass).is_none(), direct);
