@@ -51,6 +51,44 @@ async fn files_are_merged_by_time_and_a_stack_trace_stays_with_its_line() {
 }
 
 #[tokio::test]
+async fn an_unreadable_file_is_an_error_but_hides_no_other_file() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join("0.log"), "2026-01-01T13:58:00Z  INFO newest\n").unwrap();
+    // The kubelet has only begun to compress this file.
+    fs::write(directory.path().join("0.log.tmp"), b"\x1f\x8b\x08").unwrap();
+    let files = ["removed.log", "0.log.tmp", "0.log"];
+    let output = command().args(files).current_dir(&directory).output().await.unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    has(&String::from_utf8_lossy(&output.stdout), &["INFO newest"]);
+    has(&String::from_utf8_lossy(&output.stderr), &["cannot read removed.log", "cannot read 0.log.tmp"]);
+}
+
+#[tokio::test]
+async fn an_object_can_be_named_as_kubectl_prints_it() {
+    let line = r#"2026-01-01T13:58:00Z  INFO wrote slices namespace="default" service="web" slices="web-x""#;
+    for object in ["Service/web", "endpointslice.discovery.k8s.io/web-x"] {
+        has(&logs(&["--object", object], &[line]).await.0, &["wrote slices"]);
+    }
+}
+
+#[tokio::test]
+async fn resolving_a_selector_warns_about_credentials_without_tls() {
+    // The port is reserved, and refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let kubeconfig = json!({
+        "current-context": "a",
+        "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+        "clusters": [{"name": "a", "cluster": {"server": format!("http://{}", socket.local_addr().unwrap())}}],
+        "users": [{"name": "a", "user": {"token": "secret"}}],
+    });
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, kubeconfig.to_string()).unwrap();
+    let output = command().args(["-l", "app=web", "--kubeconfig"]).arg(file.path()).output().await.unwrap();
+    has(&String::from_utf8_lossy(&output.stderr), &["sending credentials over plain HTTP"]);
+}
+
+#[tokio::test]
 async fn a_line_of_a_stream_is_printed_while_the_next_is_incomplete() {
     let mut process = command().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let input = b"2026-01-01T13:58:00Z  INFO first\n2026-01-01T13:58:01Z stderr P 2026\n2026";

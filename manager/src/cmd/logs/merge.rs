@@ -24,35 +24,40 @@ pub(super) struct Merge<'a> {
     heads: BTreeMap<(Option<Timestamp>, usize), Entry>,
     /// The inputs that lack a head. Reading them is deferred, so that a stream's line is printed before the next arrives.
     to_read: Vec<usize>,
+    /// A failed input does not end the others, because a log rotation can remove a file or leave half an archive.
+    pub(super) errors: Vec<ReadError>,
 }
 
 impl<'a> Merge<'a> {
-    pub(super) fn open(files: &'a [PathBuf]) -> Result<Self, ReadError> {
+    pub(super) fn open(files: &'a [PathBuf]) -> Self {
         let mut inputs: Vec<Input<'a>> = Vec::new();
+        let mut errors = Vec::new();
         for file in files {
             // Two readers of standard input would each get pieces of its lines.
             if inputs.iter().all(|input| input.file != file) {
-                let text = open_text(file).map_err(|source| ReadError { file: file.clone(), source })?;
-                inputs.push(Input { file, reader: Reader::new(text) });
+                match open_text(file) {
+                    Ok(text) => inputs.push(Input { file, reader: Reader::new(text) }),
+                    Err(source) => errors.push(ReadError { file: file.clone(), source }),
+                }
             }
         }
-        Ok(Self { to_read: (0..inputs.len()).collect(), heads: BTreeMap::new(), inputs })
+        Self { to_read: (0..inputs.len()).collect(), heads: BTreeMap::new(), inputs, errors }
     }
 
     /// Returns the oldest remaining entry with its file. Calls `before_waiting` before a read that may block.
-    pub(super) fn next_entry(
-        &mut self,
-        mut before_waiting: impl FnMut(),
-    ) -> Result<Option<(&'a Path, Entry)>, ReadError> {
+    pub(super) fn next_entry(&mut self, mut before_waiting: impl FnMut()) -> Option<(&'a Path, Entry)> {
         for index in self.to_read.drain(..) {
             let input = &mut self.inputs[index];
-            let entry = input.reader.next_entry(&mut before_waiting);
-            if let Some(entry) = entry.map_err(|source| ReadError { file: input.file.to_owned(), source })? {
-                self.heads.insert((entry.as_ref().ok().map(|line| line.time), index), entry);
+            match input.reader.next_entry(&mut before_waiting) {
+                Ok(Some(entry)) => {
+                    self.heads.insert((entry.as_ref().ok().map(|line| line.time), index), entry);
+                }
+                Ok(None) => {}
+                Err(source) => self.errors.push(ReadError { file: input.file.to_owned(), source }),
             }
         }
-        let Some(((_, index), entry)) = self.heads.pop_first() else { return Ok(None) };
+        let ((_, index), entry) = self.heads.pop_first()?;
         self.to_read.push(index);
-        Ok(Some((self.inputs[index].file, entry)))
+        Some((self.inputs[index].file, entry))
     }
 }

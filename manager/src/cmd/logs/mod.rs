@@ -17,7 +17,7 @@ use tracing::Level;
 use self::{merge::Merge, summary::Summary};
 use super::CommandError;
 use crate::{
-    args::{LineLevel, LinesFormat, LogsArgs},
+    args::{LineLevel, LinesFormat, LogFormat, LoggingArgs, LogsArgs},
     cluster::{self, Watched},
     logs::{Form, ObjectName, ObjectNames, Selection, render, unreadable},
     objects::{
@@ -25,6 +25,7 @@ use crate::{
         live::{FetchError, Fetched, Want, fetch},
     },
     progress::Progress,
+    trace,
 };
 
 /// The namespaced kinds that may precede the name in `--object`, as in kubectl.
@@ -76,33 +77,38 @@ pub(super) async fn run(args: &LogsArgs, yaml: bool) -> Result<(), CommandError>
     let (selection, form) = (selection(args, namespace, objects, Timestamp::now()), form(args.output));
     // A JSON object is a YAML document.
     let prefix = if yaml { "--- " } else { "" };
-    match print(&args.files, &selection, form, prefix) {
-        Ok(summary) => {
-            for note in summary.notes(args, &selection) {
-                eprintln!("{}", printable(&note));
-            }
-            Ok(())
-        }
+    let mut merge = Merge::open(&args.files);
+    let summary = match print(&mut merge, &selection, form, prefix) {
+        Ok(summary) => summary,
         // A reader such as `head` has exited.
-        Err(CommandError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(error),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+        Err(error) => return Err(CommandError::Output(error)),
+    };
+    if let Some(last) = merge.errors.pop() {
+        for error in &merge.errors {
+            eprintln!("error: {}", printable(&error.to_string()));
+        }
+        return Err(last.into());
     }
+    for note in summary.notes(args, &selection) {
+        eprintln!("{}", printable(&note));
+    }
+    Ok(())
 }
 
 /// Prints the selected lines of all files. Unrecognized ones, such as a panic, are included unless a subject is selected.
 fn print<'a>(
-    files: &'a [PathBuf],
+    merge: &mut Merge<'a>,
     selection: &Selection,
     form: Form,
     prefix: &str,
-) -> Result<Summary<'a>, CommandError> {
-    let mut merge = Merge::open(files)?;
+) -> io::Result<Summary<'a>> {
     let mut out = BufWriter::new(io::stdout().lock());
     let (mut summary, progress) = (Summary::default(), Progress::new("lines read"));
     loop {
         let mut flushed = Ok(());
-        let next = merge.next_entry(|| flushed = out.flush())?;
-        flushed.map_err(CommandError::Output)?;
+        let next = merge.next_entry(|| flushed = out.flush());
+        flushed?;
         let Some((file, entry)) = next else { break };
         let text = match &entry {
             Ok(line) => selection.takes(line).then(|| render(line, form).into_bytes()),
@@ -111,12 +117,11 @@ fn print<'a>(
         summary.count(file, &entry, text.is_some());
         progress.set(summary.read);
         if let Some(text) = text {
-            out.write_all(prefix.as_bytes())
-                .and_then(|()| out.write_all(&text))
-                .map_err(CommandError::Output)?;
+            out.write_all(prefix.as_bytes())?;
+            out.write_all(&text)?;
         }
     }
-    out.flush().map_err(CommandError::Output)?;
+    out.flush()?;
     Ok(summary)
 }
 
@@ -124,7 +129,11 @@ fn print<'a>(
 fn named(args: &LogsArgs) -> Option<ObjectNames> {
     let object = args.object.clone()?;
     // `svc/web` may also be an object in the namespace `svc`, so both readings match.
-    let is_kind = object.namespace.as_deref().is_some_and(|prefix| KINDS.contains(&prefix));
+    let is_kind = object.namespace.as_deref().is_some_and(|prefix| {
+        // `kubectl get -o name` appends the API group.
+        let prefix = prefix.trim_end_matches(".discovery.k8s.io");
+        KINDS.iter().any(|kind| prefix.eq_ignore_ascii_case(kind))
+    });
     let namespace = Some(args.namespace.as_deref().unwrap_or("default").to_owned());
     let by_kind = is_kind.then(|| ObjectName { namespace, name: object.name.clone() });
     Some(by_kind.into_iter().chain([object]).collect())
@@ -132,6 +141,9 @@ fn named(args: &LogsArgs) -> Option<ObjectNames> {
 
 /// The namespace, and the Services and pods in it that match `--selector`.
 async fn selected(args: &LogsArgs) -> Result<(String, ObjectNames), CommandError> {
+    // The client logs its warnings about the kubeconfig. A program that embeds this command may already have a log.
+    let logging = LoggingArgs { verbosity: 0, vmodule: Vec::new(), log_format: LogFormat::Text };
+    let _ = trace::start(&logging, true, None);
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
     let namespace = args.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let selector = args.selector.as_deref().unwrap_or_default();
