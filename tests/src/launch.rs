@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -79,9 +79,17 @@ impl Server {
     }
 }
 
-/// A port that was free a moment ago.
+/// Reserves a port for a server that takes seconds to start.
+///
+/// The port is left in `TIME_WAIT`. For a minute, Linux then gives it to no other test that binds port 0, while the server can bind it
+/// with `SO_REUSEADDR`.
 pub(crate) fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let _client = TcpStream::connect(address)?;
+    // The side that closes first enters that state.
+    drop(listener.accept()?);
+    Ok(address.port())
 }
 
 impl Launcher {
