@@ -49,7 +49,7 @@ fi
 rollout_turns() {
     printf 'upstream, default limit: %q\n' "$KUBE_BIN/kube-controller-manager"
     ROUNDS=1 turns
-    printf 'ours, slices of 25: %q run --max-endpoints-per-slice=25\n' "$SCM_BINARY"
+    printf 'ours, slices of 10: %q run --max-endpoints-per-slice=10\n' "$SCM_BINARY"
 }
 # The server collects garbage only between phases. One cycle costs more than a restart, and falls into a phase by chance.
 (($#)) || turns all | GOGC=off GOMEMLIMIT=4GiB "$BENCH_EXAMPLES/tools" bench_upstream
