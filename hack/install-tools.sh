@@ -3,12 +3,14 @@
 #
 #   exports=$(hack/install-tools.sh [GROUP...]) && eval "$exports"
 #
-# Groups (default: all but guest and keepalived):
+# Groups (default: all but kind, guest and keepalived):
 #   kubernetes      Kubernetes, etcd and Helm from conda-forge             KUBE_BIN, KUBEBUILDER_ASSETS, KUBE_PROXY_BINARY
 #   old-kubernetes  Kubernetes 1.30, 1.32 and 1.33 from conda-forge        KUBE_BIN_1_30, KUBE_BIN_1_32, KUBE_BIN_1_33
 #   runtime         containerd, runc, CNI plugins and BusyBox from Debian  CONTAINER_RUNTIME_ROOT
 #   guest           QEMU, ipset, ipvsadm and a kernel from Debian          GUEST_TOOLS, GUEST_KERNEL
 #                   (GUEST_KERNEL_PACKAGE, default linux-image-cloud-amd64)
+#   firewalls       ufw, firewalld and D-Bus from Debian, only unpacked    FIREWALLS_ROOT
+#   kind            kind and kubectl from conda-forge; Podman from Debian
 #   network         ip, nft, conntrack, iptables, curl, jq, xxd from Debian
 #   browser         Chromium and ChromeDriver from Debian
 #   promtool        promtool from Debian
@@ -20,7 +22,7 @@
 #
 # To use your own binaries, set the variable in the last column or, if there is none, put the program on PATH.
 # Tools go into SCM_TOOLS_DIR (default: ~/.cache/service-controller-manager). The exceptions are network, browser, systemd,
-# keepalived and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
+# keepalived, Podman and ShellCheck, which apt-get installs system-wide if they are missing. conda-forge needs micromamba, mamba or conda.
 set -euo pipefail
 
 kubernetes=1.34.3
@@ -29,6 +31,7 @@ kubernetes_1_32=1.32.3
 kubernetes_1_33=1.33.4
 etcd=3.4.16
 helm=4.2.0
+kind=0.31.0
 ruff=0.14.0
 mypy=1.18.2
 machete=0.9.1
@@ -122,15 +125,24 @@ unpack_promtool() {
     [ -x "$1/bin/promtool" ] || unpack "$1" promtool
 }
 
-# Installing QEMU could replace the host's own, so this unpacks it with the dependencies that the host lacks.
-unpack_guest_tools() {
-    local packages
+# unpack_with_dependencies DIRECTORY PACKAGE...: also unpacks the dependencies that the host lacks.
+unpack_with_dependencies() {
+    local directory=$1 packages
+    shift
     apt_update
-    mapfile -t packages < <(
-        apt-get --simulate install --reinstall --no-install-recommends \
-            qemu-system-x86 qemu-system-common qemu-system-data seabios busybox-static kmod ipset ipvsadm | awk '$1 == "Inst" { print $2 }'
-    )
-    unpack "$1" "${packages[@]}"
+    mapfile -t packages < <(apt-get --simulate install --reinstall --no-install-recommends "$@" | awk '$1 == "Inst" { print $2 }')
+    unpack "$directory" "${packages[@]}"
+}
+
+# Installing QEMU could replace the host's own.
+unpack_guest_tools() {
+    unpack_with_dependencies "$1" qemu-system-x86 qemu-system-common qemu-system-data seabios busybox-static kmod ipset ipvsadm
+}
+
+# The tests mount DIRECTORY/usr over /usr in their own namespace. Up to Debian 12, packages also have files in /lib.
+unpack_firewalls() {
+    unpack_with_dependencies "$1" ufw firewalld dbus-daemon
+    [ ! -d "$1/lib" ] || cp -a "$1/lib" "$1/usr"
 }
 
 # unpack_kernel DIRECTORY METAPACKAGE
@@ -189,6 +201,16 @@ install_group() {
             print_export CONTAINER_RUNTIME_ROOT "${CONTAINER_RUNTIME_ROOT:-$cache/runtime}"
             ;;
         network) apt_install ip:iproute2 nft:nftables conntrack:conntrack iptables-restore:iptables curl:curl jq:jq openssl:openssl xxd:xxd ;;
+        firewalls)
+            [ -n "${FIREWALLS_ROOT:-}" ] || once "$cache/firewalls" unpack_firewalls "$cache/firewalls"
+            print_export FIREWALLS_ROOT "${FIREWALLS_ROOT:-$cache/firewalls}"
+            ;;
+        kind)
+            apt_install podman:podman /usr/lib/podman/netavark:netavark /usr/lib/podman/aardvark-dns:aardvark-dns
+            local prefix=$cache/kind-$kind-$kubernetes
+            once "$prefix" conda_create "$prefix" "kubernetes-kind=$kind" "kubernetes-client=$kubernetes"
+            path_prefix+=$prefix/bin:
+            ;;
         guest)
             local kernel=${GUEST_KERNEL_PACKAGE:-linux-image-cloud-amd64}
             [ -n "${GUEST_TOOLS:-}" ] || once "$cache/guest" unpack_guest_tools "$cache/guest"
@@ -224,7 +246,7 @@ install_group() {
     esac
 }
 
-[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network browser dhcpcd systemd promtool linters
+[ $# -gt 0 ] || set -- kubernetes old-kubernetes runtime network firewalls browser dhcpcd systemd promtool linters
 mkdir -p "$cache"
 exec 4>"$cache/.lock"
 flock 4
