@@ -4,7 +4,7 @@
 # Usage: hack/kind-up.sh [endpoints|ledger|webhook|proxy|load-balancer|shadow|all]... [-- VERIFY_FLAG...]
 #   endpoints      replaces upstream's endpoint controllers
 #   ledger         records and audits cluster IPs and node ports
-#   webhook        allocates from ServicePools
+#   webhook        allocates for all Services, from the ServicePool in manifests/kind-pool.yaml
 #   proxy          replaces kube-proxy; needs the kernel options in docs/nodeproxy.md
 #   load-balancer  assigns and announces the addresses of LoadBalancer Services
 #   shadow         runs read-only alongside the active controllers
@@ -30,6 +30,8 @@ while [ $# -gt 0 ]; do
 done
 components=${components:-$all}
 cd "$(dirname "$0")/.."
+# Standard output is only for the report of `verify`.
+exec 4>&1 >&2
 name=service-controllers
 program=service-controller-manager
 image=service-controller-manager:0.5.0
@@ -38,6 +40,7 @@ node_image=${KIND_NODE_IMAGE:-kindest/node:v1.34.0}
 kube() { kubectl --context "kind-$name" "$@"; }
 wants() { [[ " $components " == *" $1 "* ]]; }
 installed() { [ -n "$(kube -n kube-system get "$1" --ignore-not-found -o name)" ]; }
+has_webhook() { wants webhook || installed service/service-webhook; }
 die() { echo "error: $*" >&2; exit 1; }
 unsuitable() { die "cluster $name $1; run 'kind delete cluster --name $name' and try again"; }
 
@@ -77,6 +80,14 @@ cluster_config() {
     if wants proxy; then echo 'networking: {kubeProxyMode: none}'; fi
 }
 
+check_nodes_run() {
+    local stopped
+    stopped=$("$engine" ps --all --filter "label=io.x-k8s.kind.cluster=$name" --filter status=exited --filter status=created \
+        --format '{{.Names}}' | xargs)
+    [ -z "$stopped" ] ||
+        die "cluster $name has stopped nodes; run '$engine start $stopped' or 'kind delete cluster --name $name', and try again"
+}
+
 check_cluster() {
     local minor
     minor=$(kube get --raw /version | sed -n 's/.*"minor": *"\([0-9]*\).*/\1/p')
@@ -100,8 +111,10 @@ check_prerequisites() {
 
 # Also extracts the binary to $work.
 build_image() {
-    local container
-    DOCKER_BUILDKIT=1 "$engine" build -t "$image" --build-arg "PROFILE=${SCM_BUILD_PROFILE:-quick}" .
+    local container flags=(--build-arg "PROFILE=${SCM_BUILD_PROFILE:-quick}")
+    # A builder that runs in a container would leave the image in its cache.
+    if [ "$engine" = docker ]; then flags+=(--load); fi
+    DOCKER_BUILDKIT=1 "$engine" build -t "$image" "${flags[@]}" .
     container=$("$engine" create "$image")
     "$engine" cp "$container:/$program" "$work/$program"
     "$engine" rm "$container" >/dev/null
@@ -147,14 +160,14 @@ deploy() {
 verify() {
     local command=("$engine" exec)
     # Ctrl-C reaches the command only through a terminal.
-    if [ -t 0 ] && [ -t 1 ]; then command+=(-it); fi
+    if [ -t 0 ] && [ -t 4 ]; then command+=(-it); fi
     command+=("$name-control-plane" "$program" verify --kubeconfig /etc/kubernetes/admin.conf)
-    if wants webhook || installed service/service-webhook; then
+    if has_webhook; then
         [[ " ${*:-} " == *" --pools "* ]] || command+=(--pools)
     fi
     command+=(${1+"$@"})
     echo "Cluster $name is installed. Testing it with: ${command[*]}"
-    "${command[@]}"
+    "${command[@]}" >&4
 }
 
 engine=${KIND_EXPERIMENTAL_PROVIDER:-$(find_engine)}
@@ -170,6 +183,7 @@ else
 fi
 trap 'rm -rf "$work"' EXIT
 if kind get clusters | grep -x "$name" >/dev/null; then
+    check_nodes_run
     kind export kubeconfig --name "$name"
     check_cluster
     check_prerequisites
@@ -195,6 +209,8 @@ for component in $all shadow; do
         ledger | shadow) deploy "manifests/$component" "deployment/service-$component" ;;
     esac
 done
+# Without a pool, the webhook leaves every allocation to kube-apiserver.
+if has_webhook; then kube apply -f - <manifests/kind-pool.yaml; fi
 if has_endpoint_controllers; then
     kube wait --for=condition=Ready nodes --all --timeout 300s
     verify ${1+"$@"}

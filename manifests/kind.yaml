@@ -10,7 +10,9 @@ name: service-controllers
 nodes:
   - role: control-plane
   - role: worker
+    labels: {topology.kubernetes.io/zone: a}
   - role: worker
+    labels: {topology.kubernetes.io/zone: b}
 kubeadmConfigPatches:
   - |
     apiVersion: kubeadm.k8s.io/v1beta3

@@ -32,12 +32,14 @@ usage() { sed -n '2,/^# Needs/s/^# \?//p' "$0" >&2; exit 2; }
 exports=$("$here/../install-tools.sh" kubernetes runtime)
 eval "$exports"
 source "$here/common.sh"
+source "$here/cgroups.sh"
+source "$here/runtime.sh"
 source "$here/node.sh"
 source "$here/images.sh"
 source "$here/kubeadm.sh"
 
 up() {
-    local version node number
+    local version node number image
     [ ! -e "$state" ] || die "$state already exists; run '$0 down' first"
     [ -d /sys/fs/cgroup/memory ] || die "cgroup v1 is required; with cgroup v2, use hack/kind-up.sh"
     [[ ${NODES:-2} =~ ^[1-9]$ ]] || die "NODES must be between 1 and 9"
@@ -49,7 +51,8 @@ up() {
     ip -n "$CLUSTER_NAME-net" link add br0 address 02:00:00:00:00:fe up type bridge
     ip -n "$CLUSTER_NAME-net" address add 198.51.100.1/24 dev br0
     for node in $(nodes); do start_node "$node"; done
-    import_system_images "$version"
+    for image in pause busybox; do import_image "$image"; done
+    for image in kube-{apiserver,controller-manager,scheduler}; do import_image "$image" n1; done
     say "images are imported"
     start_kubernetes "$version"
 }

@@ -14,6 +14,7 @@ tools=$CONTAINER_RUNTIME_ROOT
 node_path=$tools/usr/bin:$tools/usr/sbin:/usr/sbin:/usr/bin:/sbin:/bin
 pause=registry.invalid/pause:local
 
+kubernetes_version() { "$KUBE_BIN/kubeadm" version -o short | grep -o '^v[0-9.]*'; }
 nodes() { ls "$state/nodes" 2>/dev/null || true; }
 address() { echo "198.51.100.1${1#n}"; }
 

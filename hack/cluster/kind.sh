@@ -46,6 +46,7 @@ reset() {
     done
     kubectl delete -k "$manifests/crds" --ignore-not-found
     kubectl delete -f "$manifests/load-balancer/crd.yaml" --ignore-not-found
+    kubectl label nodes --all topology.kubernetes.io/zone-
     set_controllers "${CONTROLLERS:-*,bootstrapsigner,tokencleaner,-endpointslice-controller,-endpoints-controller,-endpointslice-mirroring-controller}"
     echo 'FROM busybox:1.37' | docker build -t busybox:local -
     kind load docker-image busybox:local --name "$name"

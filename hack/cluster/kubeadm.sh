@@ -1,8 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # The variables come from common.sh.
 # Sets up the control plane and the kubelets' credentials with kubeadm.
 
-kubernetes_version() { "$KUBE_BIN/kubeadm" version -o short | grep -o '^v[0-9.]*'; }
-
 write_kubeadm_config() {
     cat >"$state/kubeadm.yaml" <<END
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -62,7 +60,7 @@ start_kubernetes() {
 # install_kube_proxy MODE
 install_kube_proxy() {
     [[ $1 =~ ^(iptables|nftables)$ ]] || die "unknown kube-proxy mode '$1': expected iptables or nftables"
-    import_kube_proxy_image "$(kubernetes_version)"
+    import_image kube-proxy
     # The hostPath /lib/modules would be created on the host if it is missing there.
     on n1 kubeadm init phase addon kube-proxy --config "$state/kubeadm.yaml" --print-manifest 2>>"$state/kubeadm.log" |
         sed "s| path: /lib/modules| path: /var/lib/modules|; s|mode: iptables|mode: $1|" | on n1 kubectl apply -f - >/dev/null

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154 # The variables come from common.sh.
-# A node's network link, power switch and configuration files.
+# A node's network link, power switch, images and configuration files.
 
 start_node() {
     local node=$1 ns=$CLUSTER_NAME-$1 other
@@ -19,30 +19,32 @@ start_node() {
     wait_for 60 on "$node" test -e /run/sysctl-panic -a -S /run/containerd/containerd.sock
 }
 
-# runc briefly freezes a container to signal or update it. If runc is killed meanwhile, the container cannot die until it is thawed.
-thaw_and_check_off() {
-    local group
-    while read -r group; do
-        find "$group" -name freezer.state -exec tee {} + <<<THAWED || true
-    done <"$state/nodes/$1/cgroups"
-    is_off "$1"
-}
-
 stop_node() {
-    local node=$1 dir=$state/nodes/$1 pid group
+    local node=$1 dir=$state/nodes/$1 pid
     # Remove the link first, so that no peer receives a FIN or RST.
     ip -n "$CLUSTER_NAME-net" link delete "$node" 2>/dev/null || true
-    if pid=$(init_pid "$node"); then
-        kill -KILL "$pid"
-        wait_for 60 thaw_and_check_off "$node"
-    fi
-    if [ -e "$dir/cgroups" ]; then
-        while read -r group; do
-            [ ! -d "$group" ] || wait_for 30 find "$group" -depth -type d -delete
-        done <"$dir/cgroups"
-    fi
+    if pid=$(init_pid "$node"); then kill -KILL "$pid"; fi
+    wait_for 90 remove_cgroups "$dir/cgroups"
+    wait_for 60 is_off "$node"
     rm -f "$dir/pid" "$dir/cgroups"
     ip netns delete "$CLUSTER_NAME-$node" 2>/dev/null || true
+}
+
+# load_archive FILE [NODE]: imports an image archive on NODE, or on all nodes.
+load_archive() {
+    local node pid imports=()
+    for node in ${2:-$(nodes)}; do
+        on "$node" ctr images import - <"$1" >/dev/null &
+        imports+=($!)
+    done
+    for pid in "${imports[@]}"; do wait "$pid"; done
+}
+
+# import_image NAME [NODE]: does the same for an image of images.sh.
+import_image() {
+    pack_image "$1" >"$state/image.tar"
+    load_archive "$state/image.tar" "${2:-}"
+    rm "$state/image.tar"
 }
 
 write_node_files() {
@@ -50,20 +52,8 @@ write_node_files() {
     mkdir -p "$dir"/{etc/{containerd,cni/net.d,kubernetes/{manifests,pki}},etc-work,var/{lib/{kubelet,home},log},usr/libexec}
     : >"$dir/etc/resolv.conf"
     printf '127.0.0.1 localhost\n%s %s\n' "$(address "$node")" "$node" >"$dir/etc/hosts"
-    cat >"$dir/etc/containerd/config.toml" <<END
-version = 2
-disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
-[plugins."io.containerd.grpc.v1.cri"]
-  sandbox_image = "$pause"
-  restrict_oom_score_adj = true # lowering it needs CAP_SYS_RESOURCE
-  disable_apparmor = true
-  [plugins."io.containerd.grpc.v1.cri".cni]
-    bin_dir = "$tools/usr/lib/cni"
-END
-    cat >"$dir/etc/cni/net.d/10-pods.conflist" <<END
-{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp",
-  "ipam": {"type": "host-local", "subnet": "10.244.${node#n}.0/24", "routes": [{"dst": "0.0.0.0/0"}]}}]}
-END
+    containerd_config "$pause" "$tools/usr/lib/cni" >"$dir/etc/containerd/config.toml"
+    cni_config "10.244.${node#n}.0/24" >"$dir/etc/cni/net.d/10-pods.conflist"
     cat >"$dir/etc/kubernetes/kubelet.yaml" <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration

@@ -287,6 +287,8 @@ struct KindCluster {
 #[serde(deny_unknown_fields)]
 struct KindNode {
     role: String,
+    #[serde(default)]
+    labels: Value,
 }
 
 #[derive(Debug, Deserialize)]
@@ -343,6 +345,8 @@ fn kind_switches_off_what_the_deployment_runs() {
     let cluster: KindCluster = serde_saphyr::from_str(KIND).unwrap();
     assert_eq!((cluster.kind.as_str(), cluster.api_version.as_str()), ("Cluster", "kind.x-k8s.io/v1alpha4"));
     assert!(cluster.nodes.iter().all(|node| ["control-plane", "worker"].contains(&node.role.as_str())));
+    let mut workers = cluster.nodes.iter().filter(|node| node.role == "worker");
+    assert!(workers.all(|node| node.labels["topology.kubernetes.io/zone"].is_string()));
     let patches: Vec<_> = cluster.kubeadm_config_patches.iter().map(|patch| of_kubeadm(patch)).collect();
     let versions: Vec<&str> = patches.iter().map(|(version, _)| version.as_str()).collect();
     assert_eq!(versions, ["kubeadm.k8s.io/v1beta3", "kubeadm.k8s.io/v1beta4"]);

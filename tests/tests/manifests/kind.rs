@@ -13,6 +13,7 @@ engine() {
     # Otherwise the writer of a Dockerfile could get SIGPIPE.
     case $* in *build*" -") cat >/dev/null ;; esac
     case $* in *" info") echo "Docker Root Dir: ${SNAP_ROOT-}/var/lib/docker" ;; esac
+    case $* in *" ps "*) echo "${STOPPED-}" ;; *" verify "*) printf %s "${REPORT-}" ;; esac
     case $* in *" cat "*) echo "${FLAGS--endpointslice-controller}" ;; *" -v") echo "${DOCKER-Docker} version 1" ;; esac
 }
 docker() { engine docker "$@"; }
@@ -58,7 +59,7 @@ fn the_guides_command_builds_first_keeps_kube_proxy_and_ends_with_verify() {
     let modes = guide.lines().find_map(|line| line.strip_prefix("hack/kind-up.sh ")).unwrap();
     let log = kind_up("", modes).unwrap();
     let (before, after) = log.split_once("kind create").unwrap();
-    assert!(before.contains("--build-arg PROFILE=quick") && !after.contains("docker build"), "{log}");
+    assert!(before.contains("--build-arg PROFILE=quick --load") && !after.contains("docker build"), "{log}");
     assert!(!log.contains("kubeProxyMode") && after.contains("control-plane:/usr/local/bin/"), "{log}");
     let last = log.lines().last().unwrap();
     assert!(
@@ -101,6 +102,24 @@ fn dockers_snap_gets_a_temporary_directory_under_home() {
     let log = kind_up(&format!("HOME='{path}' SNAP_ROOT=/var/snap/docker/common"), "all").unwrap();
     assert!(log.contains(&format!("docker cp {path}/kind-up.")), "{log}");
     assert_eq!(home.path().read_dir().unwrap().count(), 0);
+}
+
+#[rstest]
+#[case("", "webhook endpoints", true)]
+#[case("EXISTS=yes", "ledger", true)]
+#[case("", "endpoints ledger", false)]
+fn the_webhook_gets_a_pool_for_the_whole_cluster(
+    #[case] cluster: &str,
+    #[case] mode: &str,
+    #[case] has_pool: bool,
+) {
+    let log = kind_up(cluster, mode).unwrap();
+    assert_eq!(log.contains(&read("manifests/kind-pool.yaml")), has_pool, "{log}");
+}
+
+#[test]
+fn standard_output_has_only_the_report() {
+    assert_eq!(kind_up("REPORT='<testsuites/>'", "all -- -o junit 3>/dev/null").unwrap(), "<testsuites/>");
 }
 
 #[test]
@@ -162,6 +181,7 @@ fn a_second_run_selects_the_context_and_restarts_the_pods() {
 #[case("EXISTS=yes PROXY=yes", "proxy", "still runs kube-proxy")]
 #[case("EXISTS=yes MISSING=deployment/service-controller-manager", "webhook", "kind-up.sh endpoints' first")]
 #[case("EXISTS=yes MISSING=daemonset/service-node-proxy", "endpoints", "kind-up.sh proxy' first")]
+#[case("EXISTS=yes STOPPED=worker", "all", "run 'docker start worker' or 'kind delete cluster")]
 #[case("MINOR=29", "ledger", "1.30 or later")]
 #[case("", "everything", "[endpoints|ledger|webhook|proxy|load-balancer|shadow|all]")]
 fn an_unsuitable_cluster_or_mode_is_rejected(
