@@ -29,7 +29,7 @@ extended=(
     # These also run with Kubernetes 1.30 or 1.34.
     it_passes_with_working_components_or_none_and_fails_with_stopped_ones::case_2
     without_the_service_cidr_api_only_node_ports_are_managed::case_2
-    our_components_add_no_duplicate_leak_false_event_or_refusal::case_2_v1_33
+    our_components_differ_from_a_bare_server_only_by_counted_exemptions::case_2_v1_33
     everything_supported_runs_and_the_rest_is_named_once::case_2_v1_32
     everything_supported_runs_and_the_rest_is_named_once::case_3_v1_33
     # The simulation, the control experiment and smaller tests cover the same faults and load.
@@ -38,6 +38,8 @@ extended=(
     case_08_idle_announcers_with_a_thousand_services_write_nothing
     # This also runs without the idle time.
     no_reader_loses_a_ready_pod::case_2_then_idle
+    # CI runs three of these rows.
+    every_program_has_the_same_effect
     # This also runs with two IP families.
     every_hand_over_keeps_traffic_and_health_ports::case_1_single_stack
     # This also runs with two seeds.
@@ -185,7 +187,7 @@ for stage; do
         step guest guest::
         READER_SEEDS=50 step run --tests -- --ignored --skip=admission::control:: "${extended[@]}"
         step run --test=allocation -- --ignored simulation::
-        CONTROL_SEEDS=100 step run --test=allocation -- --ignored --test-threads=1 control::
+        CONTROL_SEEDS=100 step run --test=allocation -- --ignored --nocapture --test-threads=1 control::
         ANNOUNCER_SEEDS=100 step run --test=network -- --ignored announce::experiment::
         ;;
     esac
