@@ -69,6 +69,7 @@ impl Setup {
         server.arg("--service-account-key-file").arg(at("ca.crt"));
         server.arg("--service-account-signing-key-file").arg(at("ca.key"));
         server.args(["--service-account-issuer", "https://kubernetes.default.svc"]);
+        server.arg("--allow-privileged");
         // Nobody makes service accounts here. The other one asks whether a writer may block the deletion of an owner.
         server.args(["--disable-admission-plugins", "ServiceAccount"]);
         server.args(["--enable-admission-plugins", "OwnerReferencesPermissionEnforcement"]);

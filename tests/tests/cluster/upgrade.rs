@@ -142,9 +142,9 @@ fn gives_way_to_a_new_kube_proxy(cluster: &Cluster) {
     let (succeeded, output) = cluster.try_sh(&format!("{UPGRADE} --namespace kube-system --reset-values"));
     assert!(!succeeded && output.contains("start kube-proxy first"), "{output}");
 
-    // This runs kubeadm's phase, which replaces the step's first command.
+    // This runs kubeadm's phase, which the step asks for first.
     cluster.driver(&["kube-proxy", "iptables"]);
-    cluster.sh(commands("on-a-cluster.md", "2. Start kube-proxy").split_once('\n').unwrap().1);
+    cluster.follow("2. Start kube-proxy");
     cluster.sh(&upgrade("--set proxy.enabled=false"));
     cluster.until(&format!("kubectl -n kube-system get pods {PROXIES}"), "No resources");
     cluster.roll_web();

@@ -10,7 +10,6 @@ use crate::{chart::CHART, files::sh};
 
 /// `upgrade NAMESPACE FLAG...` installs or upgrades the proxy, and `pod NAMESPACE` prints its pod as JSON.
 const HELPERS: &str = r#"
-# This server allows no privileged containers.
 upgrade() {
     helm upgrade --install test "$CHART" --skip-crds --create-namespace --set proxy.enabled=true,proxy.initSysctls=false --namespace "$@"
 }

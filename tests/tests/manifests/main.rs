@@ -11,6 +11,7 @@ mod crds;
 mod files;
 mod image;
 mod kind;
+mod kubeadm;
 mod ledger;
 mod load_balancer;
 #[cfg(feature = "promql")]

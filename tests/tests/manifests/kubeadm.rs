@@ -1,0 +1,88 @@
+//! The guide's move from kube-proxy survives `kubeadm upgrade`, and its way back undoes that.
+
+use service_tests::{
+    api_server::{ApiServer, ranges},
+    guide, require,
+};
+
+use crate::chart_lookups::Shell;
+
+/// What `kubeadm init` of an earlier release stores. An upgrade also reads the Node and the API server's pod.
+const INSTALL: &str = r#"
+node=$(uname -n | tr A-Z a-z)
+kubectl create -f - <<END
+apiVersion: v1
+kind: Node
+metadata: {name: "$node", annotations: {kubeadm.alpha.kubernetes.io/cri-socket: "unix:///absent"}}
+---
+apiVersion: v1
+kind: Pod
+metadata:
+  name: kube-apiserver-$node
+  namespace: kube-system
+  labels: {component: kube-apiserver, tier: control-plane}
+  annotations: {kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: "192.0.2.1:6443"}
+spec: {nodeName: "$node", containers: [{name: kube-apiserver, image: absent}]}
+END
+for phase in 'upload-config all' 'addon kube-proxy'; do
+    kubeadm init phase $phase --kubeconfig "$KUBECONFIG" --config /dev/stdin <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {advertiseAddress: 192.0.2.1}
+nodeRegistration: {criSocket: "unix:///absent"}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: v1.34.0
+dns: {disabled: true}
+END
+done"#;
+
+fn upgrade(shell: &Shell, version: &str) {
+    for phase in ["upload-config kubeadm", "addon kube-proxy"] {
+        shell
+            .run(&format!("kubeadm upgrade apply phase {phase} --kubeconfig $KUBECONFIG {version}"))
+            .unwrap();
+    }
+}
+
+/// Runs a step of the guide, without the commands that wait for pods.
+fn follow(shell: &Shell, heading: &str) {
+    let page = guide::page("on-a-cluster.md");
+    let block = page.split_once(&format!("### {heading}\n")).unwrap().1.split("```").nth(1).unwrap();
+    let commands: Vec<&str> = block.lines().skip(1).filter(|line| !line.contains("--timeout")).collect();
+    shell.run(&commands.join("\n")).unwrap();
+}
+
+#[track_caller]
+fn assert_kube_proxy(shell: &Shell, version: &str, runs: bool) {
+    let row = shell.run("kubectl -n kube-system get daemonset kube-proxy -o wide").unwrap();
+    assert!(row.contains(&format!("/kube-proxy:{version} ")), "{row}");
+    assert_eq!(!row.contains("kube-proxy=enabled"), runs, "{row}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kubeadm, kubectl and KUBEBUILDER_ASSETS"]
+async fn kubeadm_leaves_kube_proxy_stopped_until_the_move_back() {
+    require::programs(&["kubeadm", "kubectl"]);
+    let server = ApiServer::real(require::variable("KUBEBUILDER_ASSETS").into(), &ranges()).await.unwrap();
+    let shell = Shell::new(&server);
+    shell.run(INSTALL).unwrap();
+    let configuration =
+        || shell.run("kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data}").unwrap();
+    let original = configuration();
+    follow(&shell, "2. Stop kube-proxy");
+    follow(&shell, "2. Start kube-proxy");
+    assert_eq!(configuration(), original);
+
+    // An upgrade stores the setting in another format.
+    follow(&shell, "2. Stop kube-proxy");
+    upgrade(&shell, "v1.34.1");
+    assert_kube_proxy(&shell, "v1.34.0", false);
+    follow(&shell, "2. Start kube-proxy");
+    assert_kube_proxy(&shell, "v1.34.1", true);
+    assert_eq!(configuration(), original.replace("v1.34.0", "v1.34.1"));
+    upgrade(&shell, "v1.34.2");
+    assert_kube_proxy(&shell, "v1.34.2", true);
+    server.stop().await.unwrap();
+}
