@@ -205,7 +205,8 @@ async fn server_side(lab: &Lab) {
 }
 
 async fn dry_run_and_validation(lab: &Lab) {
-    let service = HELLO.replace("name: hello\n", "name: dry\n").replace("30080", "30090");
+    // The port is in the lower band, so no earlier Service got it automatically.
+    let service = HELLO.replace("name: hello\n", "name: dry\n").replace("30080", "30063");
     assert_eq!(
         lab.ok_with("apply --dry-run=server -f -", &service).await,
         "service/dry created (server dry run)\n"
