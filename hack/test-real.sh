@@ -48,6 +48,8 @@ extended=(
     restarting_hosts_keep_their_addresses::case_2_one_node
     restarting_hosts_keep_their_addresses::case_3_nodes_without_an_address
     addresses_move_with_their_connections_at_each_step_of_an_upgrade_and_a_rollback
+    # This also runs on kube-apiserver.
+    an_address_is_checked_only_before_its_first_announcement::case_1_lab
     # This tests the guide's advice on a kernel setting.
     an_interface_without_an_address_works_with_the_settings_of_the_guide
     # This tests our expectations, not our proxy.

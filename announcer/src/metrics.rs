@@ -78,11 +78,9 @@ impl AnnouncerMetrics {
             let (state, interfaces) = match standing {
                 None => continue,
                 Some(Standing::Held { interfaces, .. }) => ("announced", &interfaces[..]),
-                Some(Standing::HeldBy(_)) => ("standby", &[][..]),
+                Some(Standing::HeldBy(..)) => ("standby", &[][..]),
                 Some(Standing::Conflict(_)) => ("conflict", &[][..]),
-                Some(Standing::Electing | Standing::Vacant { .. } | Standing::Abandoned) => {
-                    ("unannounced", &[][..])
-                }
+                Some(_) => ("unannounced", &[][..]),
             };
             self.count(state, change);
             for interface in interfaces {

@@ -41,8 +41,8 @@ pub use plan::{Assignment, Problem, Reason};
 pub use pool::{Advertisement, Labels, Pool, PoolKind};
 pub use range::AddressRange;
 pub use request::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress, is_load_balancer,
-    is_served, recorded_pools, virtual_addresses,
+    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, POOL_RECORDS, condition, has_request, ingress,
+    is_load_balancer, is_served, recorded_pools, virtual_addresses,
 };
 pub use usage::{Fault, Usage};
 
@@ -56,17 +56,29 @@ pub struct Exclusion {
     range: AddressRange,
     reason: &'static str,
     owner: String,
+    /// The end of a remedy, if there is another way to use these addresses.
+    alternative: &'static str,
 }
 
 impl Exclusion {
     /// An address of a node.
     pub fn node(name: &str, address: IpAddr) -> Self {
-        Self { range: IpNet::from(address).into(), reason: "OverlapsNode", owner: format!("Node {name}") }
+        Self {
+            range: IpNet::from(address).into(),
+            reason: "OverlapsNode",
+            owner: format!("Node {name}"),
+            alternative: ", or list the node's address in the Service's spec.externalIPs",
+        }
     }
 
     /// A range of cluster IPs.
     pub fn service_cidr(name: &str, cidr: IpNet) -> Self {
-        Self { range: cidr.into(), reason: "OverlapsServiceCIDR", owner: format!("ServiceCIDR {name}") }
+        Self {
+            range: cidr.into(),
+            reason: "OverlapsServiceCIDR",
+            owner: format!("ServiceCIDR {name}"),
+            alternative: "",
+        }
     }
 }
 

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Service;
 
 use super::pool::{Labels, Pool, PoolKind};
-use super::range::is_subnet_edge;
+use super::range::{AddressRange, is_subnet_edge};
 use super::request::{Request, Sharing, listed_families, recorded_pools};
-use super::{LoadBalancers, key_of};
+use super::{Exclusion, LoadBalancers, key_of};
 use crate::pools::{Kind, PoolId, Seconds, Value};
 use crate::prefix::Family;
 use crate::service_key::ServiceKey;
@@ -65,6 +65,14 @@ pub struct Problem {
 
 fn problem<T>(reason: Reason, message: String) -> Result<T, Problem> {
     Err(Problem { reason, message })
+}
+
+/// Appends the first invalid entry or selector of these pools to a message, because it may be the real cause.
+fn with_fault<'a>(message: String, mut pools: impl Iterator<Item = &'a Pool>) -> String {
+    match pools.find_map(|pool| Some((pool, pool.faults.first()?))) {
+        Some((pool, fault)) => format!("{message}. Correct {pool}: {fault}"),
+        None => message,
+    }
 }
 
 /// The addresses that a Service should have.
@@ -169,7 +177,11 @@ impl Planner<'_> {
     /// Checks the rules for an address that the Service has or wants.
     fn check(&self, address: IpAddr) -> Result<(), Problem> {
         if let Some(excluded) = self.all.exclusions.iter().find(|one| one.range.contains(address)) {
-            return problem(Reason::AddressExcluded, format!("{address} belongs to {}", excluded.owner));
+            let message = format!(
+                "{address} belongs to {}; request another address{}",
+                excluded.owner, excluded.alternative
+            );
+            return problem(Reason::AddressExcluded, message);
         }
         for other in self.all.holders(address).filter(|holder| **holder != self.key) {
             let sharing = self.all.claims.get(other).map(|claim| &claim.sharing);
@@ -191,7 +203,8 @@ impl Planner<'_> {
             }
         }
         let Some(pool) = self.all.pool_of(address) else {
-            return problem(Reason::OutsideOfPools, format!("{address} is in no pool; add it to one"));
+            let message = format!("{address} is in no pool; add it to one");
+            return problem(Reason::OutsideOfPools, with_fault(message, self.all.pools()));
         };
         match self.all.values.reserved_for(Value::Address(address)) {
             Some(owner) if *owner == self.key => Ok(()),
@@ -203,7 +216,10 @@ impl Planner<'_> {
             _ if self.is_selected_by(pool) => Ok(()),
             _ => problem(
                 Reason::NotSelected,
-                format!("{address} is in {pool}, which does not select this Service"),
+                with_fault(
+                    format!("{address} is in {pool}, which does not select this Service"),
+                    [pool].into_iter(),
+                ),
             ),
         }
     }
@@ -281,8 +297,23 @@ impl Planner<'_> {
             if withheld.count() == 0 { pool.to_string() } else { format!("{pool} ({withheld})") }
         };
         let names = pools.iter().take(5).map(describe).collect::<Vec<_>>().join(" or ");
-        let message = format!("no {} address is free in {names}; add addresses to it", family.as_str());
-        Problem { reason: Reason::PoolFull, message }
+        let pools = pools.iter().map(|(_, pool)| *pool);
+        let ranges =
+            pools.clone().flat_map(|pool| &pool.ranges).filter(|range| Family::of(range.first) == family);
+        let overlaps = |other: AddressRange| ranges.clone().any(|range| range.overlaps(other));
+        let excluded = self.all.exclusions.iter().find(|excluded| overlaps(excluded.range));
+        let overlapping = self.all.pools().find(|other| {
+            pools.clone().all(|pool| pool != *other) && other.ranges.iter().copied().any(overlaps)
+        });
+        let remedy = match (excluded, overlapping) {
+            (Some(Exclusion { range, owner, alternative, .. }), _) => format!(
+                "{range} belongs to {owner} and is never assigned, so add other addresses{alternative}"
+            ),
+            (None, Some(other)) => format!("add addresses to it, or remove its overlap with {other}"),
+            (None, None) => "add addresses to it".to_owned(),
+        };
+        let message = format!("no {} address is free in {names}; {remedy}", family.as_str());
+        Problem { reason: Reason::PoolFull, message: with_fault(message, pools) }
     }
 
     /// Whether another Service requests the address, or it may be a subnet's own. MetalLB's pools have a switch for those.
@@ -295,8 +326,13 @@ impl Planner<'_> {
     fn usable_pools(&self, family: Family) -> Result<Vec<(PoolId, &Pool)>, Problem> {
         let mut pools: Vec<_> = self.all.pools.iter().map(|(id, pool)| (*id, pool)).collect();
         let mut narrow = |keeps: &dyn Fn(&Pool) -> bool, message: String| {
+            if !pools.iter().any(|(_, pool)| keeps(pool)) {
+                let wanted =
+                    self.all.pools().filter(|pool| self.request.pool.is_none_or(|name| name == pool.name));
+                return problem(Reason::NoPool, with_fault(message, wanted));
+            }
             pools.retain(|(_, pool)| keeps(pool));
-            if pools.is_empty() { problem(Reason::NoPool, message) } else { Ok(()) }
+            Ok(())
         };
         let selects = |pool: &Pool| self.is_selected_by(pool);
         let has_family = |pool: &Pool| pool.ranges.iter().any(|range| Family::of(range.first) == family);

@@ -15,6 +15,8 @@ use crate::spec::held_addresses;
 pub const ASSIGNED_CONDITION: &str = "service-control-plane.io/AddressAssigned";
 /// The Service condition that says which node announces the addresses, or why none does.
 pub const ANNOUNCED_CONDITION: &str = "service-control-plane.io/Announced";
+/// The annotation in which the announcers list the addresses that they have announced, and therefore do not check again.
+pub const ANNOUNCED_RECORD: &str = "service-control-plane.io/announced-ips";
 /// The annotations that record the pools from which the addresses were assigned: ours, then MetalLB's.
 pub const POOL_RECORDS: [&str; 3] = [
     "service-control-plane.io/ip-allocated-from-pool",

@@ -115,6 +115,30 @@ fn edges_and_requested_addresses_go_last_and_excluded_ones_never() {
     );
 }
 
+#[rstest]
+#[case("10.0.0.1/32", None, &["10.0.0.1 belongs to Node one", "spec.externalIPs"])]
+#[case("10.0.0.1/32", Some("10.0.0.1"), &["belongs to Node one", "spec.externalIPs"])]
+#[case("10.96.0.8/30", None, &["belongs to ServiceCIDR kubernetes", "add other addresses"])]
+#[case("10.0.2.8/30", None, &["remove its overlap with LoadBalancerPool first"])]
+#[case("10.0.0.240/24", None, &["Correct LoadBalancerPool lan", "write 10.0.0.0/24"])]
+#[case("10.0.0.9-12", Some("10.0.0.9"), &["Correct LoadBalancerPool lan", "not a CIDR"])]
+fn a_pool_that_cannot_work_is_explained(
+    #[case] entry: &str,
+    #[case] requested: Option<&str>,
+    #[case] expected: &[&str],
+) {
+    let mut all = LoadBalancers::default();
+    let exclusions = vec![
+        Exclusion::node("one", "10.0.0.1".parse().unwrap()),
+        Exclusion::service_cidr("kubernetes", "10.96.0.0/16".parse().unwrap()),
+    ];
+    let first = json!({"addresses": ["10.0.2.0/24"], "autoAssign": false});
+    all.set_pools(own(&json!({"first": first, "lan": {"addresses": [entry]}})), exclusions, 0);
+    let service = service("web", &json!({"loadBalancerIP": requested}));
+    let message = all.plan(&service, &[], &Labels::new(), 0).problem.unwrap().message;
+    assert!(expected.iter().all(|part| message.contains(part)), "{message}");
+}
+
 #[test]
 fn only_the_service_itself_changes_its_address() {
     let pools = |first| own(&json!({"a": {"addresses": [first]}, "b": {"addresses": ["10.0.1.1"]}}));

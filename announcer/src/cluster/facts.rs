@@ -6,12 +6,14 @@ use k8s_openapi::api::core::v1::{Node, NodeAddress, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use service_allocators::load_balancer::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, condition, is_served, recorded_pools, virtual_addresses,
+    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, condition, is_served, recorded_pools,
+    virtual_addresses,
 };
 use service_api::service::spec_of;
 use service_client::watch::cache::ObjectName;
 
 use crate::plan::candidates::{Endpoint, NodeFacts};
+use crate::plan::condition::NO_ANNOUNCER;
 use crate::plan::model::NodeId;
 
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -40,6 +42,7 @@ pub(super) struct ServiceFacts {
     /// Whether load-balancer-controller vouches for the addresses, even if no pool contains them any more.
     pub(super) is_assigned: bool,
     pub(super) announced: Option<Condition>,
+    pub(super) announced_addresses: Vec<IpAddr>,
 }
 
 /// The endpoints of a slice, by node.
@@ -53,16 +56,14 @@ pub(super) struct SliceFacts {
 impl Scope {
     pub(super) fn service(&self, service: Service) -> Option<ServiceFacts> {
         is_served(&service, self.class.as_deref()).then(|| ServiceFacts {
-            addresses: virtual_addresses(&service)
-                .into_iter()
-                .filter(|address| is_unicast(*address))
-                .collect(),
+            addresses: virtual_addresses(&service).into_iter().filter(|one| is_unicast(*one)).collect(),
             is_local: spec_of(&service).external_traffic_policy.as_deref() == Some("Local"),
             health_check_port: spec_of(&service).health_check_node_port.and_then(|port| port.try_into().ok()),
             pools: recorded_pools(&service).map(str::to_owned).collect(),
             is_assigned: condition(&service, ASSIGNED_CONDITION)
                 .is_some_and(|assigned| assigned.status == "True"),
             announced: condition(&service, ANNOUNCED_CONDITION).cloned(),
+            announced_addresses: announced_addresses(&service),
             uid: service.metadata.uid,
             resource_version: service.metadata.resource_version,
             labels: service.metadata.labels.unwrap_or_default(),
@@ -85,6 +86,17 @@ impl Scope {
             is_ready: is_true("Ready") != Some(false),
             labels,
         }
+    }
+}
+
+/// The addresses that an announcer has held. Without the condition, the annotation may come from a copied manifest.
+fn announced_addresses(service: &Service) -> Vec<IpAddr> {
+    let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
+    match service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOUNCED_RECORD)) {
+        Some(record) => record.split(',').filter_map(|address| address.parse().ok()).collect(),
+        // Releases before 0.5 write no annotation.
+        None if stored.status == "True" || stored.reason == NO_ANNOUNCER => virtual_addresses(service),
+        None => Vec::new(),
     }
 }
 

@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::facts::{self, Scope, ServiceFacts, SliceFacts};
 use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::{Eligible, Endpoint, NodeFacts, Obstacle, User, eligible};
-use crate::plan::condition::{AddressState, NO_ADVERTISEMENT, NO_ANNOUNCER, Verdict, Writer, verdict};
+use crate::plan::condition::{AddressState, NO_ADVERTISEMENT, Verdict, Writer, verdict};
 use crate::plan::model::{Membership, NodeId, Standing};
 use crate::wire::frame::PORT;
 
@@ -36,12 +36,6 @@ struct Tracked {
     /// The advertisements of the last pool that contained it. They still apply when that pool shrinks or is deleted.
     advertisements: Option<Vec<Advertisement>>,
     was_announced: bool,
-}
-
-impl Tracked {
-    fn has_no_endpoints(&self) -> bool {
-        self.eligible == Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false })
-    }
 }
 
 /// The last condition that this process wrote for a Service.
@@ -87,8 +81,6 @@ pub(super) struct State {
     pub(super) sent: BTreeMap<ObjectName, Sent>,
     /// The previous holders to which this node forwards, with their names.
     forwarding: BTreeMap<(IpAddr, NodeId), String>,
-    /// The Nodes as the election knows them.
-    node_ids: Option<BTreeSet<NodeId>>,
     have_nodes_changed: bool,
     outdated: BTreeSet<IpAddr>,
     are_all_outdated: bool,
@@ -117,7 +109,6 @@ impl State {
             written: BTreeMap::new(),
             sent: BTreeMap::new(),
             forwarding: BTreeMap::new(),
-            node_ids: None,
             have_nodes_changed: true,
             outdated: BTreeSet::new(),
             are_all_outdated: false,
@@ -209,13 +200,10 @@ impl State {
         }
     }
 
-    /// The Nodes, if one was added or deleted since the last call.
+    /// The Nodes, if one has changed since the last call.
     pub(super) fn take_nodes(&mut self) -> Option<BTreeSet<NodeId>> {
-        if !std::mem::take(&mut self.have_nodes_changed) {
-            return None;
-        }
-        let ids = self.nodes.values().map(|node| node.id).collect();
-        (self.node_ids.as_ref() != Some(&ids)).then(|| self.node_ids.insert(ids).clone())
+        std::mem::take(&mut self.have_nodes_changed)
+            .then(|| self.nodes.values().map(|node| node.id).collect())
     }
 
     /// The addresses whose candidates have changed since the last call.
@@ -243,13 +231,11 @@ impl State {
                 {
                     new.standing = Standing::Electing;
                 }
-                self.record(
-                    address,
-                    old.as_ref().map(|old| &old.standing),
-                    new.as_ref().map(|new| &new.standing),
-                );
+                let [before, after] = [&old, &new].map(|tracked| tracked.as_ref().map(|one| &one.standing));
+                self.record(address, before, after);
+                let no_endpoints = Err(Obstacle::NoLocalEndpoint { is_on_ineligible_node: false });
                 let count = |tracked: &Option<Tracked>| {
-                    i64::from(tracked.as_ref().is_some_and(Tracked::has_no_endpoints))
+                    i64::from(tracked.as_ref().is_some_and(|tracked| tracked.eligible == no_endpoints))
                 };
                 self.metrics.without_endpoints.inc_by(count(&new) - count(&old));
             }
@@ -281,13 +267,8 @@ impl State {
             .or_else(|| old?.advertisements.clone())
             .or_else(of_recorded_pool)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
-        let was_announced = old.map_or_else(
-            || {
-                let mut conditions = services.iter().filter_map(|(_, service)| service.announced.as_ref());
-                conditions.any(|stored| stored.status == "True" || stored.reason == NO_ANNOUNCER)
-            },
-            |old| old.was_announced,
-        );
+        let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
+        let was_announced = old.map_or(is_listed, |old| old.was_announced);
         let eligible = self.eligible(address, &services, advertisements.as_deref());
         Some(Tracked {
             eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
@@ -340,9 +321,8 @@ impl State {
         for (node, endpoint) in
             slices.filter(|slice| slice.is_ipv4 == address.is_ipv4()).flat_map(|slice| &slice.endpoints)
         {
-            best.entry(*node)
-                .and_modify(|best: &mut Endpoint| *best = *endpoint.max(best))
-                .or_insert(*endpoint);
+            let known = best.entry(*node).or_insert(*endpoint);
+            *known = Endpoint::max(*known, *endpoint);
         }
         best
     }
@@ -435,22 +415,20 @@ impl State {
     /// Call [`Self::refresh`] first.
     pub(super) fn wanted(&self, name: &ObjectName, service: &ServiceFacts) -> Wanted {
         let states = service.addresses.iter().filter_map(|&address| {
-            let Tracked { eligible, standing, .. } = self.tracked.get(&address)?;
+            let Tracked { eligible, standing, advertisements, .. } = self.tracked.get(&address)?;
             let holder = match standing {
                 Standing::Held { .. } => Some(NodeId::of(&self.scope.node_name)),
-                Standing::HeldBy(node) => Some(*node),
+                Standing::HeldBy(node, _) => Some(*node),
                 _ => None,
             };
             // A holder that is no candidate is about to be replaced.
-            let is_held_for_others = service.is_local
-                && holder.is_some_and(|holder| {
-                    eligible.iter().flat_map(|eligible| &eligible.candidates).any(|one| one.node == holder)
-                        && !self
-                            .endpoints(name, address)
-                            .get(&holder)
-                            .is_some_and(|endpoint| endpoint.serves())
-                });
-            Some(AddressState { address, obstacle: eligible.as_ref().err(), standing, is_held_for_others })
+            let mut candidates = eligible.iter().flat_map(|eligible| &eligible.candidates);
+            let holder =
+                holder.filter(|holder| service.is_local && candidates.any(|one| one.node == *holder));
+            let serves = |node| self.endpoints(name, address).get(&node).is_some_and(|best| best.serves());
+            let is_held_for_others = holder.is_some_and(|holder| !serves(holder));
+            let (obstacle, advertisements) = (eligible.as_ref().err(), advertisements.as_deref());
+            Some(AddressState { address, obstacle, standing, advertisements, is_held_for_others })
         });
         let states: Vec<_> = states.collect();
         if states.is_empty() && self.membership.is_reporter {
@@ -465,6 +443,17 @@ impl State {
             name_of: &|id| self.nodes.iter().find(|(_, node)| node.id == id).map(|(name, _)| &*name.name),
         };
         verdict(&states, &writer).map_or(Wanted::Unchanged, Wanted::Present)
+    }
+
+    /// The value of the annotation that lists the addresses of a Service that need no further check.
+    pub(super) fn announced_record(&self, service: &ServiceFacts) -> Option<String> {
+        let is_announced = |address: &&IpAddr| match self.tracked.get(address).map(|one| &one.standing) {
+            Some(Standing::Held { .. } | Standing::HeldBy(..) | Standing::Abandoned) => true,
+            Some(Standing::Conflict(_)) | None => false,
+            Some(_) => service.announced_addresses.contains(address),
+        };
+        let listed: Vec<_> = service.addresses.iter().filter(is_announced).map(IpAddr::to_string).collect();
+        (!listed.is_empty()).then(|| listed.join(","))
     }
 
     pub(super) fn enqueue_all(&self, event: Event) {

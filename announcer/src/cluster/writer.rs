@@ -1,4 +1,4 @@
-//! Writes the `Announced` condition, and an Event for each change of it.
+//! Writes the `Announced` condition with the list of announced addresses, and an Event for each change of it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use service_allocators::load_balancer::ANNOUNCED_CONDITION;
+use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ANNOUNCED_RECORD};
 use service_client::api::Resource;
 use service_client::watch::cache::ObjectName;
 use service_controllers_runtime::reconcile::{Attempt, Outcome, Patcher, Reconciler};
@@ -40,12 +40,11 @@ impl Reconciler<ObjectName> for ConditionWriter {
 
     async fn reconcile(&self, attempt: &Attempt<ObjectName>) -> Outcome {
         let name = attempt.key();
-        let Some((service, condition, verdict)) = self.decide(name) else { return Ok(None) };
+        let Some((service, patch, verdict)) = self.decide(name) else { return Ok(None) };
         attempt.decided(|| {
             verdict.as_ref().map_or("remove the condition", |verdict| &verdict.message).to_owned()
         });
         // The patch names the resource version, so it cannot reach a Service that is no longer a LoadBalancer.
-        let patch = json!({"status": {"conditions": [condition]}});
         let target = (Resource::Services, &service);
         if !self.patcher.strategic_merge(attempt, target, Some("status"), patch).await? {
             return Ok(None);
@@ -73,7 +72,7 @@ fn recent_writes(state: &State, name: &ObjectName, verdict: &Verdict) -> u8 {
 }
 
 impl ConditionWriter {
-    /// The Service to patch, the entry of the patch's list of conditions, and what that says.
+    /// The Service to patch, the patch, and what its condition says.
     fn decide(&self, name: &ObjectName) -> Option<(Service, Value, Option<Verdict>)> {
         let state = &mut *self.state.lock();
         state.refresh();
@@ -126,6 +125,8 @@ impl ConditionWriter {
             resource_version: service.resource_version.clone(),
             ..ObjectMeta::default()
         };
-        Some((Service { metadata, ..Service::default() }, condition, verdict))
+        let annotations = json!({ANNOUNCED_RECORD: state.announced_record(service)});
+        let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": [condition]}});
+        Some((Service { metadata, ..Service::default() }, patch, verdict))
     }
 }

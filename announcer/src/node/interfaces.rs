@@ -69,20 +69,23 @@ fn is_default(route: &RouteMessage) -> bool {
     is_main(route) && route.header.destination_prefix_length == 0
 }
 
-/// The destination and interface of a route that the kernel has added for an interface's subnet, or that replaces one.
+fn ip_of(address: &RouteAddress) -> Option<IpAddr> {
+    match *address {
+        RouteAddress::Inet(address) => Some(address.into()),
+        RouteAddress::Inet6(address) => Some(address.into()),
+        _ => None,
+    }
+}
+
+/// The destination and interface of a route to a subnet that needs no gateway.
 fn subnet_route(route: &RouteMessage) -> Option<(IpNet, LinkId)> {
     let mut destination = None;
     let mut link = None;
     for attribute in &route.attributes {
         match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(address)) => {
-                destination = Some(IpAddr::from(*address));
-            }
-            RouteAttribute::Destination(RouteAddress::Inet6(address)) => {
-                destination = Some(IpAddr::from(*address));
-            }
+            RouteAttribute::Destination(address) => destination = ip_of(address),
             RouteAttribute::Oif(index) => link = Some(*index),
-            RouteAttribute::Gateway(_) => return None,
+            RouteAttribute::Gateway(_) | RouteAttribute::Via(_) => return None,
             _ => {}
         }
     }
@@ -127,8 +130,7 @@ async fn routes(handle: &Handle) -> Result<Routes, rtnetlink::Error> {
         };
         let gateway = |attributes: &[RouteAttribute]| {
             let found = attributes.iter().find_map(|attribute| match attribute {
-                RouteAttribute::Gateway(RouteAddress::Inet(address)) => Some(IpAddr::from(*address)),
-                RouteAttribute::Gateway(RouteAddress::Inet6(address)) => Some(IpAddr::from(*address)),
+                RouteAttribute::Gateway(address) => ip_of(address),
                 _ => None,
             });
             found.unwrap_or(unspecified)
@@ -165,18 +167,14 @@ fn read(routes: &Routes) -> io::Result<Vec<(Interface, LinkAddr)>> {
             return None;
         }
         let index = link.ifindex().try_into().ok()?;
+        let routed = routes.subnets.iter().filter(|(_, link)| **link == index);
         let interface = Interface {
             index,
             name: entry.interface_name.clone(),
             mac: Mac(link.addr()?),
             has_carrier: entry.flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING),
             subnets: subnets.remove(&*entry.interface_name).unwrap_or_default(),
-            routed: routes
-                .subnets
-                .iter()
-                .filter(|(_, link)| **link == index)
-                .map(|(subnet, _)| *subnet)
-                .collect(),
+            routed: routed.map(|(subnet, _)| *subnet).collect(),
             gateways: routes.default.iter().filter(|(link, _)| *link == index).map(|(_, hop)| *hop).collect(),
         };
         Some((interface, link))

@@ -22,7 +22,7 @@ use crate::metrics::AnnouncerMetrics;
 use crate::plan::candidates::Eligible;
 use crate::plan::election::{Election, Notice, Output, Setup};
 use crate::plan::interfaces::{Allowed, Interface, remember_failed};
-use crate::plan::model::{ClusterId, Families, Heartbeat, Lack, LinkId, Mac, NodeId, ProcessId, Standing};
+use crate::plan::model::{ClusterId, Families, Heartbeat, LinkId, Mac, NodeId, ProcessId, Standing};
 use crate::plan::rank::Attachment;
 use crate::plan::timers::{Millis, Timers};
 use crate::wire::frame::{Question, Statement, Station, solicited_node};
@@ -153,10 +153,18 @@ impl Responder {
                     }
                     self.election.hear_heartbeat(index, from, heartbeat, now);
                 }
-                if let Some(Statement { address, mac, holder }) = received.statement {
+                if let Some(Statement { address, mac, holder, proxied_to }) = received.statement {
                     // A switch that suppresses ARP may answer in the name of this node.
-                    if (is_remote && mac != link.station.mac) || holder.is_some() {
+                    let is_foreign = is_remote && mac != link.station.mac;
+                    // MetalLB's NDP replies look like those of a proxy, so a node's reply always counts.
+                    let needs_proof = self.addresses.contains_key(&address)
+                        && (address.is_ipv4() || !self.election.is_peer(mac));
+                    if holder.is_some() || (is_foreign && !(needs_proof && proxied_to.is_some())) {
                         self.election.hear_answer(index, address, mac, holder, now);
+                    } else if is_foreign && proxied_to == Some(self.source_for(index, address).into()) {
+                        // A host that answers has finished its own check, so an ARP probe cannot harm it.
+                        let anonymous = Station { ipv4: Ipv4Addr::UNSPECIFIED, ..link.station };
+                        link.send(&anonymous.probe(address, Some(mac)));
                     }
                     let is_gateway = self.interface(index).is_some_and(|one| one.gateways.contains(&address));
                     if is_gateway && received.question.is_none() {
@@ -189,14 +197,9 @@ impl Responder {
         }
         for (index, address, notice) in output.notices {
             let Some((link, interface)) = self.links.get(&index).zip(self.interface(index)) else { continue };
-            // A host may ignore a request from another subnet, and would then lose its address. It must answer an ARP probe.
-            let prober = Station {
-                ipv4: interface.ipv4_next_to(address).unwrap_or(Ipv4Addr::UNSPECIFIED),
-                ..link.station
-            };
+            let prober = Station { ipv4: self.source_for(index, address), ..link.station };
             match notice {
-                Notice::Probe => link.send(&prober.probe(address, None)),
-                Notice::ProbeHost(mac) => link.send(&prober.probe(address, Some(mac))),
+                Notice::Probe(host) => link.send(&prober.probe(address, host)),
                 Notice::Resolve(mac) => self.resolve(interface, address, Some(mac)),
                 Notice::Announce(holder, host) => {
                     link.send(&link.station.announcement(address, holder, host));
@@ -208,19 +211,16 @@ impl Responder {
             let _ = self.forwarder.send(Request::Install(forwards));
         }
         if !output.standings.is_empty() {
-            let name = |index| Some(self.interface(index)?.name.clone());
-            let named = output.standings.into_iter().map(|(address, mut standing)| {
-                if let Standing::Held { interfaces, lack: lack @ None, .. } = &mut standing {
-                    let mut used = interfaces.iter().filter_map(|index| self.interface(*index));
-                    *lack = used.any(|one| one.broadcasts_to(address)).then_some(Lack::HostAddress);
-                }
-                (address, standing.with_names(name))
-            });
-            self.report(Report::Standings(named.collect()));
+            self.report(Report::Standings(output.standings));
         }
         if let Some(membership) = output.membership {
             self.report(Report::Membership(membership));
         }
+    }
+
+    /// The sender of ARP requests for an address. A host may ignore another subnet, but must answer an ARP probe.
+    fn source_for(&self, index: LinkId, address: IpAddr) -> Ipv4Addr {
+        self.interface(index).and_then(|one| one.ipv4_next_to(address)).unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
     /// Asks for the address of a gateway or a node as the kernel would, and never from the unspecified address.
@@ -264,11 +264,6 @@ impl Responder {
                     all.iter().map(|(interface, address)| (interface.index, *address)).collect();
                 let mut interfaces: Vec<_> = all.into_iter().map(|(interface, _)| interface).collect();
                 remember_failed(&mut interfaces, &self.interfaces);
-                let is_renamed =
-                    |new: &Interface| self.interface(new.index).is_some_and(|old| old.name != new.name);
-                if interfaces.iter().any(is_renamed) {
-                    self.election.report_again();
-                }
                 self.interfaces = interfaces;
                 self.update(&self.addresses.keys().copied().collect::<Vec<_>>());
             }
@@ -333,14 +328,15 @@ impl Responder {
     fn set_up(&mut self, address: IpAddr) {
         let Some(known) = self.addresses.get(&address) else { return };
         let open = known.chosen.iter().filter(|(index, _)| self.links.contains_key(index));
+        let used = open.clone().filter_map(|(index, _)| self.interface(*index));
         let setup = Setup {
-            candidates: known.eligible.candidates.clone(),
-            links: open.clone().map(|(index, _)| *index).collect(),
+            eligible: known.eligible.clone(),
+            links: used.clone().map(|one| one.index).collect(),
+            link_names: used.clone().map(|one| one.name.clone()).collect(),
             attachment: open.map(|(_, attachment)| *attachment).max().unwrap_or_default(),
-            was_announced: known.eligible.was_announced,
+            is_broadcast: used.clone().any(|one| one.broadcasts_to(address)),
+            configured_on: self.interfaces.iter().find(|one| one.owns(address)).map(|one| one.name.clone()),
             awaits_proxy: known.awaits_proxy,
-            local_endpoints: known.eligible.local_endpoints.clone(),
-            unready_nodes: known.eligible.unready_nodes.clone(),
         };
         self.election.set_address(address, setup, self.now());
     }

@@ -4,19 +4,26 @@
 
 use std::net::IpAddr;
 
+use service_allocators::load_balancer::Advertisement;
+
 use super::candidates::Obstacle;
 use super::model::{Host, Lack, Membership, NodeId, Standing};
+use super::rank::Attachment;
 
 pub(crate) const ANNOUNCED: &str = "Announced";
 pub(crate) const ADDRESS_CONFLICT: &str = "AddressConflict";
 pub(crate) const NO_ADVERTISEMENT: &str = "NoAdvertisement";
 pub(crate) const NO_ANNOUNCER: &str = "NoAnnouncer";
+const NO_INTERFACE: &str = "NoInterface";
 /// The reason of the Event about a holder that may be unable to serve its address.
 const DEGRADED: &str = "AnnouncerDegraded";
 
 const EXCLUSIONS: &str = "fails the node selectors, has the condition NetworkUnavailable, or has the label \
     node.kubernetes.io/exclude-from-external-load-balancers (kubeadm sets it on control plane nodes, and \
     --ignore-exclude-lb ignores it)";
+/// The check in `docs/load-balancer-migration.md` looks for the words "default route" and "although".
+const FALLBACK: &str = "the interface of its default route, because it has none in that subnet (if the clients are \
+    on another link, name its interface in the pool or L2Advertisement)";
 
 /// One address of a Service.
 #[derive(Debug)]
@@ -24,6 +31,8 @@ pub(crate) struct AddressState<'a> {
     pub(crate) address: IpAddr,
     pub(crate) obstacle: Option<&'a Obstacle>,
     pub(crate) standing: &'a Standing,
+    /// `None` if its pool is no longer known.
+    pub(crate) advertisements: Option<&'a [Advertisement]>,
     /// Whether its holder cannot serve this Service, and is a candidate only because of others that share the address.
     pub(crate) is_held_for_others: bool,
 }
@@ -54,24 +63,21 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
     let Membership { peers, has_link, is_reporter, .. } = writer.membership;
     let writes = match first.standing {
         Standing::Held { .. } | Standing::Abandoned => true,
-        Standing::Electing | Standing::HeldBy(_) => false,
+        Standing::Electing | Standing::HeldBy(..) => false,
         Standing::Vacant { has_candidate } if first.obstacle.is_none() && writer.is_announced_elsewhere => {
             // A node that lacks a link, or lacks an interface and hears nobody, would not hear the holder either.
             is_reporter && (peers > 0 || (has_link && !has_candidate))
         }
-        Standing::Vacant { .. } | Standing::Conflict(_) => is_reporter,
+        Standing::Vacant { .. } | Standing::Configured(_) | Standing::Conflict(_) => is_reporter,
     };
     if !writes {
         return None;
     }
     let parts = addresses.iter().map(|state| describe(state, writer)).collect::<Option<Vec<_>>>()?;
+    let (reasons, messages): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     Some(Verdict {
-        reason: parts
-            .iter()
-            .map(|(reason, _)| *reason)
-            .find(|reason| *reason != ANNOUNCED)
-            .unwrap_or(ANNOUNCED),
-        message: parts.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("; "),
+        reason: reasons.into_iter().find(|reason| *reason != ANNOUNCED).unwrap_or(ANNOUNCED),
+        message: messages.join("; "),
         warning: addresses.iter().find_map(|state| match state.standing {
             Standing::Held { rival: Some(_), .. } => Some(ADDRESS_CONFLICT),
             Standing::Held { lack: Some(Lack::Reception | Lack::Proxy | Lack::HostAddress), .. } => {
@@ -87,9 +93,11 @@ pub(crate) fn verdict(addresses: &[AddressState<'_>], writer: &Writer<'_>) -> Op
 }
 
 fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static str, String)> {
-    let address = state.address;
+    let (address, node) = (state.address, writer.node_name);
     let (reason, cause) = match (state.obstacle, state.standing) {
-        (Some(Obstacle::NodeAddress(node)), _) => (ADDRESS_CONFLICT, format!("it is an address of Node {node}")),
+        (Some(Obstacle::NodeAddress(node)), _) => {
+            (ADDRESS_CONFLICT, format!("it is an address of Node {node}"))
+        }
         (Some(Obstacle::NoAdvertisement), _) => {
             (NO_ADVERTISEMENT, "no L2Advertisement selects both its pool and this Service".to_owned())
         }
@@ -98,11 +106,12 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
             "NoLocalEndpoint",
             format!("externalTrafficPolicy is Local, and every node with an endpoint {EXCLUSIONS}"),
         ),
-        (Some(Obstacle::NoLocalEndpoint { .. }), _) => {
-            ("NoLocalEndpoint", "externalTrafficPolicy is Local, and no node has an endpoint that serves".to_owned())
-        }
+        (Some(Obstacle::NoLocalEndpoint { .. }), _) => (
+            "NoLocalEndpoint",
+            "externalTrafficPolicy is Local, and no node has an endpoint that serves".to_owned(),
+        ),
         (None, Standing::Electing) => return None,
-        (None, Standing::Held { .. } | Standing::HeldBy(_)) if state.is_held_for_others => {
+        (None, Standing::Held { .. } | Standing::HeldBy(..)) if state.is_held_for_others => {
             let message = format!(
                 "{address} is announced for another Service that shares it, but externalTrafficPolicy is Local, and \
                  this Service has no endpoint that serves on that node"
@@ -117,33 +126,47 @@ fn describe(state: &AddressState<'_>, writer: &Writer<'_>) -> Option<(&'static s
                 Some(Lack::HostAddress) => {
                     ", although hosts there cannot connect to their subnet's broadcast address, so request another one"
                 }
-                Some(Lack::Subnet) => ", the interface of its default route, because it has none in that subnet",
+                Some(Lack::Subnet) => &format!(", {FALLBACK}"),
             };
-            let rival = rival.map(|host| format!(", but {}", describe_host(host, "answers for it too", writer)));
-            let rival = rival.unwrap_or_default();
-            let interfaces = interfaces.join(", ");
-            let node = writer.node_name;
-            return Some((ANNOUNCED, format!("node {node} announces {address} on {interfaces}{lack}{rival}")));
+            let rival = rival.map(|host| describe_host(host, "answers for it too", writer));
+            let rival = rival.map(|rival| format!(", but {rival}")).unwrap_or_default();
+            let names = interfaces.join(", ");
+            return Some((ANNOUNCED, format!("node {node} announces {address} on {names}{lack}{rival}")));
         }
         (None, Standing::Abandoned) => {
-            (NO_ANNOUNCER, format!("the announcer on node {} stopped, and no other took over", writer.node_name))
+            (NO_ANNOUNCER, format!("the announcer on node {node} stopped, and no other took over"))
         }
-        (None, Standing::HeldBy(node)) => {
-            return Some((ANNOUNCED, format!("node {} announces {address}", (writer.name_of)(*node)?)));
+        (None, Standing::HeldBy(holder, attachment)) => {
+            let holder = (writer.name_of)(*holder)?;
+            let place = if *attachment == Attachment::Attached { "" } else { &format!(" on {FALLBACK}") };
+            return Some((ANNOUNCED, format!("node {holder} announces {address}{place}")));
         }
-        (None, Standing::Conflict(host)) => (ADDRESS_CONFLICT, describe_host(*host, "already answers for it", writer)),
-        (None, Standing::Vacant { has_candidate: true }) => (
-            "NoInterface",
-            "no eligible node has carrier on an interface that the pool names, that is in the address's subnet, or that \
-             has the default route; for IPv6, the interface also needs an IPv6 address, and if the pool was deleted, \
-             only the subnet counts"
-                .to_owned(),
-        ),
+        (None, Standing::Conflict(host)) => {
+            (ADDRESS_CONFLICT, describe_host(*host, "already answers for it", writer))
+        }
+        (None, Standing::Configured(interface)) => {
+            let remedy = "remove it from that interface if the announcers should manage it";
+            (NO_INTERFACE, format!("node {node} has it on {interface}, so its kernel answers; {remedy}"))
+        }
+        (None, Standing::Vacant { has_candidate: true }) => (NO_INTERFACE, describe_missing_interface(state)),
         (None, Standing::Vacant { has_candidate: false }) => {
-            ("NoEligibleNode", format!("no announcer is heard from any eligible node; a node is not eligible if it {EXCLUSIONS}"))
+            let cause = "no announcer is heard from any eligible node";
+            ("NoEligibleNode", format!("{cause}; a node is not eligible if it {EXCLUSIONS}"))
         }
     };
     Some((reason, format!("{address} is not announced: {cause}")))
+}
+
+fn describe_missing_interface(state: &AddressState<'_>) -> String {
+    let names = |all: &[Advertisement]| all.iter().flat_map(|one| one.interfaces().to_vec()).collect();
+    let named: Option<Vec<String>> = state.advertisements.map(names);
+    let (wanted, remedy) = match named.as_deref() {
+        None => ("in its subnet", "put the address in a pool again"),
+        Some([]) => ("that leads to its subnet", "name another in the pool or L2Advertisement"),
+        Some(names) => (&*format!("named {}", names.join(" or ")), "correct the pool or L2Advertisement"),
+    };
+    let needs = if state.address.is_ipv6() { "carrier and an IPv6 address" } else { "carrier" };
+    format!("no eligible node has {needs} on an Ethernet interface {wanted}; connect one, or {remedy}")
 }
 
 fn describe_host(host: Host, action: &str, writer: &Writer<'_>) -> String {

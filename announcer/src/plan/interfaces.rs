@@ -26,7 +26,7 @@ pub(crate) struct Interface {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Allowed {
     pub(crate) named: Vec<String>,
-    /// Those whose subnet contains the address, or else that of the default route.
+    /// Those whose subnet contains the address, or else the one with a direct route to it, or else that of the default route.
     pub(crate) automatic: bool,
     /// Rules out the default route, for an address whose pool is no longer known.
     pub(crate) needs_subnet: bool,
@@ -36,6 +36,10 @@ impl Interface {
     /// The prefix length of its most specific route to an address.
     fn route_to(&self, address: IpAddr) -> Option<u8> {
         self.routed.iter().filter(|subnet| subnet.contains(&address)).map(IpNet::prefix_len).max()
+    }
+
+    pub(crate) fn owns(&self, address: IpAddr) -> bool {
+        self.subnets.iter().any(|subnet| subnet.addr() == address)
     }
 
     fn has_subnet_of(&self, address: IpAddr) -> bool {
@@ -62,8 +66,11 @@ impl Interface {
             && self.subnets.iter().any(|subnet| subnet.prefix_len() < 31 && subnet.broadcast() == address)
     }
 
-    fn attachment(&self, address: IpAddr) -> Option<Attachment> {
-        if self.has_subnet_of(address) {
+    fn attachment(&self, address: IpAddr, all: &[Self]) -> Option<Attachment> {
+        let is_best = |length| {
+            all.iter().all(|one| !one.has_subnet_of(address) && one.route_to(address) <= Some(length))
+        };
+        if self.has_subnet_of(address) || self.route_to(address).is_some_and(is_best) {
             Some(Attachment::Attached)
         } else if self.gateways.iter().any(|gateway| gateway.is_ipv4() == address.is_ipv4()) {
             Some(Attachment::DefaultRoute)
@@ -79,14 +86,14 @@ impl Allowed {
         // An interface without even a link-local address has IPv6 turned off.
         let usable =
             all.iter().filter(|one| address.is_ipv4() || one.subnets.iter().any(|own| own.addr().is_ipv6()));
-        let best = usable.clone().filter_map(|one| one.attachment(address)).max();
+        let best = usable.clone().filter_map(|one| one.attachment(address, all)).max();
         let automatic =
             best.filter(|best| self.automatic && (*best == Attachment::Attached || !self.needs_subnet));
         let attachment = |one: &Interface| {
             if self.named.contains(&one.name) {
                 Some(Attachment::Attached)
             } else {
-                automatic.filter(|_| one.attachment(address) == automatic)
+                automatic.filter(|_| one.attachment(address, all) == automatic)
             }
         };
         let allowed: Vec<_> = usable.filter_map(|one| Some((one, attachment(one)?))).collect();
@@ -96,7 +103,7 @@ impl Allowed {
             .into_iter()
             .filter(|(one, _)| !one.has_subnet_of(address) || one.route_to(address) == best_route)
             // The kernel answers for an interface's own address.
-            .filter(|(one, _)| one.subnets.iter().all(|subnet| subnet.addr() != address))
+            .filter(|(one, _)| !one.owns(address))
             .map(|(one, attachment)| (one.index, attachment))
             .collect()
     }
@@ -107,6 +114,7 @@ pub(crate) fn remember_failed(interfaces: &mut [Interface], before: &[Interface]
     for interface in interfaces.iter_mut().filter(|interface| !interface.has_carrier) {
         if let Some(known) = before.iter().find(|known| known.index == interface.index) {
             interface.subnets.clone_from(&known.subnets);
+            interface.routed.clone_from(&known.routed);
             interface.gateways.clone_from(&known.gateways);
         }
     }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::rank::{Health, Placement, Rank};
+use super::rank::{Attachment, Health, Placement, Rank};
 use super::timers::Millis;
 
 /// The index of a network interface.
@@ -202,11 +202,11 @@ pub(crate) enum Lack {
 
 /// The outcome of the election of an address, as one process sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing<Link = String> {
+pub(crate) enum Standing {
     Electing,
     /// This process answers. `rival` is another host that answers too.
     Held {
-        interfaces: Vec<Link>,
+        interfaces: Vec<String>,
         rival: Option<Host>,
         lack: Option<Lack>,
         /// Whether a better holder may exist that this process cannot hear.
@@ -214,30 +214,15 @@ pub(crate) enum Standing<Link = String> {
     },
     /// This process answered, and is exiting without a successor.
     Abandoned,
-    HeldBy(NodeId),
+    HeldBy(NodeId, Attachment),
+    /// No announcer answers, and this node's kernel has the address on the interface of this name.
+    Configured(String),
     /// Another host answers, so no announcer does.
     Conflict(Host),
     /// Nobody answers. `has_candidate` says whether an announcer runs on one of the candidates.
     Vacant {
         has_candidate: bool,
     },
-}
-
-impl<Link> Standing<Link> {
-    /// Replaces each interface by what `name` returns.
-    pub(crate) fn with_names(self, name: impl FnMut(Link) -> Option<String>) -> Standing {
-        match self {
-            Self::Electing => Standing::Electing,
-            Self::Held { interfaces, rival, lack, is_doubtful } => {
-                let interfaces = interfaces.into_iter().filter_map(name).collect();
-                Standing::Held { interfaces, rival, lack, is_doubtful }
-            }
-            Self::Abandoned => Standing::Abandoned,
-            Self::HeldBy(node) => Standing::HeldBy(node),
-            Self::Conflict(host) => Standing::Conflict(host),
-            Self::Vacant { has_candidate } => Standing::Vacant { has_candidate },
-        }
-    }
 }
 
 /// What one process knows about the others.

@@ -9,7 +9,7 @@ pub(crate) enum Attachment {
     OtherFamily,
     /// It falls back to the interface of its default route.
     DefaultRoute,
-    /// It has an interface in the address's subnet, or one that the pool names.
+    /// It has an interface in the address's subnet, one with a direct route there, or one that the pool names.
     #[default]
     Attached,
 }

@@ -105,6 +105,27 @@ fn an_interface_is_chosen_by_name_subnet_or_default_route_and_stays_chosen_when_
 }
 
 #[test]
+fn the_most_specific_direct_route_counts_unless_an_interface_is_in_the_subnet() {
+    let routed = |index, route: &str| Interface {
+        routed: vec![route.parse().unwrap()],
+        ..interface(index, &["fd00::5/128"], &[])
+    };
+    let before = [
+        interface(0, &["10.0.0.5/24", "fe80::1/64"], &["10.0.0.1", "fe80::2"]),
+        routed(1, "10.0.0.0/8"),
+        routed(2, "10.2.0.0/24"),
+        routed(3, "10.0.0.8/29"),
+        routed(4, "fd00::/64"),
+    ];
+    let mut all = before.clone();
+    all[4] = Interface { has_carrier: false, ..interface(4, &[], &[]) };
+    remember_failed(&mut all, &before);
+    for (address, link) in [("10.0.0.9", 0), ("10.1.0.9", 1), ("10.2.0.9", 2), ("fd00::9", 4)] {
+        assert_eq!(chosen(&all, address, &[], true), [(link, Attachment::Attached)], "{address}");
+    }
+}
+
+#[test]
 fn an_interface_without_ipv6_is_not_used_for_ipv6() {
     let all = [interface(0, &["192.0.2.5/24"], &["192.0.2.1"])];
     assert_eq!(chosen(&all, "fd00::9", &["eth0"], true), []);
@@ -134,6 +155,7 @@ fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
         let states = standings.iter().map(|standing| AddressState {
             address: [10, 0, 0, 1].into(),
             obstacle: None,
+            advertisements: None,
             standing,
             is_held_for_others: false,
         });
@@ -143,7 +165,7 @@ fn only_the_holder_of_the_first_address_or_a_reporter_that_can_know_writes() {
         verdict(&states.collect::<Vec<_>>(), &writer).map(|verdict| verdict.reason)
     };
     let held = Standing::Held { interfaces: Vec::new(), rival: None, lack: None, is_doubtful: false };
-    let other = Standing::HeldBy(NodeId(2));
+    let other = Standing::HeldBy(NodeId(2), Attachment::Attached);
     assert_eq!(reason(&[Standing::Abandoned], 0, true, false), Some("NoAnnouncer"));
     assert_eq!(reason(&[held.clone(), other.clone()], 1, true, false), Some("Announced"));
     assert_eq!(reason(&[other, held.clone()], 1, true, true), None);

@@ -51,6 +51,8 @@ pub(crate) struct Statement {
     pub(crate) mac: Mac,
     /// Present if the host is an announcer of this cluster.
     pub(crate) holder: Option<Holder>,
+    /// The recipient, if this is a reply that an ARP or NDP proxy could have sent without using the address.
+    pub(crate) proxied_to: Option<IpAddr>,
 }
 
 /// This announcer on one interface.
@@ -116,8 +118,11 @@ impl Station {
                 Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac, is_check });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
-        received.statement =
-            (!sender.is_unspecified()).then_some(Statement { address: sender.into(), mac, holder });
+        // A proxy ignores ARP probes. Some hosts reply to one with themselves as the target.
+        let is_ordinary = !target.is_unspecified() && arp.target_mac != arp.sender_mac;
+        let proxied_to = (arp.operation == ArpOperation::REPLY && is_ordinary).then_some(target.into());
+        let statement = Statement { address: sender.into(), mac, holder, proxied_to };
+        received.statement = (!sender.is_unspecified()).then_some(statement);
         Ok(())
     }
 
@@ -146,21 +151,19 @@ impl Station {
             body = rest;
         }
         let (address, asker) = (target.into(), header.source_addr());
+        let is_duplicate_check = mac.is_none() && header.destination_addr() == solicited_node(target);
+        let mac = mac.unwrap_or(received.source);
         match icmp.icmp_type() {
             Icmpv6Type::NeighborSolicitation => {
-                let is_duplicate_check = mac.is_none() && header.destination_addr() == solicited_node(target);
-                let asker_mac = mac.unwrap_or(received.source);
-                require((is_duplicate_check || !asker.is_unspecified()) && !is_multicast(asker_mac))?;
-                received.question = Some(Question {
-                    address,
-                    asker: asker.into(),
-                    asker_mac,
-                    is_check: asker.is_unspecified(),
-                });
+                let is_check = asker.is_unspecified();
+                require((is_duplicate_check || !is_check) && !is_multicast(mac))?;
+                received.question = Some(Question { address, asker: asker.into(), asker_mac: mac, is_check });
             }
             Icmpv6Type::NeighborAdvertisement(flags) => {
                 require(!(flags.solicited && header.destination_addr().is_multicast()))?;
-                received.statement = Some(Statement { address, mac: mac.unwrap_or(received.source), holder });
+                // A proxy does not set the flag Override (RFC 4861, 7.2.8).
+                let proxied_to = (!flags.r#override).then(|| header.destination_addr().into());
+                received.statement = Some(Statement { address, mac, holder, proxied_to });
             }
             _ => {}
         }

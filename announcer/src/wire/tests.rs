@@ -183,8 +183,9 @@ proptest! {
         prop_assert_eq!(probe.statement.map(|sender| sender.address), address.is_ipv4().then(|| station(1).ipv4.into()));
         prop_assert!(!probe.question.unwrap().is_check);
         let answer = station(2).answer(probe.question.unwrap(), HOLDER);
-        let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER) };
-        for frame in [answer, station(2).announcement(address, HOLDER, None)] {
+        let asker = address.is_ipv4().then(|| station(1).ipv4.into());
+        for (frame, proxied_to) in [(answer, asker), (station(2).announcement(address, HOLDER, None), None)] {
+            let statement = Statement { address, mac: station(2).mac, holder: Some(HOLDER), proxied_to };
             let received = station(1).read(&frame).unwrap();
             prop_assert_eq!((received.question, received.statement), (None, Some(statement)));
             let foreign = Station { cluster: ClusterId(8), ..station(1) }.read(&frame).unwrap();

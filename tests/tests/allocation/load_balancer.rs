@@ -1,5 +1,5 @@
 //! load-balancer-controller as a process with its shipped role, on any server. The cases are faults that users of other load
-//! balancers have reported, which `docs/decisions/0025-load-balancer-addresses.md` lists.
+//! balancers have reported.
 
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION};

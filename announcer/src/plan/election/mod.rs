@@ -51,7 +51,7 @@ pub(crate) struct Output {
     pub(crate) gateway_probes: BTreeSet<LinkId>,
     /// All forwarding rules, if they have changed. Report their installation with [`Election::set_installed`].
     pub(crate) forwards: Option<Vec<Forward>>,
-    pub(crate) standings: Vec<(IpAddr, Standing<LinkId>)>,
+    pub(crate) standings: Vec<(IpAddr, Standing)>,
     pub(crate) membership: Option<Membership>,
 }
 
@@ -201,10 +201,8 @@ impl Election {
         ipv6.is_proven |= arrivals.ipv6;
     }
 
-    /// Reports the held addresses again, as after an interface was renamed.
-    pub(crate) fn report_again(&mut self) {
-        self.addresses.values_mut().for_each(Address::report_again);
-        self.changed();
+    pub(crate) fn is_peer(&self, mac: Mac) -> bool {
+        self.peers.node_of(mac).is_some()
     }
 
     /// The addresses for which this process answers.
@@ -493,9 +491,10 @@ impl Election {
         self.sender.claims.iter().any(|(_, claim)| matches!(claim, Claim::Holds { .. }))
     }
 
-    /// The time between heartbeats, and their lifetime.
+    /// The time between heartbeats, and their lifetime. They are frequent only if another process could take over.
     fn pace(&self) -> (Millis, Millis) {
-        if self.holds_any() {
+        let is_only_node = self.nodes.as_ref().is_some_and(|nodes| nodes.len() == 1);
+        if self.holds_any() && (!is_only_node || self.peers.running().next().is_some()) {
             (self.timers.interval, self.timers.timeout)
         } else {
             (self.timers.idle_interval(), self.timers.timeout.max(3 * self.timers.idle_interval()))
@@ -534,11 +533,8 @@ impl Election {
         self.sender.last_list = now;
         self.sender.next_list = now + self.timers.idle_interval();
         let Sender { claims, predecessors, .. } = &self.sender;
-        let count = (claims.len() + predecessors.len())
-            .div_ceil(Page::CAPACITY)
-            .max(1)
-            .try_into()
-            .unwrap_or(u16::MAX);
+        let entries = claims.len() + predecessors.len();
+        let count = entries.div_ceil(Page::CAPACITY).max(1).try_into().unwrap_or(u16::MAX);
         let mut chunks = claims.chunks(Page::CAPACITY);
         let mut predecessors = predecessors.iter().copied();
         let pages = (0..count).map(|index| {

@@ -14,10 +14,8 @@ use crate::plan::timers::{Millis, Timers};
 /// A frame about an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Notice {
-    /// Asks all hosts who answers for it.
-    Probe,
-    /// Asks one host. Wi-Fi and storm control drop broadcasts long before unicast.
-    ProbeHost(Mac),
+    /// Asks one host or all hosts who answers for it. Wi-Fi and storm control drop broadcasts long before unicast.
+    Probe(Option<Mac>),
     /// Asks a node's kernel for the node's own address.
     Resolve(Mac),
     /// Tells one host or all hosts that this process answers for it.
@@ -98,7 +96,7 @@ impl Round<'_> {
     pub(super) fn probe_node(&mut self, address: IpAddr, links: &[LinkId], node: NodeId) {
         for link in links {
             if let Some(contact) = self.peers.contact(node, *link) {
-                self.notices.push((*link, address, Notice::ProbeHost(contact.neighbour.mac)));
+                self.notices.push((*link, address, Notice::Probe(Some(contact.neighbour.mac))));
             }
         }
     }

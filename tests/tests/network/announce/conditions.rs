@@ -9,7 +9,7 @@ use service_tests::{eventually::eventually, person::has};
 use tokio::time::sleep;
 
 use super::lan::{V4, V6, answering, only_answering, reached};
-use super::site::{POOLS, SERVICES, Server, Site, condition_of, until_metric};
+use super::site::{METALLB, POOLS, SERVICES, Server, Site, condition_of, until_metric};
 use crate::node::{inside, sh, until};
 
 /// Waits until nothing is written for longer than the periods of heartbeats, probes and health checks.
@@ -56,21 +56,17 @@ async fn case_08_idle_announcers_with_a_thousand_services_write_nothing() {
 #[tokio::test]
 #[ignore = "needs root, kube-apiserver and network tools"]
 async fn case_14_the_condition_says_why_an_address_is_not_announced(#[case] server: Server) {
-    const METALLB: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
-    let object = |kind, spec| json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": {"name": "lan"}, "spec": spec});
     let mut site = Site::without_announcers(server, 2).await;
     site.start_announcers("").await;
     site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
-    let pool = object("IPAddressPool", json!({"addresses": [format!("{V4}/32")]}));
-    site.send("POST", &format!("{METALLB}/ipaddresspools"), pool).await;
+    site.create_metallb_object("IPAddressPool", "lan", json!({"addresses": [format!("{V4}/32")]})).await;
     site.create_service("web", json!({})).await;
     site.until_condition("web", "False NoAdvertisement").await;
     site.until_warning("web", "NoAdvertisement").await;
     assert!(answering(V4).await.is_empty());
 
-    let advertisement =
-        object("L2Advertisement", json!({"nodeSelectors": [{"matchLabels": {"name": "n2"}}]}));
-    site.send("POST", &format!("{METALLB}/l2advertisements"), advertisement).await;
+    let spec = json!({"nodeSelectors": [{"matchLabels": {"name": "n2"}}]});
+    site.create_metallb_object("L2Advertisement", "lan", spec).await;
     assert_eq!(site.holder("web", V4).await, "n2");
 
     let labels = json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""});
@@ -92,6 +88,22 @@ async fn case_14_the_condition_says_why_an_address_is_not_announced(#[case] serv
         .await;
     until_idle(&site).await;
     assert_eq!((site.condition("web").await, answering(V4).await), (String::new(), Vec::new()));
+    assert_eq!(site.get(&format!("{SERVICES}/web")).await["metadata"]["annotations"], json!(null));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn the_condition_names_a_missing_interface_and_one_that_has_the_address_itself() {
+    let mut site = Site::without_announcers(Server::Lab, 1).await;
+    sh(&format!("ip -n n1 addr add {V4}/32 dev eth0"));
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": [V4, V6], "interfaces": ["eht0"]})).await;
+    site.create_service("web", json!({"spec": {"ipFamilyPolicy": "RequireDualStack"}})).await;
+    site.until_condition("web", "False NoInterface").await;
+    has(
+        &site.condition("web").await,
+        &["node n1 has it on eth0", "named eht0; connect one, or correct the pool"],
+    );
 }
 
 #[rstest]

@@ -16,6 +16,8 @@ use crate::node::{exchange, inside, sh};
 
 pub(super) const V4: &str = "192.0.2.100";
 pub(super) const V6: &str = "fd00:1::100";
+/// An address of the network that [`add_side_network`] creates.
+pub(super) const SIDE: &str = "203.0.113.100";
 
 /// Neighbour entries never expire, so only an announcement can move traffic.
 const FUNCTIONS: &str = "
@@ -54,6 +56,14 @@ pub(super) fn create(nodes: &[String]) {
         ));
         serve(node, 8000);
     }
+}
+
+/// Connects these nodes and the client to a second switch.
+pub(super) fn add_side_network(numbers: &str) {
+    build(&format!(
+        "ip link add side up type bridge; plug client eth1 side client-eth1 203.0.113.2/24 fd00:3::2/64
+        for n in {numbers}; do plug n$n eth1 side n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done"
+    ));
 }
 
 /// Replies to each connection with the node's name.

@@ -7,6 +7,8 @@ mod failures;
 mod forwarding;
 mod hosts;
 mod lan;
+mod migration;
 mod moves;
+mod owners;
 mod ranks;
 mod site;

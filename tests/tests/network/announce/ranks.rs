@@ -7,11 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
 
-use super::lan::{V4, V6, build, only_answering, reached};
+use super::lan::{SIDE, V4, V6, add_side_network, build, only_answering, reached};
 use super::site::{POOLS, Server, Site, until_metric};
 use crate::node::{exchange, inside, sh, until_logged};
-
-const SIDE: &str = "203.0.113.100";
 
 /// Serves a proxy's health check on a node, and returns the switch for its result.
 fn health_check(node: &str) -> Arc<AtomicBool> {
@@ -26,14 +24,6 @@ fn health_check(node: &str) -> Arc<AtomicBool> {
         }
     });
     switch
-}
-
-/// Connects these nodes and the client to a second switch.
-fn add_side_network(numbers: &str) {
-    build(&format!(
-        "ip link add side up type bridge; plug client eth1 side client-eth1 203.0.113.2/24 fd00:3::2/64
-        for n in {numbers}; do plug n$n eth1 side n$n-eth1 203.0.113.1$n/24 fd00:3::1$n/64; done"
-    ));
 }
 
 #[tokio::test]
@@ -90,6 +80,7 @@ async fn an_address_keeps_its_interface_and_nodes_when_its_pool_shrinks_or_is_de
     site.announcers.clear();
     site.start_announcers("").await;
     site.until_condition("web", "False NoInterface").await;
+    site.until_condition("web", "put the address in a pool again").await;
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use service_allocators::load_balancer::ANNOUNCED_CONDITION;
@@ -25,6 +25,7 @@ use crate::node::{BINARY, inside, sh, until_logged};
 pub(super) const SERVICES: &str = "/api/v1/namespaces/default/services";
 pub(super) const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 pub(super) const POOLS: &str = "/apis/service-control-plane.io/v1alpha1/loadbalancerpools";
+pub(super) const METALLB: &str = "/apis/metallb.io/v1beta1/namespaces/metallb-system";
 /// Slower than the default, so that a stall of a loaded machine is not taken for a failure.
 pub(super) const TIMERS: &str = "--heartbeat-interval=200ms --failover-timeout=2s";
 
@@ -113,7 +114,7 @@ impl Site {
             "--leader-elect=false",
             "--kube-api-qps=1000",
         ]);
-        command.arg("--kubeconfig").arg(site.dir.path().join("kubeconfig"));
+        command.arg("--kubeconfig").arg(site.kubeconfig());
         let controller = start_controllers(command, &site.dir.path().join("controller")).await.unwrap();
         site.control_plane.push(Box::new(controller));
         site
@@ -148,7 +149,7 @@ impl Site {
         let dir = self.dir.path();
         let mut command = Command::new("ip");
         command.args(["netns", "exec", node]).args(program.split_whitespace());
-        command.args(arguments.split_whitespace()).arg("--kubeconfig").arg(dir.join("kubeconfig"));
+        command.args(arguments.split_whitespace()).arg("--kubeconfig").arg(self.kubeconfig());
         Process::start(command, &dir.join(format!("{node}-{}", dir.read_dir().unwrap().count()))).unwrap()
     }
 
@@ -209,6 +210,16 @@ impl Site {
             json!({"apiVersion": version, "kind": "LoadBalancerPool", "metadata": metadata, "spec": spec}),
         )
         .await;
+    }
+
+    /// Creates an IPAddressPool or an L2Advertisement.
+    pub(super) async fn create_metallb_object(&self, kind: &str, name: &str, spec: Value) {
+        let object = json!({"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": {"name": name}, "spec": spec});
+        self.send("POST", &format!("{METALLB}/{}s", kind.to_lowercase()), object).await;
+    }
+
+    pub(super) fn kubeconfig(&self) -> PathBuf {
+        self.dir.path().join("kubeconfig")
     }
 
     /// `changes` is a merge patch for a LoadBalancer on port 80.

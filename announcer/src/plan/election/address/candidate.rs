@@ -138,8 +138,8 @@ impl Address {
     /// Without any heartbeats, only a probe can show that the address has a holder.
     fn look_for_unheard_holder(&mut self, address: IpAddr, round: &mut Round<'_>) {
         let is_alone = round.connected_since.is_none();
-        if is_alone && !self.setup.candidates.is_empty() && round.may_send_at(self.next_check) {
-            round.send(address, &self.setup.links, self.blocked_by.map_or(Notice::Probe, Notice::ProbeHost));
+        if is_alone && !self.setup.eligible.candidates.is_empty() && round.may_send_at(self.next_check) {
+            round.send(address, &self.setup.links, Notice::Probe(self.blocked_by));
             self.next_check = round.now + PROBE_AGAIN;
         }
     }
@@ -225,7 +225,7 @@ impl Address {
         self.rival = self.rival.filter(|rival| round.now < rival.heard + RIVAL_PROBE);
         // A peer on the address's own link may have found a host that this node cannot hear.
         let is_reported = self.rival.is_none() && round.peers.conflicts(address).next().is_some();
-        if is_reported && rank.attachment != Attachment::Attached && !self.is_established(round.now) {
+        if is_reported && rank.attachment != Attachment::Attached && self.is_new() {
             return Phase::Standby.into();
         }
         let probes = self.probes(round);
@@ -253,7 +253,7 @@ impl Address {
             // that suppresses ARP answers broadcasts in the name of an earlier holder.
             let host =
                 self.blocked_by.filter(|mac| sent + 1 < probes.count || round.peers.node_of(*mac).is_some());
-            round.send(address, &self.setup.links, host.map_or(Notice::Probe, Notice::ProbeHost));
+            round.send(address, &self.setup.links, Notice::Probe(host));
             if let Some(node) = self.last_holder.filter(|node| *node != round.own.node) {
                 round.probe_node(address, &self.setup.links, node);
             }
@@ -271,17 +271,16 @@ impl Address {
             round.next = round.now;
             return Phase::Waiting { since: round.now + PROBE_AGAIN }.into();
         }
-        self.rival =
-            self.rival.filter(|rival| rival.heard >= competing_since && self.is_established(round.now));
+        self.rival = self.rival.filter(|rival| rival.heard >= competing_since && !self.is_new());
         let is_witnessed = round.links.is_witnessed_since(&self.setup.links, competing_since);
         let is_holder_unfit = elsewhere.is_some_and(|claim| !is_held_elsewhere || !claim.seems_to_serve());
         let term = if is_witnessed || is_holder_unfit { Term::Next } else { Term::Lowest };
         Progress { phase: Phase::Probing { sent, next }, term: Some(term) }
     }
 
-    /// Whether another host may be using the address, as far as this process knows.
+    /// Whether the address has never been announced, or was given back. Only then can another host block it.
     pub(super) const fn is_new(&self) -> bool {
-        self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.was_announced)
+        self.blocked_by.is_some() || (self.last_holder.is_none() && !self.setup.eligible.was_announced)
     }
 
     fn probes(&self, round: &Round<'_>) -> Probes {
@@ -291,7 +290,7 @@ impl Address {
         } else if self.is_new() {
             Probes::FIRST_USE
         } else {
-            let count = if self.is_established(round.now) { 1 } else { 3 };
+            let count = if self.last_holder.is_some() { 1 } else { 3 };
             Probes { count, interval: round.timers.probe(), wait: round.timers.probe() }
         }
     }
@@ -299,11 +298,6 @@ impl Address {
     /// How long the candidates may need to fill a vacancy.
     pub(super) fn longest_election(&self, round: &Round<'_>) -> Millis {
         round.timers.vacancy() + if self.is_new() { 2 * self.probes(round).duration() } else { 0 }
-    }
-
-    /// How long a candidate that has just started may need, because it takes the address for a new one.
-    pub(super) fn first_election() -> Millis {
-        Probes::FIRST_USE.duration()
     }
 
     /// How long this process leaves an address to the better candidates. `probing` is how long they check a new address.
@@ -320,7 +314,7 @@ impl Address {
             _ if self.last_holder.is_none() => interval,
             _ => 0,
         };
-        let candidates = self.setup.candidates.iter().map(|candidate| candidate.node);
+        let candidates = self.candidates().map(|candidate| candidate.node);
         let own_place = candidates.clone().take_while(|node| *node != round.own.node).count();
         let is_before = |(place, node): &(usize, _)| {
             let health = round.successor_on(*node, holder).filter(|_| *place != own_place);

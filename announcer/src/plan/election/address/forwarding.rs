@@ -172,12 +172,13 @@ impl Address {
 
     /// Whether neither the kubelet nor the announcer of a node reaches the API server. It then hardly reaches the pods either.
     fn has_lost_cluster(&self, node: NodeId, round: &Round<'_>) -> bool {
-        self.setup.unready_nodes.contains(&node)
+        self.setup.eligible.unready_nodes.contains(&node)
             && round.successor_on(node, None).is_none_or(|health| !health.is_fresh)
     }
 
     /// The best endpoint to which a node's proxy can deliver. Under the `Cluster` policy, all nodes are alike.
     fn endpoint_behind(&self, node: NodeId) -> Option<Endpoint> {
-        self.setup.local_endpoints.as_ref().map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())
+        let endpoints = self.setup.eligible.local_endpoints.as_ref();
+        endpoints.map_or(Some(Endpoint::Ready), |all| all.get(&node).copied())
     }
 }

@@ -21,7 +21,7 @@ impl Address {
         claims: &[PeerClaim],
         round: &mut Round<'_>,
     ) -> Option<Hold> {
-        if self.setup.links.is_empty() || self.setup.candidates.is_empty() {
+        if self.setup.links.is_empty() || self.setup.eligible.candidates.is_empty() {
             return None;
         }
         let is_candidate = self.placement(round.own.node).is_some();
@@ -114,7 +114,7 @@ impl Address {
         let hosts = [self.rival.map(|rival| rival.mac), self.absent_host(round.peers)];
         if hosts.iter().any(Option::is_some) && round.may_send_at(hold.probed + RIVAL_PROBE) {
             for mac in hosts.into_iter().flatten() {
-                round.send(address, &self.setup.links, Notice::ProbeHost(mac));
+                round.send(address, &self.setup.links, Notice::Probe(Some(mac)));
             }
             hold.probed = round.now;
         }

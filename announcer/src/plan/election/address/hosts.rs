@@ -12,6 +12,8 @@ use crate::plan::timers::Millis;
 const DEFEND: Millis = 10_000;
 /// Under RFC 5227, a host sends its next probe or begins to use the address within 2 s.
 const HOST_CHECK: Millis = 2500;
+/// A host that wants an address sends three probes. A device that keeps probing only tracks addresses.
+const MAX_DELAYS: u8 = 6;
 
 impl Address {
     /// A host that is not an announcer has answered for the address.
@@ -28,7 +30,7 @@ impl Address {
         // Of several hosts, always the same one is reported.
         let known = self.rival.filter(|known| known.mac < mac && now < known.heard + 2 * RIVAL_PROBE);
         self.rival = known.or(Some(Rival { mac, heard: now }));
-        if !self.is_established(now) {
+        if self.is_new() {
             self.blocked_by = Some(mac);
             if matches!(self.phase, Phase::Probing { .. }) {
                 self.phase = Phase::Waiting { since: now + PROBE_AGAIN };
@@ -38,8 +40,12 @@ impl Address {
 
     /// A host is checking the address before it uses it. An answer or an ARP probe would make it give up.
     pub(in crate::plan::election) fn hear_check(&mut self, Host { mac, node }: Host, now: Millis) {
-        if self.earlier_user == Some(mac) || (self.is_new() && node.is_none()) {
+        if self.earlier_user == Some(mac) || (self.blocked_by == Some(mac) && node.is_none()) {
             self.leave_to(mac, now, HOST_CHECK);
+        } else if self.is_new() && node.is_none() && self.delays < MAX_DELAYS {
+            self.delays += 1;
+            self.next_check = now + HOST_CHECK;
+            self.phase = Phase::Waiting { since: self.next_check };
         }
     }
 

@@ -10,14 +10,13 @@ mod forwarding;
 mod holder;
 mod hosts;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use forwarding::Forwarding;
 
 use super::peers::{PeerClaim, Peers};
 use super::round::Round;
-use crate::plan::candidates::Endpoint;
+use crate::plan::candidates::Eligible;
 use crate::plan::model::{
     Candidate, Claim, Forward, Holder, Intent, Lack, LinkId, Mac, NodeId, Predecessor, ProcessId, Stage,
     Standing,
@@ -25,8 +24,6 @@ use crate::plan::model::{
 use crate::plan::rank::{Attachment, Placement, ProxyState, Rank};
 use crate::plan::timers::{Millis, Timers};
 
-/// For this long after its holder is gone, an address is taken over even if another host answers for it.
-const ESTABLISHED: Millis = 30_000;
 /// The time between two probes of an address for which a host answers without heartbeats.
 const PROBE_AGAIN: Millis = 1000;
 /// The time between two probes of a host that answers for a held address. It is forgotten after three.
@@ -37,19 +34,17 @@ const PLAUSIBLE_TERM: u32 = u32::MAX / 2;
 /// What the cluster and this node's interfaces say about an address.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
-    /// In order of preference.
-    pub(crate) candidates: Vec<Candidate>,
+    pub(crate) eligible: Eligible,
     /// The links with carrier on which this process would answer.
     pub(crate) links: Vec<LinkId>,
+    pub(crate) link_names: Vec<String>,
     pub(crate) attachment: Attachment,
-    /// Whether an announcer held it before this process knew it.
-    pub(crate) was_announced: bool,
+    /// Whether it is the broadcast address of one of those links.
+    pub(crate) is_broadcast: bool,
+    /// The interface of this node that has it as its own address.
+    pub(crate) configured_on: Option<String>,
     /// Whether this node's proxy has yet to show that it has rules for a new local endpoint.
     pub(crate) awaits_proxy: bool,
-    /// Under the `Local` policy, the nodes with an endpoint in any state.
-    pub(crate) local_endpoints: Option<BTreeMap<NodeId, Endpoint>>,
-    /// The nodes that are not `Ready`, including those that are no candidates.
-    pub(crate) unready_nodes: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -108,7 +103,7 @@ struct Rival {
 #[derive(Debug, Default)]
 pub(super) struct Address {
     setup: Setup,
-    standing: Option<Standing<LinkId>>,
+    standing: Option<Standing>,
     phase: Phase,
     highest_term: u32,
     last_holder: Option<NodeId>,
@@ -134,6 +129,8 @@ pub(super) struct Address {
     last_answer: Option<Millis>,
     /// When this process may probe again although it does not compete.
     next_check: Millis,
+    /// How many checks by other hosts have delayed its first announcement.
+    delays: u8,
     rival: Option<Rival>,
     /// The host that kept the announcers from taking it.
     blocked_by: Option<Mac>,
@@ -157,7 +154,7 @@ impl Address {
             // The kernel can report a loss of carrier so late that this process has taken it for a failure of the holder.
             self.record_move(node, now);
         }
-        self.is_overruled &= setup.candidates == self.setup.candidates;
+        self.is_overruled &= setup.eligible.candidates == self.setup.eligible.candidates;
         self.setup = setup;
     }
 
@@ -178,7 +175,7 @@ impl Address {
             Phase::Holding(Hold { term, intent, rank, .. }) => {
                 Some(Claim::Holds { term, intent, rank: Some(rank) })
             }
-            _ => self.rival.map(|rival| Claim::Conflict(rival.mac)),
+            _ => self.rival.filter(|_| self.is_new()).map(|rival| Claim::Conflict(rival.mac)),
         }
     }
 
@@ -195,11 +192,6 @@ impl Address {
     /// Its rules that the kernel has.
     pub(super) const fn installed_mut(&mut self) -> &mut Vec<Forward> {
         &mut self.forwarding.installed
-    }
-
-    /// Makes the next round report the standing even if it is unchanged.
-    pub(super) fn report_again(&mut self) {
-        self.standing.take_if(|standing| matches!(standing, Standing::Held { .. }));
     }
 
     /// Starts a new series of announcements, if this process holds the address.
@@ -248,25 +240,18 @@ impl Address {
         self.answered = Some((other, now + valid));
     }
 
-    fn is_established(&self, now: Millis) -> bool {
-        self.last_holder.is_some() && self.vacant_since.is_none_or(|since| now < since + ESTABLISHED)
+    fn candidates(&self) -> impl Iterator<Item = &Candidate> + Clone {
+        self.setup.eligible.candidates.iter()
     }
 
     /// Whether a running peer could take the address over.
     pub(super) fn has_successor(&self, peers: &Peers) -> bool {
-        self.setup
-            .candidates
-            .iter()
-            .any(|candidate| peers.on(candidate.node, Stage::Running).next().is_some())
+        self.candidates().any(|candidate| peers.on(candidate.node, Stage::Running).next().is_some())
     }
 
     /// The placement of a node, if it is a candidate.
     fn placement(&self, node: NodeId) -> Option<Placement> {
-        self.setup
-            .candidates
-            .iter()
-            .find(|candidate| candidate.node == node)
-            .map(|candidate| candidate.placement)
+        self.candidates().find(|candidate| candidate.node == node).map(|candidate| candidate.placement)
     }
 
     /// This node's rank.
@@ -280,7 +265,7 @@ impl Address {
     }
 
     /// Advances the election, and returns the standing if it has changed.
-    pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<Standing<LinkId>> {
+    pub(super) fn advance(&mut self, address: IpAddr, round: &mut Round<'_>) -> Option<Standing> {
         let claims = round.peers.claims(address, &self.setup.links);
         let claim = claims.iter().copied().max_by_key(|claim| (claim.is_on_link, claim.holder));
         self.remember_term(claim.map_or(0, |claim| claim.holder.term));
@@ -330,10 +315,9 @@ impl Address {
         address: IpAddr,
         claim: Option<PeerClaim>,
         round: &mut Round<'_>,
-    ) -> Standing<LinkId> {
+    ) -> Standing {
         let peers = round.peers;
-        let host = |mac| peers.host(mac);
-        let rival = self.rival.map(|rival| rival.mac);
+        let rival = self.rival.map(|rival| peers.host(rival.mac));
         if let Phase::Holding(Hold { rank, term, .. }) = self.phase {
             self.set_holder(Holder { term, process: round.own }, rank.attachment, round.now);
             let is_attached = rank.attachment == Attachment::Attached;
@@ -341,41 +325,47 @@ impl Address {
                 Some(Lack::Reception)
             } else if round.proxy == ProxyState::Failed {
                 Some(Lack::Proxy)
+            } else if self.setup.is_broadcast {
+                Some(Lack::HostAddress)
             } else {
                 (!is_attached).then_some(Lack::Subnet)
             };
-            let interfaces = self.setup.links.clone();
+            let interfaces = self.setup.link_names.clone();
             let is_doubtful = !is_attached || !rank.receives;
-            return Standing::Held { interfaces, rival: rival.map(host), lack, is_doubtful };
+            return Standing::Held { interfaces, rival, lack, is_doubtful };
         }
         let holder = claim.map(|claim| claim.holder).max(self.answered.map(|(holder, _)| holder));
         if let Some(holder) = holder {
-            let attachment = claim.and_then(|claim| claim.rank).map(|rank| rank.attachment);
+            let rank = claim.and_then(|claim| claim.rank);
+            let attachment = rank.map_or(self.setup.attachment, |rank| rank.attachment);
             self.electing_since = None;
             // A holder that fell back to its default route is no evidence that the address is free on its own link.
-            if !claim.is_some_and(|claim| claim.is_less_attached_than(self.setup.attachment)) {
-                self.set_holder(holder, attachment.unwrap_or(self.setup.attachment), round.now);
+            if attachment >= self.setup.attachment {
+                self.set_holder(holder, attachment, round.now);
             }
-            return Standing::HeldBy(holder.process.node);
+            return Standing::HeldBy(holder.process.node, attachment);
         }
         self.vacant_since.get_or_insert(round.now);
         let has_candidate = self.placement(round.own.node).is_some() || self.has_successor(peers);
         if has_candidate && self.standing == Some(Standing::Vacant { has_candidate: false }) {
-            self.electing_since = Some(round.now + Self::first_election());
+            self.electing_since = None;
         }
         let since = *self.electing_since.get_or_insert(round.now);
-        let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| mac));
-        if let Some(mac) = conflict.filter(|_| !self.is_established(round.now)) {
+        let conflict = rival.or_else(|| peers.conflicts(address).next().map(|(_, mac)| peers.host(mac)));
+        if let Some(host) = conflict.filter(|_| self.is_new()) {
             self.electing_since = None;
-            return Standing::Conflict(host(mac));
+            return Standing::Conflict(host);
         }
         let is_competing = !matches!(self.phase, Phase::Standby);
-        let patience = if self.setup.candidates.is_empty() { 0 } else { self.longest_election(round) };
+        let patience =
+            if self.setup.eligible.candidates.is_empty() { 0 } else { self.longest_election(round) };
         if !is_competing && round.stage != Stage::Starting && round.is_due(since + patience) {
-            return Standing::Vacant { has_candidate };
+            let interface = self.setup.configured_on.clone();
+            return interface.map_or(Standing::Vacant { has_candidate }, Standing::Configured);
         }
         // A holder whose heartbeats are blocked is probed again and again, which is no news.
-        self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(_))).unwrap_or(Standing::Electing)
+        let last = self.standing.clone().filter(|last| matches!(last, Standing::HeldBy(..)));
+        last.unwrap_or(Standing::Electing)
     }
 
     fn set_holder(&mut self, holder: Holder, attachment: Attachment, now: Millis) {

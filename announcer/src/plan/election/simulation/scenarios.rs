@@ -10,6 +10,7 @@ use crate::plan::election::REFRESH;
 use crate::plan::model::{
     Claim, Families, Forward, Heartbeat, Host, Intent, Lack, Mac, NodeId, Page, ProcessId, Stage, Standing,
 };
+use crate::plan::rank::Attachment::Attached;
 
 fn first_address() -> IpAddr {
     ipv4(LAN, 0)
@@ -143,7 +144,7 @@ fn nodes_that_never_hear_a_heartbeat_still_elect_one_holder_and_know_it() {
     world.set_endpoints(ipv4(LAN, 1), &[(2, Ready)]);
     world.settle();
     assert!(world.is_consistent());
-    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2)); 2]);
+    assert_eq!(world.standings(ipv4(LAN, 1))[..2], [&Standing::HeldBy(NodeId(2), Attached); 2]);
     world.services.get_mut(&ipv4(LAN, 1)).unwrap().endpoints = None;
     world.update_all();
     world.kill(world.cache[&first_address()]);
@@ -427,7 +428,7 @@ fn the_only_attached_node_keeps_or_regains_its_address_on_a_quiet_link() {
     let resume = world.now + 3000;
     world.on(0).for_each(|process| process.paused_until = resume);
     world.run_without_gap(SETTLE);
-    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0)); 2]);
+    assert_eq!(world.standings(address)[..2], [&Standing::HeldBy(NodeId(0), Attached); 2]);
 }
 
 #[test]
@@ -513,8 +514,7 @@ fn a_node_that_cannot_hear_the_other_host_does_not_take_its_address() {
 fn another_host_blocks_a_new_address_but_not_a_working_one() {
     let host = Host { mac: RIVAL, node: None };
     let rivals = |world: &World| {
-        let rival =
-            |one: &Standing<_>| if let Standing::Held { rival, .. } = one { Some(*rival) } else { None };
+        let rival = |one: &Standing| if let Standing::Held { rival, .. } = one { Some(*rival) } else { None };
         world.standings(first_address()).into_iter().filter_map(rival).collect::<Vec<_>>()
     };
     let mut world = World::new(0, 3, 1);
@@ -561,6 +561,7 @@ fn a_node_blocks_an_address_only_if_it_answers_itself() {
         world.rival = neighbour(holder, LAN).mac;
         set_rival(&mut world, is_real);
         world.processes.clear();
+        world.has_records = false;
         world.set_endpoints(first_address(), &[(1 - holder, Ready)]);
         world.settle();
         world.run_checking(60_000, |world| assert_eq!(world.is_consistent(), !is_real));
@@ -569,21 +570,22 @@ fn a_node_blocks_an_address_only_if_it_answers_itself() {
 }
 
 #[test]
-fn a_candidate_that_returns_is_not_said_to_lack_an_interface() {
+fn a_candidate_that_starts_is_not_said_to_lack_an_interface() {
     let mut world = World::new(0, 2, 1);
     world.set_endpoints(first_address(), &[(0, Ready)]);
-    world.settle();
-    world.kill(0);
-    world.run(SETTLE);
-    assert_eq!(world.standings(first_address()), [&Standing::Vacant { has_candidate: false }]);
-    // The new process probes the address as if it had never been announced.
-    world.cache.clear();
-    world.start(0);
-    world.run_checking(SETTLE, |world| {
-        let mut standings = world.processes.values().flat_map(|process| process.standings.values());
-        assert!(standings.all(|standing| *standing != Standing::Vacant { has_candidate: true }));
-    });
-    assert!(world.is_consistent());
+    world.start(1);
+    // The address is new only at the first start.
+    for _ in 0..2 {
+        world.run(SETTLE);
+        assert_eq!(world.standings(first_address()), [&Standing::Vacant { has_candidate: false }]);
+        world.start(0);
+        world.run_checking(SETTLE, |world| {
+            let mut standings = world.processes.values().flat_map(|process| process.standings.values());
+            assert!(standings.all(|standing| *standing != Standing::Vacant { has_candidate: true }));
+        });
+        assert!(world.is_consistent());
+        world.kill(0);
+    }
 }
 
 #[test]
@@ -601,4 +603,54 @@ fn a_lone_holder_on_a_silent_link_announces_once_a_client_asks() {
     world.clients_ask = true;
     world.run(SETTLE);
     assert!(world.is_consistent());
+}
+
+#[test]
+fn a_host_that_came_later_gets_no_address_in_a_restart_or_a_long_vacancy() {
+    for (nodes, restarts) in [(1, true), (3, true), (1, false), (3, false)] {
+        let (mut world, holder) = with_holder(nodes);
+        set_rival(&mut world, true);
+        world.set_endpoints(first_address(), &[]);
+        world.run(100_000);
+        if restarts {
+            world.processes.clear();
+            world.start_all();
+        }
+        world.set_endpoints(first_address(), &[(holder, Ready), (0, Ready), (1, Ready)]);
+        world.run(1000);
+        for process in world.processes.values_mut() {
+            process.election.hear_check(LAN, first_address(), RIVAL, world.now);
+        }
+        world.run_without_gap(SETTLE);
+    }
+}
+
+#[test]
+fn a_device_that_only_probes_delays_the_first_announcement_and_owns_nothing() {
+    for period in [1000, 5000, 30_000] {
+        let mut world = World::new(0, 2, 1);
+        world.start_all();
+        world.run(3000);
+        while world.now < 120_000 {
+            for process in world.processes.values_mut() {
+                process.election.hear_check(LAN, first_address(), RIVAL, world.now);
+            }
+            world.run_checking(period, |world| {
+                let standings = world.standings(first_address());
+                assert!(!standings.iter().any(|one| matches!(one, Standing::Conflict(_))));
+                assert!(world.now > 9000 || world.cache.is_empty(), "period {period}");
+                assert!(world.now < 40_000 || world.is_consistent(), "period {period}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_holder_sends_frequent_heartbeats_only_if_the_cluster_has_another_node() {
+    for (nodes, pace) in [(1, (1000, 3000)), (2, (100, 300))] {
+        let (mut world, holder) = with_holder(1);
+        let election = &mut world.on(holder).next().unwrap().election;
+        election.set_nodes((0..nodes).map(NodeId).collect());
+        assert_eq!(election.pace(), pace);
+    }
 }

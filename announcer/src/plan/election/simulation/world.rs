@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use service_allocators::load_balancer::{Advertisement, Labels};
 
-use crate::plan::candidates::{Endpoint, NodeFacts, User, eligible};
+use crate::plan::candidates::{Eligible, Endpoint, NodeFacts, User, eligible};
 use crate::plan::election::{Election, Notice, Setup};
 use crate::plan::interfaces::{Allowed, Interface};
 use crate::plan::model::{
@@ -107,7 +107,7 @@ pub(super) struct Process {
     inbox: Vec<(LinkId, Option<u64>, Frame)>,
     pub(super) paused_until: Millis,
     candidates: BTreeMap<IpAddr, Vec<Candidate>>,
-    pub(super) standings: BTreeMap<IpAddr, Standing<LinkId>>,
+    pub(super) standings: BTreeMap<IpAddr, Standing>,
     pub(super) forwards: Vec<Forward>,
     pub(super) blocked_peers: usize,
 }
@@ -125,6 +125,8 @@ pub(super) struct World {
     pub(super) has_gateway: bool,
     /// The switch answers broadcast probes itself, with the node that announced the address last.
     pub(super) suppresses_arp: bool,
+    /// Whether the Services record which addresses have been announced.
+    pub(super) has_records: bool,
     /// The host that answers for the Services that have a rival.
     pub(super) rival: Mac,
     /// The node to which the clients send the traffic of each address. Only an announcement changes it.
@@ -155,6 +157,7 @@ impl World {
             blocks_heartbeats: false,
             has_gateway: true,
             suppresses_arp: false,
+            has_records: true,
             rival: RIVAL,
             cache: BTreeMap::new(),
             clients_ask: false,
@@ -314,12 +317,9 @@ impl World {
         election.set_can_forward(Families { ipv4: !node.cannot_forward, ipv6: !node.cannot_forward });
         for (address, candidates) in &process.candidates {
             let chosen = Allowed { automatic: true, ..Allowed::default() }.choose(*address, &interfaces);
-            let setup = Setup {
+            let eligible = Eligible {
                 candidates: candidates.clone(),
-                links: chosen.iter().map(|(link, _)| *link).collect(),
-                attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
-                was_announced: self.cache.contains_key(address),
-                awaits_proxy: false,
+                was_announced: self.has_records && self.cache.contains_key(address),
                 local_endpoints: self.services[address].endpoints.clone(),
                 unready_nodes: self
                     .nodes
@@ -327,6 +327,13 @@ impl World {
                     .filter(|(_, node)| node.is_not_ready)
                     .map(|(number, _)| NodeId(*number))
                     .collect(),
+                ..Eligible::default()
+            };
+            let setup = Setup {
+                eligible,
+                links: chosen.iter().map(|(link, _)| *link).collect(),
+                attachment: chosen.iter().map(|(_, attachment)| *attachment).max().unwrap_or_default(),
+                ..Setup::default()
             };
             election.set_address(*address, setup, self.now);
         }
@@ -428,7 +435,7 @@ impl World {
             self.notices += usize::from(!is_copy);
             let service = &self.services[&address];
             match notice {
-                Notice::Probe => {
+                Notice::Probe(None) => {
                     if gets_replies && service.has_rival && link == service.link {
                         replies.push((link, None, Frame::Rival(address, self.rival)));
                     }
@@ -438,7 +445,7 @@ impl World {
                     }
                     frames.push((link, None, Frame::Probe(id, address)));
                 }
-                Notice::ProbeHost(mac) => {
+                Notice::Probe(Some(mac)) => {
                     if gets_replies && service.has_rival && link == service.link && mac == self.rival {
                         replies.push((link, None, Frame::Rival(address, mac)));
                     }
@@ -555,7 +562,7 @@ impl World {
         self.services.keys().all(|address| self.is_reached(*address))
     }
 
-    pub(super) fn standings(&self, address: IpAddr) -> Vec<&Standing<LinkId>> {
+    pub(super) fn standings(&self, address: IpAddr) -> Vec<&Standing> {
         self.processes.values().map(|process| &process.standings[&address]).collect()
     }
 }

@@ -13,7 +13,7 @@ const RIVAL_REPORTED: Seconds = 300;
 /// After this many overwrites, an address is put back only once the other controller has been quiet for [`TRUCE`].
 const OVERWRITES: u32 = 3;
 const TRUCE: Seconds = 60;
-/// How often a Service gets other addresses because of a conflict. With proxy ARP, every address seems to have one.
+/// How often a Service gets other addresses because of a conflict. A faulty host may claim every address.
 const REPLACEMENTS: u32 = 5;
 /// For how long a chosen address can be replaced. Later it may be in DNS, or work without the announcers, as with BGP.
 const TRIAL: Seconds = 300;

@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use serde_json::{Value, json};
 use service_allocators::load_balancer::{
-    ANNOUNCED_CONDITION, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind, condition,
-    has_request, ingress, recorded_pools, virtual_addresses,
+    ANNOUNCED_CONDITION, ANNOUNCED_RECORD, ASSIGNED_CONDITION, Labels, LoadBalancers, POOL_RECORDS, PoolKind,
+    condition, has_request, ingress, recorded_pools, virtual_addresses,
 };
 use service_allocators::pools::Seconds;
 
@@ -39,7 +39,9 @@ pub(crate) struct Decision {
 pub(crate) fn clean_up(service: &Service) -> Decision {
     let mut conditions = conditions(service).to_vec();
     conditions.retain(|condition| ![ASSIGNED_CONDITION, ANNOUNCED_CONDITION].contains(&&*condition.type_));
-    let patch = json!({"metadata": {"annotations": records(None)}, "status": {"conditions": conditions}});
+    let mut annotations = records(None);
+    annotations[ANNOUNCED_RECORD] = Value::Null;
+    let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": conditions}});
     Decision { patch: (conditions != self::conditions(service)).then_some(patch), ..Decision::default() }
 }
 
@@ -111,8 +113,8 @@ pub(crate) fn decide(
         entries.extend(host_names.iter().filter(|_| !takes_over).map(|entry| json!(entry)));
         let status = &mut decision.patch.get_or_insert_default()["status"];
         status["loadBalancer"] = json!({"ingress": entries});
-        // A conflict that the announcers reported must not be taken for one of the new addresses.
-        if ownership.should_replace(service, second)
+        // What the announcers have reported, whether a conflict or success, does not apply to a new address.
+        if addresses.iter().any(|address| !ownership.addresses.contains(address))
             && let Some(conditions) = status.get_mut("conditions").and_then(Value::as_array_mut)
         {
             conditions.retain(|condition| condition["type"] != ANNOUNCED_CONDITION);

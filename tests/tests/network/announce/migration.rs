@@ -1,0 +1,89 @@
+//! The check in the guide to migrating from MetalLB.
+
+use serde_json::json;
+use service_tests::{eventually::eventually, guide, person::has, require};
+use tokio::process::Command;
+
+use super::lan::{SIDE, V4, add_side_network, answering, reached};
+use super::site::{METALLB, Server, Site};
+use crate::node::sh;
+
+/// On the second network, the nodes have no address. They have a direct route to [`SIDE`] and `SIDE_V6`, but none to `UNROUTED`.
+const SIDE_V6: &str = "fd00:3::100";
+const UNROUTED: &str = "203.0.113.200";
+const SERVICES: [(&str, &str); 4] =
+    [("main", V4), ("routed", SIDE), ("routed-v6", SIDE_V6), ("unrouted", UNROUTED)];
+
+/// Runs the guide's block until its output has all these parts, and returns whether it succeeded then.
+async fn check_passes(site: &Site, parts: &[&str]) -> bool {
+    let page = guide::page("load-balancer-migration.md");
+    let (_, step) = page.split_once("**Check before you stop the speakers").unwrap();
+    let script = step.split("```").nth(1).unwrap().strip_prefix("sh\n").unwrap();
+    eventually(&format!("{parts:?} from the check"), async || {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).env("KUBECONFIG", site.kubeconfig());
+        let output =
+            shell.env("KUBECACHEDIR", site.kubeconfig().with_file_name("cache")).output().await.unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        parts.iter().all(|part| text.contains(part)).then_some(output.status.success())
+    })
+    .await
+}
+
+/// With a local route, the kernel of n2 answers ARP as MetalLB's speaker does: on all interfaces, and also to ARP probes.
+fn change_speaker(verb: &str, addresses: &[&str]) {
+    for address in addresses {
+        sh(&format!("ip -n n2 route {verb} local {address} dev lo"));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver, kubectl, jq and network tools"]
+async fn the_check_fails_exactly_for_the_services_that_would_stop_working() {
+    require::programs(&["kubectl", "jq"]);
+    let mut site = Site::without_announcers(Server::KubeApiserver, 2).await;
+    add_side_network("1 2");
+    sh("for n in 1 2; do
+        ip -n n$n addr flush dev eth1 scope global; ip -n n$n addr add fd00:3::1$n/128 dev eth1
+        ip -n n$n route add 203.0.113.0/25 dev eth1; ip -n n$n route replace fd00:3::/64 dev eth1
+        ip netns exec n$n nft insert rule inet test pre tcp dport 80 dnat ip to 192.0.2.1$n:8000
+        done");
+    change_speaker("add", &[V4, SIDE, UNROUTED]);
+    reached("client", UNROUTED, |node| node == "n2").await;
+    site.send("POST", "/api/v1/namespaces", json!({"metadata": {"name": "metallb-system"}})).await;
+    for (name, address) in SERVICES {
+        site.create_metallb_object(
+            "IPAddressPool",
+            name,
+            json!({"addresses": [format!("{address}-{address}")]}),
+        )
+        .await;
+        site.create_metallb_object("L2Advertisement", name, json!({"ipAddressPools": [name]})).await;
+        let family = if address == SIDE_V6 { "IPv6" } else { "IPv4" };
+        site.create_service(name, json!({"spec": {"ipFamilies": [family], "loadBalancerIP": address}})).await;
+    }
+    assert!(!check_passes(&site, &["FAIL default/main:"]).await, "no announcer runs yet");
+
+    site.start_announcers("").await;
+    site.until_condition("unrouted", UNROUTED).await;
+    let expected =
+        ["ok default/main:", "ok default/routed:", "ok default/routed-v6:", "FAIL default/unrouted:"];
+    assert!(!check_passes(&site, &expected).await);
+
+    // Without the speaker, that Service does stop working, although its condition becomes true.
+    change_speaker("del", &[UNROUTED]);
+    site.until_condition("unrouted", "True Announced").await;
+    has(&site.condition("unrouted").await, &["on eth0", "name its interface"]);
+    assert!(answering(UNROUTED).await.is_empty());
+    assert!(!check_passes(&site, &expected).await);
+
+    change_speaker("add", &[UNROUTED]);
+    let remedy = json!({"spec": {"interfaces": ["eth1"]}});
+    site.send("PATCH", &format!("{METALLB}/l2advertisements/unrouted"), remedy).await;
+    assert!(check_passes(&site, &["ok default/unrouted:"]).await);
+    change_speaker("del", &[V4, SIDE, UNROUTED]);
+    sh("ip -n client neigh flush all");
+    for (_, address) in SERVICES {
+        reached("client", address, |_| true).await;
+    }
+}

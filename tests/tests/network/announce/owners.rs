@@ -1,0 +1,100 @@
+//! Only a host that uses an address before its first announcement keeps the announcers from serving it.
+
+use rstest::rstest;
+use serde_json::json;
+use service_allocators::load_balancer::ANNOUNCED_RECORD;
+use service_tests::{eventually::eventually, person::has};
+
+use super::lan::{V4, V6, build, only_answering, socket};
+use super::site::{SERVICES, Server, Site};
+use crate::node::{exchange, inside, sh};
+
+fn mac_of(host: &str) -> String {
+    sh(&format!("ip netns exec {host} cat /sys/class/net/eth0/address")).trim().to_owned()
+}
+
+/// Each kind of proxy answers for the pool's addresses: a router of a private VLAN, a server with two ports on the link, and a
+/// bridge that routes the subnet to its other side. The router is also an NDP proxy.
+fn add_proxies() {
+    build(&format!(
+        "host files; plug files eth0 lan files0 192.0.2.3/24 fd00:1::3/64; plug files eth1 lan files1 192.0.2.4/24 fd00:1::4/64
+        host wifi; plug wifi eth1 wan wifi1 192.0.2.5/25 fd00:2::5/64; plug wifi eth0 lan wifi0 192.0.2.5/27 fd00:1::5/64
+        for name in files wifi; do
+            forward $name
+            ip netns exec $name sh -ec 'cd /proc/sys/net/ipv4/conf; echo 0 | tee */rp_filter; echo 1 >all/proxy_arp'
+        done
+        ip netns exec router sh -ec 'cd /proc/sys/net; echo 1 | tee ipv4/conf/eth0/proxy_arp_pvlan ipv6/conf/*/proxy_ndp'
+        for address in {V6} fd00:1::101; do ip -n router neigh add proxy $address dev eth0; done
+        nft 'table bridge replies {{ set ports {{ type ifname; flags dynamic; }}; chain pre {{ type filter hook prerouting priority 0;
+            arp operation reply arp saddr ip {V4} add @ports {{ iifname }}; }}; }}'"
+    ));
+}
+
+#[tokio::test]
+#[ignore = "needs root and network tools"]
+async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
+    let mut site = Site::without_announcers(Server::Lab, 2).await;
+    add_proxies();
+    build("host server; plug server eth0 lan server 192.0.2.101/24 fd00:1::101/64");
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": ["192.0.2.100/30", "fd00:1::100/126"]})).await;
+    for (name, addresses) in [("web", &*format!("{V4},{V6}")), ("used", "192.0.2.101,fd00:1::101")] {
+        let metadata = json!({"annotations": {"service-control-plane.io/load-balancer-ips": addresses}});
+        site.create_service(
+            name,
+            json!({"metadata": metadata, "spec": {"ipFamilyPolicy": "RequireDualStack"}}),
+        )
+        .await;
+    }
+    site.until_condition("web", V6).await;
+    let condition = site.condition("web").await;
+    assert!(condition.starts_with("True") && !condition.contains("the host"), "{condition}");
+    has(&sh("nft list set bridge replies ports"), &["router", "files1", "wifi0"]);
+    for address in [V4, V6] {
+        // A proxy replies after a random delay, so it occasionally comes first, as it does with any host.
+        eventually(&format!("a connection to {address}"), async || {
+            sh("ip -n client neigh flush all; for node in n1 n2; do ip -n $node neigh flush all; done");
+            inside("client", move || exchange(&socket(address, 80).to_string(), "", 1)).join().unwrap().ok()
+        })
+        .await;
+    }
+    for address in ["192.0.2.101", "fd00:1::101"] {
+        site.until_condition("used", &format!("{address} is not announced: the host {}", mac_of("server")))
+            .await;
+    }
+}
+
+#[rstest]
+#[case::lab(Server::Lab)]
+#[case::kube_apiserver(Server::KubeApiserver)]
+#[tokio::test]
+#[ignore = "needs root, kube-apiserver and network tools"]
+async fn an_address_is_checked_only_before_its_first_announcement(#[case] server: Server) {
+    let mut site = Site::without_announcers(server, 2).await;
+    site.start_announcers("").await;
+    site.create_pool(json!({"addresses": ["192.0.2.100/31", V6]})).await;
+    let ready = [("n1", "ready"), ("n2", "ready")];
+    site.set_endpoints("web", &ready).await;
+    let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local"});
+    site.create_service("web", json!({"spec": spec})).await;
+    site.until_condition("web", "True Announced").await;
+
+    // A host takes the addresses while the Service has no pod, and all announcers restart.
+    site.set_endpoints("web", &[]).await;
+    site.until_condition("web", "False NoLocalEndpoint").await;
+    site.announcers.clear();
+    build(&format!("host server; plug server eth0 lan server {V4}/24 {V6}/64"));
+    site.start_announcers("").await;
+    site.set_endpoints("web", &ready).await;
+    site.until_condition("web", &format!("the host {} answers for it too", mac_of("server"))).await;
+    site.until_condition("web", "True Announced").await;
+
+    // The Service's next address is checked, although its condition is true.
+    sh("ip -n server addr add 192.0.2.101/24 dev eth0");
+    let request = json!({"spec": {"loadBalancerIP": "192.0.2.101"}});
+    site.send("PATCH", &format!("{SERVICES}/web"), request).await;
+    site.until_condition("web", "False AddressConflict: 192.0.2.101 is not announced").await;
+    only_answering("192.0.2.101", "server").await;
+    let service = site.get(&format!("{SERVICES}/web")).await;
+    assert_eq!(service["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
+}
