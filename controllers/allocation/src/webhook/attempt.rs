@@ -21,7 +21,7 @@ const WATCH_LAG: Duration = Duration::from_millis(250);
 pub(super) const API_WAIT: Duration = Duration::from_secs(3);
 /// The time that the API server gets even when a request has reached its deadline.
 pub(super) const LAST_CALL: Duration = Duration::from_millis(500);
-/// When a claim expires, the requests of other Services get this long to take its values before a retry claims them again.
+/// When a claim expires with its turn, other Services get this long to take its values before a retry claims them again.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 pub(super) type Labels = BTreeMap<String, String>;
@@ -80,18 +80,26 @@ impl Job {
     }
 
     /// The values of earlier claims that the request may use although they are held.
-    fn inherited(&self, earlier: &[Claim], now: Millis) -> Vec<Value> {
-        let (current, expired): (Vec<_>, Vec<_>) = earlier.iter().partition(|claim| claim.is_current(now));
-        // Retries that arrive faster than they get their turns share values, so that they cannot fill a pool.
-        if current.len() > 1 && self.deadline > self.arrived {
-            return current[0].values.clone();
+    fn inherited(&self, earlier: &[Claim], known: &Known, now: Millis) -> Vec<Value> {
+        let mut inherited = Vec::new();
+        // A Service with two current claims reuses the newer one's values, so that its retries cannot fill a pool.
+        let current = earlier.iter().filter(|claim| claim.is_current(now));
+        if current.clone().count() > 1
+            && self.deadline > self.arrived
+            && let Some(newest) = current.max_by_key(|claim| claim.at)
+        {
+            inherited.extend(newest.values.iter().copied().filter(|value| known.is_in_a_pool(*value)));
         }
-        // Ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
-        let held = expired.into_iter().filter(|claim| claim.is_valid_update());
-        let held = held.filter(|claim| claim.age(now) < LONGEST_WRITE);
-        held.flat_map(|claim| claim.values.iter().copied())
-            .filter(|value| value.kind() != Kind::Port)
-            .collect()
+        // Otherwise ports are chosen again, because the API server may have rejected them for a reason that no watch shows.
+        for claim in earlier.iter().filter(|claim| claim.is_valid_update() && claim.age(now) < LONGEST_WRITE)
+        {
+            let is_reusable = |address: &Value| {
+                !claim.is_current(now) || (claim.has_had_its_turn(now) && known.is_in_a_pool(*address))
+            };
+            let addresses = claim.values.iter().copied().filter(|value| value.kind() != Kind::Port);
+            inherited.extend(addresses.filter(is_reusable));
+        }
+        inherited
     }
 }
 
@@ -169,10 +177,9 @@ impl Attempt {
         let mut retried = retried_values(&change.key, &overtaken, known);
         retried.retain(|value| !is_contested(value));
         // With new values for each attempt, an update that keeps conflicting would fill its pool.
-        let (in_pools, outside_pools) =
-            rolled_back.into_iter().partition(|value| known.pool_state().pool_of(*value).is_some());
+        let (in_pools, outside_pools) = rolled_back.into_iter().partition(|value| known.is_in_a_pool(*value));
         hints.preferred =
-            [change.withdrawn.values.clone(), job.inherited(&earlier, at), in_pools, retried].concat();
+            [change.withdrawn.values.clone(), job.inherited(&earlier, known, at), in_pools, retried].concat();
         hints.rolled_back = outside_pools;
         hints.disposable = job.is_superseded;
         let is_rejected = job.is_superseded && change.old.is_some();
@@ -193,13 +200,13 @@ impl Attempt {
         if is_repeated && !decision.rejects() {
             decision.doubt = decision.doubt.filter(|doubt| *doubt != Doubt::Cache);
         }
-        if awaits_rollback && !decision.chosen.is_empty() {
+        if awaits_rollback && chooses_from_a_pool(&decision, known) {
             decision.doubt = decision.doubt.max(Some(Doubt::Cache));
         }
 
-        // Requests for one Service take turns. Only one of them can be stored, so the others would leak or withhold values.
-        let is_in_flight = |claim: &Claim| claim.age(at) <= claim.lifetime() + HEAD_START;
-        if !decision.chosen.is_empty() && !change.dry_run && earlier.iter().any(is_in_flight) {
+        // In a pool, requests for one Service take turns. Only one can be stored, so the others would leak or withhold values.
+        let is_in_flight = |claim: &Claim| claim.age(at) <= claim.turn() + HEAD_START;
+        if chooses_from_a_pool(&decision, known) && !change.dry_run && earlier.iter().any(is_in_flight) {
             decision.doubt = Some(Doubt::Claims);
         }
         if !decision.chosen.is_empty() && change.withdrawn.values.is_empty() && !job.is_superseded {
@@ -239,6 +246,7 @@ impl Attempt {
         }
         let is_news = |claim: &Claim| !self.earlier.contains(claim);
         if job.waits_for(Doubt::Claims)
+            && chooses_from_a_pool(&self.decision, known)
             && (job.earlier_claims(claims, known, now).iter().any(is_news)
                 || self.assumed_a_false_leak(known, claims))
         {
@@ -269,6 +277,12 @@ impl Attempt {
     }
 }
 
+/// Whether the decision gives the Service a pool's value, or falls back from a pool.
+fn chooses_from_a_pool(decision: &Decision, known: &Known) -> bool {
+    let falls_back = !decision.chosen.is_empty() && !decision.exhausted.is_empty();
+    falls_back || decision.chosen.iter().any(|value| known.is_in_a_pool(*value))
+}
+
 /// The values to choose again for a Service whose updates keep being denied. With new ones each time, its claims would fill a pool.
 fn retried_values(service: &ServiceKey, overtaken: &BTreeMap<u64, Vec<Value>>, known: &Known) -> Vec<Value> {
     if overtaken.len() < MAX_OVERTAKEN {
@@ -276,7 +290,7 @@ fn retried_values(service: &ServiceKey, overtaken: &BTreeMap<u64, Vec<Value>>, k
     }
     let pools = known.pool_state();
     let mut values: Vec<Value> = overtaken.values().flatten().copied().collect();
-    values.retain(|value| pools.pool_of(*value).is_some());
+    values.retain(|value| known.is_in_a_pool(*value));
     values.sort_by_key(|value| (pools.last_owner(*value) != Some(service), *value));
     values.dedup();
     values
@@ -286,8 +300,7 @@ fn retried_values(service: &ServiceKey, overtaken: &BTreeMap<u64, Vec<Value>>, k
 fn wrong_range_warning(change: &Change, known: &Known, claims: &Claims) -> Option<String> {
     let is_retried = |claim: &&Claim| claim.base == change.base() && claim.outcome == Outcome::Unknown;
     let mut lost = claims.of(&change.key).filter(is_retried).flat_map(|claim| claim.never_stored(known));
-    let port =
-        lost.find(|value| value.kind() == Kind::Port && known.pool_state().pool_of(*value).is_none())?;
+    let port = lost.find(|value| value.kind() == Kind::Port && !known.is_in_a_pool(*value))?;
     Some(format!(
         "an earlier request for this Service got node port {port} and was not stored; if that port was out of range, the webhook's \
          --service-node-port-range ({}) must be set to the API server's",

@@ -20,6 +20,8 @@ pub(super) type Millis = i64;
 const LIFETIME: Duration = Duration::from_secs(5);
 /// The lifetime for a request that is expected to fail. The API server allocates its values for a moment, before it validates.
 const SHORT_LIFETIME: Duration = Duration::from_secs(1);
+/// How long the next request for the same Service waits. By then, a request that has not been stored was probably denied.
+const TURN: Duration = Duration::from_secs(1);
 /// kube-apiserver abandons a write after 34 s. Until then, only the claim keeps an update's address from a second Service.
 pub(super) const LONGEST_WRITE: Duration = Duration::from_secs(35);
 /// If a Service changes this soon after an update was admitted, the two may have conflicted. It is a webhook's default timeout.
@@ -99,7 +101,7 @@ impl Claim {
         Duration::from_millis(u64::try_from(now.saturating_sub(self.at)).unwrap_or(0))
     }
 
-    pub(super) fn lifetime(&self) -> Duration {
+    fn lifetime(&self) -> Duration {
         if self.outcome == Outcome::Failing { SHORT_LIFETIME } else { LIFETIME }
     }
 
@@ -107,12 +109,26 @@ impl Claim {
         self.age(now) <= self.lifetime()
     }
 
+    /// How long the next request for the Service waits at most. The denial of a create shows in the deletion of its IPAddress,
+    /// which ends the wait, so such a request can have its full time.
+    pub(super) fn turn(&self) -> Duration {
+        if self.base.is_none() && self.has_address() { self.lifetime() } else { TURN }
+    }
+
+    pub(super) fn has_had_its_turn(&self, now: Millis) -> bool {
+        self.age(now) > self.turn()
+    }
+
+    fn has_address(&self) -> bool {
+        self.values.iter().any(|value| matches!(value, Value::Address(_)))
+    }
+
     /// Whether the request is for this Service. Requests for generated names have no name yet, and are all distinct.
     pub(super) fn is_for(&self, service: &ServiceKey) -> bool {
         self.service == *service && !service.name().is_empty()
     }
 
-    /// Whether this is a retry of `earlier`, which had its full time and left the Service unchanged, and so was probably rejected.
+    /// Whether this is a retry of `earlier`, which had its turn and left the Service unchanged, and so was probably rejected.
     /// It may only be slow, so the retry has to take over the addresses that it holds.
     pub(super) fn replaces(&self, earlier: &Self) -> bool {
         let is_retry = self.base == earlier.base && self.is_for(&earlier.service) && earlier.at < self.at;
@@ -122,7 +138,7 @@ impl Claim {
         };
         is_retry
             && ![self.outcome, earlier.outcome].contains(&Outcome::Rejected)
-            && !earlier.is_current(self.at)
+            && earlier.has_had_its_turn(self.at)
             && (!holds_addresses || earlier.values.iter().all(stays_safe))
     }
 
@@ -154,7 +170,7 @@ impl Claim {
         self.base.is_some()
             && self.outcome == Outcome::Unknown
             && self.age(now) < LONGEST_WRITE
-            && self.values.iter().any(|value| matches!(value, Value::Address(_)))
+            && self.has_address()
     }
 
     /// Whether the claim has expired although its request may still be in flight.

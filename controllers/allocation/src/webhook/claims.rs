@@ -229,7 +229,7 @@ impl Claims {
     ) -> bool {
         self.all()
             .filter(|claim| claim.values.contains(&value) && !claim.is_for(service))
-            .filter(|claim| !self.is_replaced(claim) && !self.is_cancelled(claim))
+            .filter(|claim| (claim.is_current(now) || !self.is_replaced(claim)) && !self.is_cancelled(claim))
             .any(|claim| claim.held(known, now).any(|held| held == value))
     }
 
@@ -379,10 +379,16 @@ mod tests {
         });
     }
 
+    #[rstest]
+    #[case::after_its_turn(NOW + 1001)]
+    #[case::after_its_lifetime(EXPIRED)]
     #[tokio::test(start_paused = true)]
-    async fn a_retry_on_another_replica_replaces_the_rejected_update() {
+    async fn a_retry_on_another_replica_replaces_the_rejected_update(#[case] at: Millis) {
         let (mut second, ledger) = (reading(update(&[PORT]), NOW), ledger());
-        second.add(Claim { at: EXPIRED, ..update(&[Value::Port(30002)]) });
+        second.add(Claim { at, ..update(&[Value::Port(30002)]) });
+        let is_held =
+            ledger.with(|known| second.is_contested(PORT, &ServiceKey::new("shop", "api"), known, at));
+        assert_eq!(is_held, at < EXPIRED, "the first update may only be slow");
         ledger.with(|known| [(7, 30000), (8, 30002)].map(|(version, port)| store(known, version, port)));
         tokio::time::advance(Duration::from_secs(10)).await;
         let now = EXPIRED + 10_000;

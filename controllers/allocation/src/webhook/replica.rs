@@ -151,7 +151,7 @@ impl Replica {
         self.caches_filled(deadline).await?;
         let mut job = Job::new(stage, Arc::clone(change), deadline);
         if stage == Stage::Validate
-            && self.could_leak(change)
+            && self.could_leak_from_a_pool(change)
             && let Some(superseded) = self.decide_if_superseded(&job).await?
         {
             return Ok(superseded);
@@ -167,7 +167,9 @@ impl Replica {
             decision = self.decide_job(&mut job).await?;
             decision.is_unconfirmed = !is_confirmed;
         }
+        // The write that superseded the request may itself have taken the values that are missing.
         if decision.rejects()
+            && (change.old.is_none() || decision.names_a_pool())
             && let Some(superseded) = self.decide_if_superseded(&job).await?
         {
             return Ok(superseded);
@@ -175,13 +177,13 @@ impl Replica {
         Ok(decision)
     }
 
-    /// Whether the request is an update that adds a value, which the webhook may have taken time to choose.
-    fn could_leak(&self, change: &Change) -> bool {
+    /// Whether the request is an update that adds a pool's value. Other values may leak, as they do without the webhook.
+    fn could_leak_from_a_pool(&self, change: &Change) -> bool {
+        let added = change.added(&change.new);
         change.old.is_some()
             && !change.dry_run
             && !is_system_service(&change.key)
-            && !change.added(&change.new).is_empty()
-            && self.webhook.ledger.with(|known| known.has_rules())
+            && self.webhook.ledger.with(|known| added.iter().any(|value| known.is_in_a_pool(*value)))
     }
 
     /// Decides from the cache, but reads the Service if the request would create one that the cache has.

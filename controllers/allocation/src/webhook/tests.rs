@@ -485,14 +485,53 @@ async fn a_new_replica_claims_at_the_version_of_its_lists() {
     assert_eq!((cursor.services, cursor.addresses), (50, 50));
 }
 
+/// A request to the mutating stage that has time to wait.
+fn patient_job(new: &Value, old: Option<&Value>) -> Job {
+    let request = Request::read(Stage::Mutate, question("1", new, old).to_string().as_bytes()).unwrap();
+    let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
+    Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1))
+}
+
+/// Decides a change to NodePort, after earlier updates of the Service have claimed ports this many milliseconds ago.
+fn update_after(namespace: &str, earlier: &[(u16, i64)]) -> attempt::Attempt {
+    let webhook = webhook(Share::WHOLE, json!({"exclusive": true}));
+    let old = service(namespace, &json!({"clusterIP": "10.96.1.1"}));
+    let new = service(namespace, &json!({"clusterIP": "10.96.1.1", "type": "NodePort"}));
+    let job = patient_job(&new, Some(&old));
+    let mut claims = Claims::new(1);
+    for (port, age) in earlier {
+        let at = Timestamp::now().as_millisecond() - age;
+        claims.add(Claim::parse(&format!("{at} 0 0 {namespace}/web {port} base=1")).unwrap());
+    }
+    webhook.ledger.with(|known| attempt::attempt(known, &mut claims, Share::WHOLE, [&job]).remove(0))
+}
+
+/// A claim from the near future has the age zero, however slowly the test runs.
+const JUST_NOW: i64 = -10_000;
+
+#[test]
+fn in_a_pool_an_update_waits_for_one_turn_and_holds_at_most_two_sets_of_values() {
+    assert!(update_after("shop", &[(31000, JUST_NOW)]).waits);
+
+    let second = update_after("shop", &[(31000, 1300)]);
+    assert_ne!(second.claim.unwrap().values, [PoolValue::Port(31000)]);
+
+    let third = update_after("shop", &[(31000, 1400), (31001, 1300)]);
+    assert_eq!(third.claim.unwrap().values, [PoolValue::Port(31001)]);
+}
+
+#[test]
+fn outside_the_pools_concurrent_updates_neither_wait_nor_share_a_port() {
+    let third = update_after("other", &[(32000, JUST_NOW), (32001, JUST_NOW)]);
+    assert!(!third.waits);
+    assert!(matches!(third.decision.chosen[..], [PoolValue::Port(..32000 | 32002..)]));
+}
+
 /// A loop of denied updates leaves many apparent leaks, and one of them could expire during every exchange of claims.
 #[test]
 fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
     let webhook = webhook(Share::WHOLE, json!({}));
-    let review = question("1", &service("shop", &json!({"type": "NodePort"})), None);
-    let request = Request::read(Stage::Mutate, review.to_string().as_bytes()).unwrap();
-    let Subject::Change(change) = request.subject else { panic!("the review contains a Service") };
-    let job = Job::new(Stage::Mutate, change, request.arrived + Duration::from_hours(1));
+    let job = patient_job(&service("shop", &json!({"type": "NodePort"})), None);
     let late = Job { deadline: job.arrived, ..job.clone() };
     let now = Timestamp::now().as_millisecond();
     let leak = Claim::parse(&format!("{} 1 1 shop/deleted 31000 base=1 conflicted", now - 300_000)).unwrap();

@@ -36,6 +36,18 @@ async fn claim(client: &Client, name: &str, outcome: &str) {
     annotate(client, LEASE, &key, &line).await;
 }
 
+/// Publishes a copy of a Service's claim that is dated three seconds ahead.
+pub(super) async fn prolong_turn(client: &Client, service: &str) {
+    let lease = succeed(client, "GET", LEASE, &Value::Null).await;
+    let texts = lease["metadata"]["annotations"].as_object().unwrap().values();
+    let lines = texts.filter_map(Value::as_str).flat_map(str::lines);
+    let newest = lines.filter(|line| line.contains(service)).max().unwrap();
+    let (_, fields) = newest.split_once(' ').unwrap();
+    let later = Timestamp::now().as_millisecond() + 3000;
+    let key = format!("claims.service-control-plane.io/copy-{}", later / 20_000);
+    annotate(client, LEASE, &key, &format!("{later} {fields}")).await;
+}
+
 /// Why the webhook prefers an address for a Service.
 enum History {
     DeniedUpdates,

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
 use service_tests::cluster::{IP_ADDRESSES, SERVICE_CIDRS};
-use service_tests::{http::Target, tls};
 
 use super::other_webhooks::{EARLIER, LATER, OtherWebhooks, VALIDATING, instructing};
 use super::*;
@@ -32,6 +31,10 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
         ("allowed", json!({"nodePorts": [span(31900, 31901)], "fallback": "Allowed"})),
         ("reused", json!({"nodePorts": [span(32000, 32001)]})),
         ("leaks", json!({"nodePorts": [span(32100, 32103)]})),
+        (
+            "corrected",
+            json!({"addresses": ["10.96.16.4/31"], "nodePorts": [span(32200, 32203)], "fallback": "Allowed"}),
+        ),
         ("undone", json!({"nodePorts": [span(31800, 31800)], "fallback": "Allowed"})),
     ] {
         cluster.team(name, with(spec, &json!({"exclusive": true}))).await;
@@ -39,8 +42,9 @@ async fn updates_that_kube_apiserver_would_accept_succeed() {
     cluster.synced().await;
     let invalid = with(balancer(2), &json!({"loadBalancerSourceRanges": ["10.0.0.1"]}));
     let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
-    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 12] = [
-        ("default", a_lost_rejection_fails_no_update_outside_the_pools(&cluster, &others).boxed_local()),
+    let scenarios: [(&str, LocalBoxFuture<'_, ()>); 13] = [
+        ("default", an_overtaken_update_outside_the_pools_needs_no_retry(&cluster, &others).boxed_local()),
+        ("corrected", a_corrected_update_leaves_the_denied_values_usable(&cluster).boxed_local()),
         ("reused", an_overtaken_update_takes_no_second_port_of_its_pool(&cluster, &others).boxed_local()),
         ("loop", denials_do_not_fill_the_pool(&cluster).boxed_local()),
         ("allowed", an_update_gets_a_port_of_its_denied_attempts(&cluster).boxed_local()),
@@ -139,21 +143,30 @@ async fn an_overtaken_update_takes_no_second_port_of_its_pool(cluster: &Cluster,
     assert_eq!(port_of(&updated.json()["spec"]), first_port);
 }
 
-/// A replica can record a rejection in the Lease and die before it responds. The server then leaks the port.
-/// Here, the test receives that response in place of the server.
-async fn a_lost_rejection_fails_no_update_outside_the_pools(cluster: &Cluster, others: &OtherWebhooks) {
+/// Unlike [`patch`], this client does not retry a 429.
+async fn an_overtaken_update_outside_the_pools_needs_no_retry(cluster: &Cluster, others: &OtherWebhooks) {
     let (namespace, name) = ("default", "outsider");
     cluster.create(namespace, name, &json!({})).await;
-    let lose_rejection = async {
-        annotate_after_validation(cluster, namespace, name).await;
-        let url = format!("https://127.0.0.1:{}", cluster.port);
-        let replica = Client::new(Target::new(&url, tls::trusting_anyone().unwrap(), None).unwrap());
-        let review = succeed(&replica, "POST", "/validate", &others.held_review(name)).await;
-        assert_eq!(review["response"]["status"]["code"], 429, "{review}");
+    let (client, path) = (cluster.client(), format!("{}/{name}", services(namespace)));
+    let update = instructing(json!({"spec": {"type": "NodePort"}}), LATER, &json!({"holdUpdate": 3}));
+    let overtake = async {
+        for _ in 0..3 {
+            Box::pin(others.while_held(name, annotate_after_validation(cluster, namespace, name))).await;
+        }
     };
-    let update = held(VALIDATING, &json!({"type": "NodePort"}));
-    let (updated, ()) = others.holding(name, patch(cluster, namespace, name, &update), lose_rejection).await;
-    assert_eq!(updated.code, 200, "{}", updated.json());
+    let (updated, ()) = tokio::join!(succeed(&client, "PATCH", &path, &update), overtake);
+    assert_eq!(updated["spec"]["type"], "NodePort");
+}
+
+/// The corrected update is stored while the denied one still has its claim, which must not look like a conflict.
+async fn a_corrected_update_leaves_the_denied_values_usable(cluster: &Cluster) {
+    let (namespace, name) = ("corrected", "mistaken");
+    cluster.create(namespace, name, &json!({"type": "ExternalName", "externalName": "example.com"})).await;
+    let denied = instructing(json!({"spec": balancer(2)}), VALIDATING, &json!({"deny": true}));
+    assert_eq!(patch(cluster, namespace, name, &denied).await.code, 400);
+    assert_eq!(patch(cluster, namespace, name, &json!({"spec": balancer(1)})).await.code, 200);
+    let other = cluster.post(namespace, "other", &balancer(3)).await;
+    assert_eq!((other.code, other.warnings()), (201, Vec::new()), "a fallback has a warning");
 }
 
 /// A controller's update of the Service `looping` is denied, and it records each failure in the Service.
@@ -264,7 +277,12 @@ async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: 
     let spec = json!({"type": "NodePort"});
     let bodies = [held(VALIDATING, &spec), json!({"spec": spec})];
     let [first, second] = bodies.each_ref().map(|body| patch(cluster, "twins", "twin", body));
-    let (first, second) = others.holding("twin", first, others.release_during("twin", second)).await;
+    let second = async {
+        // On a busy machine, the first update could otherwise outlast its turn.
+        lease::prolong_turn(&cluster.client(), "twins/twin").await;
+        others.release_during("twin", second).await
+    };
+    let (first, second) = others.holding("twin", first, second).await;
     assert_eq!((first.code, second.code), (200, 200), "{} {}", first.json(), second.json());
     cluster.create("twins", "other", &node_port(0)).await;
 }

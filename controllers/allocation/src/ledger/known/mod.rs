@@ -16,7 +16,7 @@ mod unbound;
 mod users;
 mod violations;
 
-use service_allocators::pools::Pools;
+use service_allocators::pools::{Pools, Value};
 use service_allocators::{
     AllocationTracker, Allocations, ClusterFamilies, Family, NodePortRange, PortLedger, PortSharing,
 };
@@ -89,6 +89,11 @@ impl Known {
     /// The parts, reservations and cool-downs of all pools.
     pub(crate) const fn pool_state(&self) -> &Pools {
         &self.live.pools
+    }
+
+    /// Whether any pool contains the value.
+    pub(crate) fn is_in_a_pool(&self, value: Value) -> bool {
+        self.pool_state().pool_of(value).is_some()
     }
 
     /// Whether any pool, range or NodePort of a user restricts the values of Services.

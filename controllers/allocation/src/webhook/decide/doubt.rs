@@ -26,20 +26,19 @@ impl Input<'_> {
 
     /// Whether the Service requests a value of a pool that seems to be in use. If it was just released, it may be cooling down.
     fn requests_used_value(&self) -> bool {
-        let is_in_pool = |value: Value| self.known.pool_state().pool_of(value).is_some();
         self.requested()
             .into_iter()
-            .any(|value| is_in_pool(value) && self.known.allocations().contains(value))
+            .any(|value| self.known.is_in_a_pool(value) && self.known.allocations().contains(value))
     }
 
-    /// Whether the Service's predecessor left an IPAddress that blocks an address which the Service requests or is entitled to.
-    pub(super) fn has_leftover(&self) -> bool {
+    /// Whether the Service's predecessor left an IPAddress that blocks a pool's address which the Service requests or is entitled to.
+    fn has_leftover(&self) -> bool {
         let key = &self.change.key;
         let pools = self.known.pool_state();
         let is_wanted = |value: Value| {
             pools.reserved_for(value) == Some(key)
                 || pools.last_owner(value) == Some(key)
-                || self.requested().contains(&value)
+                || (self.known.is_in_a_pool(value) && self.requested().contains(&value))
         };
         self.change.old.is_none()
             && self.known.entries_of(key).filter_map(Entry::address).map(Value::Address).any(is_wanted)

@@ -72,6 +72,10 @@ impl Decision {
     pub(super) fn rejects(&self) -> bool {
         matches!(self.verdict, Verdict::Refuse(_))
     }
+
+    pub(super) fn names_a_pool(&self) -> bool {
+        self.reasons.iter().any(|reason| reason.pool.is_some())
+    }
 }
 
 /// Everything that a decision depends on.
@@ -94,7 +98,7 @@ impl Input<'_> {
                 let keeps_spec = old.as_ref().is_some_and(|old| old.spec == new.spec);
                 keeps_spec
                     || self.change.has_failed_precondition()
-                    || (!self.known.has_rules() && !self.has_leftover() && self.out_of_range().is_none())
+                    || (!self.known.has_rules() && self.out_of_range().is_none())
             }
             // The mutating stage has already warned of a fallback.
             Stage::Validate => {
