@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, value_parser};
+use service_api::names;
 
 use super::probe::{IMAGE, timeout};
 use super::{ColorMode, LoggingArgs, PlaceArgs};
@@ -30,6 +31,9 @@ pub(crate) struct VerifyArgs {
     /// Image of the pods. Any image with a `sleep` command works.
     #[arg(long, env = "SCM_IMAGE", value_name = "IMAGE", default_value = IMAGE)]
     pub(crate) image: String,
+    /// Labels for every object that the run creates, for a cluster whose policies require some.
+    #[arg(long, env = "SCM_LABELS", value_name = "KEY=VALUE[,KEY=VALUE]", value_delimiter = ',', value_parser = label)]
+    pub(crate) labels: Vec<(String, String)>,
     /// Maximum time to wait for each change, such as the start of a pod or the update of a slice.
     #[arg(long, env = "SCM_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = timeout)]
     pub(crate) timeout: Duration,
@@ -54,4 +58,12 @@ pub(crate) enum VerifyFormat {
     Json,
     Yaml,
     Junit,
+}
+
+fn label(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as team=network")?;
+    match names::qualified_name(key).into_iter().chain(names::label_value(value)).next() {
+        Some(problem) => Err(problem),
+        None => Ok((key.to_owned(), value.to_owned())),
+    }
 }

@@ -33,6 +33,8 @@ pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) 
     report.assert_skips(&[
         "components",
         "webhook",
+        "load-balancer",
+        "endpoint-health",
         "node-port-range",
         "ip-families",
         "port-records",
@@ -46,7 +48,7 @@ pub(crate) fn passes_without_flags(cluster: &Cluster, meanwhile: impl FnOnce()) 
 pub(crate) fn passes_with_the_webhook_allocating(cluster: &Cluster, meanwhile: impl FnOnce()) {
     cluster.sh(CREATE_POOL);
     let report = Report::of_run(cluster, "--image busybox:local --pools", meanwhile);
-    report.assert_skips(&["zone-hints"]);
+    report.assert_skips(&["load-balancer", "endpoint-health", "zone-hints"]);
     report.assert_actors("the webhook", "service-controller-manager");
 }
 
@@ -115,6 +117,7 @@ impl Report {
             lines.filter_map(|line| Some(line.split_once("allocated by ")?.1)).collect();
         assert_eq!(allocators, [allocator; 2], "{:#}", self.0);
         assert_eq!(self.detail("slice-writer"), format!("EndpointSlices are written by {writer}"));
+        assert_eq!(self.detail("endpoints-writer"), format!("Endpoints are written by {writer}"));
         self.assert_detail("conditions", writer);
         self.assert_detail("mirroring", writer);
     }

@@ -1,5 +1,6 @@
 //! Creates a probe's pods, waits for their results, and removes them. `verify` runs its pods in the same way.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
@@ -95,6 +96,7 @@ pub(crate) struct Pods<'a> {
     template: Template,
     /// Replaces the template's resources, if admission rejects those.
     resources: Option<Value>,
+    labels: BTreeMap<String, String>,
     deadline: Instant,
     /// What may exist. It is set before each request, because one that fails may still have taken effect.
     has_job: bool,
@@ -114,9 +116,21 @@ impl<'a> Pods<'a> {
             template: template.clone(),
             deadline: Instant::now() + timeout,
             resources: None,
+            labels: BTreeMap::new(),
             has_job: false,
             started: 0,
             job_uid: None,
+        }
+    }
+
+    /// Adds labels to the pods and their Job.
+    pub(crate) fn with_labels(self, labels: BTreeMap<String, String>) -> Self {
+        Self { labels, ..self }
+    }
+
+    fn add_labels(&self, object: &mut Value) {
+        for (key, value) in &self.labels {
+            object["metadata"]["labels"][key] = value.as_str().into();
         }
     }
 
@@ -180,6 +194,7 @@ impl<'a> Pods<'a> {
 
     fn next_pod(&self, task: &Task) -> Value {
         let mut pod = self.template.pod(self.started, task, self.job_uid.as_deref());
+        self.add_labels(&mut pod);
         if let Some(resources) = &self.resources {
             pod["spec"]["containers"][0]["resources"] = resources.clone();
         }
@@ -193,7 +208,10 @@ impl<'a> Pods<'a> {
 
     /// Returns the UID of the Job that removes the pods if the command is killed. The probe also works without it.
     async fn create_job(&mut self) -> Result<Option<String>, PodError> {
-        let job = serde_json::from_value(self.template.job())?;
+        let mut job = self.template.job();
+        self.add_labels(&mut job);
+        self.add_labels(&mut job["spec"]["template"]);
+        let job = serde_json::from_value(job)?;
         let created = async {
             delete(&self.jobs, &self.template.name).await?;
             self.has_job = true;

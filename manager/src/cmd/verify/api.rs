@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::outcome::{Outcome, Stop};
+use super::policy;
 use crate::cmd::probe::pods::is_unauthorized;
 
 pub(super) const NAMESPACES: &str = "/api/v1/namespaces";
@@ -25,7 +26,9 @@ pub(super) const NODE_PORT_RANGES: &str = "/apis/service-control-plane.io/v1alph
 
 /// The pause between two checks doubles from the first of these to the second.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(25);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// A ResourceQuota's usage lags behind its creation, and behind the deletions of the previous step.
+pub(super) const QUOTA_LAG: Duration = Duration::from_secs(3);
 
 /// An error response of the API server.
 #[derive(Debug)]
@@ -41,12 +44,10 @@ impl Rejection {
         self.message.contains("already allocated")
     }
 
-    /// Whether a quota, an admission policy or another project's webhook denied the request. Only the API server's text tells.
-    pub(super) fn is_by_policy(&self) -> bool {
-        let webhook = self.message.strip_prefix("admission webhook \"").and_then(|rest| rest.split_once('"'));
-        webhook.is_some_and(|(name, _)| !name.ends_with(".service-control-plane.io"))
-            || self.message.contains("exceeded quota")
-            || self.message.contains("ValidatingAdmissionPolicy")
+    /// The message for the user, if a policy denied the request.
+    pub(super) fn policy_denial(&self) -> Option<String> {
+        let remedy = policy::remedy(&self.message)?;
+        Some(format!("a policy denied {} with {self}; {remedy}", self.request))
     }
 }
 
@@ -58,7 +59,10 @@ impl fmt::Display for Rejection {
 
 impl From<Rejection> for Stop {
     fn from(rejection: Rejection) -> Self {
-        Self::fail(format!("{} to succeed", rejection.request), rejection.to_string())
+        match rejection.policy_denial() {
+            Some(denial) => Self::Blocked(denial),
+            None => Self::fail(format!("{} to succeed", rejection.request), rejection.to_string()),
+        }
     }
 }
 
@@ -81,7 +85,7 @@ impl Api {
         Ok(())
     }
 
-    /// Sends a request that the server may reject. A throttled request is repeated.
+    /// Sends a request that the server may reject. It is repeated while it is throttled, and briefly if it exceeds a quota.
     pub(super) async fn send(&self, method: Method, path: &str, body: &Json) -> Outcome<Response> {
         let description = format!("{method} {path}");
         let abort = |why: String| Stop::Abort(format!("cannot {description}: {why}"));
@@ -91,7 +95,7 @@ impl Api {
             "application/json"
         };
         let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
-        let deadline = Instant::now() + self.timeout;
+        let start = Instant::now();
         loop {
             self.check_interrupted()?;
             let request = Request::builder().method(&method).uri(path).header(CONTENT_TYPE, content_type);
@@ -102,7 +106,9 @@ impl Api {
             };
             let kube::Error::Api(status) = &error else { return Err(abort(with_causes(&error))) };
             let (code, message) = (status.code, status.message.clone());
-            if code == 429 && Instant::now() < deadline {
+            if (code == 429 && start.elapsed() < self.timeout)
+                || (policy::is_quota(&message) && start.elapsed() < QUOTA_LAG)
+            {
                 sleep(LONGEST_PAUSE).await;
             } else if matches!(code, 401 | 429) || is_unauthorized(&error) {
                 return Err(abort(message));
@@ -219,4 +225,9 @@ pub(super) fn name_of(object: &Json) -> &str {
 
 pub(super) fn condition<'a>(object: &'a Json, name: &str) -> Option<&'a Json> {
     items(&object["status"]["conditions"]).find(|condition| condition["type"] == name)
+}
+
+/// Whether a Node or a pod is ready.
+pub(super) fn is_ready(object: &Json) -> bool {
+    condition(object, "Ready").is_some_and(|ready| ready["status"] == "True")
 }

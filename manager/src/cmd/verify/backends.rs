@@ -1,13 +1,19 @@
 //! The pods behind the run's Services. They are `probe`'s pods, changed to sleep and to have a readiness that the run controls.
 
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+
 use serde_json::{Value as Json, json};
 use service_client::source::Query;
 use service_controllers::keys::ZONE;
 use service_controllers::probe::{Task, Template};
 use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 
-use super::api::{Api, NAMESPACES, condition, items, name_of};
+use super::api::{Api, LONGEST_PAUSE, NAMESPACES, QUOTA_LAG, is_ready, items, name_of};
 use super::outcome::{Outcome, Stop, ensure};
+use super::policy;
+use super::services::STEP_LABEL;
 use crate::cmd::probe::pods::{PodError, Pods, describe};
 
 const READINESS_GATE: &str = "service-control-plane.io/verify-ready";
@@ -18,15 +24,20 @@ pub(super) struct Backends<'a> {
     api: &'a Api,
     template: Template,
     pods: Mutex<Pods<'a>>,
+    /// The names of the current step's pods.
+    started: RefCell<Vec<String>>,
+    /// Why a pod could not start. Later steps do not wait for the same failure.
+    obstacle: OnceCell<String>,
 }
 
 impl<'a> Backends<'a> {
-    pub(super) fn new(api: &'a Api, template: Template) -> Self {
-        Self { api, pods: Mutex::new(Pods::new(&api.client, &template, api.timeout)), template }
+    pub(super) fn new(api: &'a Api, template: Template, labels: BTreeMap<String, String>) -> Self {
+        let pods = Mutex::new(Pods::new(&api.client, &template, api.timeout).with_labels(labels));
+        Self { api, template, pods, started: RefCell::default(), obstacle: OnceCell::new() }
     }
 
-    pub(super) fn path(&self, pod: &Json) -> String {
-        format!("{NAMESPACES}/{}/pods/{}", self.template.namespace, name_of(pod))
+    pub(super) fn path(&self, name: &str) -> String {
+        format!("{NAMESPACES}/{}/pods/{name}", self.template.namespace)
     }
 
     /// The nodes that can run the pods. A control plane without any nodes is tested as far as possible.
@@ -39,25 +50,39 @@ impl<'a> Backends<'a> {
         if nodes.is_empty() {
             let why = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`, \
                        or use --skip conditions,named-ports,zone-hints";
-            return Err(Stop::Abort(why.to_owned()));
+            return Err(Stop::Blocked(why.to_owned()));
         }
         Ok(nodes)
     }
 
-    /// Starts an unready pod of `app` for each container port, and returns the pods once they run.
-    pub(super) async fn start(&self, app: &str, ports: &[u16], zone: Option<&str>) -> Outcome<Vec<Json>> {
+    /// Starts an unready pod for each container port, and returns the pods once they run.
+    pub(super) async fn start(&self, step: &str, ports: &[u16], zone: Option<&str>) -> Outcome<Vec<Json>> {
+        if let Some(obstacle) = self.obstacle.get() {
+            return Err(Stop::Blocked(obstacle.clone()));
+        }
+        let outcome = self.try_start(step, ports, zone).await;
+        if let Err(Stop::Blocked(obstacle)) = &outcome {
+            self.obstacle.get_or_init(|| obstacle.clone());
+        }
+        outcome
+    }
+
+    async fn try_start(&self, step: &str, ports: &[u16], zone: Option<&str>) -> Outcome<Vec<Json>> {
         self.usable_nodes().await?;
         let mut pods = self.pods.lock().await;
         if pods.is_empty() {
             self.wait_for_service_account()
                 .await
-                .map_err(|stop| Stop::Abort(format!("cannot create pods: {stop}")))?;
-            pods.prepare(&Task::default()).await?;
+                .map_err(|stop| Stop::Blocked(format!("cannot create pods: {stop}")))?;
+            retry_on_quota(async || pods.prepare(&Task::default()).await).await?;
         }
         let mut names = Vec::new();
         for port in ports {
             self.api.check_interrupted()?;
-            names.push(pods.start_edited(&Task::default(), |pod| self.edit(pod, app, *port, zone)).await?);
+            let edit = |pod: &mut Json| self.edit(pod, step, *port, zone);
+            let name = retry_on_quota(async || pods.start_edited(&Task::default(), edit).await).await?;
+            self.started.borrow_mut().push(name.clone());
+            names.push(name);
         }
         let mut running = Vec::new();
         for name in names {
@@ -76,8 +101,8 @@ impl<'a> Backends<'a> {
         self.api.eventually(exists).await
     }
 
-    fn edit(&self, pod: &mut Json, app: &str, port: u16, zone: Option<&str>) {
-        pod["metadata"]["labels"] = json!({"app": app});
+    fn edit(&self, pod: &mut Json, step: &str, port: u16, zone: Option<&str>) {
+        pod["metadata"]["labels"][STEP_LABEL] = step.into();
         pod["spec"]["readinessGates"] = json!([{"conditionType": READINESS_GATE}]);
         if let Some(zone) = zone {
             pod["spec"]["nodeSelector"][ZONE] = zone.into();
@@ -95,10 +120,18 @@ impl<'a> Backends<'a> {
 
     /// Sets a pod's readiness gate, and waits until its kubelet has followed.
     pub(super) async fn set_ready(&self, pod: &Json, is_ready: bool) -> Outcome<()> {
-        let (path, status) = (self.path(pod), if is_ready { "True" } else { "False" });
+        let (path, status) = (self.path(name_of(pod)), if is_ready { "True" } else { "False" });
         let patch = json!({"status": {"conditions": [{"type": READINESS_GATE, "status": status}]}});
         self.api.patch(&format!("{path}/status"), &patch).await?;
         self.api.wait_for_condition(&path, "Ready", status).await
+    }
+
+    /// Deletes the pods of the step that has ended, which frees their share of a quota.
+    pub(super) async fn end_step(&self) -> Outcome<()> {
+        for name in self.started.take() {
+            self.api.delete(&self.path(&name)).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn remove(self) {
@@ -106,8 +139,22 @@ impl<'a> Backends<'a> {
     }
 }
 
+async fn retry_on_quota<T>(mut create: impl AsyncFnMut() -> Result<T, PodError>) -> Result<T, PodError> {
+    let start = Instant::now();
+    loop {
+        match create().await {
+            Err(PodError::Request { source, .. })
+                if policy::is_quota(&describe(&source)) && start.elapsed() < QUOTA_LAG =>
+            {
+                sleep(LONGEST_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 fn is_usable(node: &Json) -> bool {
-    condition(node, "Ready").is_some_and(|ready| ready["status"] == "True")
+    is_ready(node)
         && node["metadata"]["labels"]["kubernetes.io/os"] == "linux"
         && node["spec"]["unschedulable"] != true
         && items(&node["spec"]["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule")
@@ -116,8 +163,12 @@ fn is_usable(node: &Json) -> bool {
 impl From<PodError> for Stop {
     /// Leaves out the advice about flags that only `probe` has.
     fn from(error: PodError) -> Self {
-        Self::Abort(match error {
-            PodError::Request { action, source, .. } => format!("cannot {action}: {}", describe(&source)),
+        Self::Blocked(match error {
+            PodError::Request { action, source, .. } => {
+                let why = describe(&source);
+                let remedy = policy::remedy(&why).unwrap_or("use --skip for the steps that need a pod");
+                format!("cannot {action}: {why}; {remedy}")
+            }
             PodError::Unschedulable { pod, why } => format!("no node can run {pod}: {why}"),
             PodError::Timeout { pod, why } => format!("{pod} did not start in time: {why}; raise --timeout"),
             error => error.to_string(),

@@ -11,8 +11,10 @@ use service_api::crds::{self, Role, ServicePool};
 
 /// How much of a band is searched. Before Kubernetes 1.33, only the first 65,536 addresses of an IPv6 range are usable.
 const SEARCHED: u128 = 65_000;
-/// A step holds at most five values of a kind, and must leave as many to other clients.
-const HEADROOM: usize = 10;
+/// The most values of one kind that a step holds.
+pub(super) const MAX_HELD: usize = 5;
+/// A step must leave as many values to other clients as it holds.
+const HEADROOM: usize = 2 * MAX_HELD;
 /// With a cool-down, the values of all steps add up.
 pub(super) const HEADROOM_WITH_COOL_DOWN: usize = 64;
 
@@ -225,13 +227,19 @@ impl Bands {
         self.taken.insert(value);
     }
 
-    /// The number of free values that a run needs, if there are fewer.
-    pub(super) fn missing_headroom(&self, kind: Kind) -> Option<usize> {
+    /// Whether no value of this kind seems to be left for the run's Services.
+    pub(super) fn is_full(&self, kind: Kind) -> bool {
+        self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0)).next().is_none()
+    }
+
+    /// Describes the shortage, if fewer values are free than a run needs.
+    pub(super) fn shortage(&self, kind: Kind) -> Option<String> {
         let needed = if self.cools_down(kind) { HEADROOM_WITH_COOL_DOWN } else { HEADROOM };
         // Ranges may overlap.
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
-        (free.filter(|value| seen.insert(*value)).take(needed).count() < needed).then_some(needed)
+        let count = free.filter(|value| seen.insert(*value)).take(needed).count();
+        (count < needed).then(|| format!("fewer than {needed} {} are free", kind.noun()))
     }
 
     /// Whether automatic allocation may give this value. It uses a range's lower band only when the upper one runs out.

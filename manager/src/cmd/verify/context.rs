@@ -1,7 +1,6 @@
 //! What the steps of one run share.
 
 use serde_json::Value as Json;
-use service_allocators::pools::Kind;
 use service_controllers::probe::Template;
 use tokio::sync::OnceCell;
 
@@ -9,6 +8,7 @@ use super::api::{Api, name_of};
 use super::backends::Backends;
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
+use super::scratch;
 use super::services::Services;
 use super::survey::Survey;
 use crate::args::VerifyArgs;
@@ -41,13 +41,14 @@ impl<'a> Context<'a> {
         template.image.clone_from(&args.image);
         template.deadline = args.timeout * POD_LIFETIME;
         template.user_is_assigned = assigns_users(&api.client, name_of(namespace)).await;
+        let labels = scratch::labels(name_of(namespace), &args.labels);
         Self {
             args,
             api,
             installed,
             namespace,
-            services: Services::new(api, name_of(namespace)),
-            backends: Backends::new(api, template),
+            services: Services::new(api, name_of(namespace), labels.clone()),
+            backends: Backends::new(api, template, labels),
             seed: uuid::Uuid::new_v4().as_fields().0,
             survey: OnceCell::new(),
         }
@@ -59,12 +60,11 @@ impl<'a> Context<'a> {
         self.survey.get_or_init(take).await.as_ref().map_err(Stop::clone)
     }
 
-    /// The survey for a step that allocates. Skips the step if it could take the last values of a range or pool.
+    /// The survey for a step that allocates. Skips the step if it could take the last addresses of a range or pool.
     pub(super) async fn survey_with_headroom(&self) -> Outcome<&Survey> {
         let survey = self.survey().await?;
-        let shortage = |kind: Kind| Some((kind.noun(), survey.bands.missing_headroom(kind)?));
-        match survey.kinds().find_map(shortage) {
-            Some((noun, needed)) => Err(Stop::skip(format!("fewer than {needed} {noun} are free"))),
+        match survey.families.iter().find_map(|kind| survey.bands.shortage(*kind)) {
+            Some(shortage) => Err(Stop::Skip(shortage)),
             None => Ok(survey),
         }
     }

@@ -10,15 +10,18 @@ use super::outcome::Outcome;
 pub(super) const CONTROLLERS: &str = "service-controller-manager";
 pub(super) const WEBHOOK: &str = "service-webhook";
 pub(super) const LEDGER: &str = "service-ledger";
+const LOAD_BALANCER: &str = "service-load-balancer";
+const ANNOUNCER: &str = "service-announcer";
+const ENDPOINT_HEALTH: &str = "service-endpoint-health";
 
 /// The workloads in `manifests/`. The chart gives them the same names, in any namespace.
 const WORKLOADS: &[(&str, &str)] = &[
-    ("daemonsets", "service-announcer"),
+    ("daemonsets", ANNOUNCER),
     ("daemonsets", "service-node-proxy"),
     ("deployments", CONTROLLERS),
-    ("deployments", "service-endpoint-health"),
+    ("deployments", ENDPOINT_HEALTH),
     ("deployments", LEDGER),
-    ("deployments", "service-load-balancer"),
+    ("deployments", LOAD_BALANCER),
     ("deployments", "service-shadow"),
     ("deployments", WEBHOOK),
     // Before 0.4.0.
@@ -32,6 +35,8 @@ pub(super) struct Installed {
     pub(super) has_webhook: bool,
     pub(super) has_ledger: bool,
     pub(super) workloads: Vec<Json>,
+    /// The optional controllers that have a workload or a ClusterRoleBinding.
+    optional: Vec<&'static str>,
 }
 
 impl Installed {
@@ -47,25 +52,42 @@ impl Installed {
             .iter()
             .flat_map(|configuration| items(&configuration["webhooks"]))
             .any(|webhook| webhook["name"] == "mutate.service-control-plane.io");
-        // The binding also shows a ledger that runs outside the cluster. Its CRDs and its Lease would outlive an uninstall.
-        let binding =
-            api.get(&format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{LEDGER}")).await?;
+        let mut optional = Vec::new();
+        for name in [LEDGER, LOAD_BALANCER, ENDPOINT_HEALTH] {
+            // The binding also shows a controller that runs outside the cluster. Its CRDs and its Lease would outlive an uninstall.
+            let binding =
+                api.get(&format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{name}")).await?;
+            if has_workload(name) || !binding.is_null() {
+                optional.push(name);
+            }
+        }
         Ok(Self {
             version,
             is_lab,
             has_webhook: !is_lab && (is_configured || has_workload(WEBHOOK)),
-            has_ledger: is_lab || has_workload(LEDGER) || !binding.is_null(),
+            has_ledger: is_lab || optional.contains(&LEDGER),
             workloads,
+            optional,
         })
     }
 
-    /// Whether our workload is configured to write EndpointSlices.
-    pub(super) fn writes_slices(&self) -> bool {
+    /// Announcers count too, because they have nothing to announce without the controller.
+    pub(super) fn has_load_balancer(&self) -> bool {
+        self.optional.contains(&LOAD_BALANCER)
+            || self.workloads.iter().any(|workload| name_of(workload) == ANNOUNCER)
+    }
+
+    pub(super) fn has_endpoint_health(&self) -> bool {
+        self.optional.contains(&ENDPOINT_HEALTH)
+    }
+
+    /// Whether our workload is configured to run this one of upstream's controllers.
+    pub(super) fn replaces(&self, controller: &str) -> bool {
         let workloads = self.workloads.iter().filter(|workload| name_of(workload) == CONTROLLERS);
         workloads
             .flat_map(|workload| items(&workload["spec"]["template"]["spec"]["containers"][0]["args"]))
             .flat_map(|argument| text(argument).split(['=', ',']))
-            .any(|word| word == "endpointslice-controller")
+            .any(|word| word == controller)
     }
 
     pub(super) fn enforces_pools(&self) -> bool {

@@ -9,11 +9,13 @@ mod context;
 mod installed;
 mod outcome;
 mod permissions;
+mod policy;
 mod report;
 mod scratch;
 mod services;
 mod steps;
 mod survey;
+mod workload;
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -67,15 +69,15 @@ pub(crate) enum VerifyError {
 pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     trace::start(&args.logging, true, None)?;
     if args.cleanup {
-        scratch::remove_killed(&connect(args).await?).await?;
+        scratch::remove_killed(&connect(args).await?, &args.labels).await?;
         return Ok(true);
     }
     let (start, mut report) = (Instant::now(), Report::default());
     let result = Box::pin(verify(args, &mut report)).await;
     report.seconds = start.elapsed().as_secs_f64();
-    match &result {
-        Ok(()) => show(args, &report.summary()),
-        Err(error) => report.error = Some(error.to_string()),
+    report.error = result.as_ref().err().map(ToString::to_string);
+    if !report.steps.is_empty() {
+        show(args, &report.summary());
     }
     match args.output {
         VerifyFormat::Text => {}
@@ -124,8 +126,22 @@ fn exclusion(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
     }
 }
 
+/// Gives every selected step a result, however the run ends.
 async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyError> {
     let steps = select(args)?;
+    let result = run_in_namespace(args, &steps, report).await;
+    for step in steps.iter().skip(report.steps.len()) {
+        let reason = exclusion(args, step).unwrap_or("the run ended early").to_owned();
+        record(args, report, StepReport { name: step.name, verdict: Verdict::Skip { reason }, seconds: 0.0 });
+    }
+    result
+}
+
+async fn run_in_namespace(
+    args: &VerifyArgs,
+    steps: &[&Step],
+    report: &mut Report,
+) -> Result<(), VerifyError> {
     let api = connect(args).await?;
     let enabled = steps.iter().filter(|step| exclusion(args, step).is_none());
     permissions::check(&api, enabled.flat_map(|step| step.permissions)).await?;
@@ -138,9 +154,9 @@ async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyErro
     let interrupted = shutdown::on_signal_or_hangup().map_err(VerifyError::Signals)?;
     let interruptible = Api { interrupted, ..api.clone() };
     let in_namespace = async {
-        let namespace = api.create(NAMESPACES, &scratch::manifest(&name)).await?;
+        let namespace = api.create(NAMESPACES, &scratch::manifest(&name, &args.labels)).await?;
         let context = Context::new(args, &interruptible, &installed, &namespace).await;
-        let result = run_steps(&context, &steps, report).await;
+        let result = run_steps(&context, steps, report).await;
         context.backends.remove().await;
         result
     };
@@ -164,28 +180,41 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
     {
         progress(&format!("warning: cannot remove what an earlier run left behind: {error}"));
     }
-    let paint = Paint::of(if args.output == VerifyFormat::Text { args.color } else { ColorMode::Never });
+    let mut first_obstacle = None;
     for step in steps {
         let start = Instant::now();
         let outcome = match exclusion(args, step) {
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
         };
-        if matches!(outcome, Err(Stop::Fail { .. })) {
+        if matches!(outcome, Err(Stop::Fail { .. } | Stop::Blocked(_))) {
             scratch::check_active(api, name_of(namespace)).await?;
         }
         let verdict = match outcome {
             Ok(detail) => Verdict::Pass { detail },
             Err(Stop::Skip(reason)) => Verdict::Skip { reason },
             Err(Stop::Fail { expected, seen }) => Verdict::Fail { expected, seen, next: step.next },
+            Err(Stop::Blocked(reason)) => {
+                first_obstacle.get_or_insert_with(|| reason.clone());
+                Verdict::Skip { reason }
+            }
             Err(abort @ Stop::Abort(_)) => return Err(abort),
         };
-        let finished = StepReport { name: step.name, verdict, seconds: start.elapsed().as_secs_f64() };
-        show(args, &finished.text(paint));
-        report.add(finished);
+        record(args, report, StepReport { name: step.name, verdict, seconds: start.elapsed().as_secs_f64() });
+        context.backends.end_step().await?;
         scratch::release_values(api, name_of(namespace)).await?;
     }
-    Ok(())
+    // After a failed step, the cluster is known to be broken, whatever the blocked steps would have shown.
+    match first_obstacle {
+        Some(obstacle) if report.failed == 0 => Err(Stop::Blocked(obstacle)),
+        _ => Ok(()),
+    }
+}
+
+fn record(args: &VerifyArgs, report: &mut Report, step: StepReport) {
+    let paint = Paint::of(if args.output == VerifyFormat::Text { args.color } else { ColorMode::Never });
+    show(args, &step.text(paint));
+    report.add(step);
 }
 
 /// Once the deletions are accepted the cluster completes them by itself, so a slow one is only a warning.

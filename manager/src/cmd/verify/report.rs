@@ -71,7 +71,7 @@ impl StepReport {
 pub(super) struct Report {
     pub(super) server_version: Option<String>,
     pub(super) namespace: Option<String>,
-    steps: Vec<StepReport>,
+    pub(super) steps: Vec<StepReport>,
     pub(super) passed: usize,
     pub(super) failed: usize,
     skipped: usize,

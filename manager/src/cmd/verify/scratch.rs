@@ -3,6 +3,7 @@
 //! A run keeps extending the lifetime of its namespace, so an expired namespace belongs to a run that was killed. The lifetime
 //! counts from `creationTimestamp`, which makes it independent of the clients' clocks.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::api::{Api, NAMESPACES, SERVICE_CIDRS, SERVICE_POOLS, items, name_of, 
 use super::outcome::{Outcome, Stop};
 use crate::cmd::probe::progress;
 
-/// Marks the namespace and the cluster-scoped objects of a run. Its value is the namespace's name.
+/// Marks the objects of a run. Its value is the namespace's name.
 pub(super) const RUN_LABEL: &str = "service-control-plane.io/verify-run";
 const LIFETIME: &str = "service-control-plane.io/lifetime-seconds";
 const RENEW_EVERY: Duration = Duration::from_secs(3);
@@ -25,24 +26,31 @@ pub(super) fn new_name() -> String {
     format!("service-verify-{:08x}", uuid::Uuid::new_v4().as_fields().0)
 }
 
-pub(super) fn manifest(name: &str) -> Json {
+/// The labels of every object of a run: those of `--labels`, and [`RUN_LABEL`].
+pub(super) fn labels(name: &str, extra: &[(String, String)]) -> BTreeMap<String, String> {
+    extra.iter().cloned().chain([(RUN_LABEL.to_owned(), name.to_owned())]).collect()
+}
+
+pub(super) fn manifest(name: &str, extra_labels: &[(String, String)]) -> Json {
+    let mut labels = labels(name, extra_labels);
+    labels.entry("pod-security.kubernetes.io/enforce".to_owned()).or_insert_with(|| "restricted".to_owned());
     json!({
         "apiVersion": "v1",
         "kind": "Namespace",
         "metadata": {
             "name": name,
-            "labels": {RUN_LABEL: name, "pod-security.kubernetes.io/enforce": "restricted"},
+            "labels": labels,
             "annotations": {LIFETIME: EXPIRE_AFTER.as_secs().to_string()},
         },
     })
 }
 
 /// The metadata of a run's ServicePool or ServiceCIDR. It is also removed if a user deletes the namespace.
-pub(super) fn owned_by(namespace: &Json) -> Json {
+pub(super) fn owned_by(namespace: &Json, extra_labels: &[(String, String)]) -> Json {
     let name = name_of(namespace);
     let owner =
         json!({"apiVersion": "v1", "kind": "Namespace", "name": name, "uid": namespace["metadata"]["uid"]});
-    json!({"name": name, "labels": {RUN_LABEL: name}, "ownerReferences": [owner]})
+    json!({"name": name, "labels": labels(name, extra_labels), "ownerReferences": [owner]})
 }
 
 /// Extends the lifetime of a namespace that was just created, for as long as the future is polled.
@@ -107,9 +115,10 @@ pub(super) async fn remove_expired(api: &Api, now: i64) -> Outcome<Vec<(String, 
 }
 
 /// Removes all killed runs, which means waiting until every run has either extended its lifetime or expired.
-pub(super) async fn remove_killed(api: &Api) -> Outcome<()> {
+pub(super) async fn remove_killed(api: &Api, extra_labels: &[(String, String)]) -> Outcome<()> {
     let sweep = async || {
-        let sample = api.create(&format!("{NAMESPACES}?dryRun=All"), &manifest(&new_name())).await?;
+        let sample =
+            api.create(&format!("{NAMESPACES}?dryRun=All"), &manifest(&new_name(), extra_labels)).await?;
         let now =
             created_at(&sample).ok_or_else(|| Stop::fail("the API server's time", "no creationTimestamp"))?;
         remove_expired(api, now).await

@@ -13,6 +13,9 @@ use super::api::{Api, NAMESPACES, Response, items, name_of, text};
 use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
 
+/// Selects the pods of one step. It is not `app`, which a policy may require to have another value.
+pub(super) const STEP_LABEL: &str = "service-control-plane.io/verify-step";
+
 pub(super) struct Services<'a> {
     api: &'a Api,
     path: String,
@@ -22,8 +25,7 @@ pub(super) struct Services<'a> {
 }
 
 impl<'a> Services<'a> {
-    pub(super) fn new(api: &'a Api, namespace: &str) -> Self {
-        let labels = BTreeMap::from([(RUN_LABEL.to_owned(), namespace.to_owned())]);
+    pub(super) fn new(api: &'a Api, namespace: &str, labels: BTreeMap<String, String>) -> Self {
         Self { api, path: format!("{NAMESPACES}/{namespace}/services"), labels, used: Mutex::default() }
     }
 
@@ -35,15 +37,27 @@ impl<'a> Services<'a> {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "labels": self.labels}, "spec": spec})
     }
 
-    /// Shared clusters often forbid the types other than ClusterIP, which skips the step that needs one.
+    /// Shared clusters often forbid the types other than ClusterIP, which skips the step that needs one. A policy that denies a
+    /// ClusterIP Service would stop nearly every step, so it ends the run.
     async fn write(&self, method: Method, suffix: &str, service: &Json) -> Outcome<Response> {
         let response = self.api.send(method, &format!("{}{suffix}", self.path), service).await?;
-        match (response, service["spec"]["type"].as_str()) {
-            (Err(rejection), Some(kind)) if kind != "ClusterIP" && rejection.is_by_policy() => {
-                Err(Stop::skip(format!("the cluster forbids this {kind} Service with {rejection}")))
-            }
-            (response, _) => Ok(response),
+        if let Err(rejection) = &response
+            && let Some(denial) = rejection.policy_denial()
+        {
+            return Err(match service["spec"]["type"].as_str() {
+                None | Some("ClusterIP") => Stop::Abort(denial),
+                Some(kind) => Stop::skip(format!("the cluster forbids this {kind} Service with {rejection}")),
+            });
         }
+        Ok(response)
+    }
+
+    pub(super) fn path_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.path)
+    }
+
+    pub(super) async fn try_dry_run_patch(&self, name: &str, patch: &Json) -> Outcome<Response> {
+        self.write(Method::PATCH, &format!("/{name}?dryRun=All"), patch).await
     }
 
     pub(super) async fn try_dry_run(&self, service: &Json) -> Outcome<Response> {
@@ -70,13 +84,13 @@ impl<'a> Services<'a> {
     }
 
     pub(super) async fn delete(&self, name: &str) -> Outcome<()> {
-        self.api.delete(&format!("{}/{name}", self.path)).await
+        self.api.delete(&self.path_of(name)).await
     }
 
     /// Waits for the values of a Service, which the allocation controller adds only after it is stored.
     pub(super) async fn allocated(&self, service: &Json) -> Outcome<Json> {
         let reread = async || {
-            let current = self.api.get(&format!("{}/{}", self.path, name_of(service))).await?;
+            let current = self.api.get(&self.path_of(name_of(service))).await?;
             check_allocated(&current).map(|()| current)
         };
         let service = if check_allocated(service).is_ok() {
@@ -141,7 +155,7 @@ pub(super) fn requesting(value: Value) -> Json {
     spec
 }
 
-/// The spec of a Service that selects the pods of `app` in all of the cluster's IP families, and needs no value.
-pub(super) fn headless(app: &str) -> Json {
-    json!({"clusterIP": "None", "ipFamilyPolicy": "PreferDualStack", "selector": {"app": app}})
+/// The spec of a Service that selects the pods of a step in all of the cluster's IP families, and needs no value.
+pub(super) fn headless(step: &str) -> Json {
+    json!({"clusterIP": "None", "ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}})
 }

@@ -8,7 +8,7 @@ use service_api::crds;
 use service_client::source::Query;
 
 use super::api::{Api, NODE_PORT_RANGES, SERVICE_CIDRS, SERVICE_POOLS, items, text};
-use super::bands::{Band, Bands, HEADROOM_WITH_COOL_DOWN, Range, port_range};
+use super::bands::{Band, Bands, HEADROOM_WITH_COOL_DOWN, MAX_HELD, Range, port_range};
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
 use super::services::{Services, headless, requesting, values};
@@ -30,6 +30,8 @@ pub(super) struct Survey {
     /// Whether the API server stores Services without values, and leaves them to the allocation controller.
     pub(super) allocates_later: bool,
     pub(super) bands: Bands,
+    /// Why the run cannot use node ports, if it cannot. The steps then test only cluster IPs.
+    pub(super) node_port_obstacle: Option<String>,
 }
 
 impl Survey {
@@ -55,6 +57,7 @@ impl Survey {
         } else {
             usable_ranges(&service_cidrs)
         };
+        let mut denial = node_port_denial(services).await?;
         let ports = if allocates_later {
             port_ranges
                 .iter()
@@ -62,7 +65,14 @@ impl Survey {
                 .collect()
         } else {
             let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": IMPOSSIBLE_PORT}]});
-            ranges_in_rejection(services, spec, "ports").await?
+            match ranges_in_rejection(services, spec, "ports").await {
+                // A mutating webhook can deny the request before the API server checks the range.
+                Err(Stop::Skip(reason)) => {
+                    denial = Some(reason);
+                    Vec::new()
+                }
+                ranges => ranges?,
+            }
         };
         server.extend(ports.into_iter().map(|ports| Range::of_ports(ports, None)));
 
@@ -83,12 +93,32 @@ impl Survey {
                 find_cooling_values(services, &mut bands, kind).await?;
             }
         }
-        Ok(Self { primary, families, service_cidrs, allocates_later, bands })
+        let node_port_obstacle = denial.or_else(|| bands.shortage(Kind::Port));
+        Ok(Self { primary, families, service_cidrs, allocates_later, bands, node_port_obstacle })
     }
 
-    /// The IP families, and then node ports.
+    pub(super) fn uses_node_ports(&self) -> bool {
+        self.node_port_obstacle.is_none()
+    }
+
+    pub(super) fn require_node_ports(&self) -> Outcome<()> {
+        self.node_port_obstacle.as_ref().map_or(Ok(()), |obstacle| Err(Stop::skip(obstacle)))
+    }
+
+    /// The kinds of values that the run uses: the IP families, and then node ports.
     pub(super) fn kinds(&self) -> impl Iterator<Item = Kind> {
-        self.families.iter().copied().chain([Kind::Port])
+        self.families.iter().copied().chain(self.uses_node_ports().then_some(Kind::Port))
+    }
+
+    /// The spec of a Service that gets one value of each of those kinds.
+    pub(super) fn needing_every_kind(&self) -> Json {
+        let service_type = if self.uses_node_ports() { "NodePort" } else { "ClusterIP" };
+        json!({"type": service_type, "ipFamilyPolicy": "PreferDualStack"})
+    }
+
+    /// Adds to the description of a step that it left out node ports, if it did.
+    pub(super) fn qualify(&self, detail: String) -> String {
+        if self.uses_node_ports() { detail } else { format!("{detail} (node ports were not tested)") }
     }
 
     /// Skips a step that learns from the API server's response whether a value is free.
@@ -108,6 +138,19 @@ impl Survey {
 
     pub(super) fn server_has(&self, value: Value) -> bool {
         self.bands.server.iter().any(|range| range.contains(value))
+    }
+}
+
+/// Returns the denial, if a policy or a quota allows fewer node ports than a step may hold.
+async fn node_port_denial(services: &Services<'_>) -> Outcome<Option<String>> {
+    let ports: Vec<Json> =
+        (80..80 + MAX_HELD).map(|port| json!({"name": format!("tcp-{port}"), "port": port})).collect();
+    match services
+        .try_dry_run(&services.manifest("survey", json!({"type": "NodePort", "ports": ports})))
+        .await
+    {
+        Err(Stop::Skip(denial)) => Ok(Some(denial)),
+        response => response.map(|_| None),
     }
 }
 

@@ -2,15 +2,20 @@
 
 use rstest::rstest;
 use serde_json::{Value, json};
-use service_tests::{account, launch::kubeconfig_as, person::has, process::clear_settings};
+use service_tests::account::{self, Account};
+use service_tests::{launch::kubeconfig_as, person::has, process::clear_settings};
 use tokio::process::Command;
 
-use super::{Cluster, binary, define, eventually, remove, service, services, span, succeed};
+use super::{Cluster, binary, define, eventually, node_port, remove, service, services, span, succeed};
 
 const MANUAL: &str = include_str!("../../../../docs/verify.md");
 const USER: &str = "verifier";
 /// The steps that need neither a pod nor an endpoint controller.
-const ALLOCATION: &str = "verify --pools --skip=slice-writer,mirroring";
+const ALLOCATION: &str = "verify --pools --skip=slice-writer,endpoints-writer,mirroring";
+
+fn readiness(is_ready: bool) -> Value {
+    json!({"conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }}]})
+}
 
 impl Cluster {
     /// Gives the user the manual's role.
@@ -83,9 +88,63 @@ impl Cluster {
         }
     }
 
+    /// Installs a ValidatingAdmissionPolicy for Services, and waits until it denies a NodePort Service without labels.
+    async fn enforce(&self, name: &str, expression: &str) {
+        let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE", "UPDATE"], "resources": ["services"]});
+        let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": expression}]});
+        let binding = json!({"policyName": name, "validationActions": ["Deny"]});
+        let client = &self.server.client;
+        for (resource, spec) in
+            [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)]
+        {
+            let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
+            succeed(client, "POST", &path, &json!({"metadata": {"name": name}, "spec": spec})).await;
+        }
+        let (path, sample) =
+            (format!("{}?dryRun=All", services("default")), service("sample", &node_port(0)));
+        eventually("the policy", async || {
+            client.call("POST", &path, &sample).await.unwrap().1.to_string().contains(name).then_some(())
+        })
+        .await;
+    }
+
+    async fn set_status(&self, path: &str, status: Value) {
+        succeed(&self.server.client, "PATCH", &format!("{path}/status"), &json!({"status": status})).await;
+    }
+
+    /// Applies a workload with a pod on the nodes `idle`, `second` and `off`. Returns the paths of all four.
+    async fn add_workload(&self, workload: &Value) -> Vec<String> {
+        let mut paths = vec![self.server.apply(workload).await.unwrap()];
+        for node in ["idle", "second", "off"] {
+            let name = format!("{}-{node}", workload["metadata"]["name"].as_str().unwrap());
+            let labels = &workload["spec"]["template"]["metadata"]["labels"];
+            let pod = json!({
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "metadata": {"name": name, "namespace": "kube-system", "labels": labels},
+                "spec": {"nodeName": node, "containers": [{"name": "main", "image": "unused"}]},
+            });
+            paths.push(self.server.apply(&pod).await.unwrap());
+        }
+        paths
+    }
+
+    /// Makes only the first `ready` pods of such a workload ready.
+    async fn set_ready_pods(&self, paths: &[String], ready: usize) {
+        let status = if paths[0].contains("/daemonsets/") {
+            json!({"desiredNumberScheduled": 3, "currentNumberScheduled": 3, "numberReady": ready})
+        } else {
+            json!({"replicas": 3, "updatedReplicas": 3, "readyReplicas": ready})
+        };
+        self.set_status(&paths[0], status).await;
+        for (index, pod) in paths[1..].iter().enumerate() {
+            self.set_status(pod, readiness(index < ready)).await;
+        }
+    }
+
     /// Adds a ready Node, on which no pod will start.
     async fn add_idle_node(&self) {
-        let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        let status = readiness(true);
         let node =
             json!({"metadata": {"name": "idle", "labels": {"kubernetes.io/os": "linux"}}, "status": status});
         succeed(&self.server.client, "POST", "/api/v1/nodes", &node).await;
@@ -127,7 +186,7 @@ async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
             user,
             stopped,
             1,
-            &["admitted a Service without one", "no record", "values of ServicePool"],
+            &["handled a create without one", "no record", "values of ServicePool"],
         )
         .await;
 
@@ -214,4 +273,86 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
     cluster.remove_replica().kill().await.unwrap();
     let stopped = "verify --steps=webhook,release --timeout=1s";
     cluster.assert_command(None, stopped, 1, &["failed calling webhook", "0 passed, 2 failed"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn each_workload_fails_on_one_ready_node_and_on_all_but_not_on_a_node_that_is_off() {
+    let cluster = Cluster::start("KUBE_BIN", 0).await;
+    cluster.authorize_verifier().await;
+    for name in ["idle", "second", "off"] {
+        let node = json!({"metadata": {"name": name}, "status": readiness(name != "off")});
+        succeed(&cluster.server.client, "POST", "/api/v1/nodes", &node).await;
+    }
+    let (user, command) = (Some(USER), "verify --steps=components --timeout=1s");
+    for manifest in [
+        include_str!("../../../../manifests/deployment.yaml"),
+        include_str!("../../../../manifests/endpoint-health/deployment.yaml"),
+        include_str!("../../../../manifests/ledger/deployment.yaml"),
+        include_str!("../../../../manifests/load-balancer/announcer.yaml"),
+        include_str!("../../../../manifests/load-balancer/deployment.yaml"),
+        include_str!("../../../../manifests/proxy/daemonset.yaml"),
+        include_str!("../../../../manifests/shadow/deployment.yaml"),
+        include_str!("../../../../manifests/webhook/deployment.yaml"),
+    ] {
+        let documents = account::documents(manifest).unwrap();
+        let workload = documents.iter().find(|object| object["apiVersion"] == "apps/v1").unwrap();
+        let name = workload["metadata"]["name"].as_str().unwrap();
+        let paths = cluster.add_workload(workload).await;
+        for (ready, failure) in
+            [(0, format!("{name}: 0 of")), (1, format!("but not {name}-second on node second"))]
+        {
+            cluster.set_ready_pods(&paths, ready).await;
+            cluster.assert_command(user, command, 1, &[&failure]).await;
+        }
+        cluster.set_ready_pods(&paths, 2).await;
+    }
+    let evicted = json!({"phase": "Failed", "conditions": null});
+    cluster.set_status("/api/v1/namespaces/kube-system/pods/service-ledger-second", evicted).await;
+    cluster.assert_command(user, command, 0, &["service-node-proxy: 2 of 3 pods ready"]).await;
+
+    let proxy = "/apis/apps/v1/namespaces/kube-system/daemonsets/service-node-proxy";
+    cluster.set_status(proxy, json!({"desiredNumberScheduled": 4})).await;
+    cluster.assert_command(user, command, 1, &["and 1 not created"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn policies_fail_no_step_and_hide_no_broken_component() {
+    let cluster = Cluster::start("KUBE_BIN", 1).await;
+    let user = Some(USER);
+    cluster.authorize_verifier().await;
+    let balancer = ["run", "--leader-elect=false", "--controllers=load-balancer-controller"];
+    let health = [
+        "run",
+        "--leader-elect=false",
+        "--controllers=endpoint-health-controller",
+        "--health-check-cidrs=192.0.2.0/24",
+    ];
+    let balancer = cluster.spawn(Account::LoadBalancer, &balancer).await;
+    let health = cluster.spawn(Account::EndpointHealth, &health).await;
+    let rule =
+        "has(object.metadata.labels) && 'team' in object.metadata.labels && object.spec.type == 'ClusterIP'";
+    cluster.enforce("house-rules", rule).await;
+    cluster
+        .assert_command(user, ALLOCATION, 2, &["house-rules", "--labels", " 0 failed", "skip  pool"])
+        .await;
+    let passed = [
+        "pass  webhook",
+        "pass  load-balancer",
+        "pass  endpoint-health",
+        "pass  duplicates",
+        "pass  release",
+        "rejected another (node ports were not tested)",
+    ];
+    cluster.assert_command(user, &format!("{ALLOCATION} --labels=team=a"), 0, &passed).await;
+
+    let only_creates = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["services"], "operations": ["CREATE"]});
+    cluster.configure(&json!({"rules": [only_creates]})).await;
+    balancer.kill().await.unwrap();
+    health.kill().await.unwrap();
+    let stopped = "verify --steps=load-balancer,endpoint-health --labels=team=a --timeout=1s";
+    cluster.assert_command(user, stopped, 1, &["0 passed, 2 failed"]).await;
+    let webhook = "verify --steps=webhook --labels=team=a --timeout=1s";
+    cluster.assert_command(user, webhook, 1, &["handled an update without one"]).await;
 }

@@ -19,9 +19,13 @@ const NAMESPACED: &[Case] = &[
                 .replace("/items/0/status", json!({"replicas": 3, "updatedReplicas": 1, "readyReplicas": 2}));
         }
     }),
-    ("webhook", "admitted a Service without one", |exchange| {
-        install(exchange, "service-webhook", &[]);
-        accept(exchange, "webhook");
+    ("webhook", "handled a create without one", |exchange| install(exchange, "service-webhook", &[])),
+    ("load-balancer", "to remove a stale condition", |exchange| {
+        install(exchange, "service-load-balancer", &[])
+    }),
+    ("load-balancer", "to remove a stale condition", |exchange| install(exchange, "service-announcer", &[])),
+    ("endpoint-health", "to remove a stale annotation", |exchange| {
+        install(exchange, "service-endpoint-health", &[])
     }),
     ("ranges", "names the range of valid ports", |exchange| accept(exchange, "survey")),
     ("node-port-range", "service-webhook to have the API server's", |exchange| {
@@ -68,9 +72,25 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("slice-writer", "an EndpointSlice for a Service", hide_slices),
-    ("slice-writer", "a slice written by kube-controller-manager", |exchange| {
+    // Upstream's controller is the first to write for only one of the Services.
+    ("slice-writer", "an EndpointSlice written by kube-controller-manager", |exchange| {
         install(exchange, "service-controller-manager", &["--controllers=endpointslice-controller"]);
-        exchange.replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
+        if exchange.is("GET", "endpointslice-controller-9") {
+            exchange
+                .replace("/items/0/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
+        }
+    }),
+    ("endpoints-writer", "an Endpoints object for a Service", |exchange| {
+        if exchange.is("GET", "/endpoints/") {
+            exchange.reject(404, "not found");
+        }
+    }),
+    ("endpoints-writer", "an Endpoints object written by kube-controller-manager", |exchange| {
+        install(exchange, "service-controller-manager", &["--controllers=endpoints-controller"]);
+        exchange.replace("/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
+    }),
+    ("type-changes", "a node port in the upper band", |exchange| {
+        exchange.replace("/spec/ports/0/nodePort", json!(30001))
     }),
     ("conditions", "ready=true serving=false", |exchange| {
         exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true));

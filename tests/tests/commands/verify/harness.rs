@@ -69,8 +69,12 @@ impl Lab {
     }
 
     pub(super) async fn with(flags: &[&str]) -> Self {
+        Self::with_node_ports("30000-32767", flags).await
+    }
+
+    pub(super) async fn with_node_ports(range: &str, flags: &[&str]) -> Self {
         let service_cidrs = vec!["10.96.0.0/16".into(), "fd00:96::/112".into()];
-        let options = ServerOptions { service_cidrs, node_port_range: "30000-32767".into() };
+        let options = ServerOptions { service_cidrs, node_port_range: range.into() };
         let server = Launcher::Binary(binary().into()).start(&options, flags).await.unwrap();
         Self { client: Client::new(server.target.clone()), server }
     }

@@ -2,6 +2,7 @@
 
 mod faults;
 mod harness;
+mod obstacles;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,7 +13,7 @@ use service_tests::eventually::eventually;
 use self::faults::hide_slices;
 use self::harness::{Exchange, Fault, Lab, NO_FAULT};
 
-/// With [`hide_pool_status`], this run waits while it has a pod, Services and a pool.
+/// With [`hide_pool_status`], this run waits while it has Services and a pool.
 const WAITING: &str = "verify --steps=named-ports,pool --pools --timeout=10m";
 
 fn hide_pool_status(exchange: &mut Exchange) {
@@ -38,7 +39,10 @@ async fn the_default_steps_pass_and_write_only_in_their_namespace() {
             "written by service-controller-manager",
         ],
     );
-    assert_eq!(run.steps("skip"), ["components", "webhook", "slice-split", "service-cidr", "pool"]);
+    assert_eq!(
+        run.steps("skip"),
+        ["components", "webhook", "load-balancer", "endpoint-health", "slice-split", "service-cidr", "pool"]
+    );
     let report = run.json();
     let namespace = report["namespace"].as_str().unwrap();
     for write in run.writes() {
@@ -102,7 +106,7 @@ async fn cooling_values_count_even_if_no_ledger_reports_them() {
         }
     };
     lab.verify("--steps=upper-band", without_status).await.assert(0, &["1 passed"]);
-    lab.verify("--steps=upper-band", without_status).await.assert(2, &["fewer than 64 node ports"]);
+    lab.verify("--steps=port-records", without_status).await.assert(2, &["fewer than 64 node ports"]);
 }
 
 #[tokio::test]
@@ -206,7 +210,7 @@ async fn a_missing_permission_node_or_image_is_named_without_waiting() {
         }
     };
     let run = lab.verify("", without_pods).await;
-    run.assert(2, &["permission to create pods, delete pods, get pods, patch pods/status;"]);
+    run.assert(2, &["permission to create pods, delete pods, get pods, list pods, patch pods/status;"]);
     assert_eq!(run.writes().count(), 0);
     lab.verify("--steps=release", without_pods).await.assert(0, &["1 passed"]);
 
@@ -229,7 +233,8 @@ async fn a_missing_permission_node_or_image_is_named_without_waiting() {
         }),
     ];
     for (message, fault) in cases {
-        lab.verify("--steps=conditions --image=missing:1", fault).await.assert(2, &[message]);
+        let run = lab.verify("--steps=conditions,mirroring,zone-hints --image=missing:1", fault).await;
+        run.assert(2, &[message, "skip  conditions", "pass  mirroring", "skip  zone-hints"]);
         lab.assert_nothing_is_left().await;
     }
 }
@@ -239,7 +244,7 @@ async fn an_interrupted_run_cleans_up() {
     let lab = Lab::start().await;
     let run = lab.spawn(WAITING, hide_pool_status).await;
     run.wait_for("GET", "/servicepools/").await;
-    run.signal("INT").await.assert(2, &["pass  named-ports", "interrupted"]);
+    run.signal("INT").await.assert(2, &["pass  named-ports", "skip  pool", "interrupted"]);
     lab.assert_nothing_is_left().await;
 }
 

@@ -21,13 +21,13 @@ const UNIMPLEMENTED_CLASS: &str = "verify.service-control-plane.io/none";
 
 pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let spec = survey.needing_every_kind();
     let chosen = create_concurrently(run, "upper-band", &spec).await?;
     for value in &chosen {
         let expected = format!("a value in the upper band of {}", listed(survey.bands.ranges(value.kind())));
         ensure(survey.bands.may_be_chosen(*value), expected, value.to_string())?;
     }
-    Ok(format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len()))
+    Ok(survey.qualify(format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len())))
 }
 
 pub(super) async fn requested(run: &Context<'_>) -> Outcome {
@@ -41,17 +41,18 @@ pub(super) async fn requested(run: &Context<'_>) -> Outcome {
         }
         lines.push(format!("granted in the {label} band: {}", listed(granted)));
     }
-    Ok(lines.join("\n"))
+    Ok(survey.qualify(lines.join("\n")))
 }
 
 pub(super) async fn duplicates(run: &Context<'_>) -> Outcome {
-    run.survey_with_headroom().await?.require_rejections()?;
-    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let survey = run.survey_with_headroom().await?;
+    survey.require_rejections()?;
+    let spec = survey.needing_every_kind();
     let held = values(&run.services.create("duplicates", spec).await?);
     for value in &held {
         ensure_taken(run, "duplicates-rival", *value).await?;
     }
-    Ok(format!("a second Service was denied {}", listed(held)))
+    Ok(survey.qualify(format!("a second Service was denied {}", listed(held))))
 }
 
 pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
@@ -71,21 +72,27 @@ pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
 }
 
 pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
-    run.survey_with_headroom().await?;
+    let survey = run.survey_with_headroom().await?;
     let name = "type-changes";
     let address = values(&run.services.create(name, json!({})).await?);
-    let both = values(&run.services.patch(name, json!({"type": "NodePort"})).await?);
-    ensure(both.starts_with(&address), format!("{} and a node port", listed(&address)), listed(&both))?;
-    ensure_values(&run.services.patch(name, json!({"type": "ClusterIP"})).await?, &address)?;
+    let mut held = address.clone();
+    if survey.uses_node_ports() {
+        held = values(&run.services.patch(name, json!({"type": "NodePort"})).await?);
+        let is_right =
+            matches!(held.strip_prefix(&address[..]), Some([port]) if survey.bands.may_be_chosen(*port));
+        ensure(is_right, format!("{} and a node port in the upper band", listed(&address)), listed(&held))?;
+        ensure_values(&run.services.patch(name, json!({"type": "ClusterIP"})).await?, &address)?;
+    }
     let external = json!({"type": "ExternalName", "externalName": "verify.invalid"});
     ensure_values(&run.services.patch(name, external).await?, &[])?;
     run.services.patch(name, json!({"type": "ClusterIP", "externalName": null})).await?;
-    ensure_released(run, name, &both).await?;
-    Ok("values followed the types ClusterIP, NodePort and ExternalName".to_owned())
+    ensure_released(run, name, &held).await?;
+    Ok(survey.qualify("values followed each change of a Service's type".to_owned()))
 }
 
 pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
+    survey.require_node_ports()?;
     let name = "health-check-port";
     let spec = json!({
         "type": "LoadBalancer",
@@ -113,11 +120,12 @@ pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
 }
 
 pub(super) async fn release(run: &Context<'_>) -> Outcome {
-    run.survey_with_headroom().await?.require_rejections()?;
-    let spec = json!({"type": "NodePort", "ipFamilyPolicy": "PreferDualStack"});
+    let survey = run.survey_with_headroom().await?;
+    survey.require_rejections()?;
+    let spec = survey.needing_every_kind();
     let held = values(&run.services.create("release", spec).await?);
     ensure_released(run, "release", &held).await?;
-    Ok(format!("deleting a Service freed {}", listed(held)))
+    Ok(survey.qualify(format!("deleting a Service freed {}", listed(held))))
 }
 
 pub(super) async fn address_records(run: &Context<'_>) -> Outcome {
@@ -132,7 +140,7 @@ pub(super) async fn port_records(run: &Context<'_>) -> Outcome {
     if !run.installed.has_ledger {
         return Err(Stop::skip("the ledger is not installed"));
     }
-    run.survey_with_headroom().await?;
+    run.survey_with_headroom().await?.require_node_ports()?;
     let name = "port-records";
     let held = values_of_kind(&run.services.create(name, needing(Kind::Port)).await?, Kind::Port);
     ensure_recorded(run, name, &held).await?;

@@ -9,7 +9,7 @@ use service_allocators::pools::{Kind, Value};
 use service_api::crds::Fallback;
 
 use super::allocation::{CONCURRENT, create_concurrently};
-use super::setup::WEBHOOK_CALLS;
+use super::components::WEBHOOK_CALLS;
 use crate::cmd::verify::api::{Api, SERVICE_CIDRS, SERVICE_POOLS, name_of};
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
@@ -26,21 +26,27 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     }
     let survey = run.survey_with_headroom().await?;
     survey.require_rejections()?;
+    let kind = if survey.uses_node_ports() {
+        Kind::Port
+    } else {
+        survey.require_service_cidrs()?;
+        survey.primary
+    };
     let name = name_of(run.namespace);
     let members = create_pool(run, survey).await?;
 
     let expected = format!("values of ServicePool {name}: {}", listed(&members));
-    let sample = run.services.manifest("pool", needing(Kind::Port));
+    let sample = run.services.manifest("pool", needing(kind));
     let is_applied = async |_| {
-        let ports = values_of_kind(&run.services.dry_run(&sample).await?, Kind::Port);
-        ensure(ports.iter().any(|port| members.contains(port)), &expected, listed(&ports))
+        let chosen = values_of_kind(&run.services.dry_run(&sample).await?, kind);
+        ensure(chosen.iter().any(|value| members.contains(value)), &expected, listed(&chosen))
     };
     run.api.eventually(async || try_join_all((0..WEBHOOK_CALLS).map(&is_applied)).await).await?;
-    let chosen = create_concurrently(run, "pool", &needing(Kind::Port)).await?;
+    let chosen = create_concurrently(run, "pool", &needing(kind)).await?;
     ensure(members.iter().all(|value| chosen.contains(value)), expected, listed(&chosen))?;
 
     let expected = "the full pool to reject another Service";
-    match run.services.try_create("pool-surplus", needing(Kind::Port)).await? {
+    match run.services.try_create("pool-surplus", needing(kind)).await? {
         Ok(_) => return Err(Stop::fail(expected, "that the Service was created")),
         Err(rejection) => ensure(rejection.message.contains(name), expected, rejection.to_string())?,
     }
@@ -48,7 +54,9 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
         run.api.wait_for_condition(&format!("{SERVICE_POOLS}/{name}"), "Filling", "True").await?;
     }
     let allocator = if run.installed.is_lab { "the lab" } else { "the webhook" };
-    Ok(format!("{allocator} filled a pool with {CONCURRENT} concurrent Services, and rejected another"))
+    let detail =
+        format!("{allocator} filled a pool with {CONCURRENT} concurrent Services, and rejected another");
+    Ok(survey.qualify(detail))
 }
 
 /// Creates a pool that selects only the scratch namespace, and returns its values.
@@ -60,7 +68,7 @@ async fn create_pool(run: &Context<'_>, survey: &Survey) -> Outcome<Vec<Value>> 
     });
     let addresses = (!survey.service_cidrs.is_empty()).then_some(survey.primary);
     let mut members = Vec::new();
-    for kind in addresses.into_iter().chain([Kind::Port]) {
+    for kind in addresses.into_iter().chain(survey.uses_node_ports().then_some(Kind::Port)) {
         let mut blocks = survey.bands.free_blocks(kind, CONCURRENT, run.seed);
         let block =
             blocks.find(|block| !block.iter().any(|value| run.services.has_used(*value))).unwrap_or_default();
@@ -76,7 +84,7 @@ async fn create_pool(run: &Context<'_>, survey: &Survey) -> Outcome<Vec<Value>> 
     let pool = json!({
         "apiVersion": "service-control-plane.io/v1alpha1",
         "kind": "ServicePool",
-        "metadata": owned_by(run.namespace),
+        "metadata": owned_by(run.namespace, &run.args.labels),
         "spec": spec,
     });
     run.api.create(SERVICE_POOLS, &pool).await?;
@@ -97,7 +105,7 @@ pub(super) async fn service_cidr(run: &Context<'_>) -> Outcome {
     let object = json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "ServiceCIDR",
-        "metadata": owned_by(run.namespace),
+        "metadata": owned_by(run.namespace, &run.args.labels),
         "spec": {"cidrs": [cidr]},
     });
     let path = format!("{SERVICE_CIDRS}/{}", name_of(&object));

@@ -2,6 +2,7 @@
 
 mod allocation;
 mod cluster_scoped;
+mod components;
 mod setup;
 mod slices;
 
@@ -29,10 +30,23 @@ const PODS: &[Permission] = &[
 pub(super) const STEPS: &[Step] = &[
     Step::new(
         "components",
-        |run| Box::pin(setup::components(run)),
+        |run| Box::pin(components::workloads(run)),
         "kubectl get deployments,statefulsets,daemonsets,pods -A",
-    ),
-    Step::new("webhook", |run| Box::pin(setup::webhook(run)), SHOW_WEBHOOK),
+    )
+    .needs(&[(&["list"], "pods"), (&["list"], "nodes")]),
+    Step::new("webhook", |run| Box::pin(components::webhook(run)), SHOW_WEBHOOK),
+    Step::new(
+        "load-balancer",
+        |run| Box::pin(components::load_balancer(run)),
+        "kubectl -n kube-system logs -l app=service-load-balancer",
+    )
+    .needs(&[(&["patch"], "services/status")]),
+    Step::new(
+        "endpoint-health",
+        |run| Box::pin(components::endpoint_health(run)),
+        "kubectl -n kube-system logs -l app=service-endpoint-health",
+    )
+    .needs(&[(&["create", "get"], "endpointslices.discovery.k8s.io")]),
     Step::new("ranges", |run| Box::pin(setup::ranges(run)), SHOW_RANGES),
     Step::new("node-port-range", |run| Box::pin(setup::node_port_range(run)), SHOW_ALLOCATORS),
     Step::new(
@@ -55,7 +69,9 @@ pub(super) const STEPS: &[Step] = &[
         "kubectl describe pods -A -l app=service-ledger",
     )
     .needs(&[(&["get"], "nodeports.service-control-plane.io")]),
-    Step::new("slice-writer", |run| Box::pin(slices::writer(run)), SHOW_SLICES).needs(&[SLICES]),
+    Step::new("slice-writer", |run| Box::pin(slices::slice_writer(run)), SHOW_SLICES).needs(&[SLICES]),
+    Step::new("endpoints-writer", |run| Box::pin(slices::endpoints_writer(run)), SHOW_SLICES)
+        .needs(&[(&["get"], "endpoints")]),
     Step::new("conditions", |run| Box::pin(slices::conditions(run)), SHOW_SLICES).needs(PODS),
     Step::new("named-ports", |run| Box::pin(slices::named_ports(run)), SHOW_SLICES).needs(PODS),
     Step::new("mirroring", |run| Box::pin(slices::mirroring(run)), SHOW_SLICES)

@@ -1,83 +1,26 @@
-//! The steps that check the installed components, and compare their settings with the API server's.
+//! The steps that check the API server's ranges, and compare the components' settings with them.
 
-use futures::future::try_join_all;
-use serde_json::json;
-use service_allocators::pools::{Kind, Value};
+use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;
 
-use crate::cmd::verify::api::{name_of, text};
+use super::components::call_webhook;
+use crate::cmd::verify::api::name_of;
 use crate::cmd::verify::bands::port_range;
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::installed::{self, LEDGER, WEBHOOK};
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::{requesting, values};
+use crate::cmd::verify::services::needing;
 use crate::cmd::verify::survey::{Survey, prefixes};
-
-/// Concurrent admission requests use separate connections, so they are likely to reach every replica.
-pub(super) const WEBHOOK_CALLS: usize = 8;
-
-pub(super) async fn components(run: &Context<'_>) -> Outcome {
-    if run.installed.workloads.is_empty() {
-        return Err(Stop::skip("no workload of this project is installed"));
-    }
-    let check = async || {
-        let mut lines = Vec::new();
-        for workload in installed::workloads(run.api).await? {
-            let name = format!("{}/{}", text(&workload["metadata"]["namespace"]), name_of(&workload));
-            let status = &workload["status"];
-            let ready = status["readyReplicas"].as_u64().or(status["numberReady"].as_u64()).unwrap_or(0);
-            let desired = workload["spec"]["replicas"].as_u64().or(status["desiredNumberScheduled"].as_u64());
-            let seen = format!("{ready} of {} pods ready", desired.unwrap_or(0));
-            ensure(ready > 0, format!("a ready pod of {name}"), &seen)?;
-            // If the new pods of a rollout crash, the old ones stay ready and would pass every step.
-            let [all, updated] =
-                ["replicas", "updatedReplicas"].map(|count| status[count].as_u64().unwrap_or(0));
-            let old = all.saturating_sub(updated);
-            let expected = format!("a ready pod of the latest revision of {name}");
-            ensure(updated == 0 || ready > old, expected, format!("{seen}, and {old} of an older revision"))?;
-            lines.push(format!("{name}: {seen}"));
-        }
-        Ok(lines.join("\n"))
-    };
-    run.api.eventually(check).await
-}
-
-pub(super) async fn webhook(run: &Context<'_>) -> Outcome {
-    if !run.installed.has_webhook {
-        let reason = if run.installed.is_lab {
-            "the lab applies pools itself"
-        } else {
-            "the webhook is not installed"
-        };
-        return Err(Stop::skip(reason));
-    }
-    run.api.eventually(async || try_join_all((0..WEBHOOK_CALLS).map(|_| call_webhook(run))).await).await?;
-    Ok("the API server calls the webhook and applies its response".to_owned())
-}
-
-/// The webhook fails open, and changes nothing while there is no rule. But it always withdraws a value that is marked as its
-/// own earlier choice, so a dry run with that mark shows whether it was called.
-async fn call_webhook(run: &Context<'_>) -> Outcome<()> {
-    let marked = Value::Port(999);
-    let mut service = run.services.manifest("webhook", requesting(marked));
-    service["status"]["conditions"] = json!([{
-        "type": "service-control-plane.io/Chosen",
-        "status": "True",
-        "reason": "Admission",
-        "message": marked.to_string(),
-        "lastTransitionTime": "1970-01-01T00:00:00Z",
-    }]);
-    let is_withdrawn = !values(&run.services.dry_run(&service).await?).contains(&marked);
-    ensure(is_withdrawn, "a response from the webhook", "that the API server admitted a Service without one")
-}
 
 pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
     let survey = run.survey().await?;
     let webhook_responds = run.installed.has_webhook && call_webhook(run).await.is_ok();
     let mut lines = Vec::new();
-    for kind in survey.kinds() {
+    for kind in survey.families.iter().copied().chain([Kind::Port]) {
         let ranges = survey.bands.ranges(kind);
-        ensure(!ranges.is_empty(), format!("a range of {}", kind.noun()), "none")?;
+        if survey.bands.is_full(kind) {
+            ensure_allocatable(run, kind).await?;
+        }
         let pool =
             survey.bands.own_pool_name(kind).map(|pool| format!(", ServicePool {pool}")).unwrap_or_default();
         lines.push(format!(
@@ -87,7 +30,21 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
         ));
         lines.extend(ranges.iter().map(|range| format!("  {range}")));
     }
+    lines.extend(survey.node_port_obstacle.iter().map(|obstacle| format!("  not tested: {obstacle}")));
     Ok(lines.join("\n"))
+}
+
+/// Lets the API server confirm that no value is left, because a full pool may fall back to other values.
+async fn ensure_allocatable(run: &Context<'_>, kind: Kind) -> Outcome<()> {
+    match run.services.create("ranges", needing(kind)).await {
+        Ok(_) => run.services.delete("ranges").await,
+        // A policy forbids such Services, so the cluster needs no values for them.
+        Err(Stop::Skip(_)) => Ok(()),
+        Err(Stop::Fail { seen, .. }) => {
+            Err(Stop::fail(format!("free {} for a new Service", kind.noun()), seen))
+        }
+        Err(stop) => Err(stop),
+    }
 }
 
 fn allocator(run: &Context<'_>, survey: &Survey, kind: Kind, webhook_responds: bool) -> &'static str {
@@ -107,13 +64,17 @@ fn allocator(run: &Context<'_>, survey: &Survey, kind: Kind, webhook_responds: b
 
 pub(super) async fn node_port_range(run: &Context<'_>) -> Outcome {
     require_allocation_component(run)?;
-    let bands = &run.survey().await?.bands;
+    let survey = run.survey().await?;
+    let bands = &survey.bands;
     let server: Vec<&str> = bands
         .server
         .iter()
         .filter(|range| range.kind == Kind::Port)
         .map(|range| range.name.as_str())
         .collect();
+    if server.is_empty() {
+        survey.require_node_ports()?;
+    }
     // A NodePortRange of this name replaces the components' flags.
     let default =
         bands.port_ranges.iter().find(|range| range.metadata.name.as_deref() == Some(DEFAULT_RANGE));

@@ -1,4 +1,4 @@
-//! The steps that check EndpointSlices.
+//! The steps that check EndpointSlices and Endpoints.
 
 use std::collections::BTreeSet;
 
@@ -14,25 +14,52 @@ use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
 use crate::cmd::verify::services::headless;
 
 const PORT: u16 = 8080;
+/// If two controllers run, either may be the first to write for one Service, but hardly for this many.
+const WRITER_SAMPLES: usize = 32;
 
-/// A Service without pods gets an empty slice, so this step needs no node.
-pub(super) async fn writer(run: &Context<'_>) -> Outcome {
-    let service = run.services.create("slice-writer", headless("none")).await?;
-    let check = async || {
-        let slices = slices_of(run, &service).await?;
-        ensure(!slices.is_empty(), "an EndpointSlice for a Service with a selector", "none")?;
-        Ok(writers(&slices))
-    };
-    let seen = run.api.eventually(check).await?;
-    // Upstream's controller would pass every step in place of an installed one that does not work.
-    ensure(
-        !(run.installed.writes_slices() && seen.contains("kube-controller-manager")),
-        format!(
-            "the installed {CONTROLLERS} to write the slices, with upstream's endpoint controllers disabled"
-        ),
-        format!("a slice written by {seen}"),
-    )?;
+pub(super) async fn slice_writer(run: &Context<'_>) -> Outcome {
+    let read = async |service: &Json| slices_of(run, service).await;
+    let seen = find_writers(run, "endpointslice-controller", "an EndpointSlice", read).await?;
     Ok(format!("EndpointSlices are written by {seen}"))
+}
+
+pub(super) async fn endpoints_writer(run: &Context<'_>) -> Outcome {
+    let read = async |service: &Json| {
+        let path = format!("{NAMESPACES}/{}/endpoints/{}", name_of(run.namespace), name_of(service));
+        let endpoints = run.api.get(&path).await?;
+        Ok(if endpoints.is_null() { Vec::new() } else { vec![endpoints] })
+    };
+    let seen = find_writers(run, "endpoints-controller", "an Endpoints object", read).await?;
+    Ok(format!("Endpoints are written by {seen}"))
+}
+
+/// Returns who writes the objects that `read` finds for a Service. One without pods gets an empty object, so this needs no node.
+async fn find_writers(
+    run: &Context<'_>,
+    controller: &str,
+    noun: &str,
+    read: impl AsyncFn(&Json) -> Outcome<Vec<Json>>,
+) -> Outcome {
+    let is_replaced = run.installed.replaces(controller);
+    let samples = if is_replaced { WRITER_SAMPLES } else { 1 };
+    let mut written = Vec::new();
+    for index in 0..samples {
+        let service = run.services.create(&format!("{controller}-{index}"), headless("none")).await?;
+        let check = async || {
+            let objects = read(&service).await?;
+            ensure(!objects.is_empty(), format!("{noun} for a Service with a selector"), "none")?;
+            Ok(objects)
+        };
+        written.extend(run.api.eventually(check).await?);
+        // Upstream's controller would pass every step in place of an installed one that does not work.
+        ensure(
+            !(is_replaced && managers(&written).contains("kube-controller-manager")),
+            format!("only the installed {CONTROLLERS} to run {controller}"),
+            format!("{noun} written by kube-controller-manager; add -{controller} to its --controllers"),
+        )?;
+        run.services.delete(name_of(&service)).await?;
+    }
+    Ok(writers(&written))
 }
 
 pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
@@ -50,7 +77,7 @@ pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
         run.backends.set_ready(pod, is_ready).await?;
         expect(&format!("ready={is_ready} serving={is_ready} terminating=false")).await?;
     }
-    let path = run.backends.path(pod);
+    let path = run.backends.path(name_of(pod));
     run.api.delete(&format!("{path}?gracePeriodSeconds={}", run.api.timeout.as_secs() + 1)).await?;
     let terminating = expect("ready=false serving=true terminating=true").await;
     run.api.delete(&format!("{path}?gracePeriodSeconds=0")).await?;
@@ -77,7 +104,7 @@ pub(super) async fn mirroring(run: &Context<'_>) -> Outcome {
     let collection = format!("{NAMESPACES}/{}/endpoints", name_of(run.namespace));
     let path = format!("{collection}/{name}");
     run.api
-        .create(&collection, &json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": name}}))
+        .create(&collection, &json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": name, "labels": run.services.labels}}))
         .await?;
     let mut slices = Vec::new();
     // These addresses are reserved for documentation, and nothing connects to them.
@@ -179,8 +206,12 @@ fn describe_ports(slice: &Json, _endpoint: &Json) -> String {
 }
 
 /// Our controllers use upstream's `managed-by` labels, so only the field managers tell the two apart.
-fn writers(slices: &[Json]) -> String {
-    let entries = slices.iter().flat_map(|slice| items(&slice["metadata"]["managedFields"]));
-    let managers: BTreeSet<&str> = entries.map(|entry| text(&entry["manager"])).collect();
+fn managers(objects: &[Json]) -> BTreeSet<&str> {
+    let entries = objects.iter().flat_map(|object| items(&object["metadata"]["managedFields"]));
+    entries.map(|entry| text(&entry["manager"])).collect()
+}
+
+fn writers(objects: &[Json]) -> String {
+    let managers = managers(objects);
     if managers.is_empty() { "an unnamed controller".to_owned() } else { listed(managers) }
 }

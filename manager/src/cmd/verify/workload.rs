@@ -1,0 +1,66 @@
+//! Decides from its status and its pods whether a workload is healthy. Pure.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value as Json;
+
+use super::api::{is_ready, items, name_of, text};
+use super::outcome::listed;
+
+/// Limits the message for a DaemonSet that fails on every node of a large cluster.
+const MAX_NAMED_PODS: usize = 5;
+
+/// Describes a workload, as an error if it is unhealthy. A pod on a node that is not ready is not the workload's fault.
+pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str>) -> Result<String, String> {
+    let count = |field: &str| workload["status"][field].as_u64().unwrap_or(0);
+    let (ready, desired) = match workload["spec"]["replicas"].as_u64() {
+        Some(replicas) => (count("readyReplicas"), replicas),
+        None => (count("numberReady"), count("desiredNumberScheduled")),
+    };
+    let namespace = text(&workload["metadata"]["namespace"]);
+    let summary = format!("{namespace}/{}: {ready} of {desired} pods ready", name_of(workload));
+
+    let unready: Vec<String> = pods
+        .iter()
+        .filter(|pod| is_active(pod) && !is_ready(pod) && ready_nodes.contains(node_of(pod)))
+        .take(MAX_NAMED_PODS)
+        .map(describe)
+        .collect();
+    let nodes_without_pod = count("desiredNumberScheduled").saturating_sub(count("currentNumberScheduled"));
+    let old = count("replicas").saturating_sub(count("updatedReplicas"));
+    if !unready.is_empty() {
+        Err(format!("{summary}, but not {}", listed(unready)))
+    } else if ready == 0 {
+        Err(summary)
+    } else if nodes_without_pod > 0 {
+        Err(format!("{summary}, and {nodes_without_pod} not created"))
+    } else if count("updatedReplicas") > 0 && ready <= old {
+        // If the new pods of a rollout cannot be scheduled, the old ones stay ready and would pass every step.
+        Err(format!("{summary}, and {old} of an older revision"))
+    } else {
+        Ok(summary)
+    }
+}
+
+/// An evicted pod can stay long after its replacement has started.
+fn is_active(pod: &Json) -> bool {
+    pod["metadata"]["deletionTimestamp"].is_null()
+        && !matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded")
+}
+
+/// Until a DaemonSet's pod is scheduled, only its affinity names its node.
+fn node_of(pod: &Json) -> &str {
+    let required = &pod["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let target = text(&required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0]);
+    pod["spec"]["nodeName"].as_str().unwrap_or(target)
+}
+
+fn describe(pod: &Json) -> String {
+    let status = &pod["status"];
+    let containers = items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
+    let reason = containers
+        .filter(|container| container["ready"] != true)
+        .flat_map(|container| [&container["state"]["waiting"], &container["state"]["terminated"]])
+        .find_map(|state| state["reason"].as_str());
+    format!("{} on node {} ({})", name_of(pod), node_of(pod), reason.unwrap_or(text(&status["phase"])))
+}

@@ -1,0 +1,123 @@
+//! Full ranges, policies, and runs that end early.
+
+use serde_json::{Value, json};
+use service_tests::beside::OWN;
+use service_tests::cluster::service;
+
+use super::faults::hide_slices;
+use super::harness::{Exchange, Fault, Lab, NO_FAULT};
+use super::pool;
+
+const SERVICES: &str = "/api/v1/namespaces/default/services";
+const DENIAL: &str = r#"admission webhook "policy.example.com" denied the request"#;
+
+fn deny(exchange: &mut Exchange, kind: &str) {
+    if exchange.request["kind"] == kind {
+        exchange.reject(400, DENIAL);
+    }
+}
+
+fn with_node_ports(name: &str, count: u16) -> Value {
+    let ports: Vec<Value> =
+        (1..=count).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    service(name, &json!({"type": "NodePort", "ports": ports}))
+}
+
+#[tokio::test]
+async fn a_full_range_fails_and_cluster_ips_are_still_tested() {
+    let lab = Lab::with_node_ports("30000-30019", &[]).await;
+    lab.send("POST", SERVICES, with_node_ports("most", 19)).await;
+    lab.verify("--pools", NO_FAULT)
+        .await
+        .assert(0, &["fewer than 10 node ports", "pass  release", "pass  pool"]);
+    lab.send("POST", SERVICES, with_node_ports("last", 1)).await;
+    lab.verify("--pools", NO_FAULT)
+        .await
+        .assert(1, &["fail  ranges", "range is full", "pass  duplicates", " 1 failed"]);
+}
+
+#[tokio::test]
+async fn a_full_pool_fails_only_if_it_forbids_fallback() {
+    let lab = Lab::with(&[]).await;
+    let spec = json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30011}]});
+    lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
+    lab.send("POST", SERVICES, with_node_ports("both", 2)).await;
+    lab.verify("--steps=ranges", NO_FAULT).await.assert(0, &["fewer than 10 node ports"]);
+    lab.send("PATCH", &format!("{OWN}/servicepools/all"), json!({"spec": {"fallback": "Forbidden"}})).await;
+    lab.verify("--steps=ranges", NO_FAULT).await.assert(1, &["free node ports for a new Service"]);
+}
+
+#[tokio::test]
+async fn a_webhook_that_hides_the_node_port_range_fails_no_step() {
+    let lab = Lab::with(&[]).await;
+    let forbidden: Fault = |exchange| {
+        if exchange.request["spec"]["type"] == "NodePort" {
+            exchange.reject(400, DENIAL);
+        }
+    };
+    lab.verify("", forbidden).await.assert(0, &["pass  ranges", "skip  node-port-range", "pass  release"]);
+}
+
+#[tokio::test]
+async fn every_step_is_in_every_report_of_a_denied_run() {
+    let lab = Lab::with(&[]).await;
+    let complete = lab.verify("-o json", NO_FAULT).await;
+    let steps = [complete.steps("pass"), complete.steps("skip")].concat();
+    let policies: [Fault; 3] = [
+        |exchange| deny(exchange, "Namespace"),
+        |exchange| deny(exchange, "Service"),
+        |exchange| deny(exchange, "Endpoints"),
+    ];
+    for policy in policies {
+        for (format, pattern) in [
+            ("text", "  STEP  "),
+            ("json", r#""STEP""#),
+            ("yaml", "name: STEP\n"),
+            ("junit", r#"name="STEP""#),
+        ] {
+            let run = lab.verify(&format!("-o {format}"), policy).await;
+            run.assert(2, &["a policy denied POST", "--labels", " 0 failed"]);
+            for step in &steps {
+                assert!(run.out.contains(&pattern.replace("STEP", step)), "{step}: {}", run.out);
+            }
+        }
+    }
+    lab.assert_nothing_is_left().await;
+}
+
+#[tokio::test]
+async fn a_failed_step_outweighs_a_pod_that_cannot_start() {
+    let lab = Lab::start().await;
+    let both: Fault = |exchange| {
+        deny(exchange, "Pod");
+        hide_slices(exchange);
+    };
+    lab.verify("--steps=conditions", both).await.assert(2, &["cannot create pods", "--labels"]);
+    let run = lab.verify("--steps=conditions,mirroring --timeout=1s", both).await;
+    run.assert(1, &["skip  conditions", "fail  mirroring"]);
+}
+
+#[tokio::test]
+async fn every_object_has_the_labels_and_pods_end_with_their_step() {
+    let lab = Lab::start().await;
+    let run = lab.verify("--pools --labels=team=network,app=test", NO_FAULT).await;
+    run.assert(0, &["pass  zone-hints", "pass  pool"]);
+    let mut pods = 0;
+    for write in run.writes() {
+        let labels = &write.request["metadata"]["labels"];
+        assert!(
+            write.method != "POST" || (labels["team"] == "network" && labels["app"] == "test"),
+            "{}",
+            write.request
+        );
+        if write.is("POST", "/pods") && !write.is("POST", "dryRun") {
+            pods += 1;
+            assert!(pods <= 2, "the pods of an earlier step still exist");
+        } else if write.is("DELETE", "/pods/") {
+            pods = 0;
+        }
+    }
+    for invalid in ["team", "=a", "team=a/b"] {
+        lab.verify(&format!("--labels={invalid}"), NO_FAULT).await.assert(2, &["invalid value", "--labels"]);
+    }
+}
