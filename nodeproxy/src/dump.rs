@@ -207,7 +207,7 @@ pub fn rules_with(
             let _ = writeln!(text, "# for {program} --noflush");
             text.push_str(&iptables::render(known, family, variant, &std::collections::BTreeSet::new()));
         } else {
-            tables.push((family, known.table(options.layout, family)));
+            tables.push((family, known.ordered_table(options.layout, options.nat_order(), family)));
         }
     }
     match format {

@@ -35,7 +35,11 @@ impl Dataplane {
                 let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref());
                 let notifications = kernel.notifications()?;
                 Self::Nftables {
-                    syncer: Box::new(Syncer::new(kernel, families).with_layout(options.layout)),
+                    syncer: Box::new(
+                        Syncer::new(kernel, families)
+                            .with_layout(options.layout)
+                            .with_nat_order(options.nat_order()),
+                    ),
                     notifications,
                 }
             }
@@ -54,7 +58,9 @@ impl Dataplane {
         match options.backend {
             Backend::Nftables => {
                 let kernel = Netlink::open()?.for_proxy(settings.proxy_name.as_deref()).dry_run();
-                let mut syncer = Syncer::new(kernel, &settings.families).with_layout(options.layout);
+                let mut syncer = Syncer::new(kernel, &settings.families)
+                    .with_layout(options.layout)
+                    .with_nat_order(options.nat_order());
                 syncer.step(known, Instant::now()).stopped.map_or(Ok(()), Err)
             }
             Backend::Iptables => {

@@ -32,6 +32,7 @@ use crate::{
     metrics::Series,
     migrate::DrainSettings,
     nft::{
+        model::NatOrder,
         netlink::Netlink,
         run::{Kernel as _, RunError},
     },
@@ -91,7 +92,7 @@ pub struct Options {
     pub primary_node_ports: bool,
     /// Serves no `externalIPs`.
     pub ignore_external_ips: bool,
-    /// Maintains `KUBE-FORWARD` while the iptables chain `FORWARD` drops packets.
+    /// Takes kube-proxy's place among the iptables rules: maintains `KUBE-FORWARD`, and translates before the table `nat`.
     pub forward_chain: bool,
     /// How the virtual servers of kube-proxy's mode `ipvs` are removed.
     pub ipvs: DrainSettings,
@@ -100,6 +101,10 @@ pub struct Options {
 }
 
 impl Options {
+    pub(crate) const fn nat_order(&self) -> NatOrder {
+        if self.forward_chain { NatOrder::BeforeIptables } else { NatOrder::Standard }
+    }
+
     /// The settings that the planner uses on this node.
     pub(crate) fn rules(&self, configured: &RuleSettings, node: &NodeInfo) -> RuleSettings {
         let mut rules = configured.clone();

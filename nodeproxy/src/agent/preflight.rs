@@ -133,18 +133,26 @@ pub(super) fn node_view(
 /// What will not work on this node, although the proxy does.
 pub(super) async fn node_warnings(known: Known<'_>, settings: &Settings, options: &Options) -> Vec<String> {
     let mut warnings = Vec::from_iter(conntrack::load_module());
-    if settings.proxy_name.is_none() {
-        let replacement = Replacement {
-            known,
-            families: &settings.families,
-            backend: options.backend,
-            sysctls: &options.sysctls,
-            drain: &options.ipvs,
-            writes_forward_chain: options.forward_chain,
-        };
+    if let Some(replacement) = replacement(known, settings, options) {
         warnings.extend(replacement.warnings().await);
     }
     warnings
+}
+
+/// A proxy with a name does not replace kube-proxy.
+pub(super) fn replacement<'a>(
+    known: Known<'a>,
+    settings: &'a Settings,
+    options: &'a Options,
+) -> Option<Replacement<'a>> {
+    settings.proxy_name.is_none().then_some(Replacement {
+        known,
+        families: &settings.families,
+        backend: options.backend,
+        sysctls: &options.sysctls,
+        drain: &options.ipvs,
+        writes_forward_chain: options.forward_chain,
+    })
 }
 
 /// The addresses on which a takeover closes the node ports.

@@ -7,31 +7,29 @@ use std::io;
 use service_api::address::Family;
 
 use super::{
-    forward_chain, has_legacy_table, has_nftables, netlink,
+    forward_chain, has_legacy_table, netlink,
     plan::{Inventory, KUBE_FORWARD},
 };
 use crate::{iptables::Tool, nft::wire::Socket};
 
-/// Writes `KUBE-FORWARD` wherever `FORWARD` drops packets. Without `rewrite`, a chain that looks complete stays as it is.
-pub(crate) async fn allow_forwarding(family: Family, mark: u32, rewrite: bool) -> io::Result<()> {
-    if has_nftables() {
-        let filter = netlink::read_filter_chain(family, "FORWARD").map_err(io::Error::other)?;
-        if filter.needs_forward_chain(rewrite) {
-            let transaction =
-                forward_chain::transaction(family, mark, !filter.has_jump("FORWARD", KUBE_FORWARD));
-            Socket::netfilter()
-                .and_then(|mut socket| socket.transact(&transaction))
-                .map_err(io::Error::other)?;
-            log_written(Tool::system(family));
-        }
-    }
-    // That the programs are missing is reported before the takeover.
-    if let Ok(Some(filter)) = read_legacy(family, "filter").await
-        && filter.needs_forward_chain(rewrite)
+/// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that the rules that others insert later come before it.
+pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool) -> io::Result<()> {
+    let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
+    // Like kube-proxy, this uses one variant of iptables: the kubelet's, or else the one on `PATH`.
+    if legacy.chains.iter().any(|chain| chain == "KUBE-KUBELET-CANARY")
+        || matches!(Tool::system(family).uses_nftables().await, Ok(false))
     {
-        let tool = Tool::legacy(family);
-        tool.restore(&forward_chain::script(mark, !filter.has_jump("FORWARD", KUBE_FORWARD))).await?;
-        log_written(tool);
+        if is_start || !legacy.has_forward_chain() {
+            Tool::legacy(family).restore(&forward_chain::script(mark, &legacy)).await?;
+            log_written(Tool::legacy(family), &legacy, is_start);
+        }
+        return Ok(());
+    }
+    let filter = netlink::read_filter_chain(family, "FORWARD").map_err(io::Error::other)?;
+    if is_start || !filter.has_forward_chain() {
+        let transaction = forward_chain::transaction(family, mark, &filter);
+        Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(io::Error::other)?;
+        log_written(Tool::system(family), &filter, is_start);
     }
     Ok(())
 }
@@ -45,9 +43,14 @@ pub(super) async fn read_legacy(family: Family, table: &str) -> io::Result<Optio
     Ok(Inventory::parse(&saved).remove(table))
 }
 
-fn log_written(tool: Tool) {
-    tracing::info!(
-        tool = tool.name(),
-        "the FORWARD chain drops packets; wrote {KUBE_FORWARD} to accept Service traffic"
-    );
+fn log_written<Id>(tool: Tool, before: &Inventory<Id>, is_start: bool) {
+    if is_start || before.has_jump("FORWARD", KUBE_FORWARD) || before.jumps.is_empty() {
+        tracing::info!(tool = tool.name(), "wrote {KUBE_FORWARD} to accept Service traffic");
+    } else {
+        tracing::warn!(
+            tool = tool.name(),
+            "another program removed {KUBE_FORWARD}; it is at the top of FORWARD again, so the rules there do not block \
+             node ports or load balancers; to ban a client, use the chain PREROUTING of the table raw"
+        );
+    }
 }

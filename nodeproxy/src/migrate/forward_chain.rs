@@ -2,16 +2,15 @@
 //!
 //! The transaction uses iptables' own matches, so every version of iptables can list the rules, and kube-proxy recognizes them.
 
-use netlink_bindings::nftables::PushChainAttrs;
+use netlink_bindings::nftables::{PushChainAttrs, PushTableAttrs};
 use service_api::address::Family;
 
 use super::{
     netlink::{
-        NF_ACCEPT, NFTA_DATA_VERDICT, NFTA_EXPR_DATA, NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA, NFTA_MATCH_INFO,
-        NFTA_MATCH_NAME, NFTA_RULE_EXPRESSIONS, NFTA_VERDICT_CHAIN, NFTA_VERDICT_CODE, STATE_MASK,
-        select_rules,
+        NF_ACCEPT, NF_INET_FORWARD, NFTA_DATA_VERDICT, NFTA_EXPR_DATA, NFTA_EXPR_NAME, NFTA_IMMEDIATE_DATA,
+        NFTA_MATCH_NAME, NFTA_RULE_EXPRESSIONS, NFTA_VERDICT_CHAIN, NFTA_VERDICT_CODE, select_rules,
     },
-    plan::KUBE_FORWARD,
+    plan::{Inventory, KUBE_FORWARD},
 };
 use crate::nft::wire::{
     APPEND, Batch, CREATE, Kind, OwnNames,
@@ -22,6 +21,7 @@ use crate::nft::wire::{
 // From `linux/netfilter/nf_tables.h` and `nf_tables_compat.h`.
 const NFTA_LIST_ELEM: u16 = 1;
 const NFTA_MATCH_REV: u16 = 2;
+const NFTA_MATCH_INFO: u16 = 3;
 const NFTA_IMMEDIATE_DREG: u16 = 1;
 const NFT_REG_VERDICT: u32 = 0;
 const NFT_JUMP: i32 = -3;
@@ -29,28 +29,37 @@ const NFT_JUMP: i32 = -3;
 const XT_MAX_COMMENT_LEN: usize = 256;
 const CONNTRACK_INFO_SIZE: usize = 168;
 const MATCH_FLAGS: std::ops::Range<usize> = 146..148;
+const STATE_MASK: std::ops::Range<usize> = 150..152;
 const XT_CONNTRACK_STATE: u16 = 1;
 const RELATED_OR_ESTABLISHED: u16 = 0b110;
 
 const COMMENT: &str = "kubernetes forwarding rules";
 const CONNTRACK_COMMENT: &str = "kubernetes forwarding conntrack rule";
 
-/// Replaces the chain's rules, and with `add_jump` also jumps to it from the top of `FORWARD`.
-pub(super) fn script(mark: u32, add_jump: bool) -> String {
+/// Replaces the chain's rules, and jumps to it from the top of `FORWARD` unless that has a jump already.
+pub(super) fn script(mark: u32, filter: &Inventory<String>) -> String {
     let jump = format!("-I FORWARD -m comment --comment \"{COMMENT}\" -j {KUBE_FORWARD}\n");
     format!(
         "*filter\n:{KUBE_FORWARD} - [0:0]\n\
          -A {KUBE_FORWARD} -m comment --comment \"{COMMENT}\" -m mark --mark {mark:#x}/{mark:#x} -j ACCEPT\n\
          -A {KUBE_FORWARD} -m comment --comment \"{CONNTRACK_COMMENT}\" -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT\n\
          {}COMMIT\n",
-        if add_jump { &jump } else { "" }
+        if filter.has_jump("FORWARD", KUBE_FORWARD) { "" } else { &jump }
     )
 }
 
 /// The equivalent of [`script`].
-pub(super) fn transaction(family: Family, mark: u32, add_jump: bool) -> Vec<u8> {
+pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>) -> Vec<u8> {
     let mut names = OwnNames::beside(&std::iter::empty());
     let mut batch = Batch::begin(family_number(family), "filter", &mut names);
+    if filter.chains.is_empty() {
+        batch.add(Kind::NewTable, CREATE, |body| drop(PushTableAttrs::new(body).push_name_bytes(b"filter")));
+        // This sets no policy, in case a firewall has just created the chain.
+        batch.add(Kind::NewChain, CREATE, |body| {
+            let chain = PushChainAttrs::new(body).push_table_bytes(b"filter").push_name_bytes(b"FORWARD");
+            chain.nested_hook().push_num(NF_INET_FORWARD).push_priority(0).end_nested();
+        });
+    }
     batch.add(Kind::NewChain, CREATE, |body| {
         PushChainAttrs::new(body).push_table_bytes(b"filter").push_name_bytes(KUBE_FORWARD.as_bytes());
     });
@@ -61,7 +70,7 @@ pub(super) fn transaction(family: Family, mark: u32, add_jump: bool) -> Vec<u8> 
     ] {
         batch.add(Kind::NewRule, CREATE | APPEND, |body| push_rule(body, KUBE_FORWARD, &matches, None));
     }
-    if add_jump {
+    if !filter.has_jump("FORWARD", KUBE_FORWARD) {
         batch.add(Kind::NewRule, CREATE, |body| {
             push_rule(body, "FORWARD", &[Match::comment(COMMENT)], Some(KUBE_FORWARD));
         });

@@ -29,7 +29,7 @@ const NFTA_CHAIN_TABLE: u16 = 1;
 const NFTA_CHAIN_NAME: u16 = 3;
 const NFTA_CHAIN_HOOK: u16 = 4;
 const NFTA_HOOK_HOOKNUM: u16 = 1;
-const NF_INET_FORWARD: u32 = 2;
+pub(super) const NF_INET_FORWARD: u32 = 2;
 const NFPROTO_INET: u8 = 1;
 const NFTA_CHAIN_POLICY: u16 = 5;
 const NFTA_RULE_HANDLE: u16 = 3;
@@ -42,15 +42,11 @@ pub(super) const NFTA_DATA_VERDICT: u16 = 2;
 pub(super) const NFTA_VERDICT_CODE: u16 = 1;
 pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
 pub(super) const NFTA_MATCH_NAME: u16 = 1;
-pub(super) const NFTA_MATCH_INFO: u16 = 3;
 const NFTA_BITWISE_MASK: u16 = 4;
 const NFTA_CMP_DATA: u16 = 3;
 const NFTA_DATA_VALUE: u16 = 1;
 const NF_DROP: &[u8] = &[0; 4];
 pub(super) const NF_ACCEPT: &[u8] = &[0, 0, 0, 1];
-// From `struct xt_conntrack_mtinfo3` of `linux/netfilter/xt_conntrack.h`.
-pub(super) const STATE_MASK: std::ops::Range<usize> = 150..152;
-const XT_CONNTRACK_STATE_DNAT: u16 = 1 << 7;
 // From `linux/netfilter/nf_conntrack_common.h`.
 const IPS_DST_NAT: u32 = 1 << 5;
 
@@ -117,7 +113,6 @@ fn read(socket: &mut Socket, header: &Nfgenmsg) -> Result<[Inventory<u64>; 3], S
             && let Some(name) = text(attrs, NFTA_CHAIN_NAME)
         {
             tables[index].chains.push(name.to_owned());
-            tables[index].dropping.extend(policy_drops(attrs).then(|| name.to_owned()));
         }
     })?;
     for (table, inventory) in TABLES.into_iter().zip(&mut tables) {
@@ -144,8 +139,7 @@ pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Invent
         }
         let Some(attrs) = read_chain(&mut socket, &header, "filter", &chain)? else { continue };
         let jumps = read_jumps(&mut socket, &header, "filter", &chain)?;
-        let followed = if chain == built_in { jumps.len() } else { 1 };
-        pending.extend(jumps.iter().rev().take(followed).map(|jump| jump.target.clone()));
+        pending.extend(jumps.iter().filter(|jump| jump.is_unconditional).map(|jump| jump.target.clone()));
         inventory.jumps.extend(jumps);
         inventory.dropping.extend(policy_drops(&attrs).then(|| chain.clone()));
         inventory.chains.push(chain);
@@ -310,16 +304,15 @@ fn jump(chain: &str, body: &[u8]) -> Option<Jump<u64>> {
         }
         _ => return None,
     };
-    let matches_translated =
-        items(expressions).filter_map(matched_states).any(|states| states & XT_CONNTRACK_STATE_DNAT != 0);
-    Some(Jump { chain: chain.to_owned(), target: target.to_owned(), matches_translated, id })
+    let is_unconditional = !items(expressions).any(is_condition);
+    Some(Jump { chain: chain.to_owned(), target: target.to_owned(), is_unconditional, id })
 }
 
-/// The bits of `--ctstate`, if the expression is the match `conntrack`.
-fn matched_states(expression: &[u8]) -> Option<u16> {
-    let data = find_attr(expression, NFTA_EXPR_DATA)?;
-    if text(expression, NFTA_EXPR_NAME)? != "match" || text(data, NFTA_MATCH_NAME)? != "conntrack" {
-        return None;
+fn is_condition(expression: &[u8]) -> bool {
+    let match_name = || text(find_attr(expression, NFTA_EXPR_DATA)?, NFTA_MATCH_NAME);
+    match text(expression, NFTA_EXPR_NAME) {
+        Some("counter" | "log" | "target" | "reject" | "immediate") => false,
+        Some("match") => match_name() != Some("comment"),
+        _ => true,
     }
-    find_attr(data, NFTA_MATCH_INFO)?.get(STATE_MASK)?.try_into().ok().map(u16::from_ne_bytes)
 }

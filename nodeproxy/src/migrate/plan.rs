@@ -15,8 +15,7 @@ pub(super) const KUBE_MARK_MASQ: &str = "KUBE-MARK-MASQ";
 pub(super) struct Jump<Id> {
     pub(super) chain: String,
     pub(super) target: String,
-    /// Whether it matches the conntrack state `DNAT`.
-    pub(super) matches_translated: bool,
+    pub(super) is_unconditional: bool,
     pub(super) id: Id,
 }
 
@@ -57,18 +56,21 @@ impl Inventory<String> {
 
 impl Jump<String> {
     fn parse(chain: &str, rule: String) -> Option<Self> {
-        let states = rule.split(' ').skip_while(|word| *word != "--ctstate").nth(1);
+        // A comment with spaces is in quotes.
+        let unquoted = rule.split('"').step_by(2).collect::<Vec<_>>().join("text");
+        let matches: Vec<&str> =
+            unquoted.split(' ').take_while(|word| !matches!(*word, "-j" | "-g")).collect();
         Some(Self {
             chain: chain.to_owned(),
             target: iptables::target(&rule)?.to_owned(),
-            matches_translated: states.is_some_and(|states| states.contains("DNAT")),
+            is_unconditional: matches!(matches[..], [] | ["-m", "comment", "--comment", _]),
             id: rule,
         })
     }
 }
 
 impl<Id> Inventory<Id> {
-    fn rules_of(&self, chain: &str) -> impl DoubleEndedIterator<Item = &Jump<Id>> {
+    pub(super) fn rules_of(&self, chain: &str) -> impl Iterator<Item = &Jump<Id>> {
         self.jumps.iter().filter(move |jump| jump.chain == chain)
     }
 
@@ -81,50 +83,34 @@ impl<Id> Inventory<Id> {
         self.rules_of(chain).any(|jump| jump.target == target)
     }
 
-    /// Whether a firewall drops packets in a built-in chain. Any of its rules counts, because network plugins append theirs.
+    /// Whether a chain drops every packet that it does not accept. The kernel rejects loops of jumps, so the recursion ends.
     pub(super) fn drops(&self, chain: &str) -> bool {
-        self.dropping.iter().any(|name| name == chain)
-            || self.rules_of(chain).any(|jump| self.ends_in_drop(&jump.target))
+        matches!(chain, "DROP" | "REJECT")
+            || self.dropping.iter().any(|name| name == chain)
+            || self.rules_of(chain).any(|jump| jump.is_unconditional && self.drops(&jump.target))
     }
 
-    /// Whether Service traffic may depend on `KUBE-FORWARD`. A chain such as `DOCKER-USER` can drop it before its last rule.
-    pub(super) fn filters_forwarding(&self) -> bool {
-        let hooks = self.rules_of("FORWARD").filter(|hook| !is_kubernetes_chain(&hook.target));
-        let mut rules = hooks.flat_map(|hook| self.rules_of(&hook.target));
-        self.drops("FORWARD") || rules.any(|rule| matches!(rule.target.as_str(), "DROP" | "REJECT"))
-    }
-
-    /// The kernel rejects loops of jumps, so the recursion ends.
-    fn ends_in_drop(&self, target: &str) -> bool {
-        match target {
-            "DROP" | "REJECT" => true,
-            chain if is_kubernetes_chain(chain) => false,
-            chain => self.rules_of(chain).next_back().is_some_and(|last| self.ends_in_drop(&last.target)),
-        }
-    }
-
-    /// Whether `FORWARD` accepts translated connections before any rule could drop them.
-    pub(super) fn forwards_translated(&self) -> bool {
-        self.rules_of("FORWARD")
-            .take_while(|jump| !self.ends_in_drop(&jump.target))
-            .any(|jump| jump.matches_translated && jump.target == "ACCEPT")
-    }
-
-    pub(super) fn needs_forward_chain(&self, rewrite: bool) -> bool {
+    pub(super) fn has_forward_chain(&self) -> bool {
         let accepting = self.rules_of(KUBE_FORWARD).filter(|jump| jump.target == "ACCEPT").count();
-        let is_complete = self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2;
-        self.filters_forwarding() && (rewrite || !is_complete)
+        self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2
     }
 
-    /// Keeps two chains that name no Service while the node depends on them: `KUBE-MARK-MASQ` if another program jumps to
-    /// it, and during a takeover `KUBE-FORWARD` if the firewall would block Service traffic without it.
+    /// A NAT rule that keeps packets from kube-proxy. Jumps do not count, because network plugins insert harmless ones.
+    pub(super) fn rule_before_services(&self, chain: &str) -> Option<&Jump<Id>> {
+        let position = self.rules_of(chain).position(|jump| jump.target == "KUBE-SERVICES")?;
+        let mut earlier = self.rules_of(chain).take(position);
+        earlier.find(|jump| matches!(jump.target.as_str(), "ACCEPT" | "RETURN" | "DNAT" | "REDIRECT"))
+    }
+
+    /// Keeps two chains that name no Service: `KUBE-MARK-MASQ` if another program jumps to it, and during a takeover
+    /// `KUBE-FORWARD`, whose position decides which of the firewall's rules apply to Services.
     pub(super) fn removal(&self, takeover: bool) -> Removal<'_, Id> {
         let (hooks, foreign): (Vec<_>, Vec<_>) =
             self.foreign_jumps().partition(|jump| is_built_in(&jump.chain) && jump.target != KUBE_MARK_MASQ);
         let in_use: HashSet<&str> = foreign.iter().map(|jump| jump.target.as_str()).collect();
         let goes = |chain: &str| match chain {
             KUBE_MARK_MASQ => !in_use.contains(chain),
-            KUBE_FORWARD => !(takeover && self.filters_forwarding()),
+            KUBE_FORWARD => !takeover,
             _ => is_proxy_chain(chain),
         };
         let flush: Vec<&str> = self.chains.iter().map(String::as_str).filter(|chain| goes(chain)).collect();
@@ -134,11 +120,6 @@ impl<Id> Inventory<Id> {
             flush,
         }
     }
-}
-
-/// The chains of kube-proxy and the kubelet drop packets, but are not a firewall.
-fn is_kubernetes_chain(chain: &str) -> bool {
-    is_proxy_chain(chain) || chain == "KUBE-FIREWALL"
 }
 
 /// What a jump to `KUBE-NODEPORTS` matches.
@@ -163,24 +144,25 @@ mod tests {
     use super::*;
 
     #[rstest::rstest]
-    #[case::open(":FORWARD ACCEPT [0:0]\n:INPUT DROP [0:0]", false, false)]
-    #[case::policy(":FORWARD DROP [0:0]", true, false)]
-    #[case::before_a_plugin("-A FORWARD -j REJECT\n-A FORWARD -j FLANNEL-FWD", true, false)]
-    #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true, false)]
-    #[case::before_a_return("-A FORWARD -j zone\n-A zone -i eth0 -j DROP\n-A zone -j RETURN", true, false)]
-    #[case::kube_proxy("-A FORWARD -j KUBE-SERVICES\n-A KUBE-SERVICES -j REJECT", false, false)]
-    #[case::remedy("-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT\n-A FORWARD -j DROP", true, true)]
-    #[case::too_late("-A FORWARD -j DROP\n-A FORWARD -m conntrack --ctstate DNAT -j ACCEPT", true, false)]
-    fn a_firewall_is_recognized(#[case] rules: &str, #[case] drops: bool, #[case] forwards: bool) {
+    #[case::open(":FORWARD ACCEPT [0:0]\n:INPUT DROP [0:0]", false)]
+    #[case::policy(":FORWARD DROP [0:0]", true)]
+    #[case::before_a_plugin(
+        "-A FORWARD -j REJECT --reject-with icmp-host-prohibited\n-A FORWARD -j FLANNEL-FWD",
+        true
+    )]
+    #[case::nested("-A FORWARD -j zone\n-A zone -j LOG\n-A zone -j DROP", true)]
+    #[case::comment("-A FORWARD -m comment --comment \"all the rest\" -j DROP", true)]
+    #[case::ban("-A FORWARD -s 192.0.2.2/32 -m comment --comment ban -j DROP", false)]
+    #[case::one_interface("-A FORWARD -i cali+ -j pods\n-A pods -j DROP", false)]
+    fn a_firewall_is_recognized(#[case] rules: &str, #[case] drops: bool) {
         let filter = &Inventory::parse(&format!("*filter\n{rules}\nCOMMIT\n"))["filter"];
-        assert_eq!((filter.filters_forwarding(), filter.forwards_translated()), (drops, forwards));
+        assert_eq!(filter.drops("FORWARD"), drops);
     }
 
     #[test]
     fn chains_that_others_own_or_need_stay() {
         let jumps = [
             ("FORWARD", "KUBE-FORWARD"),
-            ("FORWARD", "REJECT"),
             ("OUTPUT", "KUBE-SERVICES"),
             ("OUTPUT", "KUBE-FIREWALL"),
             ("CNI-DN-1", "KUBE-MARK-MASQ"),

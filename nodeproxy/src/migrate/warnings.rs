@@ -9,7 +9,7 @@ use super::{
     has_nftables,
     ipvs::{self, DrainSettings, has_ipvs_interface},
     netlink,
-    plan::{Inventory, KUBE_MARK_MASQ},
+    plan::{Inventory, Jump, KUBE_MARK_MASQ},
 };
 use crate::{
     config::{Backend, LocalTraffic},
@@ -18,6 +18,8 @@ use crate::{
     sysctl::Sysctls,
     track::ServiceInfo,
 };
+
+const STAYS: &str = "this warning stays after you have done so";
 
 /// What the proxy that replaces kube-proxy provides.
 #[derive(Clone, Copy)]
@@ -33,14 +35,17 @@ pub(crate) struct Replacement<'a> {
 impl Replacement<'_> {
     /// Each warning has its remedy. Call this while kube-proxy's rules are still on the node.
     pub(crate) async fn warnings(self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.about_firewalls().await;
         if has_ipvs_interface() {
             warnings.extend(self.about_ipvs());
         }
-        for &family in self.families {
-            if self.known.cluster.has_services(family) {
-                warnings.extend(self.about_iptables_nft(family));
-                warnings.extend(self.about_legacy_iptables(family).await);
+        for &family in self.families.iter().filter(|_| self.backend == Backend::Nftables) {
+            if netlink::has_chain(family, "nat", KUBE_MARK_MASQ) {
+                warnings
+                    .extend(about_nat(Tool::system(family), &netlink::read_nat(family).unwrap_or_default()));
+            }
+            if let Ok(Some(nat)) = read_legacy(family, "nat").await {
+                warnings.extend(about_nat(Tool::legacy(family), &nat));
             }
         }
         warnings
@@ -53,6 +58,11 @@ impl Replacement<'_> {
                 true,
                 "a takeover drains and removes kube-ipvs0: the node then stops answering ARP for external IPs, which need a route \
                  or an announcer instead, and it reaches cluster IPs only if it has a default route or a route to them",
+            ),
+            (
+                true,
+                "IPVS traffic passes the firewall's INPUT chain, but this proxy's does not, so a takeover opens the node ports and \
+                 load balancers that are blocked there; use loadBalancerSourceRanges or nodePortAddresses, or filter in prerouting",
             ),
             (
                 !has_nftables(),
@@ -119,43 +129,30 @@ impl Replacement<'_> {
         internal.into_iter().chain(external)
     }
 
-    fn about_iptables_nft(self, family: Family) -> Vec<String> {
-        let tool = Tool::system(family).name();
-        let [forward, input] =
-            ["FORWARD", "INPUT"].map(|chain| netlink::read_filter_chain(family, chain).unwrap_or_default());
-        let mut warnings = Vec::from_iter(self.about_forwarding(tool, &forward));
-        warnings.extend(self.about_health_checks(tool, &input));
-        if netlink::has_chain(family, "nat", KUBE_MARK_MASQ) {
-            warnings.extend(self.about_masquerading(tool, &netlink::read_nat(family).unwrap_or_default()));
-        }
-        warnings
-    }
-
-    async fn about_legacy_iptables(self, family: Family) -> Vec<String> {
-        let tool = Tool::legacy(family).name();
+    /// The warnings that can also arise later, with a new Service or a new firewall.
+    pub(crate) async fn about_firewalls(self) -> Vec<String> {
         let mut warnings = Vec::new();
-        match read_legacy(family, "filter").await {
-            Ok(Some(filter)) => {
-                warnings.extend(self.about_forwarding(tool, &filter));
-                warnings.extend(self.about_health_checks(tool, &filter));
+        for &family in self.families.iter().filter(|family| self.known.cluster.has_services(**family)) {
+            let (tool, legacy) = (Tool::system(family).name(), Tool::legacy(family).name());
+            let read = |chain| netlink::read_filter_chain(family, chain).unwrap_or_default();
+            warnings.extend(self.about_forwarding(tool, &read("FORWARD")));
+            warnings.extend(self.about_health_checks(tool, &read("INPUT")));
+            match read_legacy(family, "filter").await.map(Option::unwrap_or_default) {
+                Ok(filter) => {
+                    warnings.extend(self.about_forwarding(legacy, &filter));
+                    warnings.extend(self.about_health_checks(legacy, &filter));
+                }
+                Err(error) => warnings.push(format!(
+                    "cannot check the firewall in legacy iptables ({error}), and kube-proxy's rules there last only until a reboot; \
+                     if `{legacy} -S` shows that FORWARD or INPUT drops packets, open the health check node ports, and {}",
+                    forwarding_remedy(legacy)
+                )),
             }
-            Ok(None) => {}
-            Err(error) => warnings.push(format!(
-                "cannot check the firewall in legacy iptables ({error}), and kube-proxy's rules there last only until a reboot; if \
-                 `{tool} -S` shows that FORWARD or INPUT drops packets, open the health check node ports, and {}",
-                forwarding_remedy(tool)
-            )),
-        }
-        if let Ok(Some(nat)) = read_legacy(family, "nat").await {
-            warnings.extend(self.about_masquerading(tool, &nat));
         }
         warnings
     }
 
     fn about_forwarding<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
-        if !filter.filters_forwarding() || filter.forwards_translated() {
-            return None;
-        }
         let consequence = if has_ipvs_interface() {
             "IPVS bypasses it and this proxy cannot, so Services can fail after the takeover"
         } else if self.writes_forward_chain || self.backend == Backend::Iptables {
@@ -163,39 +160,44 @@ impl Replacement<'_> {
         } else {
             "mode nftables does not write KUBE-FORWARD, so node ports can fail, at the latest after a reboot"
         };
-        Some(format!(
+        filter.drops("FORWARD").then_some(format!(
             "the FORWARD chain drops packets: {consequence}; unless the network plugin accepts all traffic to and from pods, {}",
             forwarding_remedy(tool)
         ))
     }
 
     fn about_health_checks<Id>(self, tool: &str, filter: &Inventory<Id>) -> Option<String> {
-        let kube_proxy_opens_them =
-            ["KUBE-NODEPORTS", "KUBE-NODE-PORT"].iter().any(|chain| filter.has_jump("INPUT", chain));
-        (self.backend == Backend::Nftables && kube_proxy_opens_them && filter.drops("INPUT")).then(|| {
-            format!(
-                "the INPUT chain of {tool} drops packets, and a takeover removes kube-proxy's rules that accept health check node \
-                 ports; if load balancers check them, open the node port range for TCP in the node's firewall"
-            )
-        })
+        let services = self.known.cluster.services();
+        let (key, port) = services.filter_map(|(key, service)| Some((key, service.health_port?))).min()?;
+        (self.backend == Backend::Nftables && filter.drops("INPUT")).then_some(format!(
+            "the INPUT chain of {tool} drops packets by default, and this proxy does not open health check node ports, such as \
+             {port} of {key}; if load balancers check them, open them for TCP in the node's firewall; {STAYS}"
+        ))
     }
+}
 
-    fn about_masquerading<Id>(self, tool: &str, nat: &Inventory<Id>) -> Option<String> {
-        let user = nat.foreign_jumps().find(|jump| jump.target == KUBE_MARK_MASQ)?;
-        (self.backend == Backend::Nftables).then(|| {
-            format!(
-                "the {tool} chain {:?} jumps to {KUBE_MARK_MASQ}, which will not exist after a reboot; make its program use a chain \
-                 of its own, for example by removing externalSetMarkChain from the CNI plugin portmap",
-                user.chain
-            )
-        })
+fn about_nat<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
+    let (tool, mut warnings) = (tool.name(), Vec::new());
+    if let Some(Jump { chain, .. }) = nat.foreign_jumps().find(|jump| jump.target == KUBE_MARK_MASQ) {
+        warnings.push(format!(
+            "the {tool} chain {chain:?} jumps to {KUBE_MARK_MASQ}, which will not exist after a reboot; make its program use a \
+             chain of its own, for example by removing externalSetMarkChain from the CNI plugin portmap"
+        ));
     }
+    let earlier = nat.rule_before_services("PREROUTING").or_else(|| nat.rule_before_services("OUTPUT"));
+    if let Some(Jump { chain, target, .. }) = earlier {
+        warnings.push(format!(
+            "`{tool} -t nat -S {chain}` has the target {target} before KUBE-SERVICES, but after a takeover Services come first; \
+             if that rule blocks or redirects Service traffic, do that in an nftables chain with a priority below -101"
+        ));
+    }
+    warnings
 }
 
 /// At the top of the chain, this rule would exempt Services from network policies.
 fn forwarding_remedy(tool: &str) -> String {
     format!(
         "add `{tool} -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT` to the node's firewall, after the rules for network policies \
-         and before any rule that rejects the rest"
+         and before any rule that rejects the rest; {STAYS}"
     )
 }

@@ -167,6 +167,16 @@ pub const PRIORITY_FILTER: i32 = 0;
 /// The priority of source rewriting (`NF_IP_PRI_NAT_SRC`).
 pub const PRIORITY_SRCNAT: i32 = 100;
 
+/// When a table's NAT rules run, relative to those of other programs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum NatOrder {
+    /// At the priorities of iptables, like kube-proxy's mode `nftables`. The kernel runs the newer chain first.
+    #[default]
+    Standard,
+    /// Just before iptables, where network plugins append their rules to come after kube-proxy's.
+    BeforeIptables,
+}
+
 /// A chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Chain {

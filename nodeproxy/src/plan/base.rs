@@ -22,7 +22,8 @@ pub(super) const ENDPOINTS_CHECK: &str = "service-endpoints-check";
 /// An empty chain. Going to it ends the check of source ranges in the shared layout.
 pub(super) const ALLOW: &str = "shared/allow";
 /// The base chains whose rules depend on the layout.
-pub(crate) const NAT_ENTRY_CHAINS: [&str; 2] = ["nat-prerouting", "nat-output"];
+pub(crate) const NAT_ENTRY_CHAINS: [&str; 4] =
+    ["nat-prerouting", "nat-output", "early/nat-prerouting", "early/nat-output"];
 const PRE_DNAT: &str = "filter-prerouting-pre-dnat";
 /// Source ranges are checked this much before destinations are rewritten.
 const BEFORE: i32 = 10;
@@ -77,6 +78,37 @@ pub(crate) fn plan_base_in(
         comment: None,
     });
     Fragment { chains, affinity: Vec::new(), elements: elements.collect() }
+}
+
+/// Moves the rules of each NAT base chain to a new chain that runs just before iptables.
+///
+/// The empty chains stay, because every release takes their recreation for a sign that kube-proxy has started. The slash in the
+/// new names makes kube-proxy and older releases remove those chains, as they do for a deleted Service.
+pub(crate) fn precede_iptables(fragment: &mut Fragment, mark: u32) {
+    let mut early = vec![mark_hairpin(mark)];
+    for chain in &mut fragment.chains {
+        if let Some(base) = chain.base.filter(|base| base.kind == BaseKind::Nat) {
+            early.push(Chain {
+                base: Some(Base { priority: base.priority - 1, ..base }),
+                ..Chain::new(format!("early/{}", chain.name), std::mem::take(&mut chain.rules))
+            });
+        }
+    }
+    fragment.chains.extend(early);
+}
+
+/// `KUBE-FORWARD` accepts a pod's connection to itself only if it has the mark, as it does with kube-proxy.
+fn mark_hairpin(mark: u32) -> Chain {
+    let rule = Rule::new([
+        Statement::ConnectionIsNew,
+        Statement::ConnectionIsRewritten,
+        Statement::ConnectionInSet(Container::HairpinConnections.name().into()),
+        Statement::Mark(mark),
+    ]);
+    Chain {
+        base: Some(Base { kind: BaseKind::Filter, hook: Hook::Forward, priority: PRIORITY_FILTER - 1 }),
+        ..Chain::new("early/filter-forward", [rule])
+    }
 }
 
 /// The chains of the shared layout that depend on the node and the settings.

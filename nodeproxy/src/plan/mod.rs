@@ -13,7 +13,7 @@ mod service;
 use service_api::address::Family;
 
 pub use base::plan_base;
-pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in};
+pub(crate) use base::{NAT_ENTRY_CHAINS, plan_base_in, precede_iptables};
 pub use endpoints::{Choice, choose, from_outside, of_port};
 pub use layout::{RuleLayout, UnknownLayout};
 pub(crate) use load_balancers::load_balancer_chains;

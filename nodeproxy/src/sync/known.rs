@@ -8,10 +8,10 @@ use crate::{
     nft::{
         diff::{Change, Part, ServiceRules, Table},
         features::Feature,
-        model::{Fragment, Statement},
+        model::{Fragment, NatOrder, Statement},
         shared::Capacity,
     },
-    plan::{RuleLayout, View, load_balancer_chains, plan_base_in, plan_service_in},
+    plan::{RuleLayout, View, load_balancer_chains, plan_base_in, plan_service_in, precede_iptables},
     scheduler::Scheduler,
     track::Cluster,
 };
@@ -34,7 +34,12 @@ impl<'a> Known<'a> {
 
     /// Plans a whole table.
     pub fn table(self, layout: RuleLayout, family: Family) -> Table {
+        self.ordered_table(layout, NatOrder::Standard, family)
+    }
+
+    pub(crate) fn ordered_table(self, layout: RuleLayout, order: NatOrder, family: Family) -> Table {
         let mut table = empty_table(layout);
+        table.nat_order = order;
         self.plan_into(&mut table, &mut Change::default(), family);
         table
     }
@@ -57,6 +62,9 @@ impl<'a> Known<'a> {
             &self.cluster.cidrs(family),
             table.routes_loopback,
         );
+        if table.nat_order == NatOrder::BeforeIptables {
+            precede_iptables(&mut base, self.settings.mark);
+        }
         let can_redirect = !table.missing.contains(&Feature::Redirect);
         base.chains.extend(load_balancer_chains(&self.cluster.assigned_addresses(family), can_redirect));
         base

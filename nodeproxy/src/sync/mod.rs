@@ -22,7 +22,7 @@ use crate::{
     endpoint::ServiceKey,
     nft::{
         diff::Table,
-        model::Op,
+        model::{NatOrder, Op},
         run::{Interference, Kernel, RunError},
     },
     plan::RuleLayout,
@@ -53,6 +53,14 @@ impl<K: Kernel> Syncer<K> {
     pub fn with_layout(mut self, layout: RuleLayout) -> Self {
         for sync in &mut self.families {
             *sync = FamilySync::new(sync.family, layout);
+        }
+        self
+    }
+
+    /// Call this after [`Self::with_layout`], which resets the tables.
+    pub(crate) fn with_nat_order(mut self, order: NatOrder) -> Self {
+        for sync in &mut self.families {
+            sync.table.nat_order = order;
         }
         self
     }

@@ -80,10 +80,12 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     node.configure(&format!("mode: {mode}"), "");
     node.use_iptables(variant);
     sh(&format!("iptables-{variant} -t nat -N KUBE-KUBELET-CANARY"));
-    let assert_no_iptables_rules = || {
+    let assert_no_iptables_rules_but = |kept: &[&str]| {
         let saved = sh(&format!("iptables-{variant}-save; ip6tables-{variant}-save"));
-        let left: Vec<_> =
-            saved.lines().filter(|line| line.contains("KUBE-") && !line.contains("KUBE-FIREWALL")).collect();
+        let left: Vec<_> = saved
+            .lines()
+            .filter(|line| line.contains("KUBE-") && !kept.iter().any(|chain| line.contains(chain)))
+            .collect();
         assert_eq!(left, [":KUBE-KUBELET-CANARY - [0:0]"]);
     };
     let upstream = node.kube_proxy().await;
@@ -98,7 +100,7 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     upstream.terminate().await.unwrap();
     for flags in ["--rule-layout=shared", ""] {
         node.ours(flags).await.terminate().await.unwrap();
-        assert_no_iptables_rules();
+        assert_no_iptables_rules_but(&["KUBE-FIREWALL", "KUBE-FORWARD"]);
         has(&sh(&format!("{BINARY} proxy --show-endpoints default/web")), &["10.244.1.2:8080"]);
     }
     if mode == "iptables" {
@@ -113,7 +115,7 @@ async fn migration_loses_no_connection_and_leaves_no_rule(#[case] mode: &str, #[
     until("kube-proxy applies changes", || from_client(NODE_PORT).is_none()).await;
     upstream.terminate().await.unwrap();
     assert!(node.spawn(BINARY, "proxy --cleanup").ended().await.unwrap().0.success());
-    assert_no_iptables_rules();
+    assert_no_iptables_rules_but(&["KUBE-FIREWALL"]);
     assert!(!sh("nft list tables").contains("kube-proxy"));
 }
 
@@ -183,7 +185,7 @@ async fn mode_ipvs_replaces_what_that_mode_left() {
     has(&ours.output(), &["removed kube-ipvs0", "answering ARP"]);
     assert_eq!(sh("cd /proc/sys/net/ipv4/conf/all; cat arp_ignore arp_announce"), "1\n2\n");
     assert_eq!(ours.output().matches("using round robin").count(), 1);
-    let left = sh("ip addr; iptables-save");
+    let left = sh("ip addr; iptables-save | grep -v KUBE-FORWARD");
     assert!(!left.contains("kube-ipvs0") && !left.contains("KUBE-"), "{left}");
     has(&sh("nft list table ip kube-proxy"), &["numgen inc mod 1"]);
     assert!([CLUSTER_IP, NODE_PORT, "192.0.2.9:30077"].into_iter().all(|to| from_client(to).is_some()));

@@ -29,11 +29,12 @@ ports: [{name: '', port: 8080}]
 endpoints: [{addresses: [10.244.1.2], nodeName: n1}, {addresses: [10.244.1.3], nodeName: n1}]
 ";
 
-/// The kernel option that the proxy must name for a part, and whether it works without it.
+/// The kernel option or the chain that the proxy must name for a part, and whether it works without it.
 fn expected(part: &str) -> (&'static str, bool) {
     match part {
         "hash" | "byteorder" => ("CONFIG_NFT_HASH", true),
         "redir" => ("CONFIG_NFT_REDIR", true),
+        "match" | "counter" => ("cannot maintain KUBE-FORWARD", true),
         "ct" => ("CONFIG_NFT_CT", false),
         "fib" => ("CONFIG_NFT_FIB_IPV4", false),
         "masq" => ("CONFIG_NFT_MASQ", false),

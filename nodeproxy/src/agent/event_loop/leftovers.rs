@@ -77,13 +77,16 @@ impl Agent {
     }
 
     /// The iptables back end has these rules among its own.
-    pub(super) async fn allow_forwarding(&mut self, rewrite: bool) {
+    pub(super) async fn allow_forwarding(&mut self, is_start: bool) {
         let is_main_proxy = self.settings.proxy_name.is_none();
         if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {
             return;
         }
-        for &family in &self.settings.families {
-            if let Err(error) = migrate::allow_forwarding(family, self.settings.rules.mark, rewrite).await {
+        // A family that could not be synced keeps the previous proxy's rules unchanged.
+        for &family in self.settings.families.iter().filter(|family| !self.lagging.contains(family)) {
+            if let Err(error) = migrate::allow_forwarding(family, self.settings.rules.mark, is_start).await
+                && self.cluster.has_services(family)
+            {
                 self.reporter.warn_once(format!(
                     "cannot maintain KUBE-FORWARD for {family}: {error}; if the FORWARD chain drops packets, make the node's \
                      firewall accept those with the conntrack state DNAT"

@@ -498,6 +498,7 @@ impl Agent {
         if self.takeover == Takeover::Impossible {
             self.takeover = Takeover::Unchecked;
         }
+        self.log_firewall_warnings().await;
         if self.started.is_none() || !self.role.writes_rules() {
             return;
         }

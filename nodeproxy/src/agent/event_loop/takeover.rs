@@ -2,7 +2,7 @@
 
 use super::Agent;
 use crate::{
-    agent::preflight::{closed_addresses, node_warnings},
+    agent::preflight::{closed_addresses, node_warnings, replacement},
     sync::Known,
 };
 
@@ -76,6 +76,15 @@ impl Agent {
         }
         if let Some(addresses) = closed_addresses(known, &self.settings, &self.options).await {
             self.reporter.closed_addresses(&addresses);
+        }
+    }
+
+    /// A firewall, or a Service with a health check node port, can appear at any time.
+    pub(super) async fn log_firewall_warnings(&mut self) {
+        let known = Known { cluster: &self.cluster, node: &self.node, settings: &self.settings.rules };
+        let Some(replacement) = replacement(known, &self.settings, &self.options) else { return };
+        for warning in replacement.about_firewalls().await {
+            self.reporter.warn_once(warning);
         }
     }
 

@@ -14,7 +14,7 @@ pub use part::ServiceRules;
 
 use super::{
     features::Feature,
-    model::{Chain, Container, Element, Fragment, Key, Op},
+    model::{Chain, Container, Element, Fragment, Key, NatOrder, Op},
     shared::{Capacity, Entry, Route, SharedChain, SharedPart},
     step::Step,
 };
@@ -35,6 +35,7 @@ pub struct Table {
     pub(crate) last_id: u32,
     /// Whether `route_localnet` is on, which needs a guard whatever the settings are.
     pub(crate) routes_loopback: bool,
+    pub(crate) nat_order: NatOrder,
     /// The features that the kernel lacks. The plan does without the optional ones.
     pub(crate) missing: Vec<Feature>,
 }

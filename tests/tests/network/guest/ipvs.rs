@@ -359,8 +359,11 @@ async fn what_only_ipvs_provides_is_named_before_the_takeover() {
 
     sh(&format!("{remedy}; nft add rule inet own through ct status dnat accept"));
     let flows = start_flows();
+    sh("iptables -A INPUT -p tcp --dport 30078 -j DROP");
+    assert_eq!(request("outside", Tcp, "192.0.2.1:30078"), Err(TimedOut));
     let ours = take_over(&node, upstream, "").await;
-    assert!(!ours.output().contains(remedy), "{}", ours.output());
+    request("outside", Tcp, "192.0.2.1:30078").unwrap();
+    has(ours.output().split_once("taking over").unwrap().0, &["a takeover opens the node ports"]);
     assert_new_connections_work();
     assert_eq!(failures(&flows).await, []);
 }

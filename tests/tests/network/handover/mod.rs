@@ -2,6 +2,7 @@
 
 mod faults;
 mod matrix;
+mod upgrade;
 
 use rstest::rstest;
 use service_tests::{person::has, require};

@@ -1,0 +1,63 @@
+//! An upgrade from release 0.4.0 and its rollback move the NAT rules between chains of different priorities.
+
+use std::{sync::mpsc, time::Duration};
+
+use rstest::rstest;
+
+use super::PODS;
+use crate::node::{
+    BINARY, CLUSTER_IP, NODE_PORT, Node, SERVING, connect, from_client, inside, sh, until, until_logged,
+};
+
+fn has_early_chains() -> bool {
+    sh("nft list chains").contains("early/")
+}
+
+/// `SCM_OLD_BINARY` names the binary of 0.4.0. Without it, mode `nftables` stands in, which still has that release's chains.
+#[rstest]
+#[case::same_layout("shared", "shared")]
+#[case::other_layout("shared", "kube-proxy")]
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_change_of_the_nat_priorities_loses_no_request(#[case] old_layout: &str, #[case] new_layout: &str) {
+    let node = Node::start().await;
+    node.configure(PODS, "");
+    let release = std::env::var("SCM_OLD_BINARY").ok();
+    let old = release
+        .as_deref()
+        .map_or((BINARY, "nftables", old_layout), |binary| (binary, "iptables", old_layout));
+    let new = (BINARY, "iptables", new_layout);
+    let run = async |(binary, mode, layout): (&str, &str, &str), is_new: bool| {
+        let mut proxy = node.spawn(binary, &format!("proxy --proxy-mode={mode} --rule-layout={layout}"));
+        until_logged(&mut proxy, SERVING).await;
+        until("the chains have changed", || has_early_chains() == is_new).await;
+        // After another program's transaction, the proxy would take a recreated chain for kube-proxy's, and warn.
+        sh("nft 'add table ip other; delete table ip other'");
+        proxy.signal("TERM").await.unwrap();
+        let (status, log) = proxy.ended().await.unwrap();
+        assert!(status.success() && !log.contains("no kube-proxy was found"), "{log}");
+    };
+    run(old, false).await;
+    let (stop, stopped) = mpsc::channel::<()>();
+    let traffic = inside("client", move || {
+        let mut sources = Vec::new();
+        while stopped.recv_timeout(Duration::from_millis(5)) == Err(mpsc::RecvTimeoutError::Timeout) {
+            sources.extend([CLUSTER_IP, NODE_PORT].map(connect));
+        }
+        sources
+    });
+    run(new, true).await;
+    run(old, false).await;
+    run(new, true).await;
+    node.configure(&format!("{PODS}\nmode: nftables"), "");
+    let _upstream = node.kube_proxy().await;
+    drop(stop);
+    let sources = traffic.join().unwrap();
+    let failed: Vec<_> =
+        sources.iter().filter(|source| !matches!(source.as_deref(), Ok("10.244.1.1"))).collect();
+    println!("{} of {} requests failed", failed.len(), sources.len());
+    assert!(failed.is_empty() && !sources.is_empty(), "{failed:?}");
+
+    node.lab.ok("delete service web").await;
+    until("kube-proxy applies changes", || from_client(NODE_PORT).is_none()).await;
+}

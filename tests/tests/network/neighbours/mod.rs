@@ -1,0 +1,125 @@
+//! Among firewalls and network plugins, the proxy passes and blocks the same traffic as kube-proxy in the same mode, or warns.
+//!
+//! `guest` has the mode `ipvs`.
+
+mod site;
+mod warnings;
+
+use std::thread;
+
+use rstest::rstest;
+
+use site::{BLOCKED, Mode, Order, Outcomes, Probe, Site};
+
+/// A program in `programs.sh`.
+#[derive(Debug, Clone, Copy)]
+struct Program {
+    start: &'static str,
+    reload: &'static str,
+    /// An outcome with kube-proxy when the program starts last. It shows that the program has an effect.
+    effect: (Probe, &'static str),
+    /// Outcomes that may differ from kube-proxy's, and the warning that must then precede the takeover.
+    difference: Option<(&'static [Probe], &'static str)>,
+    /// Whether mode `nftables` warns that `FORWARD` drops packets.
+    drops_forwarded: bool,
+}
+
+const fn program(start: &'static str, effect: (Probe, &'static str)) -> Program {
+    Program { start, reload: "save_and_restore", effect, difference: None, drops_forwarded: false }
+}
+
+const UFW: Program = Program {
+    reload: "ufw reload",
+    difference: Some((&[Probe::HealthCheck], "health check node ports, such as 30079 of default/local")),
+    drops_forwarded: true,
+    ..program("start_ufw", (Probe::HostPort, BLOCKED))
+};
+const FIREWALLD: Program =
+    Program { reload: "firewall-cmd --reload", ..program("start_firewalld", (Probe::HostPort, BLOCKED)) };
+const PORTMAP: Program = program("start_portmap", (Probe::HostPort, "container sees 192.0.2.2"));
+const BAN: Program = program("start_ban", (Probe::NodePort, BLOCKED));
+const NAT_BAN: Program = Program {
+    difference: Some((
+        &[Probe::ClusterIp, Probe::NodePort, Probe::LocalNodePort, Probe::LoadBalancer],
+        "the target RETURN before KUBE-SERVICES",
+    )),
+    ..program("start_nat_ban", (Probe::HostPort, "node sees 192.0.2.2"))
+};
+const CALICO: Program = program("start_calico", (Probe::NodePort, BLOCKED));
+const DOCKER: Program =
+    Program { drops_forwarded: true, ..program("start_docker", (Probe::LoadBalancer, BLOCKED)) };
+const TAILSCALE: Program = program("start_tailscale", (Probe::NodePort, "endpoint sees 10.244.1.1"));
+const NODE_LOCAL_DNS: Program = program("start_node_local_dns", (Probe::ClusterIp, "node sees 192.0.2.2"));
+
+#[rstest]
+#[case::ban(BAN, Order::ProxyFirst)]
+#[case::portmap(PORTMAP, Order::ProxyFirst)]
+#[case::ufw(UFW, Order::ProgramFirst)]
+#[ignore = "needs root and the tools of hack/install-tools.sh"]
+fn common_programs_have_the_same_effect(#[case] program: Program, #[case] order: Order) {
+    compare(program, Mode::Iptables, order);
+}
+
+#[rstest]
+#[ignore = "needs root and the tools of hack/install-tools.sh"]
+fn every_program_has_the_same_effect(
+    #[values(UFW, FIREWALLD, PORTMAP, BAN, NAT_BAN, CALICO, DOCKER, TAILSCALE, NODE_LOCAL_DNS)]
+    program: Program,
+    #[values(Mode::Iptables, Mode::LegacyIptables, Mode::Nftables)] mode: Mode,
+    #[values(Order::ProgramFirst, Order::ProxyFirst)] order: Order,
+) {
+    compare(program, mode, order);
+}
+
+/// Boots one node with each proxy and reloads the program. Our proxy then takes kube-proxy's node over.
+fn compare(program: Program, mode: Mode, order: Order) {
+    let upstream = in_thread(async move || {
+        let site = Site::new(mode).await;
+        let (proxy, _daemons) = site.boot(program.start, order, Site::kube_proxy).await;
+        let outcomes = site.observe_around(program.reload, &proxy).await;
+        let (ours, log) = site.take_over(proxy).await;
+        (outcomes, site.observe(&ours).await, log)
+    });
+    let ours = in_thread(async move || {
+        let site = Site::new(mode).await;
+        let (proxy, _daemons) = site.boot(program.start, order, Site::ours).await;
+        (site.observe_around(program.reload, &proxy).await, proxy.log())
+    });
+    let (upstream, ours) = (upstream.join(), ours.join());
+    let ([expected, expected_after_reload], taken_over, log_before_takeover) = upstream.unwrap();
+    let ([booted, reloaded], log_after_boot) = ours.unwrap();
+
+    if order == Order::ProxyFirst {
+        assert_eq!(expected[&program.effect.0], program.effect.1, "{expected:#?}");
+    }
+    let named = program.difference.filter(|(_, warning)| log_before_takeover.contains(warning));
+    let unnamed = |outcomes: &Outcomes| {
+        let mut outcomes = outcomes.clone();
+        outcomes.retain(|probe, _| !named.is_some_and(|(probes, _)| probes.contains(probe)));
+        outcomes
+    };
+    assert_eq!(unnamed(&booted), unnamed(&expected), "after a boot");
+    assert_eq!(unnamed(&reloaded), unnamed(&expected_after_reload), "after a reload");
+    assert_eq!(unnamed(&taken_over), unnamed(&expected_after_reload), "after a takeover");
+
+    for log in [log_before_takeover, log_after_boot] {
+        assert_no_needless_warning(&log, program, mode);
+    }
+}
+
+fn assert_no_needless_warning(log: &str, program: Program, mode: Mode) {
+    const FORWARD: &str = "the FORWARD chain drops packets";
+    assert_eq!(log.contains(FORWARD), program.drops_forwarded && mode == Mode::Nftables, "{log}");
+    let mut expected = vec![crate::node::WAITING, FORWARD];
+    expected.extend(program.difference.map(|(_, warning)| warning));
+    for line in log.lines().filter(|line| line.contains("WARN")) {
+        assert!(expected.iter().any(|warning| line.contains(warning)), "{line}");
+    }
+}
+
+/// A thread can be only one node.
+fn in_thread<T: Send + 'static>(run: impl AsyncFnOnce() -> T + Send + 'static) -> thread::JoinHandle<T> {
+    thread::spawn(|| {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(run())
+    })
+}

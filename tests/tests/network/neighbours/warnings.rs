@@ -1,0 +1,78 @@
+//! The warnings that the comparison cannot show: those about another mode, missing programs and later changes.
+
+use service_tests::person::has;
+
+use crate::node::{BINARY, NODE_PORT, Node, WAITING, from_client, sh, until, until_logged, until_status};
+
+const PODS: &str = "clusterCIDR: 10.244.0.0/16";
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn changes_after_the_start_are_reported() {
+    let node = Node::start().await;
+    node.configure(PODS, "");
+    sh(
+        "iptables -N zone; iptables -A zone -j REJECT; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -j zone",
+    );
+    let mut ours = node.ours("--sync-period=1s").await;
+    assert!(!ours.output().contains("WARN"), "{}", ours.output());
+    let spec =
+        r#"{"spec":{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":30078}}"#;
+    node.lab.ok(&format!("patch service web -p {spec}")).await;
+    until_logged(&mut ours, "30078 of default/web").await;
+    node.lab.ok(r#"patch service web -p {"spec":{"externalTrafficPolicy":"Cluster"}}"#).await;
+
+    sh(r"printf '*filter\n-A FORWARD -j REJECT\nCOMMIT\n' | iptables-restore");
+    until_logged(&mut ours, "at the top of FORWARD again").await;
+    until("the node port works", || from_client(NODE_PORT).is_some()).await;
+    // kube-proxy looks for its jump in this way when it returns.
+    sh("iptables -C FORWARD -m comment --comment 'kubernetes forwarding rules' -j KUBE-FORWARD");
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn what_the_proxy_does_not_provide_is_named_while_kube_proxy_serves() {
+    let node = Node::start().await;
+    node.configure(PODS, "");
+    let _upstream = node.kube_proxy().await;
+    let remedy = "iptables -A FORWARD -m conntrack --ctstate DNAT -j ACCEPT";
+    sh("iptables -P FORWARD DROP
+        iptables -t nat -N CNI-DN-1; iptables -t nat -A CNI-DN-1 -j KUBE-MARK-MASQ; iptables-legacy -N own");
+    // Like the image, which has no tools.
+    let proxy = format!(
+        "PATH=/nonexistent {BINARY} proxy --proxy-mode=nftables --probe-bind-address=127.0.0.1:10300"
+    );
+    let preflight = async || node.spawn("env", &format!("{proxy} --preflight")).ended().await.unwrap().1;
+    let waiting = node.spawn("env", &proxy);
+    until_status("127.0.0.1:10300/startupz", "200").await;
+    has(&waiting.output(), &[WAITING]);
+    for log in [waiting.output(), preflight().await] {
+        has(&log, &[remedy, "this warning stays", "CNI-DN-1", "iptables-legacy -S", "192.0.2.9"]);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn an_nftables_firewall_that_ipvs_bypasses_is_named() {
+    let node = Node::start().await;
+    sh("ip link add kube-ipvs0 type veth; nft add table inet own");
+    let chains = [
+        ("by_policy", "policy drop; ct state established accept", true),
+        ("by_drop", "ct state established accept; counter drop", true),
+        ("by_reject", "log; reject", true),
+        ("too_late", "drop; ct status dnat accept", true),
+        ("only_invalid", "ct state invalid drop", false),
+        ("remedied", "policy drop; ct status dnat counter accept", false),
+        ("like_firewalld", "ct status dnat accept; reject", false),
+    ];
+    for (name, rules, _) in chains {
+        sh(&format!(
+            "echo 'table inet own {{ chain {name} {{ type filter hook forward priority 0; {rules}; }}; }}' | nft -f -"
+        ));
+    }
+    let (_, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
+    has(&log, &["a takeover opens the node ports"]);
+    for (name, _, is_named) in chains {
+        assert_eq!(log.contains(&format!("inet own {name}")), is_named, "{name}: {log}");
+    }
+}
