@@ -9,6 +9,7 @@
 //! `CONTROL_SEEDS` is a count or a range. A seed fixes the requests and their conflicts, but not the timing between Services.
 
 mod client;
+mod exemptions;
 mod oracle;
 mod remains;
 mod script;
@@ -132,18 +133,21 @@ fn print_traces(run: &Run<'_>, scripts: &[Script], faults: &[String]) {
 #[case::v1_33("KUBE_BIN_1_33")]
 #[tokio::test]
 #[ignore = "needs KUBEBUILDER_ASSETS and KUBE_BIN_1_33"]
-async fn our_components_add_no_duplicate_leak_false_event_or_refusal(#[case] variable: &str) {
+async fn our_components_differ_from_a_bare_server_only_by_counted_exemptions(#[case] variable: &str) {
     let scripts: Vec<Script> = seeds_in("CONTROL_SEEDS", DEFAULT_SEEDS).map(Script::generate).collect();
     assert!(!scripts.is_empty(), "CONTROL_SEEDS selects no seed");
     let mut faults = Vec::new();
+    let mut used_exemptions = Vec::new();
     for scripts in scripts.chunks(SEEDS_PER_SERVER.into()) {
         let ours = Box::pin(run_with_components(variable, scripts)).await;
         let bare = Box::pin(run_bare(variable, scripts, &ours.records)).await;
         faults.extend(ours.faults_beyond(&bare));
+        used_exemptions.extend(ours.exemptions(&bare));
         // The control also tests the oracle, which must account for all that kube-apiserver leaks alone.
         faults.extend(bare.unexplained_leaks().iter().map(|leak| format!("on the bare server, {leak}")));
         print_traces(&ours, scripts, &faults);
         println!("with our components: {}\nbare: {}", ours.summary(), bare.summary());
     }
+    faults.extend(exemptions::report(&used_exemptions, scripts.len()));
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use service_allocators::pools::{Kind, Value};
 
 use super::client::Record;
+use super::exemptions::Exemption;
 use super::remains::{Leak, Warning};
 use super::script::{Pool, Sequence, Twist, Verb};
 use super::witness::Values;
@@ -34,7 +35,7 @@ fn overlap(a: &Range<Duration>, b: &Range<Duration>) -> bool {
     a.start <= b.end && b.start <= a.end
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
     /// The faults that this run has and `bare` does not explain.
     pub(super) fn faults_beyond(&self, bare: &Self) -> Vec<String> {
         [
@@ -45,6 +46,13 @@ impl Run<'_> {
             self.misplacements(),
         ]
         .concat()
+    }
+
+    /// One exemption for each request that would be a fault without it.
+    pub(super) fn exemptions(&self, bare: &Self) -> Vec<Exemption> {
+        let outcomes = self.differing(bare).filter_map(|(ours, _)| self.exemption_for_outcome(ours));
+        let placements = self.misplacing().filter_map(|record| self.exemption_for_placement(record));
+        outcomes.chain(placements).collect()
     }
 
     /// Replays the writes in the order of their revisions, so that even a brief duplicate is found.
@@ -145,21 +153,19 @@ impl Run<'_> {
         })
     }
 
-    /// The requests that ended differently on the bare server, unless a pool's rule forbids them.
+    /// The requests that ended differently on the bare server, with their counterparts there.
+    fn differing<'r>(&'r self, bare: &'r Self) -> impl Iterator<Item = (&'r Record<'a>, &'r Record<'a>)> {
+        self.records.iter().zip(&bare.records).filter(|(ours, bare)| ours.code != bare.code)
+    }
+
     fn differences(&self, bare: &Self) -> Vec<String> {
-        let pairs = self.records.iter().zip(&bare.records);
-        pairs
-            .filter(|(ours, bare)| {
-                ours.code != bare.code
-                    && !self.is_forbidden(ours)
-                    && !self.met_slow_release(ours)
-                    && !self.met_lost_rejection(ours)
-            })
+        self.differing(bare)
+            .filter(|(ours, _)| self.exemption_for_outcome(ours).is_none())
             .map(|(ours, bare)| format!("different outcome: {ours}\n    bare: {bare}"))
             .collect()
     }
 
-    fn is_forbidden(&self, record: &Record<'_>) -> bool {
+    fn exemption_for_outcome(&self, record: &Record<'_>) -> Option<Exemption> {
         let pool = &record.script.pool;
         let is_confined = record.sequence.is_member && !pool.allows_fallback;
         let is_full = is_confined && KINDS.into_iter().any(|kind| self.is_short(record, kind));
@@ -167,8 +173,17 @@ impl Run<'_> {
         let gives_reason = record.code == 403 || (!record.succeeded() && record.has_warning);
         // Without the mutating call, kube-apiserver chooses values that the validating call may have to reject.
         let was_allocated = !record.testimony.attempts.is_empty() || record.step.twist == Twist::DryRun;
-        (gives_reason && (is_full || self.lost_its_reservation(record)))
-            || (record.code == 403 && was_allocated && self.met_outage(record))
+        if gives_reason && self.lost_its_reservation(record) {
+            Some(Exemption::LostReservation)
+        } else if gives_reason && is_full {
+            Some(Exemption::RejectedByFullPool)
+        } else if record.code == 403 && was_allocated && self.met_outage(record) {
+            Some(Exemption::RejectedInOutage)
+        } else if self.met_slow_release(record) {
+            Some(Exemption::SlowRelease)
+        } else {
+            self.met_lost_rejection(record).then_some(Exemption::LostRejection)
+        }
     }
 
     /// A documented limit: no watch shows when a port is freed, so an overloaded server can reject one of a pool's last ports.
@@ -209,17 +224,28 @@ impl Run<'_> {
 
     /// The values on the wrong side of a pool's boundary. Without this check, a webhook that does nothing would pass.
     fn misplacements(&self) -> Vec<String> {
-        let is_fault = |record: &&Record<'_>| {
-            let may_fall_back = record.sequence.is_member && record.script.pool.allows_fallback;
-            let looks_full = |kind: Kind| {
-                self.demand(record, kind) + self.lost_choices(record, kind) > record.script.pool.size(kind)
-            };
-            let is_fallback = |value: Value| {
-                may_fall_back && record.step.needs(value.kind()) > 0 && looks_full(value.kind())
-            };
-            !misplaced(record).into_iter().all(is_fallback) && !self.met_outage(record)
+        let faults = self.misplacing().filter(|record| self.exemption_for_placement(record).is_none());
+        faults.map(|record| format!("misplaced: {record}")).collect()
+    }
+
+    fn misplacing(&self) -> impl Iterator<Item = &Record<'a>> {
+        self.records.iter().filter(|record| !misplaced(record).is_empty())
+    }
+
+    fn exemption_for_placement(&self, record: &Record<'_>) -> Option<Exemption> {
+        let may_fall_back = record.sequence.is_member && record.script.pool.allows_fallback;
+        let kinds = || misplaced(record).into_iter().map(Value::kind);
+        let looks_full = |kind: Kind| {
+            let demand = self.demand(record, kind) + self.lost_choices(record, kind);
+            record.step.needs(kind) > 0 && demand > record.script.pool.size(kind)
         };
-        self.records.iter().filter(is_fault).map(|record| format!("misplaced: {record}")).collect()
+        if may_fall_back && kinds().all(|kind| self.is_short(record, kind)) {
+            Some(Exemption::FallbackFromFullPool)
+        } else if self.met_outage(record) {
+            Some(Exemption::MisplacedInOutage)
+        } else {
+            (may_fall_back && kinds().all(looks_full)).then_some(Exemption::LostChoice)
+        }
     }
 
     /// A documented limit: if a replica dies between claiming values for an update and responding, they look leaked. kube-apiserver
