@@ -92,3 +92,4 @@ pub use plan::{Allocations, Ledger, Plan, PlanOptions, PortClaim};
 pub use port::{NodePortRange, PortError, PortLedger, PortRanges, PortSharing, Protocols};
 pub use prefix::{Family, ServicePrefix};
 pub use service_key::ServiceKey;
+pub use spec::non_canonical_addresses;

@@ -1,125 +1,126 @@
-//! A uniform choice among the free numbers of several stretches.
+//! Chooses uniformly among the free values of several intervals, without allocating.
 //!
-//! Owns the choice by rank: no stretch is searched and nothing is tried twice, so the cost does not depend on how full
-//! they are. It never takes what it chooses.
+//! The *rank* of a free value is the number of free values before it. A choice draws a random rank and looks up its value, so
+//! the cost does not depend on how full the intervals are.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
 
 use crate::free::FreeSet;
 
-/// The free numbers of one stretch of a set; a number is `first` and its place in the set.
+/// A contiguous part of a [`FreeSet`].
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Piece<'a> {
+pub(crate) struct Interval<'a> {
     set: &'a FreeSet,
-    first: u128,
-    from: u64,
-    to: u64,
+    /// The value at offset 0 of the set.
+    base: u128,
+    /// The offset of the interval's first value.
+    start: u64,
+    /// The offset after its last value.
+    end: u64,
 }
 
-impl<'a> Piece<'a> {
-    /// The stretch from `from` to `to` (not included) of `set`, whose place 0 is the number `first`. What lies outside of
-    /// the set is left out.
-    pub(crate) fn new(set: &'a FreeSet, first: u128, from: u128, to: u128) -> Self {
-        let place = |number: u128| {
-            u64::try_from(number.saturating_sub(first)).unwrap_or(u64::MAX).min(set.universe())
-        };
-        let (from, to) = (place(from), place(to));
-        Self { set, first, from: from.min(to), to }
+impl<'a> Interval<'a> {
+    /// The values `start..end`, clamped to `set`, whose first value is `base`.
+    pub(crate) fn new(set: &'a FreeSet, base: u128, start: u128, end: u128) -> Self {
+        let offset =
+            |value: u128| u64::try_from(value.saturating_sub(base)).unwrap_or(u64::MAX).min(set.universe());
+        let (start, end) = (offset(start), offset(end));
+        Self { set, base, start: start.min(end), end }
     }
 
-    /// How many of its numbers are free.
+    /// The number of free values.
     pub(crate) fn free(&self) -> u64 {
-        self.set.free_rank(self.to) - self.set.free_rank(self.from)
+        self.set.free_rank(self.end) - self.set.free_rank(self.start)
     }
 
-    /// How many are not.
+    /// The number of unavailable values.
     pub(crate) fn taken(&self) -> u64 {
-        (self.to - self.from) - self.free()
+        (self.end - self.start) - self.free()
     }
 
-    fn select(&self, k: u64) -> Option<u128> {
-        self.set.select_free(self.set.free_rank(self.from) + k).map(|place| self.first + u128::from(place))
+    /// The free value that has this rank within the interval.
+    fn select(&self, rank: u64) -> Option<u128> {
+        let offset = self.set.select_free(self.set.free_rank(self.start) + rank)?;
+        Some(self.base + u128::from(offset))
     }
 
-    /// The rank of `number` among the free ones, if it is one of them.
-    fn rank(&self, number: u128) -> Option<u64> {
-        let place = u64::try_from(number.checked_sub(self.first)?).ok()?;
-        let inside = (self.from..self.to).contains(&place) && !self.set.contains(place);
-        inside.then(|| self.set.free_rank(place) - self.set.free_rank(self.from))
+    /// The rank of `value`, if it is a free value of the interval.
+    fn rank(&self, value: u128) -> Option<u64> {
+        let offset = u64::try_from(value.checked_sub(self.base)?).ok()?;
+        let is_free = (self.start..self.end).contains(&offset) && !self.set.contains(offset);
+        is_free.then(|| self.set.free_rank(offset) - self.set.free_rank(self.start))
     }
 }
 
-/// How often a number is drawn again that is not to be had, before those that are not are counted one by one.
-const DRAWS: usize = 32;
-/// So few are counted at once.
-const FEW: usize = 8;
+/// With more excluded values than this, rejection sampling is tried before their ranks are computed.
+const SAMPLING_THRESHOLD: usize = 8;
+/// The number of draws after which rejection sampling gives up.
+const MAX_DRAWS: usize = 32;
 
-/// One of the free numbers of `pieces`, each as likely as any other, and none of `except`, which is ascending. The pieces
-/// do not overlap.
+/// Chooses a free value uniformly. The intervals must not overlap, and `excluded` must be in ascending order.
 ///
-/// Whoever takes many numbers leaves more and more out: counting them each time would cost the square of their number.
+/// Each port of a Service excludes the node ports of those before it, so computing the rank of every excluded value would take
+/// quadratic time. Rejection sampling avoids that, unless nearly all free values are excluded.
 pub(crate) fn uniform<N: Copy + Ord + Into<u128>>(
-    pieces: &[Piece<'_>],
-    except: &[N],
+    intervals: &[Interval<'_>],
+    excluded: &[N],
     rng: &mut impl Rng,
 ) -> Option<u128> {
-    if except.len() > FEW {
-        let total: u128 = pieces.iter().map(|piece| u128::from(piece.free())).sum();
-        for _ in 0..DRAWS {
-            if total == 0 {
-                return None;
-            }
-            let number = nth(pieces, below(total, rng))?;
-            if except.binary_search_by(|other| (*other).into().cmp(&number)).is_err() {
-                return Some(number);
+    if excluded.len() > SAMPLING_THRESHOLD {
+        let total: u128 = intervals.iter().map(|interval| u128::from(interval.free())).sum();
+        for _ in 0..MAX_DRAWS {
+            let value = value_at_rank(intervals, random_rank(total, rng)?)?;
+            if excluded.binary_search_by(|other| (*other).into().cmp(&value)).is_err() {
+                return Some(value);
             }
         }
     }
-    counted(pieces, except, rng)
+    skipping_excluded(intervals, excluded, rng)
 }
 
-/// A number below `total`, which is none of 0.
-fn below(total: u128, rng: &mut impl Rng) -> u128 {
+/// A random rank in `0..total`, or `None` if that range is empty.
+fn random_rank(total: u128, rng: &mut impl Rng) -> Option<u128> {
     match u64::try_from(total) {
-        Ok(total) => u128::from(rng.random_range(0..total)),
-        // More than 2^64 free addresses take several IPv6 ranges of the largest size.
-        Err(_) => rng.random_range(0..total),
+        Ok(0) => None,
+        Ok(total) => Some(u128::from(rng.random_range(0..total))),
+        // Only several IPv6 ranges of the largest size have this many addresses.
+        Err(_) => Some(rng.random_range(0..total)),
     }
 }
 
-/// The free number of that rank.
-fn nth(pieces: &[Piece<'_>], mut rank: u128) -> Option<u128> {
-    for piece in pieces {
-        let free = u128::from(piece.free());
+/// The free value that has this rank across all intervals.
+fn value_at_rank(intervals: &[Interval<'_>], mut rank: u128) -> Option<u128> {
+    for interval in intervals {
+        let free = u128::from(interval.free());
         if rank < free {
-            return piece.select(u64::try_from(rank).ok()?);
+            return interval.select(u64::try_from(rank).ok()?);
         }
         rank -= free;
     }
     None
 }
 
-/// The same choice, in one draw.
-fn counted<N: Copy + Into<u128>>(pieces: &[Piece<'_>], except: &[N], rng: &mut impl Rng) -> Option<u128> {
-    let mut skipped: SmallVec<[u128; 8]> = SmallVec::new();
+/// Chooses in a single draw: takes a rank among the permitted values, and shifts it past the excluded ones.
+fn skipping_excluded<N: Copy + Into<u128>>(
+    intervals: &[Interval<'_>],
+    excluded: &[N],
+    rng: &mut impl Rng,
+) -> Option<u128> {
+    let mut excluded_ranks: SmallVec<[u128; SAMPLING_THRESHOLD]> = SmallVec::new();
     let mut total = 0_u128;
-    for piece in pieces {
-        let ranks = except.iter().filter_map(|number| piece.rank((*number).into()));
-        skipped.extend(ranks.map(|rank| total + u128::from(rank)));
-        total += u128::from(piece.free());
+    for interval in intervals {
+        let ranks = excluded.iter().filter_map(|value| interval.rank((*value).into()));
+        excluded_ranks.extend(ranks.map(|rank| total + u128::from(rank)));
+        total += u128::from(interval.free());
     }
-    skipped.sort_unstable();
-    skipped.dedup();
-    let choices = total - skipped.len() as u128;
-    if choices == 0 {
-        return None;
+    excluded_ranks.sort_unstable();
+    excluded_ranks.dedup();
+    let mut rank = random_rank(total - excluded_ranks.len() as u128, rng)?;
+    for excluded_rank in excluded_ranks {
+        rank += u128::from(excluded_rank <= rank);
     }
-    let mut k = below(choices, rng);
-    for rank in skipped {
-        k += u128::from(rank <= k);
-    }
-    nth(pieces, k)
+    value_at_rank(intervals, rank)
 }
 
 #[cfg(test)]
@@ -131,26 +132,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_free_number_is_chosen_and_no_other() {
+    fn every_free_value_is_chosen_and_no_other() {
         let mut set = FreeSet::new(40);
         for n in [3, 4, 21] {
             set.insert(n);
         }
-        let pieces = [Piece::new(&set, 100, 100, 110), Piece::new(&set, 100, 120, 1000)];
+        let intervals = [Interval::new(&set, 100, 100, 110), Interval::new(&set, 100, 120, 1000)];
         let except = [105_u128, 106, 130, 500];
         let mut rng = StdRng::seed_from_u64(1);
-        let seen: BTreeSet<u128> = (0..2000).map(|_| uniform(&pieces, &except, &mut rng).unwrap()).collect();
+        let seen: BTreeSet<u128> =
+            (0..2000).map(|_| uniform(&intervals, &except, &mut rng).unwrap()).collect();
         let expected = (100..110).chain(120..140).filter(|n| ![103, 104, 121, 105, 106, 130].contains(n));
         assert_eq!(seen, expected.collect());
-        assert_eq!(pieces.iter().map(Piece::free).sum::<u64>(), 8 + 19);
-        assert_eq!(pieces.iter().map(Piece::taken).sum::<u64>(), 3);
+        assert_eq!(intervals.iter().map(Interval::free).sum::<u64>(), 8 + 19);
+        assert_eq!(intervals.iter().map(Interval::taken).sum::<u64>(), 3);
     }
 
-    /// With a few left out, with many, and with all but one or two.
+    /// Excludes none, half, most and nearly all of the values.
     #[test]
-    fn what_is_left_out_makes_no_number_likelier() {
+    fn exclusions_keep_the_choice_uniform() {
         let set = FreeSet::new(1000);
-        let pieces = [Piece::new(&set, 0, 0, 400), Piece::new(&set, 0, 500, 1000)];
+        let intervals = [Interval::new(&set, 0, 0, 400), Interval::new(&set, 0, 500, 1000)];
         let mut rng = StdRng::seed_from_u64(1);
         for step in [1, 2, 50, 449] {
             let all: Vec<u16> = (0..400).chain(500..1000).collect();
@@ -158,7 +160,7 @@ mod tests {
             let draws = 40 * left.len();
             let mut times = std::collections::BTreeMap::new();
             for _ in 0..draws {
-                *times.entry(uniform(&pieces, &except, &mut rng).unwrap()).or_insert(0) += 1;
+                *times.entry(uniform(&intervals, &except, &mut rng).unwrap()).or_insert(0) += 1;
             }
             assert_eq!(
                 times.keys().copied().collect::<Vec<_>>(),
@@ -169,14 +171,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_chosen_from_nothing() {
+    fn there_is_no_choice_without_a_permitted_value() {
         let set = FreeSet::new(20);
         let mut rng = StdRng::seed_from_u64(1);
         let none: [u128; 0] = [];
-        assert_eq!(uniform(&[Piece::new(&set, 0, 0, 2)], &[0_u128, 1], &mut rng), None);
+        assert_eq!(uniform(&[Interval::new(&set, 0, 0, 2)], &[0_u128, 1], &mut rng), None);
         let all: Vec<u16> = (0..20).collect();
-        assert_eq!(uniform(&[Piece::new(&set, 0, 0, 20)], &all, &mut rng), None);
-        assert_eq!(uniform(&[Piece::new(&set, 5, 0, 4)], &none, &mut rng), None);
+        assert_eq!(uniform(&[Interval::new(&set, 0, 0, 20)], &all, &mut rng), None);
+        assert_eq!(uniform(&[Interval::new(&set, 5, 0, 4)], &none, &mut rng), None);
         assert_eq!(uniform(&[], &none, &mut rng), None);
     }
 }

@@ -1,9 +1,7 @@
-//! What the planner reads in a Service beyond what `service-api` reads for it.
-//!
-//! Owns readings only; it never changes a Service.
+//! Accessors for the allocated values of a Service, in addition to those of `service-api`.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use k8s_openapi::api::core::v1::{Service, ServiceSpec};
 use service_api::address::parse_lenient;
@@ -48,6 +46,15 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
 pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
     let held = stored_cluster_ips(spec).iter().filter(|_| holds_addresses(spec));
     held.filter_map(|text| address(text)).collect()
+}
+
+/// The cluster IPs that a Service does not write in canonical form, each with its spelling.
+///
+/// kube-apiserver's repair loop compares the spelling with the name of the IPAddress, and so deletes that object as unused.
+pub fn non_canonical_addresses(spec: &ServiceSpec) -> impl Iterator<Item = (IpAddr, &str)> {
+    // An IPv4 address that parses strictly is canonical, so most Services need no formatting.
+    let doubtful = stored_cluster_ips(spec).iter().filter(|text| text.parse::<Ipv4Addr>().is_err());
+    doubtful.filter_map(|text| Some((address(text).filter(|ip| ip.to_string() != *text)?, text.as_str())))
 }
 
 /// The ports that a stored Service holds, each once, with its protocols.

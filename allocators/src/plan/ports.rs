@@ -17,7 +17,7 @@ const HEALTH_CHECK: &str = "spec.healthCheckNodePort";
 /// The port that a dry run's placeholders come after.
 const PLACEHOLDER: i32 = 32768;
 
-/// What a plan has asked for so far.
+/// The node ports that a plan has requested or chosen so far.
 struct Draft<'a, S> {
     ledger: &'a PortLedger,
     source: &'a mut S,
@@ -25,13 +25,13 @@ struct Draft<'a, S> {
     owner: Option<&'a ServiceKey>,
     dry_run: bool,
     claimed: BTreeMap<i32, Protocols>,
-    /// Numbers that the Service names, ascending: an automatic choice leaves them alone, or the
-    /// explicit one of a later port would fail now and then.
-    named: Vec<u16>,
+    /// The requested and chosen node ports, in ascending order. A choice skips them, so that it cannot take a node port that
+    /// a later port requests.
+    in_use: Vec<u16>,
     /// The health check node port that an update keeps.
     kept_health_check: Option<i32>,
-    /// Numbers that the Service holds and this update gives up, ascending: free for itself, and nobody else's until then.
-    given_up: Vec<u16>,
+    /// The other node ports that the Service had before the update.
+    stored: BTreeSet<u16>,
 }
 
 impl<'a, S: Source> Draft<'a, S> {
@@ -44,23 +44,23 @@ impl<'a, S: Source> Draft<'a, S> {
     ) -> Self {
         let ports = spec.ports.iter().flatten().filter_map(|p| p.node_port);
         let numbers = ports.chain(spec.health_check_node_port).filter_map(|p| u16::try_from(p).ok());
-        let mut named: Vec<u16> = numbers.collect();
-        named.sort_unstable();
-        named.dedup();
+        let mut in_use: Vec<u16> = numbers.collect();
+        in_use.sort_unstable();
+        in_use.dedup();
         Self {
             ledger,
             source,
             owner,
             dry_run: options.dry_run,
             claimed: BTreeMap::new(),
-            named,
+            in_use,
             kept_health_check: None,
-            given_up: Vec::new(),
+            stored: BTreeSet::new(),
         }
     }
 
-    /// Asks for the number that a port names.
-    fn ask(&mut self, number: i32, protocols: Protocols) -> Result<(), PortError> {
+    /// Claims a node port that the Service requests.
+    fn request(&mut self, number: i32, protocols: Protocols) -> Result<(), PortError> {
         let own = self.claimed.get(&number).copied();
         let shares =
             |own: Protocols| self.ledger.sharing() == PortSharing::PerProtocol && !own.overlap(protocols);
@@ -79,38 +79,38 @@ impl<'a, S: Source> Draft<'a, S> {
         Ok(())
     }
 
-    /// A free number.
-    fn any(&mut self, target: Option<&ServicePort>, protocols: Protocols) -> Result<i32, PortError> {
+    /// Chooses and claims a node port for `target`, or for the health check if that is `None`.
+    fn choose(&mut self, target: Option<&ServicePort>, protocols: Protocols) -> Result<i32, PortError> {
         let number = if self.dry_run {
-            let asked_for = |number: &&i32| Some(**number) != self.kept_health_check;
-            self.claimed.keys().rev().find(asked_for).copied().unwrap_or(PLACEHOLDER) + 1
+            let is_new = |number: &&i32| Some(**number) != self.kept_health_check;
+            self.claimed.keys().rev().find(is_new).copied().unwrap_or(PLACEHOLDER) + 1
         } else {
-            let port = match self.source.choose_port_for(target, self.ledger, &self.named) {
-                Err(PortError::Full) => self.given_up().ok_or(PortError::Full)?,
+            let port = match self.source.choose_port_for(target, self.ledger, &self.in_use) {
+                Err(PortError::Full) => self.reusable().ok_or(PortError::Full)?,
                 chosen => chosen?,
             };
-            if let Err(at) = self.named.binary_search(&port) {
-                self.named.insert(at, port);
+            if let Err(at) = self.in_use.binary_search(&port) {
+                self.in_use.insert(at, port);
             }
             i32::from(port)
         };
-        self.claimed.insert(number, protocols);
+        let claimed = self.claimed.entry(number).or_default();
+        *claimed = claimed.and(protocols);
         Ok(number)
     }
 
-    /// One of the numbers that the Service gives up and nobody shares with it.
-    fn given_up(&mut self) -> Option<u16> {
-        let is_own = |port: &u16| self.ledger.holders(*port).iter().all(|h| Some(&h.owner) == self.owner);
-        let at = self.given_up.iter().position(is_own)?;
-        Some(self.given_up.remove(at))
+    /// A node port that this update would release, and that no other Service shares.
+    fn reusable(&self) -> Option<u16> {
+        let is_own = |port: u16| self.ledger.holders(port).iter().all(|h| Some(&h.owner) == self.owner);
+        self.stored.iter().copied().find(|port| self.in_use.binary_search(port).is_err() && is_own(*port))
     }
 
-    /// That no number can be had, and how full the range is.
-    fn full(&self, what: &str, error: &PortError) -> PlanError {
+    /// The error for a failed choice, with the usage of the range.
+    fn exhausted(&self, action: &str, error: &PortError) -> PlanError {
         if let Some(why) = self.source.failure() {
-            return PlanError::Internal(format!("{what}: {why}"));
+            return PlanError::Internal(format!("{action}: {why}"));
         }
-        let mut text = format!("{what}: {error}");
+        let mut text = format!("{action}: {error}");
         if *error == PortError::Full {
             text.push_str(&self.ledger.fullness());
             if self.ledger.available() > 0 {
@@ -120,28 +120,29 @@ impl<'a, S: Source> Draft<'a, S> {
         PlanError::Internal(text)
     }
 
-    fn any_node_port(&mut self, target: &ServicePort, protocols: Protocols) -> Result<i32, PlanError> {
-        self.any(Some(target), protocols).map_err(|error| self.full("failed to allocate a nodePort", &error))
+    fn choose_node_port(&mut self, target: &ServicePort, protocols: Protocols) -> Result<i32, PlanError> {
+        self.choose(Some(target), protocols)
+            .map_err(|error| self.exhausted("failed to allocate a nodePort", &error))
     }
 
-    /// The health check node port that `spec` names, or a free one. One that is taken or out of
-    /// range is the user's mistake.
+    /// Claims the requested health check node port, or chooses one. A request for one that is allocated or out of range is a
+    /// validation error.
     fn health_check(&mut self, spec: &mut ServiceSpec) -> Result<(), PlanError> {
-        if let Some(asked) = spec.health_check_node_port.filter(|p| *p != 0) {
+        if let Some(requested) = spec.health_check_node_port.filter(|p| *p != 0) {
             let ledger = self.ledger;
-            let refused = |error: PortError| refusal(ledger, HEALTH_CHECK.to_owned(), asked, &error);
-            return self.ask(asked, Protocols::TCP).map_err(refused);
+            let reject = |error: PortError| rejection(ledger, HEALTH_CHECK.to_owned(), requested, &error);
+            return self.request(requested, Protocols::TCP).map_err(reject);
         }
-        let chosen = self.any(None, Protocols::TCP);
+        let chosen = self.choose(None, Protocols::TCP);
         let chosen =
-            chosen.map_err(|error| self.full("failed to allocate a HealthCheck NodePort 0", &error))?;
+            chosen.map_err(|error| self.exhausted("failed to allocate a HealthCheck NodePort 0", &error))?;
         spec.health_check_node_port = Some(chosen);
         Ok(())
     }
 }
 
 impl Allocations {
-    /// Ports for a Service that has none yet.
+    /// Fills in the node ports of a new Service.
     pub(super) fn assign_ports(
         &self,
         spec: &mut ServiceSpec,
@@ -158,7 +159,7 @@ impl Allocations {
         Ok(())
     }
 
-    /// The ports of a Service after an update. What it ceases to hold is seen by comparing.
+    /// Fills in the node ports of an updated Service. The caller finds the released ones by comparing `old` and `new`.
     pub(super) fn move_ports(
         &self,
         owner: &ServiceKey,
@@ -171,9 +172,7 @@ impl Allocations {
         let keeps_health_check = needs_health_check(old) && needs_health_check(new);
         let held = old.ports.iter().flatten().filter_map(|p| p.node_port);
         let held = held.chain(old.health_check_node_port.filter(|_| !keeps_health_check));
-        let given_up: BTreeSet<u16> =
-            held.filter_map(|p| u16::try_from(p).ok()).filter(|p| *p != 0).collect();
-        draft.given_up = given_up.into_iter().filter(|p| draft.named.binary_search(p).is_err()).collect();
+        draft.stored = held.filter_map(|p| u16::try_from(p).ok()).filter(|p| *p != 0).collect();
         if keeps_health_check && let Some(number) = old.health_check_node_port {
             draft.kept_health_check = Some(number);
             draft.claimed.insert(number, Protocols::TCP);
@@ -188,7 +187,7 @@ impl Allocations {
     }
 }
 
-fn refusal(ledger: &PortLedger, field: String, number: i32, error: &PortError) -> PlanError {
+fn rejection(ledger: &PortLedger, field: String, number: i32, error: &PortError) -> PlanError {
     let detail = match u16::try_from(number).ok().and_then(|port| ledger.excluded_by(port)) {
         Some((name, range)) => {
             format!("provided port is not in the valid range: {range} is excluded by NodePortRange {name}")
@@ -202,7 +201,7 @@ fn node_port_field(index: usize) -> String {
     format!("spec.ports[{index}].nodePort")
 }
 
-fn number_of(port: &ServicePort) -> i32 {
+fn node_port_of(port: &ServicePort) -> i32 {
     port.node_port.unwrap_or_default()
 }
 
@@ -210,24 +209,24 @@ fn protocol_of(port: &ServicePort) -> Protocols {
     Protocols::named(protocol(port))
 }
 
-/// The ports of one number.
+/// The ports that have the same number, and differ in their protocol.
 #[derive(Clone, Copy, Default)]
 struct Group {
-    /// The first node port that one of them names.
-    named: Option<i32>,
-    /// The protocols of those that name it or none.
+    /// The first node port that one of them requests.
+    requested: Option<i32>,
+    /// The protocols of the ports that request this node port, or none.
     protocols: Protocols,
 }
 
-fn same_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
+fn group_by_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
     let mut groups: BTreeMap<i32, Group> = BTreeMap::new();
     for port in ports {
         let group = groups.entry(port.port).or_default();
-        group.named = group.named.or(Some(number_of(port)).filter(|n| *n != 0));
+        group.requested = group.requested.or(Some(node_port_of(port)).filter(|n| *n != 0));
     }
     for port in ports {
         let group = groups.entry(port.port).or_default();
-        if [0, group.named.unwrap_or(0)].contains(&number_of(port)) {
+        if [0, group.requested.unwrap_or(0)].contains(&node_port_of(port)) {
             group.protocols = group.protocols.and(protocol_of(port));
         }
     }
@@ -238,10 +237,10 @@ fn same_number(ports: &[ServicePort]) -> BTreeMap<i32, Group> {
 fn assign_node_ports<S: Source>(spec: &mut ServiceSpec, draft: &mut Draft<S>) -> Result<(), PlanError> {
     let automatic = spec::allocates_node_ports(spec);
     let mut ports = spec.ports.take().unwrap_or_default();
-    let groups = same_number(&ports);
+    let groups = group_by_number(&ports);
     let mut of_port: BTreeMap<i32, i32> = BTreeMap::new();
     for (i, entry) in ports.iter_mut().enumerate() {
-        let (port, number) = (entry.port, number_of(entry));
+        let (port, number) = (entry.port, node_port_of(entry));
         if number == 0 && !automatic {
             continue;
         }
@@ -249,14 +248,14 @@ fn assign_node_ports<S: Source>(spec: &mut ServiceSpec, draft: &mut Draft<S>) ->
         entry.node_port = Some(match known {
             Some(known) if number == 0 || number == known => known,
             Some(_) => {
-                ask_node_port(draft, i, number, protocol_of(entry))?;
+                request_node_port(draft, i, number, protocol_of(entry))?;
                 number
             }
             None => {
-                let Group { named, protocols } = groups.get(&port).copied().unwrap_or_default();
-                let number = match named {
-                    Some(number) => ask_node_port(draft, i, number, protocols).map(|()| number)?,
-                    None => draft.any_node_port(entry, protocols)?,
+                let Group { requested, protocols } = groups.get(&port).copied().unwrap_or_default();
+                let number = match requested {
+                    Some(number) => request_node_port(draft, i, number, protocols).map(|()| number)?,
+                    None => draft.choose_node_port(entry, protocols)?,
                 };
                 of_port.insert(port, number);
                 number
@@ -267,18 +266,18 @@ fn assign_node_ports<S: Source>(spec: &mut ServiceSpec, draft: &mut Draft<S>) ->
     Ok(())
 }
 
-fn ask_node_port<S: Source>(
+fn request_node_port<S: Source>(
     draft: &mut Draft<S>,
     index: usize,
     number: i32,
     protocols: Protocols,
 ) -> Result<(), PlanError> {
     draft
-        .ask(number, protocols)
-        .map_err(|error| refusal(draft.ledger, node_port_field(index), number, &error))
+        .request(number, protocols)
+        .map_err(|error| rejection(draft.ledger, node_port_field(index), number, &error))
 }
 
-/// Ports that name a number the Service already had keep it, whichever port had it before.
+/// Any port may request a node port that the Service already has, whichever port had it before.
 fn update_node_ports<S: Source>(
     old: &ServiceSpec,
     new: &mut ServiceSpec,
@@ -286,7 +285,7 @@ fn update_node_ports<S: Source>(
 ) -> Result<(), PlanError> {
     let mut had: BTreeMap<i32, Protocols> = BTreeMap::new();
     for port in old.ports.iter().flatten().filter(|_| needs_node_port(old)) {
-        let protocols = had.entry(number_of(port)).or_default();
+        let protocols = had.entry(node_port_of(port)).or_default();
         *protocols = protocols.and(protocol_of(port));
     }
     let automatic = spec::allocates_node_ports(new);
@@ -294,19 +293,19 @@ fn update_node_ports<S: Source>(
     let mut seen = BTreeSet::new();
     let mut numbers = BTreeSet::new();
     for (i, port) in new.ports.iter_mut().flatten().enumerate() {
-        let (number, protocols) = (number_of(port), protocol_of(port));
+        let (number, protocols) = (node_port_of(port), protocol_of(port));
         if number != 0 {
             let kept = had.get(&number).is_some_and(|had| !per_protocol || had.overlap(protocols));
-            let asked = numbers.contains(&number) && !per_protocol;
-            if !kept && !asked {
-                ask_node_port(draft, i, number, protocols)?;
+            let is_claimed = numbers.contains(&number) && !per_protocol;
+            if !kept && !is_claimed {
+                request_node_port(draft, i, number, protocols)?;
             }
         } else if automatic {
-            port.node_port = Some(draft.any_node_port(port, protocols)?);
+            port.node_port = Some(draft.choose_node_port(port, protocols)?);
         } else {
             continue;
         }
-        let pair = (port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), number_of(port));
+        let pair = (port.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), node_port_of(port));
         numbers.insert(pair.1);
         if seen.contains(&pair) {
             return Err(PlanError::Invalid(vec![duplicate(node_port_field(i), pair.1)].into()));

@@ -24,7 +24,8 @@ pub trait Source {
     /// When none is left for this Service.
     fn choose_port(&mut self, ledger: &PortLedger, except: &[u16]) -> Result<u16, PortError>;
 
-    /// [`Self::choose_port`] for one port of the Service, or for its health check if `port` is `None`.
+    /// [`Self::choose_port`] for one port of the Service, or for its health check if `port` is `None`. The result may be a
+    /// node port that the update would release, or one of `except` that the Service uses only for other protocols.
     ///
     /// # Errors
     /// When none is left for this Service.

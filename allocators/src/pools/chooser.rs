@@ -7,12 +7,10 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
-use service_api::service::{ports, protocol, spec_of};
 
-use super::cooling::Usage;
+use super::ports::{Fit, ServicePorts};
 use super::{
     Key, Kind, Membership, Open, PoolId, PoolRefusal, Pools, Seconds, Share, Value, is_system_service,
-    values_of,
 };
 use crate::error::AddressError;
 use crate::ip::AddressLedger;
@@ -80,9 +78,7 @@ pub struct Chooser<'a, R> {
     pools: &'a Pools,
     service: ServiceKey,
     membership: Membership,
-    port_names: Vec<Option<String>>,
-    /// The values of the Service before an update.
-    current: Vec<Value>,
+    ports: ServicePorts,
     share: Share,
     hints: &'a Hints,
     checks_requests: bool,
@@ -119,6 +115,13 @@ impl<'a> Wanted<'a> {
         }
     }
 
+    fn target(self) -> Option<&'a ServicePort> {
+        match self {
+            Self::Address(..) => None,
+            Self::Port { target, .. } => target,
+        }
+    }
+
     fn except(self) -> &'a [u16] {
         match self {
             Self::Address(..) => &[],
@@ -152,15 +155,14 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// How well a previous value suits the port being planned; the best is first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fit {
-    Name,
-    PortAndProtocol,
-    Port,
-    Position,
-    Unrelated,
-    OtherPort,
+/// A value that is reserved for the Service, and that the plan does not have yet.
+struct Candidate {
+    value: Value,
+    pool: PoolId,
+    fit: Fit,
+    /// Whether the Service has it now, and loses it unless another of its ports takes it.
+    is_stored: bool,
+    is_available: bool,
 }
 
 impl<'a, R: Rng> Chooser<'a, R> {
@@ -174,8 +176,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
     ) -> Self {
         let membership =
             pools.membership(service.metadata.labels.as_ref().unwrap_or(&BTreeMap::new()), namespace);
-        let port_names = ports(spec_of(service)).iter().map(|port| port.name.clone()).collect();
-        Self { port_names, ..Self::of(pools, spec::key(service), membership, now, rng) }
+        Self { ports: ServicePorts::of(service), ..Self::of(pools, spec::key(service), membership, now, rng) }
     }
 
     pub(super) fn of(
@@ -189,8 +190,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
             pools,
             service,
             membership,
-            port_names: Vec::new(),
-            current: Vec::new(),
+            ports: ServicePorts::default(),
             share: Share::WHOLE,
             hints: &NO_HINTS,
             checks_requests: true,
@@ -204,7 +204,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
     /// Chooses for an update of `old`, if there is one.
     #[must_use]
     pub fn replacing(self, old: Option<&Service>) -> Self {
-        Self { current: old.map(values_of).unwrap_or_default(), ..self }
+        Self { ports: self.ports.replacing(old), ..self }
     }
 
     /// Chooses only from one share of the free values.
@@ -257,6 +257,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
                         self.unused(wanted, id, skip).or_else(|| self.expired(wanted, id, skip))
                     })
                 })
+                .or_else(|| self.vacated(wanted, id))
                 .or_else(|| self.previous(wanted, id, Fit::Unrelated));
             if chosen.is_some() {
                 return Ok(chosen);
@@ -311,56 +312,91 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// A value reserved for the Service. If it is in use, the Service is rejected rather than given another.
     fn reserved(&mut self, wanted: Wanted<'_>) -> Result<Option<Value>, PoolRefusal> {
-        let pools = self.pools;
-        let own = pools.reserved_for.get(&self.service).into_iter().flatten();
-        let candidates = own.filter(|(kind, _)| *kind == wanted.kind()).filter_map(|&(kind, key)| {
-            let reserved = pools.reserved.get(&(kind, key)).filter(|reserved| !reserved.is_over(self.now))?;
-            let value = Value::at(kind, key).filter(|value| !self.current.contains(value))?;
-            let freed = pools.cooling[reserved.pool.0]
-                .get(kind, key)
-                .filter(|freed| freed.owner.as_ref() == Some(&self.service));
-            let fit = freed.map_or(Fit::Position, |freed| self.fit(wanted, &freed.usage));
-            (fit != Fit::OtherPort).then_some((
-                !wanted.is_available(value, &self.service)?,
-                fit,
-                value,
-                reserved.pool,
-            ))
-        });
-        match candidates.min_by_key(|(in_use, fit, ..)| (*in_use, *fit)) {
-            Some((false, _, value, _)) => Ok(Some(value)),
-            Some((true, _, value, id)) if !is_system_service(&self.service) => {
-                let refusal = PoolRefusal::Reserved {
-                    value,
-                    owner: self.service.clone(),
-                    pool: pools.all[id.0].name.clone(),
-                };
-                let resource = if wanted.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
-                let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
-                    format!("release it (see `kubectl get {resource} {value}`) or remove the reservation")
-                });
-                let message = format!("{refusal}, but is still allocated; {advice}");
-                self.fail(Shortage { message, pending: false, pools: vec![refusal.pool().to_owned()] });
-                Err(refusal)
-            }
-            _ => Ok(None),
+        let Some(own) = self.pools.reserved_for.get(&self.service) else { return Ok(None) };
+        let (available, in_use): (Vec<_>, Vec<_>) = own
+            .iter()
+            .filter_map(|(kind, key)| self.candidate(wanted, Value::at(*kind, *key)?))
+            .partition(|candidate| candidate.is_available);
+
+        // Two protocols share a node port, unless the Service would then lose another reserved one.
+        let waiting = self.ports.waiting(wanted.target());
+        if available.iter().filter(|candidate| candidate.is_stored).count() <= waiting
+            && let Some(value) = self.reserved_for_other_protocol(wanted)
+        {
+            return Ok(Some(value));
+        }
+        // A reservation is left for the port that it suits only if enough ports remain to take all reservations.
+        let is_left = |candidate: &Candidate| {
+            let takers =
+                if candidate.is_stored { waiting } else { self.ports.waiting_numbers(wanted.target()) };
+            candidate.fit == Fit::OtherPort && available.len() <= takers
+        };
+        let best = available
+            .iter()
+            .filter(|candidate| !is_left(candidate))
+            .min_by_key(|candidate| (candidate.fit == Fit::OtherPort, !candidate.is_stored, candidate.fit));
+        let blocked = in_use.iter().find(|candidate| candidate.fit != Fit::OtherPort);
+        match (best, blocked) {
+            (None, Some(blocked)) if !is_system_service(&self.service) => Err(self.reject(blocked)),
+            _ => Ok(best.map(|candidate| candidate.value)),
         }
     }
 
-    fn fit(&self, wanted: Wanted<'_>, usage: &Usage) -> Fit {
-        let Wanted::Port { target, .. } = wanted else { return Fit::Position };
-        match (usage, target) {
-            // `Steered` does not know the Service's ports.
-            _ if self.port_names.is_empty() => Fit::Position,
-            (Usage::Unknown, _) => Fit::Position,
-            (Usage::HealthCheck, None) => Fit::Name,
-            (Usage::Port { name, .. }, Some(target)) if *name == target.name => Fit::Name,
-            (Usage::Port { name, .. }, _) if self.port_names.contains(name) => Fit::OtherPort,
-            (Usage::Port { port, protocol: used, .. }, Some(target)) if *port == target.port => {
-                if used == protocol(target) { Fit::PortAndProtocol } else { Fit::Port }
-            }
-            _ => Fit::Unrelated,
-        }
+    /// The pool in which the Service has an unexpired reservation of `value`.
+    fn reserving_pool(&self, value: Value) -> Option<PoolId> {
+        let reserved = self.pools.reserved.get(&value.locate())?;
+        (reserved.owner == self.service && !reserved.is_over(self.now)).then_some(reserved.pool)
+    }
+
+    fn candidate(&self, wanted: Wanted<'_>, value: Value) -> Option<Candidate> {
+        let (kind, key) = value.locate();
+        let pool = self.reserving_pool(value).filter(|_| kind == wanted.kind())?;
+        let is_available = wanted.is_available(value, &self.service)?;
+        let stored = match value {
+            Value::Port(port) if self.ports.changes_purpose(wanted.target(), port) => return None,
+            Value::Port(port) => self.ports.fit_of_stored(wanted.target(), port),
+            Value::Address(_) => None,
+        };
+        let released = self.pools.cooling[pool.0]
+            .get(kind, key)
+            .filter(|freed| freed.owner.as_ref() == Some(&self.service))
+            .map(|freed| self.ports.fit_of_released(wanted.target(), &freed.usage));
+        let fit = stored.or(released).unwrap_or(Fit::Position);
+        Some(Candidate { value, pool, fit, is_stored: stored.is_some(), is_available })
+    }
+
+    /// The reserved node port of a port with the same number. A create gives it to both protocols, so an update must too.
+    fn reserved_for_other_protocol(&self, wanted: Wanted<'_>) -> Option<Value> {
+        let Wanted::Port { ledger, target, .. } = wanted else { return None };
+        let including_planned = Wanted::Port { ledger, target, except: &[] };
+        self.ports.shareable(target?).map(Value::Port).find(|value| {
+            self.candidate(including_planned, *value).is_some_and(|candidate| candidate.is_available)
+        })
+    }
+
+    /// Rejects the Service because something else holds its reserved value.
+    fn reject(&mut self, candidate: &Candidate) -> PoolRefusal {
+        let (value, pool) = (candidate.value, self.pools.all[candidate.pool.0].name.clone());
+        let refusal = PoolRefusal::Reserved { value, owner: self.service.clone(), pool: pool.clone() };
+        let resource = if value.kind() == Kind::Port { "nodeport" } else { "ipaddress" };
+        let advice = self.hints.leak_notice(value).unwrap_or_else(|| {
+            format!("release it (see `kubectl get {resource} {value}`) or remove the reservation")
+        });
+        let message = format!("{refusal}, but is still allocated; {advice}");
+        self.fail(Shortage { message, pending: false, pools: vec![pool] });
+        refusal
+    }
+
+    /// An unreserved node port of the pool whose port this update removes. With it, a Service can replace a port in a full pool.
+    fn vacated(&self, wanted: Wanted<'_>, id: PoolId) -> Option<Value> {
+        let found = self.ports.stored().find(|&port| {
+            wanted.is_available(Value::Port(port), &self.service) == Some(true)
+                && self.pools.part_of(Kind::Port, port.into()) == Some(id)
+                && !self.ports.changes_purpose(wanted.target(), port)
+                && self.reserving_pool(Value::Port(port)).is_none()
+                && self.permits(Value::Port(port))
+        });
+        found.map(Value::Port)
     }
 
     /// The best value that a Service of this name released, if it fits at least as well as `worst`.
@@ -375,7 +411,14 @@ impl<'a, R: Rng> Chooser<'a, R> {
                 && !self.hints.leaked.contains(&value)
                 && wanted.is_available(value, &self.service)?
                 && self.permits(value);
-            usable.then(|| (self.fit(wanted, &freed.usage), Reverse(freed.at), freed.position, value))
+            usable.then(|| {
+                (
+                    self.ports.fit_of_released(wanted.target(), &freed.usage),
+                    Reverse(freed.at),
+                    freed.position,
+                    value,
+                )
+            })
         });
         candidates.min().filter(|(fit, ..)| *fit <= worst).map(|(.., value)| value)
     }
@@ -569,7 +612,13 @@ impl<R: Rng> Source for Chooser<'_, R> {
             return ledger.choose(except, self.rng);
         }
         match self.choose(Wanted::Port { ledger, target, except })? {
-            Some(Value::Port(port)) => Ok(port),
+            Some(Value::Port(port)) => {
+                // Only reservations depend on the earlier choices, and recording one scans all ports.
+                if self.pools.reserved_for.contains_key(&self.service) {
+                    self.ports.assign(target, port);
+                }
+                Ok(port)
+            }
             _ => Err(PortError::Full),
         }
     }

@@ -19,7 +19,9 @@ mod define;
 mod fill;
 mod parts;
 mod policy;
+mod ports;
 mod ranged;
+mod reservations;
 mod share;
 mod status;
 mod steered;
@@ -28,8 +30,7 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::core::v1::Service;
-use service_api::crds::{Fallback, Reservation, ServicePool};
-use service_api::names::dns_label;
+use service_api::crds::{Fallback, ServicePool};
 
 use crate::ip::AddressLedger;
 use crate::plan::Allocations;
@@ -41,6 +42,7 @@ use cooling::Cooling;
 pub(crate) use cooling::Freed;
 use define::Definition;
 use parts::Parts;
+use reservations::Declared;
 
 pub use crate::refusal::PoolRefusal;
 pub use crate::value::{Kind, Seconds, Value};
@@ -49,6 +51,7 @@ pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
 pub use fill::{Level, PoolUsage};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
+pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
 pub use steered::Steered;
 pub use users::PoolUsers;
@@ -97,6 +100,7 @@ pub struct Pools {
     faults: Vec<PoolFault>,
     parts: BTreeMap<Kind, Parts>,
     cooling: Vec<Cooling>,
+    declared: HashMap<ServiceKey, Vec<Declared>>,
     reserved: BTreeMap<(Kind, Key), Reserved>,
     reserved_for: HashMap<ServiceKey, Vec<(Kind, Key)>>,
     reserved_until: BTreeSet<(Seconds, Kind, Key)>,
@@ -142,37 +146,6 @@ impl Pools {
         self.reserve(id, &object.spec.reservations);
     }
 
-    fn reserve(&mut self, id: PoolId, reservations: &[Reservation]) {
-        for reservation in reservations {
-            let owner = ServiceKey::new(&*reservation.namespace, &*reservation.name);
-            let name = self.all[id.0].name.clone();
-            let is_service =
-                [&reservation.namespace, &reservation.name].iter().all(|part| dns_label(part).is_empty());
-            let Some(value) = define::value_of(reservation).filter(|_| is_service) else {
-                let what = if is_service { "address or node port" } else { "namespace or name" };
-                let text = format!("the reservation for Service {owner} has an invalid {what}");
-                self.faults.push(PoolFault { pool: name, text });
-                continue;
-            };
-            let (kind, key) = value.locate();
-            if self.part_of(kind, key) != Some(id) {
-                let text = format!("the reservation of {value} for Service {owner} is outside of the pool");
-                self.faults.push(PoolFault { pool: name, text });
-                continue;
-            }
-            if let Some(other) = self.reserved.get(&(kind, key)) {
-                let text = format!("{value} is reserved for Service {} as well as for {owner}", other.owner);
-                self.faults.push(PoolFault { pool: name, text });
-                continue;
-            }
-            let until = reservation.until.as_ref().map(|time| time.0.as_second());
-            self.reserved.insert((kind, key), Reserved { pool: id, owner: owner.clone(), until });
-            self.reserved_for.entry(owner).or_default().push((kind, key));
-            self.reserved_until.extend(until.map(|until| (until, kind, key)));
-            self.refresh(kind, key, false);
-        }
-    }
-
     /// Takes over the allocated values from `ledger`, and the cool-downs and holds from `before`, which are the pools before one
     /// of their objects changed. A value keeps its state if the pool of the same name still contains it.
     pub fn adopt(&mut self, before: &Self, ledger: &Allocations) {
@@ -207,6 +180,7 @@ impl Pools {
     }
 
     /// A warning for each value that is reserved for the Service but cannot be allocated.
+    /// [`Policy::unused_reservations`] also reports the other causes.
     pub fn unusable_reservations(&self, service: &ServiceKey, ledger: &Allocations) -> Vec<String> {
         let own = self
             .reserved_for
@@ -412,7 +386,7 @@ impl Pools {
         self.parts.get(&kind)?.pool_of(key)
     }
 
-    /// Sets whether automatic choice may have the value, from all that can keep it back.
+    /// Recomputes whether the value is available for automatic allocation.
     fn refresh(&mut self, kind: Kind, key: Key, taken: bool) {
         let Some(id) = self.part_of(kind, key) else { return };
         let unavailable = taken
@@ -429,9 +403,9 @@ impl Pools {
     }
 }
 
-/// What can be chosen from automatically, as stretches of keys with what is taken in each.
+/// The ranges that are open to automatic allocation, as intervals of keys with their free values.
 trait Open {
-    /// The stretches of the upper bands, or those of the lower ones; the end is not included.
+    /// The intervals of the upper or the lower bands. Their ends are exclusive.
     fn open(&self, kind: Kind, upper: bool) -> Vec<(Key, Key, &crate::free::FreeSet)>;
 }
 

@@ -6,7 +6,7 @@
 use super::define::Stretch;
 use super::{Key, Kind, Open, PoolId, Share};
 use crate::free::FreeSet;
-use crate::pick::Piece;
+use crate::pick::Interval;
 
 #[derive(Debug, Clone)]
 struct Part {
@@ -115,18 +115,18 @@ impl Parts {
         open: &[(Key, Key, &FreeSet)],
         upper: bool,
         share: Share,
-    ) -> Vec<Piece<'_>> {
-        let mut pieces = Vec::new();
+    ) -> Vec<Interval<'_>> {
+        let mut intervals = Vec::new();
         for part in self.0.iter().filter(|part| part.pool == pool) {
             let (from, to) = share.of_band(part, upper);
             for (start, end, _) in open {
                 let (from, to) = (from.max(*start), to.min(*end));
                 if from < to {
-                    pieces.push(Piece::new(&part.unavailable, part.first, from, to));
+                    intervals.push(Interval::new(&part.unavailable, part.first, from, to));
                 }
             }
         }
-        pieces
+        intervals
     }
 
     /// What of the open stretches a Service without a pool may have: what no pool has, and the parts of pools for which
@@ -136,12 +136,12 @@ impl Parts {
         open: &[(Key, Key, &'a FreeSet)],
         is_open: impl Fn(PoolId) -> bool,
         share: Share,
-    ) -> Vec<Piece<'a>> {
-        let mut pieces = Vec::new();
+    ) -> Vec<Interval<'a>> {
+        let mut intervals = Vec::new();
         for (start, end, set) in open {
             let mut add = |set: &'a FreeSet, first: Key, from: Key, to: Key| {
                 if from < to {
-                    pieces.push(Piece::new(set, first, from, to));
+                    intervals.push(Interval::new(set, first, from, to));
                 }
             };
             let own = share.of_stretch(*start, *end);
@@ -157,7 +157,7 @@ impl Parts {
             }
             add(set, *start, at.max(own.0), own.1);
         }
-        pieces
+        intervals
     }
 
     /// Used and free values of the lower and the upper bands of a pool: what it has of all open stretches. `None` when
@@ -173,8 +173,8 @@ impl Parts {
                 for (start, end, set) in &stretches {
                     let (from, to) = (from.max(*start), to.min(*end));
                     if from < to {
-                        let piece = Piece::new(set, *start, from, to);
-                        sum = (sum.0.saturating_add(piece.taken()), sum.1.saturating_add(piece.free()));
+                        let interval = Interval::new(set, *start, from, to);
+                        sum = (sum.0.saturating_add(interval.taken()), sum.1.saturating_add(interval.free()));
                     }
                 }
             }

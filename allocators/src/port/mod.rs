@@ -272,8 +272,8 @@ impl PortLedger {
     /// upper ones are full. It skips the ports in `except`, which must be in ascending order.
     pub fn choose(&self, except: &[u16], rng: &mut impl Rng) -> Result<u16, PortError> {
         let mut of = |class: Class| {
-            let pieces: SmallVec<[pick::Piece<'_>; 4]> = self.space.pieces(class).collect();
-            pick::uniform(&pieces, except, rng)
+            let intervals: SmallVec<[pick::Interval<'_>; 4]> = self.space.intervals(class).collect();
+            pick::uniform(&intervals, except, rng)
         };
         let port = of(Class::Upper).or_else(|| of(Class::Lower));
         port.and_then(|p| u16::try_from(p).ok()).ok_or(PortError::Full)

@@ -10,7 +10,7 @@ use service_api::crds::Role;
 use super::NodePortRange;
 use crate::bands::port_band;
 use crate::free::FreeSet;
-use crate::pick::Piece;
+use crate::pick::Interval;
 
 /// What a port is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,9 +115,9 @@ impl Space {
     }
 
     /// The stretches of a class.
-    pub(super) fn pieces(&self, class: Class) -> impl Iterator<Item = Piece<'_>> {
+    pub(super) fn intervals(&self, class: Class) -> impl Iterator<Item = Interval<'_>> {
         let open = self.segments.iter().filter(move |s| s.class == class);
-        open.map(|s| Piece::new(&s.set, s.first.into(), s.first.into(), s.end().into()))
+        open.map(|s| Interval::new(&s.set, s.first.into(), s.first.into(), s.end().into()))
     }
 
     /// The stretches of a class as numbers, the end not included.
@@ -131,9 +131,10 @@ impl Space {
         let range = self.ranges.iter().find(|r| r.name == name)?;
         let (first, end) = (u32::from(range.ports.first()), u32::from(range.ports.last()) + 1);
         let count = |from: u32, to: u32| {
-            let pieces =
-                self.segments.iter().map(|s| Piece::new(&s.set, s.first.into(), from.into(), to.into()));
-            pieces.fold((0, 0), |(taken, free), piece| (taken + piece.taken(), free + piece.free()))
+            let intervals =
+                self.segments.iter().map(|s| Interval::new(&s.set, s.first.into(), from.into(), to.into()));
+            intervals
+                .fold((0, 0), |(taken, free), interval| (taken + interval.taken(), free + interval.free()))
         };
         Some([count(first, range.upper), count(range.upper, end)])
     }

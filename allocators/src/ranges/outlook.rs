@@ -8,7 +8,7 @@ use super::{Band, NodePortRange, Outlook, Stray, Survey, clash};
 use crate::bands::address_band;
 use crate::families::ClusterFamilies;
 use crate::ip::RangeState;
-use crate::pick::Piece;
+use crate::pick::Interval;
 use crate::plan::Allocations;
 use crate::pools::{Kind, Pools};
 use crate::port::{PortLedger, PortSharing};
@@ -48,8 +48,8 @@ fn cidr(survey: &Survey<'_>, net: IpNet) -> Outlook {
     }
     let band = address_band(prefix.size()).min(prefix.usable());
     let count = |from: u64, to: u64| {
-        let piece = Piece::new(&set, 0, from.into(), to.into());
-        Band { used: piece.taken(), free: piece.free() }
+        let interval = Interval::new(&set, 0, from.into(), to.into());
+        Band { used: interval.taken(), free: interval.free() }
     };
     let family = prefix.family();
     let mut previewed = Allocations::new(

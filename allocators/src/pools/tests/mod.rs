@@ -2,6 +2,7 @@
 
 mod histories;
 mod policy;
+mod reservations;
 mod rules;
 
 use k8s_openapi::api::core::v1::Service;

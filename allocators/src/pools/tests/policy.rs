@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 use super::*;
 use crate::{AllocationTracker, Claim};
 
-fn live(pools: &[ServicePool]) -> AllocationTracker {
+pub(super) fn live(pools: &[ServicePool]) -> AllocationTracker {
     let mut live = AllocationTracker::new(ledger().families, ledger().ports);
     live.ledger = ledger();
     for pool in pools {
@@ -15,7 +15,7 @@ fn live(pools: &[ServicePool]) -> AllocationTracker {
     live
 }
 
-fn create(live: &mut AllocationTracker, mut service: Service) -> Result<Service, String> {
+pub(super) fn create(live: &mut AllocationTracker, mut service: Service) -> Result<Service, String> {
     let mut rng = StdRng::seed_from_u64(3);
     let mut chooser = Chooser::new(&live.pools, &service, &BTreeMap::new(), 0, &mut rng);
     let plan = live
@@ -27,13 +27,13 @@ fn create(live: &mut AllocationTracker, mut service: Service) -> Result<Service,
     Ok(service)
 }
 
-fn delete(live: &mut AllocationTracker, service: &Service) {
+pub(super) fn delete(live: &mut AllocationTracker, service: &Service) {
     let claim = Claim::of(service);
     live.move_addresses(&claim.service, &claim.addresses, &[], 0);
     live.set_service(Some(service), None, 0);
 }
 
-fn node_ports(service: &Service) -> Vec<i32> {
+pub(super) fn node_ports(service: &Service) -> Vec<i32> {
     service
         .spec
         .iter()

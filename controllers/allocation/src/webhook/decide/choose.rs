@@ -120,7 +120,12 @@ impl Input<'_> {
         };
         while addresses.pop_if(is_unrestricted).is_some() {}
         let has_chosen = !plan.take_addresses.is_empty() && requested != cluster_ips(spec);
-        Ok(if has_chosen && self.requests_unavailable_address() {
+        let is_from_a_pool = cluster_ips(spec)
+            .iter()
+            .filter(|text| !requested.contains(text))
+            .filter_map(|text| Value::parse(text))
+            .any(|value| self.known.is_in_a_pool(value));
+        Ok(if has_chosen && is_from_a_pool && self.requests_unavailable_address() {
             Addresses::Withheld
         } else if has_chosen && !self.leaves_addresses_open() {
             Addresses::Set
@@ -188,9 +193,9 @@ impl Input<'_> {
         let added = self.change.added(&choice.service);
         warnings.extend(self.check(&added).warnings);
         warnings.extend(added.iter().filter_map(|value| self.hints.leak_notice(*value)));
-        warnings.extend(
-            self.known.pool_state().unusable_reservations(&self.change.key, self.known.allocations()),
-        );
+        let unused =
+            self.known.policy(self.now).unused_reservations(&choice.service, self.change.old.as_ref());
+        warnings.extend(unused.into_iter().map(|reservation| reservation.message));
         let has_address_pool =
             [Kind::V4, Kind::V6].into_iter().any(|kind| choice.membership.pool(kind).is_some());
         if self.change.old.is_none() && has_address_pool && !self.known.knows_addresses() {

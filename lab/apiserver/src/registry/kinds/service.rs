@@ -8,7 +8,9 @@ use std::time::Instant;
 
 use k8s_openapi::api::core::v1::Service as ServiceObject;
 use serde_json::Value;
-use service_allocators::pools::{self, Chooser, Kind, Policy, Violation, is_system_service, values_of};
+use service_allocators::pools::{
+    self, Chooser, Kind, Policy, UnusedCause, Violation, is_system_service, values_of,
+};
 use service_allocators::{Plan, PlanError, PlanOptions, PortSharing, ServiceKey};
 use service_api::address::Family;
 use service_api::errors::{ErrorKind, FieldError, FieldErrors, invalid};
@@ -64,7 +66,7 @@ impl Strategy for Service {
             }
             if !exists {
                 allocations = to_log(new, None, &requested, tx, ctx);
-                warnings.extend(violations(new, None, tx, ctx).iter().map(ToString::to_string));
+                warnings.extend(pool_warnings(new, None, tx, ctx));
                 warnings.extend(
                     tx.index()
                         .services
@@ -124,7 +126,7 @@ impl Strategy for Service {
                     }
                 })?;
                 allocations = to_log(new, Some(old), &requested, tx, ctx);
-                warnings.extend(violations(new, Some(old), tx, ctx).iter().map(ToString::to_string));
+                warnings.extend(pool_warnings(new, Some(old), tx, ctx));
                 Ok(())
             },
             |new, old| {
@@ -314,6 +316,24 @@ fn namespace_labels(service: &ServiceObject, tx: &Tx<'_>, ctx: &Context<'_>) -> 
     let stored = id.and_then(|id| tx.get(id, "", namespace));
     let labels = stored.into_iter().flat_map(|stored| stored.labels.iter());
     labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+/// The warnings about the rules that a create or update breaks, and the reservations that it does not use.
+fn pool_warnings(
+    new: &ServiceObject,
+    old: Option<&ServiceObject>,
+    tx: &Tx<'_>,
+    ctx: &Context<'_>,
+) -> Vec<String> {
+    let live = &tx.index().services.live;
+    let policy = Policy { pools: &live.pools, ledger: &live.ledger, now: now() };
+    let mut unused = policy.unused_reservations(new, old);
+    if tx.index().services.allocation == Allocation::Reconcile {
+        // The controller may still assign the reserved value.
+        unused.retain(|reservation| reservation.cause != UnusedCause::OtherValue);
+    }
+    let unused = unused.into_iter().map(|reservation| reservation.message);
+    violations(new, old, tx, ctx).iter().map(ToString::to_string).chain(unused).collect()
 }
 
 /// The violations among the values that a create or update adds.

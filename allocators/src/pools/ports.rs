@@ -1,0 +1,148 @@
+//! Matches the ports of a Service with the node ports that it had earlier.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
+use service_api::service::{ports, protocol, spec_of};
+
+use super::cooling::Usage;
+
+/// How well an earlier value suits the port being planned; the best is first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fit {
+    Name,
+    PortAndProtocol,
+    Port,
+    Position,
+    Unrelated,
+    OtherPort,
+}
+
+/// The ports of the Service being planned. A `target` is the one that needs a node port, or `None` for the health check.
+#[derive(Debug, Default)]
+pub(super) struct ServicePorts {
+    planned: Vec<ServicePort>,
+    /// For an update, the node ports of the stored Service.
+    stored: Option<StoredPorts>,
+}
+
+#[derive(Debug)]
+struct StoredPorts {
+    /// In the order of `spec.ports`.
+    node_ports: Vec<Option<u16>>,
+    health_check: Option<u16>,
+}
+
+fn assigned(field: Option<i32>) -> Option<u16> {
+    u16::try_from(field?).ok().filter(|number| *number != 0)
+}
+
+impl ServicePorts {
+    pub(super) fn of(service: &Service) -> Self {
+        Self { planned: ports(spec_of(service)).to_vec(), stored: None }
+    }
+
+    pub(super) fn replacing(self, old: Option<&Service>) -> Self {
+        let stored = old.map(spec_of).map(|spec| StoredPorts {
+            node_ports: ports(spec).iter().map(|port| assigned(port.node_port)).collect(),
+            health_check: assigned(spec.health_check_node_port),
+        });
+        Self { stored, ..self }
+    }
+
+    /// The node ports in `spec.ports` of the stored Service.
+    pub(super) fn stored(&self) -> impl Iterator<Item = u16> {
+        self.stored.iter().flat_map(|stored| stored.node_ports.iter().flatten().copied())
+    }
+
+    /// Whether the node port would move between `spec.ports` and the health check. kube-apiserver rejects such an update,
+    /// because it allocates for the new purpose before it releases for the old one.
+    pub(super) fn changes_purpose(&self, target: Option<&ServicePort>, node_port: u16) -> bool {
+        match target {
+            Some(_) => self.stored.as_ref().is_some_and(|stored| stored.health_check == Some(node_port)),
+            None => self.stored().any(|stored| stored == node_port),
+        }
+    }
+
+    /// Records the node port that was chosen for `target`.
+    pub(super) fn assign(&mut self, target: Option<&ServicePort>, node_port: u16) {
+        for index in 0..self.planned.len() {
+            if self.is_target(&self.planned[index], target) {
+                self.planned[index].node_port = Some(node_port.into());
+            }
+        }
+    }
+
+    /// How many ports other than `target` still lack a node port.
+    pub(super) fn waiting(&self, target: Option<&ServicePort>) -> usize {
+        self.others(target).filter(|port| assigned(port.node_port).is_none()).count()
+    }
+
+    /// How many further node ports the Service needs if all protocols of a number share one.
+    pub(super) fn waiting_numbers(&self, target: Option<&ServicePort>) -> usize {
+        let mut numbers: BTreeSet<i32> = self.planned.iter().map(|port| port.port).collect();
+        for served in self.planned.iter().filter(|port| assigned(port.node_port).is_some()).chain(target) {
+            numbers.remove(&served.port);
+        }
+        numbers.len()
+    }
+
+    /// The node ports that serve the number of `target` for other protocols, and could serve `target` too.
+    pub(super) fn shareable(&self, target: &ServicePort) -> impl Iterator<Item = u16> {
+        let conflicts = move |node_port: Option<i32>| {
+            self.others(Some(target))
+                .any(|port| port.node_port == node_port && protocol(port) == protocol(target))
+        };
+        self.others(Some(target))
+            .filter(move |port| port.port == target.port && !conflicts(port.node_port))
+            .filter_map(|port| assigned(port.node_port))
+    }
+
+    /// The fit of a node port whose port this update removes. It is meant for the new port at the same position.
+    /// Returns `None` if the stored Service does not have the node port.
+    pub(super) fn fit_of_stored(&self, target: Option<&ServicePort>, node_port: u16) -> Option<Fit> {
+        let position =
+            self.stored.as_ref()?.node_ports.iter().position(|stored| *stored == Some(node_port))?;
+        Some(match self.planned.get(position) {
+            Some(port) if self.is_target(port, target) => Fit::Position,
+            Some(port) if assigned(port.node_port).is_none() => Fit::OtherPort,
+            _ => Fit::Unrelated,
+        })
+    }
+
+    /// The fit of a node port that an earlier request released.
+    pub(super) fn fit_of_released(&self, target: Option<&ServicePort>, usage: &Usage) -> Fit {
+        match usage {
+            // `Steered` does not know the Service's ports.
+            _ if self.planned.is_empty() => Fit::Position,
+            Usage::Unknown => Fit::Position,
+            Usage::HealthCheck if target.is_none() => Fit::Name,
+            Usage::HealthCheck => Fit::Unrelated,
+            Usage::Port { name, port, protocol: used } => {
+                match (self.planned.iter().find(|port| port.name == *name), target) {
+                    (Some(namesake), _) if self.is_target(namesake, target) => Fit::Name,
+                    (Some(_), _) => Fit::OtherPort,
+                    (None, Some(target)) if *port == target.port => {
+                        if used == protocol(target) {
+                            Fit::PortAndProtocol
+                        } else {
+                            Fit::Port
+                        }
+                    }
+                    (None, _) => Fit::Unrelated,
+                }
+            }
+        }
+    }
+
+    fn others(&self, target: Option<&ServicePort>) -> impl Iterator<Item = &ServicePort> {
+        self.planned.iter().filter(move |port| !self.is_target(port, target))
+    }
+
+    /// Whether `port` gets the node port that is chosen for `target`. A create chooses once for all protocols of a number.
+    fn is_target(&self, port: &ServicePort, target: Option<&ServicePort>) -> bool {
+        target.is_some_and(|target| {
+            port.port == target.port && (self.stored.is_none() || protocol(port) == protocol(target))
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! Reservations across updates of a Service, and the reports of those that it does not use.
+
+use proptest::prelude::*;
+use rstest::rstest;
+use serde_json::Value as Json;
+use service_api::service::{ports, prepare_update, spec_of};
+
+use super::policy::{create, delete, live, node_ports};
+use super::*;
+use crate::AllocationTracker;
+
+/// A pool of `size` node ports from 30010 on, which forbids fallback and has reservations for `shop/web`.
+fn cluster(size: i32, reserved: &[i32], cool_down: i64) -> AllocationTracker {
+    let reservations: Vec<Json> =
+        reserved.iter().map(|port| json!({"nodePort": port, "namespace": "shop", "name": "web"})).collect();
+    let spec = json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30009 + size}], "fallback": "Forbidden",
+        "coolDownSeconds": cool_down, "reservations": reservations});
+    live(&[pool("gold", spec)])
+}
+
+/// A NodePort Service whose ports are written as `name/number/protocol`, optionally followed by `/nodePort`.
+fn web(ports: &str) -> Service {
+    let port = |text: &str| {
+        let fields: Vec<&str> = text.split('/').collect();
+        let number = |index: usize| fields.get(index).map(|field| field.parse::<i32>().unwrap());
+        json!({"name": fields[0], "port": number(1), "protocol": fields[2], "nodePort": number(3)})
+    };
+    service("web", json!({"ports": ports.split(' ').map(port).collect::<Vec<_>>()}))
+}
+
+fn update(live: &mut AllocationTracker, old: &Service, mut new: Service) -> Result<Service, PlanError> {
+    prepare_update(&mut new, old);
+    let mut rng = StdRng::seed_from_u64(3);
+    let mut chooser = Chooser::new(&live.pools, &new, &BTreeMap::new(), 0, &mut rng).replacing(Some(old));
+    let _ = live.ledger.plan_update_from(old, &mut new, &mut chooser, PlanOptions::default())?;
+    live.set_service(Some(old), Some(&new), 0);
+    Ok(new)
+}
+
+fn unused(live: &AllocationTracker, new: &Service, old: Option<&Service>) -> Vec<UnusedReservation> {
+    Policy { pools: &live.pools, ledger: &live.ledger, now: 0 }.unused_reservations(new, old)
+}
+
+#[rstest]
+#[case::replaced(&[30010], "a/80/TCP", "b/443/TCP", &[30010])]
+#[case::other_protocol(&[30010], "a/80/TCP", "b/80/UDP", &[30010])]
+#[case::replaced_and_added(&[30010], "a/80/TCP", "b/443/TCP c/90/TCP", &[30010, 30011])]
+#[case::not_the_spare_reservation(&[30010, 30011], "a/80/TCP/30011", "b/443/TCP", &[30011])]
+#[case::by_position(&[30010], "a/80/TCP/30011 b/81/TCP", "c/82/TCP d/83/TCP", &[30011, 30010])]
+#[case::fewer_ports(&[30010], "a/80/TCP/30011 b/81/TCP", "c/82/TCP", &[30010])]
+#[case::both_protocols(&[30010, 30011], "a/53/TCP b/53/UDP", "c/54/TCP d/54/UDP", &[30010, 30010])]
+#[case::one_for_each_protocol(&[30010, 30011], "a/53/TCP/30010 b/53/UDP/30011", "c/54/TCP d/54/UDP", &[30010, 30011])]
+#[case::unreserved_in_a_full_pool(&[], "a/80/TCP/30010 b/81/TCP", "a/80/TCP c/82/TCP", &[30010, 30011])]
+fn a_new_port_takes_the_node_port_of_the_one_it_replaces(
+    #[case] reserved: &[i32],
+    #[case] before: &str,
+    #[case] after: &str,
+    #[case] expected: &[i32],
+    #[values(0, 60)] cool_down: i64,
+) {
+    let mut live = cluster(2, reserved, cool_down);
+    let old = create(&mut live, web(before)).unwrap();
+    assert_eq!(node_ports(&update(&mut live, &old, web(after)).unwrap()), expected);
+}
+
+#[test]
+fn a_recreated_service_may_reorder_the_protocols_of_a_port() {
+    let mut live = cluster(2, &[30010], 60);
+    let old = create(&mut live, web("a/53/TCP b/53/UDP")).unwrap();
+    delete(&mut live, &old);
+    let new = create(&mut live, web("c/90/TCP b/53/UDP a/53/TCP")).unwrap();
+    assert_eq!(node_ports(&new), [30011, 30010, 30010]);
+}
+
+/// Few names and numbers, so that two Services differ by any mix of kept, renamed, replaced, moved, added and removed ports.
+fn any_service() -> impl Strategy<Value = Service> {
+    let names = Just(vec!["a", "b", "c", "d", "e"]).prop_shuffle();
+    let numbers = Just(vec!["53/TCP", "53/UDP", "80/TCP", "90/TCP", "443/TCP", "443/UDP"]).prop_shuffle();
+    let types =
+        prop::sample::select(vec!["ClusterIP", "NodePort", "NodePort", "LoadBalancer", "LoadBalancer"]);
+    (names, numbers, 1..4_usize, types, any::<bool>(), prop::bool::weighted(0.8)).prop_map(
+        |(names, numbers, count, type_, is_local, allocates)| {
+            let ports: Vec<_> = (0..count).map(|i| format!("{}/{}", names[i], numbers[i])).collect();
+            let mut service = web(&ports.join(" "));
+            let spec = service.spec.as_mut().unwrap();
+            spec.type_ = Some(type_.into());
+            if type_ == "LoadBalancer" {
+                spec.external_traffic_policy = is_local.then(|| "Local".into());
+                spec.allocate_load_balancer_node_ports = Some(allocates);
+            }
+            service
+        },
+    )
+}
+
+proptest! {
+    #[test]
+    fn a_reservation_survives_every_edit_of_the_ports(
+        edits in prop::collection::vec(any_service(), 1..12),
+        reservations in 1..4,
+        spare in prop::sample::select(vec![0, 1, 2, 40]),
+        cool_down in prop::sample::select(vec![0, 60]),
+    ) {
+        let reserved: Vec<i32> = (30010..30010 + reservations).collect();
+        let mut live = cluster(reservations + spare, &reserved, cool_down);
+        let mut old = create(&mut live, web("a/80/TCP")).unwrap();
+        for mut edit in edits {
+            prepare_update(&mut edit, &old);
+            let (before, kept) = (node_ports(&old), node_ports(&edit));
+            let old_check = spec_of(&old).health_check_node_port;
+            let is_open = |index: &usize| {
+                crate::spec::allocates_node_ports(spec_of(&edit)) && ports(spec_of(&edit))[*index].node_port.is_none()
+            };
+            let open: Vec<usize> = (0..ports(spec_of(&edit)).len()).filter(is_open).collect();
+            let Ok(new) = update(&mut live, &old, edit.clone()) else {
+                let own = before.iter().chain(&reserved).filter(|port| !kept.contains(port) && Some(**port) != old_check);
+                let adds_check = old_check.is_none() && service_api::service::needs_health_check(spec_of(&edit));
+                prop_assert!(spare < 40 && (adds_check || open.len() > own.collect::<BTreeSet<_>>().len()), "needless rejection");
+                continue;
+            };
+            let (after, new_check) = (node_ports(&new), spec_of(&new).health_check_node_port);
+            prop_assert!(kept.iter().all(|port| after.contains(port)));
+            prop_assert!(old_check.is_none_or(|port| !after.contains(&port)), "kube-apiserver would reject this");
+            prop_assert!(new_check.is_none_or(|port| !before.contains(&port) && !after.contains(&port)));
+
+            let vacated: Vec<_> = reserved.iter().filter(|port| before.contains(port) && !kept.contains(port)).collect();
+            let retained = vacated.iter().filter(|port| after.contains(port)).count();
+            prop_assert_eq!(retained, vacated.len().min(open.len()), "a new port could have kept a reservation");
+            if open.iter().any(|index| !reserved.contains(&after[*index])) {
+                prop_assert!(reserved.iter().all(|port| after.contains(port) || Some(*port) == old_check), "a reservation was skipped");
+            }
+            if retained < vacated.len() && after.iter().any(|port| !reserved.contains(port)) {
+                prop_assert!(!unused(&live, &new, Some(&old)).is_empty(), "a reservation was released silently");
+            }
+            old = new;
+        }
+    }
+}
+
+#[rstest]
+#[case(json!({"nodePort": 30010, "until": "1970-01-01T00:00:00Z"}), UnusedCause::Expired, "expired at 1970-01-01T00:00:00Z")]
+#[case(json!({"nodePort": 30005}), UnusedCause::Invalid, "outside of the pool")]
+#[case(json!({"address": "ten"}), UnusedCause::Invalid, "invalid address")]
+#[case(json!({"nodePort": 30012}), UnusedCause::Invalid, "shop/first as well as")]
+#[case(json!({"nodePort": 30090}), UnusedCause::OutOfRange, "outside the usable ranges")]
+#[case(json!({"nodePort": 30010}), UnusedCause::OtherValue, "the Service has 30011")]
+fn an_unused_reservation_is_reported(
+    #[case] mut reservation: Json,
+    #[case] cause: UnusedCause,
+    #[case] message: &str,
+) {
+    reservation["namespace"] = json!("shop");
+    reservation["name"] = json!("web");
+    let first = json!({"nodePort": 30012, "namespace": "shop", "name": "first"});
+    let spec =
+        json!({"nodePorts": [{"firstPort": 30010, "lastPort": 30099}], "reservations": [first, reservation]});
+    let mut live = live(&[pool("gold", spec)]);
+    live.pools.advance(0, &live.ledger);
+    let web = create(&mut live, web("a/80/TCP/30011")).unwrap();
+    let found = unused(&live, &web, None);
+    assert!(matches!(&found[..], [one] if one.cause == cause && one.message.contains(message)), "{found:?}");
+    assert_eq!(unused(&live, &web, Some(&web)), []);
+}
+
+#[test]
+fn a_spare_reservation_is_not_reported() {
+    let mut live = cluster(2, &[30010, 30011], 0);
+    let web = create(&mut live, web("a/80/TCP")).unwrap();
+    assert_eq!(unused(&live, &web, None), []);
+}
