@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use service_allocators::pools::{Seconds, Value};
 use service_allocators::port::Protocols;
-use service_allocators::{Claim, ServiceKey};
+use service_allocators::{Claim, ServiceKey, non_canonical_addresses};
 use service_api::crds::nodeport::{self, NodePortSpec};
 use service_api::service::{
     CLUSTER_IP_NONE, families, needs_cluster_ip, needs_health_check, needs_node_port, ports, spec_of,
@@ -40,6 +40,7 @@ pub struct Facts {
 #[derive(Debug, Clone, Default, PartialEq)]
 struct More {
     invalid: Vec<String>,
+    non_canonical: Vec<(IpAddr, String)>,
     ports: Vec<(u16, Protocols)>,
     lacking: Option<Box<Service>>,
     held: Option<Box<Service>>,
@@ -53,6 +54,9 @@ impl Facts {
         let Claim { service: key, addresses, invalid, ports } = Claim::with_key(key.clone(), service);
         let more = More {
             invalid,
+            non_canonical: non_canonical_addresses(spec_of(service))
+                .map(|(address, text)| (address, text.to_owned()))
+                .collect(),
             ports,
             lacking: (!going && lacks(spec_of(service))).then(|| Box::new(service.clone())),
             held: ports_of(service).map(Box::new),
@@ -93,6 +97,12 @@ impl Facts {
     /// Those of its cluster IPs that are not valid addresses.
     pub fn invalid(&self) -> &[String] {
         self.more.as_ref().map_or(&[], |more| &more.invalid)
+    }
+
+    /// How its spec writes one of its cluster IPs, if not in canonical form.
+    pub(crate) fn non_canonical_spelling(&self, address: IpAddr) -> Option<&str> {
+        let (_, text) = self.more.as_ref()?.non_canonical.iter().find(|(own, _)| *own == address)?;
+        Some(text)
     }
 
     /// Its distinct node ports, including the health check node port.

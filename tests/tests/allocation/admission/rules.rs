@@ -1,7 +1,7 @@
 //! The rules of pools and ranges on kube-apiserver. The scenarios share one server, which is slow to start.
 
 use rstest::rstest;
-use service_tests::cluster::SERVICE_CIDRS;
+use service_tests::cluster::{IP_ADDRESSES, Lab, SERVICE_CIDRS};
 use service_tests::launch::secure_port;
 
 use super::*;
@@ -14,6 +14,11 @@ async fn pools_and_ranges_are_enforced_and_audited() {
     let cluster = Cluster::start("KUBEBUILDER_ASSETS", 1).await;
     let ledger = cluster.ledger(&["--protect-addresses"]).await;
     reservations_bind_everyone_and_survive_recreation(&cluster).await;
+    define_reservations(&cluster.server.client).await;
+    cluster.synced().await;
+    a_reservation_survives_edits(&cluster.server.client).await;
+    ignored_reservations_are_reported(&cluster.server.client).await;
+    a_non_canonical_address_is_reported(&cluster).await;
     port_ranges_bind_everyone(&cluster).await;
     cool_down_returns_each_port(&cluster).await;
     rejected_creates_use_nothing(&cluster).await;
@@ -57,6 +62,106 @@ async fn reservations_bind_everyone_and_survive_recreation(cluster: &Cluster) {
         );
         cluster.delete("shop", "fixed").await;
     }
+}
+
+#[tokio::test]
+async fn the_lab_keeps_and_reports_reservations() {
+    let lab = Lab::start(&binary(), &CIDRS, PORTS).await.unwrap();
+    define_reservations(&lab.client).await;
+    a_reservation_survives_edits(&lab.client).await;
+    ignored_reservations_are_reported(&lab.client).await;
+}
+
+const RESERVED: u16 = 32400;
+/// The only other node port in the pool of [`RESERVED`].
+const SPARE: u16 = 32401;
+
+async fn define_reservations(client: &Client) {
+    namespace(client, "edit", "edit").await;
+    let pool = json!({
+        "namespaceSelector": {"matchLabels": {"team": "edit"}}, "fallback": "Forbidden", "exclusive": true,
+        "addresses": ["10.96.32.0/28"], "nodePorts": [span(RESERVED, SPARE)],
+        "reservations": [
+            {"namespace": "edit", "name": "web", "nodePort": RESERVED},
+            {"namespace": "default", "name": "expired", "address": "10.96.32.5", "until": "2020-01-01T00:00:00Z"},
+            {"namespace": "default", "name": "misplaced", "address": "10.97.1.5"},
+        ],
+    });
+    define(client, "ServicePool", "edit", pool).await;
+}
+
+async fn a_reservation_survives_edits(client: &Client) {
+    let tcp = |port: u16| json!({"name": format!("tcp-{port}"), "port": port});
+    let udp = |port: u16| json!({"name": format!("udp-{port}"), "port": port, "protocol": "UDP"});
+    let web = service("web", &json!({"type": "NodePort", "ports": [tcp(80)]}));
+    succeed(client, "POST", &services("edit"), &web).await;
+    let path = format!("{}/web", services("edit"));
+    // Each patch, the node ports after it with the health check's last, and whether the client gets a warning.
+    let edits = [
+        (json!({"ports": [tcp(443)]}), vec![RESERVED], false),
+        (json!({"ports": [tcp(90), tcp(443)]}), vec![SPARE, RESERVED], false),
+        (json!({"ports": [tcp(91), udp(443)]}), vec![SPARE, RESERVED], false),
+        (json!({"ports": [udp(443), tcp(91)]}), vec![RESERVED, SPARE], false),
+        (json!({"ports": [tcp(91)]}), vec![SPARE], true),
+        (json!({"ports": [tcp(53), udp(53), tcp(91)]}), vec![RESERVED, RESERVED, SPARE], false),
+        (json!({"ports": [tcp(54), udp(54)]}), vec![RESERVED, RESERVED], false),
+        (json!({"type": "ClusterIP"}), vec![], false),
+        (json!({"type": "LoadBalancer"}), vec![RESERVED, RESERVED], false),
+        (json!({"externalTrafficPolicy": "Local", "ports": [tcp(80)]}), vec![RESERVED, SPARE], false),
+        (json!({"externalTrafficPolicy": "Cluster", "ports": [tcp(81)]}), vec![RESERVED], false),
+        (
+            json!({"externalTrafficPolicy": "Local", "allocateLoadBalancerNodePorts": false, "ports": [tcp(82)]}),
+            vec![SPARE],
+            true,
+        ),
+        (json!({"type": "NodePort"}), vec![RESERVED], false),
+    ];
+    for (patch, expected, warns) in edits {
+        let answer = send(client, "PATCH", &path, &json!({"spec": patch})).await;
+        assert_eq!(answer.code, 200, "{patch}: {}", answer.json());
+        let spec = answer.json()["spec"].take();
+        let ports = spec["ports"].as_array().unwrap().iter().map(|port| &port["nodePort"]);
+        let ports: Vec<u64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_u64).collect();
+        assert_eq!(json!(ports), json!(expected), "{patch}");
+        let warnings = answer.warnings().concat();
+        assert_eq!(warnings.contains("for Service edit/web is unused"), warns, "{patch}: {warnings}");
+    }
+}
+
+async fn ignored_reservations_are_reported(client: &Client) {
+    let dry_run = format!("{}?dryRun=All", services("default"));
+    for (name, warning) in [("expired", "expired at 2020-01-01"), ("misplaced", "is outside of the pool")] {
+        let answer = send(client, "POST", &dry_run, &service(name, &json!({"ports": [{"port": 80}]}))).await;
+        assert!(answer.code == 201 && answer.warnings().concat().contains(warning), "{answer:?}");
+    }
+}
+
+async fn a_non_canonical_address_is_reported(cluster: &Cluster) {
+    let client = &cluster.server.client;
+    namespace(client, "spelling", "none").await;
+    cluster.create("spelling", "web", &json!({"clusterIP": "FD00:96::071"})).await;
+    // kube-apiserver would delete the IPAddress only after a minute.
+    let record = format!("{IP_ADDRESSES}/fd00:96::71");
+    cluster
+        .server
+        .until("the finalizer", &record, |seen| seen["metadata"]["finalizers"].is_array())
+        .await
+        .unwrap();
+    remove(client, &record).await;
+    succeed(client, "PATCH", &record, &json!({"metadata": {"finalizers": null}})).await;
+    let has_remedy = |events: &Value| events.to_string().contains("with the canonical form fd00:96::71");
+    cluster.server.until("the Event", "/api/v1/namespaces/spelling/events", has_remedy).await.unwrap();
+
+    let kubeconfig = cluster.dir.path().join("admin");
+    std::fs::write(&kubeconfig, cluster.server.kubeconfig()).unwrap();
+    let output = Command::new(binary())
+        .args(["check", "-n", "spelling", "--kubeconfig"])
+        .arg(kubeconfig)
+        .output()
+        .await
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ClusterIPNotCanonical"), "{output:?}");
+    cluster.delete("spelling", "web").await;
 }
 
 async fn port_ranges_bind_everyone(cluster: &Cluster) {

@@ -313,7 +313,7 @@ mod tests {
     use rstest::rstest;
     use serde_json::{Value, json};
 
-    use super::super::words::reason;
+    use super::super::words::{message, reason};
     use super::*;
     use crate::ledger::{Changes, Ledger};
 
@@ -386,6 +386,19 @@ mod tests {
             assert_eq!(reasons(known, &verdict), found);
             assert_eq!(verdict.creates.len(), usize::from(found == ["ClusterIPNotAllocated"]));
             assert_eq!(verdict.frees, []);
+        });
+    }
+
+    #[rstest]
+    #[case("10.96.0.5", false)]
+    #[case("10.096.0.05", true)]
+    #[case("::ffff:10.96.0.5", true)]
+    fn the_event_names_a_non_canonical_spelling(#[case] ip: &str, #[case] is_named: bool) {
+        ledger().with(|known| {
+            service(known, "a", &json!({}), &json!({"type": "ClusterIP", "clusterIPs": [ip]}));
+            let text = message(known, &addresses(known, &key("a"), false, NOW).findings[0], true);
+            assert!(text.contains(ip), "{text}");
+            assert_eq!(text.ends_with("with the canonical form 10.96.0.5"), is_named, "{text}");
         });
     }
 

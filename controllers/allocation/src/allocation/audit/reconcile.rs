@@ -187,19 +187,18 @@ impl Audit {
     /// Emits one Event for each finding that has not been reported.
     fn report(&self, attempt: &Attempt, key: &ServiceKey, findings: &[Finding]) {
         for finding in findings {
-            let (reason, uid) =
-                self.ledger.with(|known| (words::reason(known, finding), uid_of(known, finding)));
+            let event = self.ledger.with(|known| self.event(known, finding));
             let mut all = self.found.lock();
             let found = all.get_mut(key).and_then(|own| own.get_mut(&words::identity(finding)));
             let Some(found) = found else { continue };
             if (!found.reported || found.repeat) && self.repair != Repair::Off {
-                attempt.emit(self.event(finding, reason, &uid));
+                attempt.emit(event);
             }
             (found.reported, found.repeat) = (true, false);
         }
     }
 
-    fn event(&self, finding: &Finding, reason: &'static str, uid: &str) -> Note {
+    fn event(&self, known: &Known, finding: &Finding) -> Note {
         let (kind, api_version, namespace, name) = match (finding.service(), plan::entry_of(finding)) {
             (Some(service), _) => ("Service", "v1", service.namespace().into(), service.name().into()),
             (None, Some((_, name))) => ("IPAddress", "networking.k8s.io/v1", "".into(), name.as_str().into()),
@@ -210,10 +209,10 @@ impl Audit {
             api_version,
             namespace,
             name,
-            uid: Uid::from(uid),
+            uid: Uid::from(uid_of(known, finding).as_str()),
             warning: true,
-            reason,
-            message: words::message(finding, self.repair == Repair::Safe),
+            reason: words::reason(known, finding),
+            message: words::message(known, finding, self.repair == Repair::Safe),
             controller: self.controller,
         }
     }

@@ -13,11 +13,22 @@ pub(crate) fn reason(known: &Known, finding: &Finding) -> &'static str {
 }
 
 /// The message of a finding's Event. It mentions the repair only if the audit makes it.
-pub(crate) fn message(finding: &Finding, repairs: bool) -> String {
-    if repairs || finding.remedy().is_none() {
-        return finding.told_repairing();
+pub(crate) fn message(known: &Known, finding: &Finding, repairs: bool) -> String {
+    let message = if repairs || finding.remedy().is_none() {
+        finding.told_repairing()
+    } else {
+        format!("{finding}; use --repair=safe to repair it")
+    };
+    if let Finding::AddressNotAllocated { service, address } = finding
+        && let Some(spelling) =
+            known.service(service).and_then(|facts| facts.non_canonical_spelling(*address))
+    {
+        return format!(
+            "{message}. The Service writes it as {spelling:?}, so kube-apiserver keeps deleting its IPAddress; \
+             recreate the Service with the canonical form {address}"
+        );
     }
-    format!("{finding}; use --repair=safe to repair it")
+    message
 }
 
 /// Two findings about a Service are the same if this is equal. It omits the list of ranges, which may change meanwhile.
