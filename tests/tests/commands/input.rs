@@ -205,6 +205,6 @@ fn a_simulation_of_other_ranges_names_the_pools_and_reservations_outside_them() 
 #[test]
 fn explain_notes_that_a_failed_update_may_hold_an_unused_port_of_a_pool() {
     for (port, advice) in [(32000, "Only Service shop/till"), (32001, "This port is free")] {
-        has(&ok(&format!("explain nodeport {port} --dump"), with_pool()), &[advice, "up to nine minutes"]);
+        has(&ok(&format!("explain nodeport {port} --dump"), with_pool()), &[advice, "up to ten minutes"]);
     }
 }

@@ -83,6 +83,30 @@ fn a_duplicate_names_both_files() {
 }
 
 #[test]
+fn explain_and_simulate_name_the_definition_that_they_ignored() {
+    let (service, workload) = WEB.split_once("---").unwrap();
+    let misspelled = workload.replace("app: web", "app: wbe");
+    let repository = Repository::with(&[
+        ("common/web.yaml", service),
+        ("prod/web.yaml", &misspelled),
+        ("staging/web.yaml", workload),
+        ("test/web.yaml", workload),
+    ]);
+    let run = |arguments: String| {
+        let output =
+            Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    for command in ["explain web", "simulate"] {
+        let text = run(format!("{command} -f ."));
+        has(&text, &["Note DuplicateWorkload", "prod/web.yaml:", "staging/web.yaml:", "-f common,prod"]);
+        assert!(!run(format!("{command} -f common,staging,test")).contains("DuplicateWorkload"));
+    }
+    assert!(!repository.check("-f .", 1).contains("DuplicateWorkload"));
+}
+
+#[test]
 fn a_service_alone_in_its_directory_fails_only_if_a_workload_could_be_meant() {
     let (service, workload) = WEB.split_once("---").unwrap();
     for (port, status, words) in

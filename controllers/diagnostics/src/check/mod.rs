@@ -12,8 +12,9 @@ use service_api::labels::Selector;
 
 pub use self::ignore::{Ignore, IgnoreError};
 use crate::explain::code::{Code, is_ignored};
+use crate::explain::finding::Finding;
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::{API_VERSION, Finding, Severity, Unknown};
+use crate::explain::report::{API_VERSION, Severity, Unknown};
 use crate::explain::unseen::Unseen;
 use crate::explain::{Kind, Lookup, Question, Snapshot, diagnose, health, service_pools};
 use crate::words::{counted, listed};
@@ -295,7 +296,7 @@ impl CheckReport {
         let place = source.filter(|source| !source.file.is_empty());
         for finding in findings {
             // A note without a fix describes the Service; only `explain` shows it.
-            let Some(fix) = finding.fix() else { continue };
+            let Some(fix) = finding.fix else { continue };
             // Every working NetworkPolicy restricts something, which helps only with one Service in view.
             if finding.reason == Code::NetworkPolicyRestricts.name() && !scope.advice {
                 continue;

@@ -29,6 +29,7 @@ codes! {
     UnknownField: "Correct the field's spelling or indentation, or remove it.",
     Rejected: "Correct the field.",
     DuplicateService: "Rename or remove one of the definitions.",
+    DuplicateWorkload: "If the files are for different environments, pass one at a time, such as `-f common,prod`. Otherwise keep one definition.",
     NamespaceOmitted: "Set metadata.namespace, or pass the namespace that the manifests are applied to with -n.",
     Deleting: "If the deletion does not finish, check the controllers that own metadata.finalizers.",
     NoClusterIP: "Check that the allocation controller is running and that the ServiceCIDR has free addresses.",
@@ -79,10 +80,12 @@ codes! {
     AddressOfAnother: "Recreate the Service to get a new cluster IP, or delete the IPAddress if it is stale.",
     NodePortOfAnother: "Choose another nodePort, or delete the NodePort object if it is stale.",
     OutOfRange: "Add a ServiceCIDR that contains the address, or recreate the Service.",
+    ClusterIPNotCanonical: "Write the address in canonical form. The field is immutable, so an existing Service must be recreated.",
     ReservationViolated: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
     ExclusivePoolViolated: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
     OutsidePool: "Change the ServicePool or the value. To change a cluster IP, recreate the Service.",
     PortExcluded: "Change the node port or the NodePortRange.",
+    ReservationUnused: "Correct, extend or remove the reservation. An existing Service gets the value only if you set its nodePort or recreate it.",
     PoolFallback: "Enlarge the ServicePool if it is full, or set fallback: Forbidden.",
     PoolInvalid: "Correct the field. Addresses are a list of CIDRs, or of ranges written as first-last.",
     PoolNotReady: "Correct the ServicePool, or add a ServiceCIDR or NodePortRange that contains its values.",
@@ -176,6 +179,7 @@ impl Code {
                 | Self::AddressNotAnnounced
                 | Self::AddressDisputed
                 | Self::ReservationViolated
+                | Self::ReservationUnused
                 | Self::ExclusivePoolViolated
                 | Self::OutsidePool
                 | Self::PortExcluded

@@ -11,6 +11,8 @@
 pub(crate) mod claims;
 pub(crate) mod code;
 mod details;
+pub mod explanation;
+pub mod finding;
 mod findings;
 pub(crate) mod fix;
 mod hinted;
@@ -40,12 +42,14 @@ pub use code::IGNORE_ANNOTATION;
 pub(crate) use findings::names::words as name_words;
 pub(crate) use findings::{Lookup, absence, health, service_pools};
 pub use kind::Kind;
-pub use others::{pod, slice};
+pub use others::{of_pod, of_slice};
 pub use reason::Reason;
 pub(crate) use service::diagnose;
-pub use service::{service, services};
+pub use service::{of_service, of_services};
 pub use snapshot::{Snapshot, Subject};
 pub use values::{address, cidr, node_port};
+
+pub use crate::compat::{pod, service, services, slice};
 
 /// What an explanation depends on beside the objects: how the controllers are set.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -43,6 +43,11 @@ impl<'a> Origins<'a> {
         }
     }
 
+    /// Whether the ranges are known well enough to report a value that is outside all of them.
+    pub(super) fn knows_ranges(&self) -> bool {
+        self.snapshot.knows_all_cidrs() && (self.snapshot.of_server || !self.snapshot.assumes_port_range())
+    }
+
     /// The ServiceCIDRs that have an address, the smallest first.
     pub(super) fn prefixes(&self, ip: IpAddr) -> Vec<(&'a str, ServicePrefix)> {
         let all = self.snapshot.cidrs.iter().flat_map(|cidr| {

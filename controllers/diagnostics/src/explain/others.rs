@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::code::Code;
+use super::explanation::{PodExplanation, SliceExplanation};
+use super::finding::Finding;
 use super::findings::health;
 use super::kind::Kind;
 use super::near::{self, label_off};
 use super::planned::{conditions_of, hints_of};
-use super::report::others::{
-    NearService, PodExplanation, PodFacts, PodInService, SliceEndpoint, SliceExplanation,
-};
-use super::report::{API_VERSION, Finding, PodState, SliceFacts, SliceState};
+use super::report::others::{NearService, PodFacts, PodInService, SliceEndpoint};
+use super::report::{API_VERSION, PodState, SliceFacts, SliceState};
 use super::service::{changes, events, plan, slice_facts, unknown};
 use super::snapshot::Snapshot;
 use super::{Question, details, legacy, pods};
@@ -20,7 +20,12 @@ use crate::text::Labels;
 
 /// Explains a pod, if it exists.
 #[must_use]
-pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question) -> Option<PodExplanation> {
+pub fn of_pod(
+    snapshot: &Snapshot,
+    namespace: &str,
+    name: &str,
+    question: &Question,
+) -> Option<PodExplanation> {
     let space = snapshot.index.namespace(namespace)?;
     let (pod, labels) = space.pods.get(name)?;
     let mut services: Vec<&Arc<Service>> = space.services.values().collect();
@@ -38,7 +43,7 @@ pub fn pod(snapshot: &Snapshot, namespace: &str, name: &str, question: &Question
     Some(PodExplanation {
         api_version: API_VERSION,
         kind: "PodExplanation",
-        findings: of_pod(&services_of, snapshot),
+        findings: pod_findings(&services_of, snapshot),
         pod: facts(namespace, pod, labels),
         services: services_of,
         near_services,
@@ -67,7 +72,7 @@ fn facts(namespace: &str, pod: &Pod, labels: &Labels) -> PodFacts {
     }
 }
 
-fn of_pod(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
+fn pod_findings(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
     let mut found = Vec::new();
     if services.is_empty() && snapshot.knows(Kind::Service) {
         found.push(Code::NoService.note("No Service selects this pod."));
@@ -88,7 +93,7 @@ fn of_pod(services: &[PodInService], snapshot: &Snapshot) -> Vec<Finding> {
 
 /// Explains a slice, if it exists.
 #[must_use]
-pub fn slice(
+pub fn of_slice(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,

@@ -10,10 +10,10 @@ use service_allocators::NodePortRange;
 use service_allocators::pools::Value;
 use service_api::labels::Selector;
 
+use super::finding::Finding;
 use super::operators::Operators;
 use super::pools::PoolObjects;
 use super::profile::{ConfigMaps, Profile};
-use super::report::Finding;
 use crate::cache::NamedPort;
 use crate::objects::IntOrText;
 use crate::text::{Labels, Text};

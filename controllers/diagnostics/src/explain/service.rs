@@ -3,13 +3,13 @@
 use service_api::labels::Selector;
 
 use super::code::is_ignored;
+use super::explanation::ServiceExplanation;
 use super::findings::Lookup;
 use super::kind::Kind;
 use super::planned::{Places, Planned};
 use super::related::{Key, ObjectId};
 use super::report::{
-    API_VERSION, Change, EventFacts, ServiceExplanation, ServiceFacts, Severity, SliceFacts, SliceState,
-    Unknown,
+    API_VERSION, Change, EventFacts, ServiceFacts, Severity, SliceFacts, SliceState, Unknown,
 };
 use super::snapshot::Snapshot;
 use super::unseen::Unseen;
@@ -25,7 +25,7 @@ const SHOWN: usize = 20;
 
 /// Explains a Service, if it exists.
 #[must_use]
-pub fn service(
+pub fn of_service(
     snapshot: &Snapshot,
     namespace: &str,
     name: &str,
@@ -39,7 +39,7 @@ pub fn service(
 
 /// Explains every Service of the snapshot's subject whose labels match `selector`.
 #[must_use]
-pub fn services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
+pub fn of_services(snapshot: &Snapshot, selector: &Selector, question: &Question) -> Vec<ServiceExplanation> {
     let lookup = Lookup::new(snapshot, question.now, false);
     let matching = snapshot
         .services
@@ -63,7 +63,7 @@ fn explained(lookup: &Lookup<'_>, key: &Key, question: &Question) -> Option<Serv
     let mut explanation = diagnose(lookup, key, question, true)?;
     explanation.findings.extend(findings::of_backend_manifests(snapshot, service));
     explanation.findings.extend(lookup.meant_for(key));
-    explanation.findings.sort_by_cached_key(super::report::Finding::rank);
+    explanation.findings.sort_by_cached_key(super::finding::Finding::rank);
     let ignored = snapshot.ignored_by(&ObjectId::service(key));
     explanation.findings.retain(|finding| !is_ignored(ignored, finding.reason));
     explanation.changes = changes(snapshot, namespace, name);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::report::{ServiceExplanation, Unknown};
+use super::explanation::ServiceExplanation;
+use super::report::Unknown;
 use super::snapshot::Snapshot;
 use crate::target_ports;
 use crate::words::listed;

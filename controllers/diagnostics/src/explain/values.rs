@@ -24,14 +24,15 @@ use super::snapshot::Snapshot;
 use crate::servicecidr::plan::{self, GRACE, Hold, Range};
 use crate::words::{counted, listed};
 
-/// So many of those that hold a range are named.
+/// The maximum number of Services that are listed as using a range.
 const NAMED: usize = 10;
 
-/// No object shows such a port. kube-apiserver frees it on the third run of a repair loop that runs every three minutes.
+/// No object shows such a port. kube-apiserver frees it on the third run of a repair loop that pauses for three minutes
+/// between runs, which can take slightly more than nine minutes.
 const LEAKED_PORT: &str = "If a request fails with \"already allocated\", retry later: kube-apiserver keeps the port of a failed \
-    update for up to nine minutes.";
+    update for up to ten minutes.";
 
-/// What a Service that the cluster depends on leads to.
+/// The backend of a Service that the cluster depends on.
 fn essential(service: &str) -> Option<&'static str> {
     match service {
         "default/kubernetes" => Some("the API server"),
@@ -218,7 +219,7 @@ fn has_balancer(service: &Service, ip: IpAddr) -> bool {
     ingress(service).iter().filter_map(|ingress| ingress.ip.as_deref()).any(|text| text.parse() == Ok(ip))
 }
 
-/// Whether a value is taken, by whom in words, and what would free it; whether a free one can be had is not said here.
+/// The holding, message and advice for a value. The caller decides whether a free value can be allocated.
 fn held(
     snapshot: &Snapshot,
     origin: &Origin,

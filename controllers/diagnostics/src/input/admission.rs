@@ -11,10 +11,10 @@ use service_api::errors::aggregate;
 use service_api::service::{self, spec_of};
 
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::pools::has_placeholder;
 use crate::explain::related::Key;
-use crate::explain::report::Finding;
 use crate::explain::{Snapshot, claims};
 use crate::words::listed;
 
@@ -209,7 +209,7 @@ impl Admission {
         let (ledger, own, mut planned) = (&self.live.ledger, claims::values(new), Service::default());
         for _ in 0..ATTEMPTS {
             planned.clone_from(new);
-            let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random);
+            let mut source = Chooser::new(pools, new, &labels, self.now, &mut self.random).replacing(old);
             let plan = match old {
                 Some(old) => ledger.plan_update_from(old, &mut planned, &mut source, PlanOptions::default()),
                 None => ledger.plan_create_from(&mut planned, &mut source, PlanOptions::default()),

@@ -11,7 +11,7 @@ use service_api::errors::aggregate;
 
 use super::admission::rejection;
 use super::strict;
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 
 /// The fields of any object. What is inside `metadata` and `status` is not checked.
 const TOP_LEVEL: [&str; 5] = ["apiVersion", "kind", "metadata", "spec", "status"];

@@ -31,9 +31,10 @@ pub use self::strict::misspelled_custom_kind;
 pub use self::workload::MAX_PODS;
 use self::workload::Workload;
 use crate::explain::code::{Code, IGNORE_ANNOTATION};
+use crate::explain::finding::Finding;
+use crate::explain::fix::Fix;
 use crate::explain::pools::PoolObjects;
 use crate::explain::related::{ObjectId, Source};
-use crate::explain::report::Finding;
 use crate::explain::{Kind, Snapshot, Subject};
 use crate::objects::partial;
 
@@ -66,6 +67,14 @@ impl<'a> Object<'a> {
     #[must_use]
     pub fn merged_at(self, line: Option<usize>) -> Self {
         Self { merged_at: line, ..self }
+    }
+
+    /// Describes where an earlier definition and this one are.
+    fn places_with(&self, file: &str, line: usize) -> String {
+        if file.is_empty() {
+            return "more than once".to_owned();
+        }
+        format!("in {file}:{line} and in {}:{}", self.file, self.line)
     }
 }
 
@@ -402,20 +411,16 @@ impl Input {
         let place = (own_file, object.line, batch.services.len());
         let Some((file, line, earlier)) = batch.places.insert(id.key.clone(), place) else { return };
         let is_different = spec_of(&batch.services[earlier].1).selector != spec_of(service).selector;
-        let places = if file.is_empty() {
-            "more than once".to_owned()
-        } else {
-            format!("in {file}:{line} and in {}:{}", object.file, object.line)
-        };
+        let places = object.places_with(&file, line);
         let message = format!("The Service is defined {places}. Only the last definition is checked.");
         // Separate files are usually alternatives, unless one was copied for other pods and kept the name.
         let same_directory = Path::new(&*file).parent() == Path::new(object.file).parent();
         let is_mistake = *file == *object.file || (same_directory && is_different);
         self.snapshot.related.redefined.extend(is_different.then(|| id.key.clone()));
         let code = Code::DuplicateService;
-        self.snapshot
-            .related
-            .report(id.clone(), if is_mistake { code.warning(message) } else { code.note(message) });
+        let finding =
+            if is_mistake { code.warning(message) } else { code.note(message).with_fix(Fix::OneEnvironment) };
+        self.snapshot.related.report(id.clone(), finding);
     }
 
     /// The namespace of a file's objects that have none, and whether it is only a guess.

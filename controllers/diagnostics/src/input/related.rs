@@ -1,5 +1,8 @@
 //! Reads the kinds that only findings depend on: workloads, routes, policies, ConfigMaps and custom resources.
 
+use std::hash::BuildHasher as _;
+
+use foldhash::quality::FixedState;
 use k8s_openapi::api::networking::v1::{Ingress, NetworkPolicy};
 use serde::de::Error as _;
 use serde_json::{Error, Value};
@@ -155,7 +158,22 @@ impl Input {
                 .self_labeling
                 .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
         }
+        self.report_replaced_workload(object, &id, value, change);
         self.batch(change).workloads.insert(id, workload);
         Ok(())
+    }
+
+    /// Reports a workload that replaces a different definition in its batch.
+    fn report_replaced_workload(&mut self, object: Object<'_>, id: &ObjectId, value: &Value, change: bool) {
+        let hash = FixedState::default().hash_one(value);
+        let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
+        if let Some((file, line, earlier)) = self.batch(change).workload_places.insert(id.clone(), place)
+            && earlier != hash
+        {
+            let places = object.places_with(&file, line);
+            let message =
+                format!("The {} is defined {places}. Only the last definition is checked.", id.kind);
+            self.snapshot.related.report(id.clone(), Code::DuplicateWorkload.note(message));
+        }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Error, Value};
 use service_api::crds::{self, metallb};
 
 use crate::explain::code::Code;
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 pub(crate) use crate::explain::wire::drop_nulls;
 
 /// The most unknown fields reported for one object.

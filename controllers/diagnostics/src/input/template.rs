@@ -5,7 +5,7 @@ use service_api::names;
 
 use super::{admission, workload};
 use crate::explain::code::Code;
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 
 /// The most findings reported for one workload.
 const MAX_FINDINGS: usize = 20;

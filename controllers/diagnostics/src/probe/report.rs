@@ -9,8 +9,9 @@ use super::results::Results;
 use super::verdict::{self, Context};
 use crate::check::{CheckReport, Scope};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::related::{ObjectId, Policy, selects};
-use crate::explain::report::{Finding, Unknown};
+use crate::explain::report::Unknown;
 use crate::explain::{self, Question, Snapshot};
 use crate::text::Labels;
 
@@ -32,7 +33,7 @@ pub struct ProbeReport {
 #[must_use]
 pub fn report(snapshot: &Snapshot, question: &Question, plan: &Plan, results: Results) -> ProbeReport {
     let mut context = policies(snapshot, plan);
-    let explanation = explain::service(snapshot, plan.namespace(), plan.name(), question);
+    let explanation = explain::of_service(snapshot, plan.namespace(), plan.name(), question);
     context.findings = explanation.map(|explanation| explanation.findings).unwrap_or_default();
     let mut findings = verdict::findings(plan, &results, &context);
 

@@ -11,7 +11,8 @@ use super::connection::{ClientKind, Connection, Outcome, TargetKind};
 use super::plan::{MAX_ENDPOINTS, Plan};
 use super::results::Results;
 use crate::explain::code::Code;
-use crate::explain::report::{Finding, Severity};
+use crate::explain::finding::Finding;
+use crate::explain::report::Severity;
 use crate::words::listed;
 
 const BACKEND_MAY_HANG: &str = " A backend that hangs or is overloaded causes the same timeouts once its accept queue is full; \
@@ -139,7 +140,7 @@ impl Fault<'_> {
         };
         let alternative = if self.may_be_backend(cause) { BACKEND_MAY_HANG } else { "" };
         let message = format!("{} {reason}{alternative}", self.symptom());
-        Some(Finding { severity, reason: code.name(), message })
+        Some(code.finding(severity, message))
     }
 
     fn has_problem(&self, code: Code) -> bool {

@@ -99,15 +99,15 @@ fn found(snapshot: &Snapshot, question: &Question) -> Result<Value, ExplainError
     let subject = snapshot.subject();
     let (value, kind, what) = match subject {
         Subject::Service { namespace, name } => {
-            let found = explain::service(snapshot, namespace, name, question);
+            let found = explain::of_service(snapshot, namespace, name, question);
             (json(found), Kind::Service, format!("{namespace}/{name}"))
         }
         Subject::Pod { namespace, name } => {
-            let found = explain::pod(snapshot, namespace, name, question);
+            let found = explain::of_pod(snapshot, namespace, name, question);
             (json(found), Kind::Pod, format!("{namespace}/{name}"))
         }
         Subject::Slice { namespace, name } => {
-            let found = explain::slice(snapshot, namespace, name, question);
+            let found = explain::of_slice(snapshot, namespace, name, question);
             (json(found), Kind::EndpointSlice, format!("{namespace}/{name}"))
         }
         Subject::Address(ip) => {

@@ -139,17 +139,17 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
         |kind, name: String| missing(snapshot, kind, &name, explain::near_names(snapshot, subject));
     Ok(match subject {
         Subject::Service { namespace, name } => {
-            let found = explain::service(snapshot, namespace, name, &question)
+            let found = explain::of_service(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_there(Kind::Service, format!("{namespace}/{name}")))?;
             printed(format, &found, || text::service(&found, can_probe, paint, show))
         }
         Subject::Pod { namespace, name } => {
-            let found = explain::pod(snapshot, namespace, name, &question)
+            let found = explain::of_pod(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_there(Kind::Pod, format!("{namespace}/{name}")))?;
             printed(format, &found, || text::pod(&found, paint, show))
         }
         Subject::Slice { namespace, name } => {
-            let found = explain::slice(snapshot, namespace, name, &question)
+            let found = explain::of_slice(snapshot, namespace, name, &question)
                 .ok_or_else(|| not_there(Kind::EndpointSlice, format!("{namespace}/{name}")))?;
             printed(format, &found, || text::slice(&found, paint, show))
         }
@@ -171,14 +171,14 @@ fn explained(args: &ExplainArgs, snapshot: &Snapshot) -> Result<String, ExplainE
             printed(format, &found, || text::cidr(&found, paint, show))
         }
         Subject::Selected { kind: Kind::Service, .. } | Subject::All => {
-            let found = explain::services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
+            let found = explain::of_services(snapshot, &args.selector.clone().unwrap_or_default(), &question);
             let found = non_empty(snapshot, Kind::Service, found)?;
             list(format, "ServiceExplanationList", &found, &|found| {
                 text::service(found, can_probe, paint, show)
             })
         }
         Subject::Selected { namespace, .. } => {
-            let explain = |name: &String| explain::pod(snapshot, namespace, name, &question);
+            let explain = |name: &String| explain::of_pod(snapshot, namespace, name, &question);
             let found =
                 non_empty(snapshot, Kind::Pod, snapshot.selected().iter().filter_map(explain).collect())?;
             list(format, "PodExplanationList", &found, &|found| text::pod(found, paint, show))

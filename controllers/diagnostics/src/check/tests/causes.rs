@@ -180,7 +180,7 @@ fn unknown_slices_and_redacted_addresses_are_not_faults() {
         .replace("name: web", "name: web, namespace: default, uid: e")
         .replace("192.0.2.1", "'***HIDDEN***'");
     let snapshot = input(Subject::All, &[STORED.replace(SELECTOR, ""), endpoints].join("\n"), "").finish(0);
-    let found = explain::service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let found = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
     assert_eq!(
         found.endpoints.unwrap().message,
         "managed manually; its EndpointSlices are unknown; 1 redacted address"

@@ -33,8 +33,8 @@ fn manifests(other: &str, edits: &[&str]) -> String {
     edited(&[SERVICE, DEPLOYMENT, other], edits)
 }
 
-fn web(objects: &str) -> explain::report::ServiceExplanation {
-    explain::service(&input(Subject::All, objects, "").finish(0), "default", "web", &Question::default())
+fn web(objects: &str) -> explain::explanation::ServiceExplanation {
+    explain::of_service(&input(Subject::All, objects, "").finish(0), "default", "web", &Question::default())
         .unwrap()
 }
 
@@ -162,15 +162,16 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Warning LoadBalancerPending", balancer("00:55") + FAILURE)]
 #[case("Problem LoadBalancerPending", balancer("00:00") + FAILURE)]
 #[case("Note NetworkPolicyRestricts", manifests(&policy("[{from: [{podSelector: {}}]}]"), &[]))]
+#[case("Note DuplicateWorkload", manifests(&DEPLOYMENT.replace("80", "81"), &[]))]
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]
 fn a_code_is_reported(#[case] expected: &str, #[case] objects: String) {
     let question = Question { now: 3600, ..Question::default() };
     let snapshot = input(Subject::All, &objects, "").finish(question.now);
     let explained = [
-        explain::service(&snapshot, "default", "web", &question).map(|found| found.findings),
-        explain::pod(&snapshot, "default", "web-5d-x", &question).map(|found| found.findings),
-        explain::slice(&snapshot, "default", "web-1", &question).map(|found| found.findings),
+        explain::of_service(&snapshot, "default", "web", &question).map(|found| found.findings),
+        explain::of_pod(&snapshot, "default", "web-5d-x", &question).map(|found| found.findings),
+        explain::of_slice(&snapshot, "default", "web-1", &question).map(|found| found.findings),
     ];
     let checked = check(&snapshot, &Scope { advice: true, ..Scope::default() }, &question).findings;
     let mut labels: Vec<_> =

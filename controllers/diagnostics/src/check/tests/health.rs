@@ -82,7 +82,8 @@ fn an_annotation_on_another_kind_is_reported(#[case] start: &str, #[case] fix: &
 fn a_warning_that_is_no_longer_repeated_has_ended(#[case] now: i64, #[case] is_reported: bool) {
     let mut snapshot = input(Subject::All, &cluster(&["AllEndpointsUnhealthy"], &[]), "").finish(now);
     snapshot.of_server = true;
-    let first = explain::slice(&snapshot, "default", "db", &Question::default()).unwrap().findings.remove(0);
+    let first =
+        explain::of_slice(&snapshot, "default", "db", &Question::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason == "AllEndpointsUnhealthy", is_reported, "{first:?}");
 }
 

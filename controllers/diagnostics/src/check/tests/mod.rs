@@ -99,13 +99,13 @@ fn assert_first(objects: &str, changes: &str, expected: &str) {
     let snapshot =
         input(Subject::Service { namespace: "default".into(), name: "web".into() }, objects, changes)
             .finish(0);
-    let explained = explain::service(&snapshot, "default", "web", &Question::default()).unwrap().findings;
+    let explained = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap().findings;
     if let Some(first) = first.filter(|first| first.name == "web") {
         assert_eq!(explained[0].reason, first.code);
     }
     let explained: Vec<&String> = explained
         .iter()
-        .filter(|found| found.fix().is_some() && !found.message.starts_with("In "))
+        .filter(|found| found.fix.is_some() && !found.message.starts_with("In "))
         .filter(|found| found.reason != Code::NetworkPolicyRestricts.name())
         .map(|found| &found.message)
         .collect();
@@ -204,6 +204,32 @@ fn a_mistake_in_manifests(#[case] from: &str, #[case] to: &str, #[case] expected
 )]
 fn another_object_in_a_cluster(#[case] other: String, #[case] expected: &str) {
     assert_first(&[POD, STORED, CIDR, &other].join("\n"), "", expected);
+}
+
+#[rstest]
+#[case("10.96.0.9", "", "")]
+#[case("10.96.0.8", "Warning ReservationUnused: the Service has 10.96.0.9", "")]
+#[case(
+    "10.96.0.8, until: '1970-01-01T00:00:00Z'",
+    "Warning ReservationUnused: expired",
+    "Warning ReservationUnused"
+)]
+fn a_reservation_for_the_service(#[case] address: &str, #[case] stored: &str, #[case] manifest: &str) {
+    let reservation = format!("{{namespace: default, name: web, address: {address}}}");
+    let pool = ours("ServicePool", &format!("{{addresses: [10.96.0.0/24], reservations: [{reservation}]}}"));
+    assert_first(&[POD, STORED, CIDR, &pool].join("\n"), "", stored);
+    assert_first(&[SERVICE, DEPLOYMENT, &pool].join("\n"), "", manifest);
+}
+
+#[rstest]
+#[case("fd00:96::710", "")]
+#[case("FD00:96::0710", "Warning ClusterIPNotCanonical: canonical form, fd00:96::710")]
+#[case("fd00:96:0::54", "Warning ClusterIPNotCanonical: fd00:96:0::54")]
+fn the_spelling_of_a_cluster_ip(#[case] ip: &str, #[case] expected: &str) {
+    let manifest = SERVICE.replace(SELECTOR, &format!("{SELECTOR}clusterIP: '{ip}', "));
+    assert_first(&[&manifest, DEPLOYMENT].join("\n"), "", expected);
+    let stored = STORED.replace("10.96.0.9", &format!("'{ip}'")).replace("IPv4", "IPv6");
+    assert_first(&[stored, POD.replace("10.1.0.1", "'fd00:1::1'")].join("\n"), "", expected);
 }
 
 #[rstest]

@@ -85,7 +85,7 @@ fn case_14_explain_names_a_missing_advertisement_or_the_exclusion_of_every_node(
 ) {
     let snapshot = input(Subject::All, &objects, "").finish(0);
     let first =
-        explain::service(&snapshot, "default", "web", &Question::default()).unwrap().findings.remove(0);
+        explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap().findings.remove(0);
     assert_eq!(first.reason, "AddressNotAnnounced");
     assert!(first.message.contains(cause), "{first:?}");
     let address = explain::address(&snapshot, "192.0.2.10".parse().unwrap());
@@ -147,7 +147,7 @@ fn an_address_is_explained_with_its_pool_and_node() {
     let objects =
         cluster("192.0.2.10", &[ASSIGNED, "Announced True Announced"]).replace("[192.0.2.10-", "[192.0.2.1-");
     let snapshot = input(Subject::All, &format!("{objects}\n{NODE}"), "").finish(0);
-    let web = explain::service(&snapshot, "default", "web", &Question::default()).unwrap();
+    let web = explain::of_service(&snapshot, "default", "web", &Question::default()).unwrap();
     assert_eq!(web.addresses[1].origin.message, "from IPAddressPool lan; about Announced");
     for (address, holding, words) in [
         ("192.0.2.10", Holding::Held, "Service default/web; from IPAddressPool lan; about Announced"),

@@ -4,11 +4,12 @@
 //! but an absence is one only on a cluster, in a complete dump, or in an input where nothing could supply what is absent.
 //! Otherwise the finding is a note that says why it was not checked. Rules pass such findings through [`weigh`].
 
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::pools::has_placeholder;
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::{Finding, Severity};
+use crate::explain::report::Severity;
 use crate::explain::snapshot::Snapshot;
 
 /// What a finding did not find.

@@ -6,9 +6,9 @@ use service_allocators::load_balancer::{ANNOUNCED_CONDITION, ASSIGNED_CONDITION,
 use super::Case;
 use crate::explain::code::Code;
 use crate::explain::details::spelt;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId, Reference, Related};
-use crate::explain::report::Finding;
 use crate::objects::IntOrText;
 use crate::words::listed;
 

@@ -3,8 +3,8 @@
 use super::{Application, Case};
 use crate::cache::TargetPort;
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::related::ObjectId;
-use crate::explain::report::Finding;
 
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     if case.explanation.counts.ready == 1 {

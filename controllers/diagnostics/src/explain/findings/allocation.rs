@@ -1,13 +1,14 @@
 //! Cluster IPs and node ports that are missing, shared, or against a pool, reservation or range.
 
 use foldhash::HashMap;
-use service_allocators::pools::{Policy, Value};
+use service_allocators::non_canonical_addresses;
+use service_allocators::pools::{Policy, UnusedCause, Value};
 
 use super::Case;
 use crate::explain::claims;
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::related::Key;
-use crate::explain::report::Finding;
 use crate::explain::snapshot::Snapshot;
 
 /// The Services that use each cluster IP.
@@ -48,6 +49,12 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             found.push(Code::OutOfRange.warning(format!("Cluster IP {ip} is not in any ServiceCIDR.")));
         }
     }
+    for (ip, spelling) in non_canonical_addresses(case.spec()) {
+        found.push(Code::ClusterIPNotCanonical.warning(format!(
+            "Cluster IP {spelling:?} is not in its canonical form, {ip}. kube-apiserver deletes the IPAddress of such a \
+             Service, and can then allocate the address to another."
+        )));
+    }
     for port in &case.explanation.ports {
         let record = port.origin.as_ref().and_then(|origin| origin.ledger.as_ref());
         if let (Some(number), Some(record)) = (port.node_port, record.filter(|record| record.holder != own)) {
@@ -57,10 +64,10 @@ pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
             );
         }
     }
-    violations(case, found);
+    check_policy(case, found);
 }
 
-fn violations(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
+fn check_policy(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
     let origins = &case.lookup.origins;
     let policy = Policy { pools: &origins.pools, ledger: &origins.ledger, now: case.lookup.now };
     let labels = case.snapshot.labels_for_pools(&case.key.0);
@@ -69,5 +76,16 @@ fn violations(case: &Case<'_, '_>, found: &mut Vec<Finding>) {
         let code = Code::named(violation.reason()).unwrap_or(Code::OutsidePool);
         let message = format!("{violation}.");
         found.push(if violation.is_fallback() { code.note(message) } else { code.warning(message) });
+    }
+    for unused in policy.unused_reservations(case.object, None) {
+        let is_certain = match unused.cause {
+            UnusedCause::OutOfRange => origins.knows_ranges(),
+            // If the namespace's labels are unknown, the values of a manifest were predicted without the pools.
+            UnusedCause::OtherValue => labels.is_some() || !(case.is_new() || case.is_changed()),
+            _ => true,
+        };
+        if is_certain {
+            found.push(Code::ReservationUnused.warning(format!("{}.", unused.message)));
+        }
     }
 }

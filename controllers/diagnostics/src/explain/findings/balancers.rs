@@ -14,9 +14,10 @@ use service_allocators::load_balancer::{
 
 use super::absence::{Absent, weigh};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::pools::{ANNOUNCER_LABEL, Node, has_variable};
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::{AddressFacts, Finding, Origin};
+use crate::explain::report::{AddressFacts, Origin};
 use crate::explain::snapshot::Snapshot;
 use crate::words::listed;
 

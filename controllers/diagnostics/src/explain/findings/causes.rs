@@ -1,7 +1,7 @@
 //! Removes the findings of a Service that only repeat the cause of another.
 
 use crate::explain::code::Code;
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 
 /// A cause, and the findings that follow from it.
 const EFFECTS: [(Code, &[Code]); 4] = [

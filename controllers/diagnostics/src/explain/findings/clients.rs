@@ -7,9 +7,9 @@ use service_api::service::ports;
 use super::absence::{self, Absent};
 use super::{Application, Case, Lookup, isolation};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::profile::{Meaning, Setting, image_ports, is_for_browser, is_loopback};
 use crate::explain::related::Key;
-use crate::explain::report::Finding;
 use crate::words::listed;
 
 /// The most findings about the clients of one Service.

@@ -10,10 +10,10 @@ use service_api::service::{ports, spec_of};
 use super::absence::{Absent, weigh};
 use super::{Lookup, unknown_codes};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::kind::Kind;
 use crate::explain::related::{Key, Monitor, ObjectId, selects};
-use crate::explain::report::Finding;
 use crate::text::Labels;
 use crate::words::listed;
 

@@ -9,9 +9,10 @@ use service_controllers_health::{Refusal, refusal};
 use service_controllers_runtime::report::events::REPEAT_WARNINGS;
 
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::related::{Key, ObjectId};
-use crate::explain::report::{EventFacts, Finding};
+use crate::explain::report::EventFacts;
 use crate::explain::snapshot::Snapshot;
 use crate::keys;
 use crate::words::listed;

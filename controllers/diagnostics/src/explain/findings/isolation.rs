@@ -9,8 +9,8 @@ use super::absence::{self, Absent};
 use super::{Application, Case};
 use crate::cache::{NamedPort, Protocol};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::related::{Peer, Policy, Related, Rule, selects};
-use crate::explain::report::Finding;
 use crate::words::listed;
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";

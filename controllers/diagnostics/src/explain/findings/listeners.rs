@@ -3,8 +3,8 @@
 use super::{Application, Case};
 use crate::cache::{Protocol, ServicePort};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::profile::{Container, Meaning, Program, Setting, bare, image_ports};
-use crate::explain::report::Finding;
 use crate::words::listed;
 
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {

@@ -2,9 +2,10 @@
 
 use super::Case;
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::reason::Reason;
 use crate::explain::related::ObjectId;
-use crate::explain::report::{Finding, PodState, PodVerdict};
+use crate::explain::report::{PodState, PodVerdict};
 use crate::words::{counted, listed};
 
 pub(super) fn check(case: &Case<'_, '_>, found: &mut Vec<Finding>) {

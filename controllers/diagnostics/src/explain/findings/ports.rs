@@ -7,7 +7,7 @@ use super::{Backends, Case, listeners};
 use crate::cache::{NamedPort, ServicePort, TargetPort};
 use crate::explain::code::Code;
 use crate::explain::details::{describe_port, spelt};
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 use crate::target_ports;
 use crate::words::{counted, listed};
 

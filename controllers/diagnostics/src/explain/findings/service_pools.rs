@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 
 use super::Lookup;
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::related::ObjectId;
-use crate::explain::report::Finding;
 
 /// One finding for each such pool. The evidence for a stored pool is its Ready condition.
 pub(crate) fn check(lookup: &Lookup<'_>) -> Vec<(ObjectId, Finding)> {
     let snapshot = lookup.snapshot;
     let origins = &lookup.origins;
     let mut faults: BTreeMap<String, String> = BTreeMap::new();
-    let knows_ranges = snapshot.knows_all_cidrs() && (snapshot.of_server || !snapshot.assumes_port_range());
-    let outside = if knows_ranges { origins.pools.outside(&origins.ledger) } else { Vec::new() };
+    let outside = if origins.knows_ranges() { origins.pools.outside(&origins.ledger) } else { Vec::new() };
     for fault in origins.pools.faults().iter().chain(&outside) {
         faults.entry(fault.pool.clone()).or_insert_with(|| fault.text.clone());
     }

@@ -3,7 +3,7 @@
 use super::{Application, Case};
 use crate::cache::TargetPort;
 use crate::explain::code::Code;
-use crate::explain::report::Finding;
+use crate::explain::finding::Finding;
 
 /// Labels by which one application's variants differ.
 const VARIANT_LABELS: [&str; 6] =

@@ -3,16 +3,17 @@
 //! Owns the shape and the names only. A name that stands here does not change its meaning within [`API_VERSION`]; fields
 //! may be added.
 
-mod finding;
 pub mod others;
+mod severity;
 
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-pub use self::finding::{Finding, Severity};
+pub use self::severity::Severity;
 use super::reason::Reason;
+pub use crate::compat::{Finding, ServiceExplanation};
 
 /// The version of the schema.
 pub const API_VERSION: &str = "explain.service-control-plane.io/v1";
@@ -24,45 +25,6 @@ pub struct Many<T> {
     pub count: usize,
     /// The first of them, in the order of their names.
     pub first: Vec<T>,
-}
-
-/// Why the endpoints of a Service are what they are.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ServiceExplanation {
-    /// The version of the schema: `explain.service-control-plane.io/v1`.
-    pub api_version: &'static str,
-    /// `ServiceExplanation`.
-    pub kind: &'static str,
-    /// What the Service asks for.
-    pub service: ServiceFacts,
-    /// What is worth knowing first, the most urgent before the rest.
-    pub findings: Vec<Finding>,
-    /// Its addresses, and where each comes from.
-    pub addresses: Vec<AddressFacts>,
-    /// Its ports, and where the node ports come from.
-    pub ports: Vec<PortFacts>,
-    /// How many pods there are in each state.
-    pub counts: PodCounts,
-    /// Every pod that its selector matches, by name.
-    pub pods: Vec<PodVerdict>,
-    /// Pods that it nearly selects.
-    pub near_misses: Vec<NearMiss>,
-    /// Its slices as they are, and what the controllers would change.
-    pub slices: Vec<SliceFacts>,
-    /// Whether endpoints have hints, family by family.
-    pub hints: Vec<HintFacts>,
-    /// The `Endpoints` object of its name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub endpoints: Option<EndpointsFacts>,
-    /// Policies by which nodes without an endpoint of their own drop traffic.
-    pub traffic_policies: Vec<PolicyFacts>,
-    /// Who changed what, the latest first, as far as the objects tell.
-    pub changes: Vec<Change>,
-    /// Events about it, the latest first.
-    pub events: Vec<EventFacts>,
-    /// What cannot be known, and what that means for the rest.
-    pub unknown: Vec<Unknown>,
 }
 
 /// What a Service asks for, as far as endpoints depend on it.

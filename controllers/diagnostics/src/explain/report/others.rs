@@ -8,33 +8,9 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{
-    Change, EndpointConditions, EndpointHints, EventFacts, Finding, LabelDifference, Many, Origin,
-    PodVerdict, SliceFacts, Unknown,
+    Change, EndpointConditions, EndpointHints, EventFacts, LabelDifference, Many, Origin, PodVerdict, Unknown,
 };
-
-/// Why a pod is an endpoint of Services, or is not.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct PodExplanation {
-    /// The version of the schema: `explain.service-control-plane.io/v1`.
-    pub api_version: &'static str,
-    /// `PodExplanation`.
-    pub kind: &'static str,
-    /// What the pod is.
-    pub pod: PodFacts,
-    /// What is worth knowing first.
-    pub findings: Vec<Finding>,
-    /// Every Service that selects it, and what it is there.
-    pub services: Vec<PodInService>,
-    /// Services that nearly select it.
-    pub near_services: Vec<NearService>,
-    /// Who changed it, the latest first.
-    pub changes: Vec<Change>,
-    /// Events about it, the latest first.
-    pub events: Vec<EventFacts>,
-    /// What cannot be known.
-    pub unknown: Vec<Unknown>,
-}
+pub use crate::compat::{PodExplanation, SliceExplanation};
 
 /// What a pod is, as far as endpoints depend on it.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
@@ -77,32 +53,6 @@ pub struct NearService {
     pub message: String,
     /// The label that differs.
     pub label: LabelDifference,
-}
-
-/// What is in a slice, and why.
-#[derive(Clone, Debug, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct SliceExplanation {
-    /// The version of the schema: `explain.service-control-plane.io/v1`.
-    pub api_version: &'static str,
-    /// `EndpointSliceExplanation`.
-    pub kind: &'static str,
-    /// Namespace.
-    pub namespace: String,
-    /// The slice, and what the controllers would do with it.
-    pub slice: SliceFacts,
-    /// The Service that its label names.
-    pub service: String,
-    /// What is worth knowing first.
-    pub findings: Vec<Finding>,
-    /// Its endpoints; of a slice that is somebody else's none are shown.
-    pub endpoints: Vec<SliceEndpoint>,
-    /// Who changed it, the latest first.
-    pub changes: Vec<Change>,
-    /// Events about it, the latest first.
-    pub events: Vec<EventFacts>,
-    /// What cannot be known.
-    pub unknown: Vec<Unknown>,
 }
 
 /// An endpoint of a slice.

@@ -21,10 +21,10 @@ use self::file::File;
 use self::index::Index;
 use super::{Input, Object, identify, references};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::fix::Fix;
 use crate::explain::profile::{items, text};
 use crate::explain::related::{ObjectId, View};
-use crate::explain::report::Finding;
 use crate::words::listed;
 
 /// An input with more stored objects than this is a dump of one cluster, which needs no index.

@@ -6,9 +6,9 @@ use serde_json::Value;
 use super::definition::{Definition, Role};
 use super::file::{File, components};
 use crate::explain::code::Code;
+use crate::explain::finding::Finding;
 use crate::explain::pools::has_placeholder;
 use crate::explain::profile::items;
-use crate::explain::report::Finding;
 
 /// Paths from the repository's root, as their components.
 pub(crate) type Folders = HashSet<Vec<String>>;

@@ -8,10 +8,11 @@ use std::fmt::Write as _;
 
 use service_client::source::printable;
 use service_controllers::explain::Reason;
+use service_controllers::explain::explanation::ServiceExplanation;
+use service_controllers::explain::finding::Finding;
 use service_controllers::explain::report::{
-    AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, Finding, HintFacts, Many, NearMiss,
-    PodState, PodVerdict, PortFacts, ServiceExplanation, Severity, SliceFacts, SliceState, Unknown,
-    ZoneFacts,
+    AddressFacts, Change, EndpointsFacts, EventFacts, FamilyVerdict, HintFacts, Many, NearMiss, PodState,
+    PodVerdict, PortFacts, Severity, SliceFacts, SliceState, Unknown, ZoneFacts,
 };
 use service_controllers::words::counted;
 
@@ -84,7 +85,7 @@ impl Page {
                 finding.severity.into(),
                 &format!("{} {}: {}", finding.severity, finding.reason, finding.message),
             );
-            if let Some(fix) = finding.fix() {
+            if let Some(fix) = finding.fix {
                 self.line(Look::Plain, &format!("  Fix: {fix}"));
             }
         }
@@ -458,7 +459,7 @@ mod tests {
             snapshot.add(kind, &serde_json::to_vec(&object).unwrap()).unwrap();
         }
         snapshot.know(Kind::Node);
-        let found = explain::service(&snapshot, "demo", "web", &Question::default()).unwrap();
+        let found = explain::of_service(&snapshot, "demo", "web", &Question::default()).unwrap();
         let expected = "\
 Service demo/web: ClusterIP, IPv4, selector app=web,tier=x
   Verdict: broken (NoPods)

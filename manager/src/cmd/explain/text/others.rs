@@ -2,9 +2,10 @@
 //!
 //! Owns the order on the page.
 
+use service_controllers::explain::explanation::{PodExplanation, SliceExplanation};
 use service_controllers::explain::report::Unknown;
 use service_controllers::explain::report::others::{
-    AddressExplanation, CidrExplanation, Holding, NodePortExplanation, PodExplanation, SliceExplanation,
+    AddressExplanation, CidrExplanation, Holding, NodePortExplanation,
 };
 
 use super::{Page, Row, SLICE_COLUMNS, named, plain, pod_row, slice_row, with_header};

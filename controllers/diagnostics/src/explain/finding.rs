@@ -1,0 +1,60 @@
+//! A finding, and how a code becomes one.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use super::code::Code;
+use super::fix::Fix;
+use super::report::Severity;
+
+/// Something wrong with an object, or worth knowing about it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The severity.
+    pub severity: Severity,
+    /// The stable code.
+    pub reason: &'static str,
+    /// The cause.
+    pub message: String,
+    /// What to do about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fix: Option<&'static str>,
+}
+
+impl Finding {
+    /// Replaces the usual fix of the code.
+    pub(crate) fn with_fix(self, fix: Fix) -> Self {
+        Self { fix: Some(fix.text()), ..self }
+    }
+
+    /// The sort key: worst first, then causes before effects.
+    pub(crate) fn rank(&self) -> (Severity, Option<Code>) {
+        (self.severity, Code::named(self.reason))
+    }
+}
+
+impl Code {
+    /// A finding with the usual fix of this code.
+    pub(crate) fn finding(self, severity: Severity, message: impl Into<String>) -> Finding {
+        let fix = Some(self.fix()).filter(|fix| !fix.is_empty());
+        Finding { severity, reason: self.name(), message: message.into(), fix }
+    }
+
+    pub(crate) fn problem(self, message: impl Into<String>) -> Finding {
+        self.finding(Severity::Problem, message)
+    }
+
+    /// A problem if the objects prove it, and otherwise a warning.
+    pub(crate) fn problem_if(self, proven: bool, message: impl Into<String>) -> Finding {
+        if proven { self.problem(message) } else { self.warning(message) }
+    }
+
+    pub(crate) fn warning(self, message: impl Into<String>) -> Finding {
+        self.finding(Severity::Warning, message)
+    }
+
+    pub(crate) fn note(self, message: impl Into<String>) -> Finding {
+        self.finding(Severity::Note, message)
+    }
+}
