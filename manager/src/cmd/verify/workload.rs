@@ -29,7 +29,7 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
     let nodes_without_pod = count("desiredNumberScheduled").saturating_sub(count("currentNumberScheduled"));
     let old = count("replicas").saturating_sub(count("updatedReplicas"));
     if !unready.is_empty() {
-        Err(format!("{summary}, but not {}", listed(unready)))
+        Err(format!("{summary}, and unready: {}", listed(unready)))
     } else if ready == 0 {
         Err(summary)
     } else if nodes_without_pod > 0 {

@@ -300,7 +300,7 @@ async fn each_workload_fails_on_one_ready_node_and_on_all_but_not_on_a_node_that
         let name = workload["metadata"]["name"].as_str().unwrap();
         let paths = cluster.add_workload(workload).await;
         for (ready, failure) in
-            [(0, format!("{name}: 0 of")), (1, format!("but not {name}-second on node second"))]
+            [(0, format!("{name}: 0 of")), (1, format!("unready: {name}-second on node second"))]
         {
             cluster.set_ready_pods(&paths, ready).await;
             cluster.assert_command(user, command, 1, &[&failure]).await;
