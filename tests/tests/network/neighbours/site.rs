@@ -185,7 +185,7 @@ impl Site {
         require::programs(&["unshare", "bash"]);
         let mut shell = Command::new("unshare");
         shell.args(["--pid", "--kill-child", "bash", "-ec"]);
-        shell.arg(format!("{PROGRAMS}\n{command}; echo the command succeeded; sleep infinity"));
+        shell.arg(format!("{PROGRAMS}\n{command}; echo the command succeeded; sleep 30m"));
         let mut process = Process::start(shell, &self.node.dir.path().join(command)).unwrap();
         until_logged(&mut process, "the command succeeded").await;
         process
