@@ -2,14 +2,14 @@
 
 use std::{num::NonZeroUsize, path::PathBuf};
 
-use clap::{ArgMatches, Args, FromArgMatches as _, ValueEnum};
+use clap::{Args, ValueEnum};
 use service_allocators::NodePortRange;
 use service_api::labels::Selector;
 use service_controllers::check::{CheckReport, Ignore};
 use service_controllers::explain::report::Severity;
 
 use super::optional::{Cidrs, cidrs};
-use super::{ColorMode, ExplainFormat, LinesFormat, LoggingArgs, OutputFormat, PlaceArgs, output, selector};
+use super::{ColorMode, LoggingArgs, PlaceArgs, selector};
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "flags")]
@@ -128,89 +128,5 @@ impl FailOn {
             Self::Never => return false,
         };
         report.findings.iter().any(|finding| finding.severity <= lowest)
-    }
-}
-
-// `ExplainArgs` and `SimulateArgs` can be built by callers, so a new field would break them. Their newer flags are here.
-// These two structs have no doc comment, because clap would make it the subcommand's description.
-
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct ExplainFlags {
-    /// Explain the Services of all namespaces.
-    #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES")]
-    pub(crate) all_namespaces: bool,
-    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
-    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
-    pub(crate) service_node_port_range: Option<NodePortRange>,
-}
-
-#[derive(Debug, Clone, Copy, Default, Args)]
-pub(crate) struct SimulateFlags {
-    /// Exit with status 1 if a finding has at least this severity.
-    #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "never", ignore_case = true)]
-    pub(crate) fail_on: FailOn,
-    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
-    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
-    pub(crate) service_node_port_range: Option<NodePortRange>,
-}
-
-/// The flags that the binary adds to the subcommands of the public `Command`.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct AddedFlags {
-    pub(crate) proxy: Vec<super::ProxyFlag>,
-    pub(crate) explain: ExplainFlags,
-    pub(crate) simulate: SimulateFlags,
-    pub(crate) connection: super::ConnectionFlags,
-    pub(crate) upstream: super::UpstreamFlags,
-    pub(crate) optional: super::OptionalFlags,
-    pub(crate) webhook: super::WebhookFlags,
-    pub(crate) output: Option<ExplainFormat>,
-    /// All of `--vmodule`, of which the released struct holds only the original controllers.
-    pub(crate) levels: Vec<crate::levels::Level>,
-}
-
-impl AddedFlags {
-    pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
-        match subcommand.get_name() {
-            "explain" => ExplainFlags::augment_args(subcommand),
-            "simulate" => SimulateFlags::augment_args(subcommand),
-            "run" => {
-                let connected = super::ConnectionFlags::augment_args(subcommand);
-                super::OptionalFlags::augment_args(super::UpstreamFlags::augment_args(connected))
-            }
-            "lab" => super::OptionalFlags::augment_args(subcommand),
-            "webhook" => super::WebhookFlags::augment_args(super::ConnectionFlags::augment_args(subcommand)),
-            "diff" => super::OptionalFlags::augment_args(output::add_flag(subcommand)),
-            "logs" => output::add_yaml::<LinesFormat>(subcommand),
-            "ranges" => output::add_yaml::<OutputFormat>(subcommand),
-            _ => subcommand,
-        }
-    }
-
-    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut flags = Self { proxy: super::ProxyFlag::given(matches), ..Self::default() };
-        match matches.subcommand() {
-            Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
-            Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,
-            Some(("run" | "webhook", matches)) => {
-                flags.connection = super::ConnectionFlags::from_arg_matches(matches)?;
-            }
-            Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
-            _ => {}
-        }
-        if let Some(("run" | "lab" | "diff", matches)) = matches.subcommand() {
-            flags.optional = super::OptionalFlags::from_arg_matches(matches)?;
-        }
-        if let Some((_, matches)) = matches.subcommand() {
-            flags.levels =
-                matches.try_get_many("vmodule").ok().flatten().into_iter().flatten().copied().collect();
-        }
-        if let Some(matches) = matches.subcommand_matches("run") {
-            flags.upstream = super::UpstreamFlags::from_arg_matches(matches)?;
-        }
-        if let Some(matches) = matches.subcommand_matches("webhook") {
-            flags.webhook = super::WebhookFlags::read(matches)?;
-        }
-        Ok(flags)
     }
 }

@@ -1,5 +1,6 @@
 //! The command line: what can be said, and the one-line errors for what cannot. Values are checked here, at the edge.
 
+mod added;
 mod announce;
 mod check;
 mod complaint;
@@ -25,8 +26,9 @@ mod upstream;
 mod verify;
 mod webhook;
 
+pub(crate) use added::{AddedFlags, ExplainFlags, SimulateFlags};
 pub(crate) use announce::AnnounceArgs;
-pub(crate) use check::{AddedFlags, CheckArgs, CheckFormat, ExplainFlags, SimulateFlags};
+pub(crate) use check::{CheckArgs, CheckFormat};
 pub use complaint::one_line;
 pub(crate) use complaint::usage_error;
 pub use controllers::{Controller, ControllerSelection, ControllersArg, SelectionError};

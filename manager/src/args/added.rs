@@ -1,0 +1,98 @@
+//! The place for new flags of the subcommands whose released argument types cannot gain a field.
+//!
+//! Add the flag to the group in [`AddedFlags`] that its subcommands already have. Only a new group needs a line in `declare` and `read`.
+
+use clap::{ArgMatches, Args, FromArgMatches as _};
+use service_allocators::NodePortRange;
+
+use super::check::FailOn;
+use super::{
+    ConnectionFlags, ExplainFormat, LinesFormat, OptionalFlags, OutputFormat, ProxyFlag, UpstreamFlags,
+    WebhookFlags, output,
+};
+
+// These two structs have no doc comment, because clap would make it the subcommand's description.
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct ExplainFlags {
+    /// Explain the Services of all namespaces.
+    #[arg(short = 'A', long, env = "SCM_ALL_NAMESPACES")]
+    pub(crate) all_namespaces: bool,
+    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub(crate) struct SimulateFlags {
+    /// Exit with status 1 if a finding has at least this severity.
+    #[arg(long, env = "SCM_FAIL_ON", value_name = "SEVERITY", default_value = "never", ignore_case = true)]
+    pub(crate) fail_on: FailOn,
+    /// The API server's node port range. Defaults to 30000-32767, widened to the ports in use.
+    #[arg(long, env = "SCM_SERVICE_NODE_PORT_RANGE", value_name = "FIRST-LAST")]
+    pub(crate) service_node_port_range: Option<NodePortRange>,
+}
+
+/// The flags that the binary adds to the subcommands of the public `Command`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AddedFlags {
+    pub(crate) proxy: Vec<ProxyFlag>,
+    pub(crate) explain: ExplainFlags,
+    pub(crate) simulate: SimulateFlags,
+    /// How `run` and `webhook` reach the API server.
+    pub(crate) connection: ConnectionFlags,
+    /// The flags of kube-controller-manager that only `run` takes.
+    pub(crate) upstream: UpstreamFlags,
+    /// The settings of controllers, for `run`, `lab` and `diff`.
+    pub(crate) optional: OptionalFlags,
+    pub(crate) webhook: WebhookFlags,
+    pub(crate) output: Option<ExplainFormat>,
+    /// All of `--vmodule`, of which the released struct holds only the original controllers.
+    pub(crate) levels: Vec<crate::levels::Level>,
+}
+
+impl AddedFlags {
+    pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
+        match subcommand.get_name() {
+            "explain" => ExplainFlags::augment_args(subcommand),
+            "simulate" => SimulateFlags::augment_args(subcommand),
+            "run" => {
+                let connected = ConnectionFlags::augment_args(subcommand);
+                OptionalFlags::augment_args(UpstreamFlags::augment_args(connected))
+            }
+            "lab" => OptionalFlags::augment_args(subcommand),
+            "webhook" => WebhookFlags::augment_args(ConnectionFlags::augment_args(subcommand)),
+            "diff" => OptionalFlags::augment_args(output::add_flag(subcommand)),
+            "logs" => output::add_yaml::<LinesFormat>(subcommand),
+            "ranges" => output::add_yaml::<OutputFormat>(subcommand),
+            _ => subcommand,
+        }
+    }
+
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = Self { proxy: ProxyFlag::given(matches), ..Self::default() };
+        match matches.subcommand() {
+            Some(("explain", matches)) => flags.explain = ExplainFlags::from_arg_matches(matches)?,
+            Some(("simulate", matches)) => flags.simulate = SimulateFlags::from_arg_matches(matches)?,
+            Some(("run" | "webhook", matches)) => {
+                flags.connection = ConnectionFlags::from_arg_matches(matches)?;
+            }
+            Some(("diff" | "logs" | "ranges", _)) => flags.output = output::requested(matches),
+            _ => {}
+        }
+        if let Some(("run" | "lab" | "diff", matches)) = matches.subcommand() {
+            flags.optional = OptionalFlags::from_arg_matches(matches)?;
+        }
+        if let Some((_, matches)) = matches.subcommand() {
+            flags.levels =
+                matches.try_get_many("vmodule").ok().flatten().into_iter().flatten().copied().collect();
+        }
+        if let Some(matches) = matches.subcommand_matches("run") {
+            flags.upstream = UpstreamFlags::from_arg_matches(matches)?;
+        }
+        if let Some(matches) = matches.subcommand_matches("webhook") {
+            flags.webhook = WebhookFlags::read(matches)?;
+        }
+        Ok(flags)
+    }
+}
