@@ -115,7 +115,8 @@ fn only_reads(command: &str) -> bool {
         )
 }
 
-fn shows(output: &str, expected: &str) -> bool {
+/// Whether each line of `expected` matches a line of `output`.
+pub fn shows(output: &str, expected: &str) -> bool {
     let collapse = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     expected.lines().all(|pattern| {
         output.lines().map(collapse).any(|line| {

@@ -1,7 +1,6 @@
 //! `lab`: the embedded API server, the controllers in it, and where a person finds it.
 
 use std::{
-    io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
@@ -32,6 +31,7 @@ use tower::ServiceExt as _;
 use super::{
     CommandError, controllers,
     explain::Explains,
+    lab_demo::Demo,
     lab_network,
     private_directory::{self, PrivateDirectory},
 };
@@ -64,13 +64,17 @@ pub(super) async fn run(
     controllers::warn_of_others(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let place = KubeconfigPlace::choose(&args)?;
-    let simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
+    let mut simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let bound = server::build(config(&args, token, place.file.clone())).await?;
+    if simulated_nodes.is_empty() {
+        simulated_nodes = nodes::stored(bound.api(), &families(&args));
+    }
+    let node_count = simulated_nodes.len();
     let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
         install_pool_definition(client(&bound)).await;
     }
-    warn_of_idle_kinds(&args, &bound.api().registry);
+    warn_of_idle_kinds(&args, node_count, &bound.api().registry);
     let network = if args.network {
         let command: Vec<String> =
             args.proxy_command.iter().flat_map(|line| line.split_whitespace()).map(str::to_owned).collect();
@@ -80,9 +84,9 @@ pub(super) async fn run(
         None
     };
     let (api, client) = (bound.api(), client(&bound));
-    let page = page(&args, &bound, client.clone(), reconciles, shutdown.clone());
+    let page = page(&args, &bound, client.clone(), reconciles.clone(), shutdown.clone());
     bound.serve_beside(page::ROOT, page.router());
-    announce(&args, &bound, &place.file, &page);
+    announce(&args, node_count, &bound, &place.file, &page);
     // A link works once, so the demo ends with another.
     let demo_link = args.demo.then(|| page.link(&bound.url(), bound.token().reveal()));
     let prober = network.as_ref().map(lab_network::Network::prober);
@@ -101,7 +105,7 @@ pub(super) async fn run(
         tokio::spawn(simulator::run(Arc::clone(&api), simulated_nodes, prober, shutdown.clone()));
     let working = tokio::spawn(work(&args, optional, client.clone(), shutdown.clone()));
     if let Some(link) = demo_link {
-        let access = Access { kubeconfig: &place.file, nodes: nodes(&args).count };
+        let access = Access { kubeconfig: &place.file, nodes: node_count };
         // The demo's Service has no class.
         let load_balancers =
             match (has_load_balancers && optional.load_balancer.class().is_none(), args.network) {
@@ -109,11 +113,9 @@ pub(super) async fn run(
                 (true, false) => LoadBalancers::Assigned,
                 (true, true) => LoadBalancers::Announced,
             };
-        let mut out = io::stdout();
+        let demo = Demo { args: &args, access, load_balancers, reconciles, link };
         tokio::select! {
-            shown = demo::tour_with(&api, access, load_balancers, &mut out) => {
-                demo::suggest_with(&mut out, access, &program(), Some(&link), shown?)?;
-            }
+            shown = demo.run(&api) => shown?,
             () = shutdown.cancelled() => {}
         }
     }
@@ -136,8 +138,8 @@ fn is_enabled(args: &LabArgs, controller: ControllerId) -> bool {
 }
 
 /// Makes the API server warn about objects that this lab stores but does not act on, and name the flag that changes that.
-fn warn_of_idle_kinds(args: &LabArgs, registry: &registry::Registry) {
-    if nodes(args).count == 0 {
+fn warn_of_idle_kinds(args: &LabArgs, node_count: usize, registry: &registry::Registry) {
+    if node_count == 0 {
         for (group, resource) in WORKLOADS {
             let warning = "this lab has no nodes, so workloads get no pods; start it with --nodes 3";
             registry.warn_on_create(group, resource, warning);
@@ -164,12 +166,6 @@ async fn install_pool_definition(client: Client) {
         Err(kube::Error::Api(status)) if status.is_already_exists() => {}
         Err(error) => tracing::warn!(%error, "failed to install the LoadBalancerPool CRD"),
     }
-}
-
-/// How to run this program from another terminal: by its name if it was found on `PATH`, and otherwise by its path.
-fn program() -> String {
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if called.components().count() > 1 { demo::shell_path(&called) } else { called.display().to_string() }
 }
 
 /// How programs of this machine reach a server that listens here.
@@ -301,15 +297,21 @@ fn ranges(args: &LabArgs) -> Vec<IpNet> {
 }
 
 /// Prints how to reach the server. This is the command's output, not its log.
-fn announce(args: &LabArgs, bound: &Bound, kubeconfig: &Path, page: &Page) {
+fn announce(args: &LabArgs, node_count: usize, bound: &Bound, kubeconfig: &Path, page: &Page) {
     println!("The API server listens on {}.", bound.url());
     if bound.address().ip().is_unspecified() {
         println!("{}", elsewhere(&bound.addresses_of_machine(), bound.address().port()));
     }
     println!("Point kubectl at it: export KUBECONFIG={}", demo::shell_path(kubeconfig));
     println!("Web UI: {}", page.link(&bound.url(), bound.token().reveal()));
-    if nodes(args).count == 0 {
+    if node_count == 0 {
         println!("This lab has no nodes, so workloads get no pods. Add --nodes 3, or try --demo.");
+    }
+    if !args.demo && Controller::ENDPOINTS.into_iter().all(|one| args.controllers.selection.enables(one)) {
+        let disabled = Controller::ENDPOINTS.map(Controller::name).join(",-");
+        println!(
+            "This lab publishes endpoints itself. To leave that to `run`, add --controllers='*,-{disabled}'."
+        );
     }
     println!("Press Ctrl-C to stop.");
 }

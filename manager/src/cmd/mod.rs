@@ -7,6 +7,7 @@ mod controllers;
 mod explain;
 pub(crate) mod install_crds;
 mod lab;
+mod lab_demo;
 #[cfg_attr(not(target_os = "linux"), path = "lab_network_unsupported.rs")]
 pub mod lab_network;
 mod logs;

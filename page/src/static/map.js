@@ -168,7 +168,8 @@ export class RangeMap {
   #notes(from, to) {
     const { band, parts } = this.space;
     const notes = [];
-    if (from < band.to && to > band.from) notes.push("lower band");
+    // The first cell of a CIDR also has the network's own address, which is in neither band.
+    if (from < band.to && to > band.from) notes.push(to > band.to ? "partly in the lower band" : "lower band");
     for (const part of parts) if (from < part.to && to > part.from && !notes.includes(`pool ${part.name}`)) notes.push(`pool ${part.name}`);
     const kept = keptBetween(this.space, from, to);
     if (to - from === 1n) for (const one of kept) notes.push(one.isCooling ? "cooling down" : `reserved for ${one.ns}/${one.name}`);

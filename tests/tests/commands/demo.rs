@@ -3,6 +3,9 @@
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
 use service_tests::{
+    eventually::eventually,
+    guide,
+    person::has,
     process::{Process, clear_settings},
     require,
 };
@@ -50,7 +53,7 @@ async fn every_suggestion_works_in_another_terminal() {
     let export = printed.lines().map(str::trim).find(|line| line.starts_with("export ")).unwrap();
 
     let mut pending = suggestions(&printed);
-    assert_eq!(pending.len(), 5, "two tables and three things to try: {pending:?}");
+    assert_eq!(pending.len(), 4, "a table and three things to try: {pending:?}");
     let services = ["hello", "hello-headless", "hello-lb", "hello-np", "legacy-api", "registry"];
     pending.extend(services.map(|name| format!("{PROGRAM} explain service demo/{name}")));
     let mut done = BTreeSet::new();
@@ -91,9 +94,23 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     let row = output.lines().find(|line| line.contains(" LoadBalancer ")).unwrap();
     assert!(row.contains(" 192.168.10.200 ") && !output.contains("pending"), "{output}");
     assert!(output.contains("192.168.10.200 from the LoadBalancerPool demo"), "{output}");
-    assert!(output.lines().count() <= 60, "the demo fits two screens: {output}");
+    assert!(output.lines().count() <= 72, "the demo fits two screens: {output}");
     let (_, last) = output.split_once("Seconds later").unwrap();
-    assert!(last.contains("READY   SERVING   TERMINATING") && !last.contains("more..."), "{last}");
+    has(
+        &output,
+        &[
+            "lower, 10.96.0.1-10.96.1.0",
+            "upper, 10.96.1.1-10.111.255.254",
+            "lower, 30000-30085",
+            "upper, 30086-32767",
+        ],
+    );
+    let readme = guide::page("../README.md");
+    let excerpt = readme.split("```").find_map(|block| block.strip_prefix("text\n")).unwrap();
+    for line in excerpt.lines() {
+        assert!(guide::shows(&output, line), "the README has {line:?}, but the demo printed: {output}");
+    }
+    assert!(last.contains(" verify\n"), "{last}");
     assert!(last.contains(" explain service demo/broken\n") && last.contains("Web UI: https://"), "{last}");
 
     let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("kc")).unwrap();
@@ -105,7 +122,7 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     for (words, expected) in [
         ("explain service demo/broken", "instead of app.kubernetes.io/name=helo"),
         ("check -A", "Problem NoPods: Service demo/broken"),
-        ("check -A", "Checked 8 Services: 1 problem"),
+        ("check -A", "Checked 9 Services: 1 problem"),
         ("probe demo/hello", "start the lab with --network"),
         ("explain svc hello", "did you mean demo/hello?"),
         ("explain endpointslice legacy-api-1", "did you mean demo/legacy-api-1?"),
@@ -124,4 +141,34 @@ async fn the_demo_settles_and_mistakes_get_a_next_step() {
     assert!(!String::from_utf8_lossy(&checked.stdout).contains("AddressNotAnnounced"), "{checked:?}");
     assert!(lab.terminate().await.unwrap().success());
     expect("check", "check that it is running").await;
+}
+
+#[tokio::test]
+async fn a_data_directory_resumes_its_nodes_without_the_flag() {
+    use k8s_openapi::api::core::v1::{Node, Pod};
+
+    let dir = tempfile::tempdir().unwrap();
+    for (pod, flags) in [("first", &["--nodes=2", "--zones=a,b"][..]), ("second", &[])] {
+        let mut command = Command::new(BINARY);
+        clear_settings(&mut command)
+            .args(["lab", "--secure-port=0", "--data-dir=data"])
+            .args(flags)
+            .current_dir(&dir);
+        let lab = Process::start(command, &dir.path().join(pod)).unwrap();
+        eventually("the banner", async || lab.output().contains("Ctrl-C").then_some(())).await;
+        assert!(!lab.output().contains("no nodes"), "{}", lab.output());
+        has(&lab.output(), &["--controllers='*,-endpointslice-controller,-endpoints-controller,-"]);
+
+        let kubeconfig = kube::config::Kubeconfig::read_from(dir.path().join("data/kubeconfig")).unwrap();
+        let client: kube::Client = kubeconfig.try_into().unwrap();
+        let pods = kube::Api::<Pod>::default_namespaced(client.clone());
+        let manifest = serde_json::json!({"metadata": {"name": pod}, "spec": {"containers": [{"name": "c", "image": "web"}]}});
+        pods.create(&kube::api::PostParams::default(), &serde_json::from_value(manifest).unwrap())
+            .await
+            .unwrap();
+        eventually("the pod's address", async || pods.get(pod).await.unwrap().status?.pod_ip).await;
+        let node = kube::Api::<Node>::all(client).get("k8s-node-2").await.unwrap();
+        assert_eq!(node.metadata.labels.unwrap()["topology.kubernetes.io/zone"], "b");
+        assert!(lab.terminate().await.unwrap().success());
+    }
 }

@@ -51,8 +51,8 @@ impl Terminal {
 
     fn start_lab(&mut self, command: &str) -> String {
         self.stop_servers();
-        let log = self.home.path().join("lab.log");
-        let mut lab = self.shell(&format!("exec {command} 2>&1"));
+        let log = self.home.path().join("lab.output");
+        let mut lab = self.shell(&format!("exec 2>&1; exec {command}"));
         self.servers.push(lab.stdout(File::create(&log).unwrap()).spawn().unwrap());
         guide::retry(command, || {
             let exited = self.servers[0].try_wait().unwrap();
@@ -78,6 +78,18 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         self.stop_servers();
     }
+}
+
+#[test]
+#[ignore = "needs root, kubectl, helm and curl"]
+fn the_readme_in_its_printed_order() {
+    let readme = guide::page("../README.md").replace("cargo run -q --", "service-controller-manager");
+    let mut terminal = Terminal::open();
+    // The reader has installed nothing.
+    std::os::unix::fs::symlink("/bin/false", terminal.home.path().join("kubectl")).unwrap();
+    let demo = readme.lines().find_map(|line| line.strip_prefix("cargo run -- ")).unwrap();
+    terminal.run(&format!("service-controller-manager {demo}"));
+    terminal.follow(guide::section(&readme, "First steps"));
 }
 
 #[test]

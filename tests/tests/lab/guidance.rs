@@ -42,6 +42,18 @@ async fn logged(lab: &Lab, object: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+#[tokio::test]
+async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
+    let lab = start(&["--controllers=none"]).await;
+    let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let ours = json!(service_api::crds::load_balancer_definition());
+    assert_eq!(create(&lab, path, &ours).await, Vec::<String>::new());
+    let other = ours.to_string().replace(service_api::crds::GROUP, "example.com");
+    let warnings = create(&lab, path, &serde_json::from_str(&other).unwrap()).await;
+    has(&warnings.concat(), &["does not apply the schema", "defaults"]);
+    lab.stop().await.unwrap();
+}
+
 /// Runs on any server, so kube-apiserver confirms each verdict.
 #[tokio::test]
 async fn load_balancer_pools_are_validated_as_their_definition_says() {

@@ -30,11 +30,11 @@ impl Demo {
         self.create(POOLS, "LoadBalancerPool", "", &objects::pool())
     }
 
-    pub(super) async fn wait_for_address(&self) -> Result<bool, DemoError> {
+    pub(super) async fn wait_for_address(&self) -> bool {
         self.wait_for_service(|service| address(service).is_some()).await
     }
 
-    async fn wait_for_service(&self, done: fn(&Value) -> bool) -> Result<bool, DemoError> {
+    async fn wait_for_service(&self, done: fn(&Value) -> bool) -> bool {
         let is_done = |service: &Value| meta(service, "name") == SERVICE && done(service);
         self.wait(SERVICES, Some(NAMESPACE), |services| services.iter().any(is_done)).await
     }
@@ -60,7 +60,7 @@ impl Demo {
             return Ok(None);
         }
         let is_announced =
-            self.wait_for_service(|service| condition(service, "Announced")["status"] == "True").await?;
+            self.wait_for_service(|service| condition(service, "Announced")["status"] == "True").await;
         let state = if is_announced { "answers" } else { "does not answer" };
         writeln!(out, "The address {state}: {}", message(&service(), "Announced"))?;
         Ok(is_announced.then_some(address))

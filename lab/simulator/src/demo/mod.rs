@@ -1,10 +1,12 @@
-//! `lab --demo`: namespace `demo`, a Service of every type, and what kubectl would show of them.
+//! `lab --demo` creates a Service of every type in the namespace `demo`, and shows their addresses, ports and endpoints.
 //!
 //! With simulated nodes it also runs a Deployment and replaces one of its pods. The output fits two screens, and every
 //! command in it can be run. A second run on the same data directory creates nothing twice.
 
+mod bands;
 mod load_balancer;
 mod objects;
+mod slicing;
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -19,6 +21,7 @@ use thiserror::Error;
 
 pub use self::load_balancer::LoadBalancers;
 use self::objects::{broken_service, deployment, legacy_slice, services};
+pub use self::slicing::show_slicing;
 use crate::local::{DEPLOYMENTS, GroupResource, Local, NODES, PODS};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;
@@ -29,20 +32,21 @@ const NAMESPACE: &str = "demo";
 const NAMESPACES: GroupResource = ("", "namespaces");
 const SERVICES: GroupResource = ("", "services");
 const SLICES: GroupResource = ("discovery.k8s.io", "endpointslices");
-/// The label that says who keeps a slice.
+/// The label that names the manager of a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-/// How long the demo waits for pods or endpoints before it goes on without.
+/// How long the demo waits for pods or endpoints before it continues without them.
 const PATIENCE: Duration = Duration::from_secs(15);
+const POLL: Duration = Duration::from_millis(200);
 
-/// Why there is no demo.
+/// Why the demo failed.
 #[derive(Debug, Error)]
 pub enum DemoError {
-    /// The lab refused an object.
+    /// The lab rejected an object.
     #[error("cannot create {what}: {reason}")]
     Refused {
-        /// GroupResource and name.
+        /// The kind and the name.
         what: String,
-        /// Its answer.
+        /// The response.
         reason: ApiError,
     },
     /// The text could not be printed.
@@ -59,10 +63,10 @@ pub struct Access<'a> {
     pub nodes: usize,
 }
 
-/// Creates the demo's objects and prints what there is.
+/// Creates the demo's objects and prints them.
 ///
 /// # Errors
-/// When an object is refused (one that exists is not) or the output is closed.
+/// If the lab rejects an object that does not exist yet, or the output is closed.
 pub async fn run(api: &Arc<Api>, access: Access<'_>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
     tour(api, access, out).await?;
     suggest(out, access, "service-controller-manager", None)
@@ -90,13 +94,13 @@ pub async fn tour_with(
     load_balancers: LoadBalancers,
     out: &mut (impl Write + Send),
 ) -> Result<Option<IpAddr>, DemoError> {
-    let demo = Demo { local: Local::new(Arc::clone(api), "lab-demo") };
+    let demo = Demo::new(api);
     demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
     if load_balancers != LoadBalancers::Pending {
         demo.create_pool()?;
     }
     if access.nodes > 0 {
-        demo.wait(NODES, None, |nodes| nodes.len() >= access.nodes).await?;
+        demo.wait(NODES, None, |nodes| nodes.len() >= access.nodes).await;
         demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &deployment())?;
     }
     for service in services().into_iter().chain([broken_service()]) {
@@ -104,13 +108,14 @@ pub async fn tour_with(
     }
     demo.create(SLICES, "EndpointSlice", NAMESPACE, &legacy_slice(demo.is_ipv6("legacy-api")))?;
     if load_balancers != LoadBalancers::Pending {
-        demo.wait_for_address().await?;
+        demo.wait_for_address().await;
     }
     writeln!(out, "\nThe namespace {NAMESPACE} has a Service of every type:\n")?;
     demo.show(out, "Service", SERVICES)?;
     let announced = demo.show_load_balancer(out, load_balancers).await?;
+    demo.show_bands(out)?;
     if access.nodes > 0 {
-        demo.wait(PODS, Some(NAMESPACE), |pods| pods.iter().filter(|pod| is_ready(pod)).count() >= 3).await?;
+        demo.wait(PODS, Some(NAMESPACE), |pods| pods.iter().filter(|pod| is_ready(pod)).count() >= 3).await;
         demo.show_endpoints(out).await?;
     }
     Ok(announced)
@@ -146,7 +151,7 @@ pub fn suggest_with(
             ("Connect to the load balancer", format!("curl http://{}/", SocketAddr::new(address, 80)))
         }
         None if access.nodes > 0 => {
-            ("Add pods, which become endpoints", kubectl("scale deployment hello --replicas=5"))
+            ("Add pods until hello needs a second slice", kubectl("scale deployment hello --replicas=120"))
         }
         None => ("List the Services and their endpoints", kubectl("get services,endpointslices")),
     };
@@ -156,10 +161,10 @@ pub fn suggest_with(
 The lab keeps serving until Ctrl-C. Three things to try in another terminal:
 
   export KUBECONFIG={}
-  # 1. Find out why the Service \"broken\" has no endpoints
+  # 1. Test the allocators and the endpoint controllers
+  {program} verify
+  # 2. Find out why the Service \"broken\" has no endpoints
   {program} explain service {NAMESPACE}/broken
-  # 2. Check every Service
-  {program} check -A
   # 3. {third}
   {command}
 {link}",
@@ -183,6 +188,10 @@ struct Demo {
 }
 
 impl Demo {
+    fn new(api: &Arc<Api>) -> Self {
+        Self { local: Local::new(Arc::clone(api), "lab-demo") }
+    }
+
     fn create(
         &self,
         kind: GroupResource,
@@ -198,7 +207,7 @@ impl Demo {
         }
     }
 
-    /// Is the Service of the family IPv6, first of all?
+    /// Whether the Service's primary IP family is IPv6.
     fn is_ipv6(&self, service: &str) -> bool {
         let service = self.local.get(SERVICES, NAMESPACE, service);
         service.is_some_and(|service| service.pointer("/spec/ipFamilies/0") == Some(&json!("IPv6")))
@@ -211,39 +220,26 @@ impl Demo {
         Ok(out.write_all(text_table(kind, &objects, false, Timestamp::now()).as_bytes())?)
     }
 
-    /// Waits until the demo's objects of a kind are as they should be; false when they do not get so in time.
+    /// Waits until the demo's objects of a kind satisfy `done`. Returns false on a timeout.
     async fn wait(
         &self,
         kind: GroupResource,
         namespace: Option<&str>,
         done: impl Fn(&[Value]) -> bool,
-    ) -> Result<bool, DemoError> {
+    ) -> bool {
         let wait = async {
-            loop {
-                let (_, mut watch) = self.local.list_and_watch(kind)?;
-                if done(&self.local.list(kind, namespace)) {
-                    return Ok(true);
-                }
-                // A watch that fell behind is opened anew like any other.
-                let _ = watch.next_batch().await;
+            while !done(&self.local.list(kind, namespace)) {
+                tokio::time::sleep(POLL).await;
             }
         };
-        match tokio::time::timeout(PATIENCE, wait).await {
-            Ok(done) => {
-                done.map_err(|reason| DemoError::Refused { what: format!("a watch of {}", kind.1), reason })
-            }
-            Err(_) => Ok(false),
-        }
+        tokio::time::timeout(PATIENCE, wait).await.is_ok()
     }
 
-    /// Shows that the pods became endpoints, and what happens when one is deleted.
+    /// Shows the endpoints while one of their pods is deleted.
     async fn show_endpoints(&self, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
-        if !self.wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && agree(slices)).await?
-        {
+        if !self.wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && agree(slices)).await {
             return self.explain_missing_endpoints(out);
         }
-        writeln!(out, "\nThe pods of the Deployment hello became endpoints:\n")?;
-        self.show(out, "EndpointSlice", SLICES)?;
         match self.local.list(PODS, Some(NAMESPACE)).iter().find(|pod| is_ready(pod)) {
             Some(pod) => self.replace_pod(out, pod).await,
             None => Ok(()),
@@ -274,44 +270,68 @@ impl Demo {
     async fn replace_pod(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
         let name = meta(pod, "name");
         let uid = meta(pod, "uid");
-        writeln!(out, "\nThe demo deletes one pod, which keeps serving while it terminates:\n")?;
-        // A pod that is gone meanwhile is deleted as well.
+        writeln!(
+            out,
+            "\nThe Service hello prefers endpoints in the client's zone. A deleted pod serves while it terminates:\n"
+        )?;
+        // The pod may already be gone.
         let _ = self.local.delete(PODS, (NAMESPACE, name), None, Some(uid));
         let terminating =
             |slices: &[Value]| conditions_of(slices, uid).is_some_and(|found| found["terminating"] == true);
         self.show_endpoints_once(out, terminating).await?;
-        writeln!(out, "\nSeconds later, it has been replaced:\n")?;
         let replaced = |slices: &[Value]| {
             conditions_of(slices, uid).is_none() && ready_endpoints(slices) >= 3 && agree(slices)
         };
-        self.show_endpoints_once(out, replaced).await
+        let outcome =
+            if self.wait(SLICES, Some(NAMESPACE), replaced).await { "has been" } else { "has not been" };
+        Ok(writeln!(out, "\nSeconds later, that pod {outcome} replaced.")?)
     }
 
-    /// Waits for the endpoints of Service `hello` to be as they should, and shows them as they are then.
+    /// Waits for the endpoints of Service `hello` to satisfy `done`, and prints them.
     async fn show_endpoints_once(
         &self,
         out: &mut (impl Write + Send),
         done: impl Fn(&[Value]) -> bool,
     ) -> Result<(), DemoError> {
-        let seen = self.wait(SLICES, Some(NAMESPACE), done).await?;
+        let seen = self.wait(SLICES, Some(NAMESPACE), done).await;
         let slices = self.local.list(SLICES, Some(NAMESPACE));
-        let lengths =
-            endpoints(&slices).filter_map(|one| one.pointer("/addresses/0")?.as_str().map(str::len));
-        let width = lengths.max().unwrap_or_default().max(12);
-        writeln!(out, "{:<width$}   READY   SERVING   TERMINATING   POD", "ENDPOINT")?;
-        for endpoint in endpoints(&slices) {
-            let text = |path: &str| endpoint.pointer(path).and_then(Value::as_str).unwrap_or_default();
-            let flag = |path: &str| endpoint.pointer(path).and_then(Value::as_bool).unwrap_or_default();
-            let (ready, serving) = (flag("/conditions/ready"), flag("/conditions/serving"));
-            let terminating = flag("/conditions/terminating");
-            let (address, pod) = (text("/addresses/0"), text("/targetRef/name"));
-            writeln!(out, "{address:<width$}   {ready:<7} {serving:<9} {terminating:<13} {pod}")?;
-        }
+        let columns = [
+            ("ENDPOINT", "/addresses/0"),
+            ("READY", "/conditions/ready"),
+            ("SERVING", "/conditions/serving"),
+            ("TERMINATING", "/conditions/terminating"),
+            ("ZONE HINT", "/hints/forZones/0/name"),
+            ("POD", "/targetRef/name"),
+        ];
+        let rows = endpoints(&slices).map(|endpoint| {
+            columns.map(|(_, path)| match endpoint.pointer(path) {
+                Some(Value::String(text)) => text.clone(),
+                Some(value) => value.to_string(),
+                None => "<none>".to_owned(),
+            })
+        });
+        write_table(out, columns.map(|(heading, _)| heading), rows)?;
         if !seen {
             writeln!(out, "(The change did not arrive within {} s.)", PATIENCE.as_secs())?;
         }
         Ok(())
     }
+}
+
+/// Prints aligned columns, as kubectl does.
+fn write_table<const N: usize>(
+    out: &mut impl Write,
+    headings: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> io::Result<()> {
+    let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).collect();
+    let widths: [usize; N] =
+        std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or_default());
+    for row in &rows {
+        let cells: Vec<_> = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        writeln!(out, "{}", cells.join("   ").trim_end())?;
+    }
+    Ok(())
 }
 
 fn is_ready(pod: &Value) -> bool {

@@ -22,14 +22,17 @@ pub(super) fn deployment() -> Value {
     })
 }
 
-/// One Service of every type, the node port of one chosen.
+/// One Service of every type, of which one requests its node port.
 pub(super) fn services() -> [Value; 6] {
     let ports = json!([{"name": "http", "port": 80, "targetPort": "http", "protocol": "TCP"}]);
     let plain = json!([{"name": "http", "port": 80, "targetPort": 8080, "protocol": "TCP"}]);
     let service =
         |name: &str, spec: Value| json!({"metadata": {"name": name, "labels": labels()}, "spec": spec});
     [
-        service("hello", json!({"selector": labels(), "ports": ports})),
+        service(
+            "hello",
+            json!({"selector": labels(), "ports": ports, "trafficDistribution": "PreferSameZone"}),
+        ),
         service(
             "hello-np",
             json!({"type": "NodePort", "selector": labels(), "ports": [
@@ -46,6 +49,24 @@ pub(super) fn services() -> [Value; 6] {
     ]
 }
 
+/// More pods than fit in one EndpointSlice. They have their addresses a second before they are ready.
+pub(super) fn large_deployment(replicas: usize) -> Value {
+    json!({
+        "metadata": {"name": "large"},
+        "spec": {
+            "replicas": replicas, "selector": {"matchLabels": {"app": "large"}},
+            "template": {
+                "metadata": {"labels": {"app": "large"}, "annotations": {"lab.service-controller-manager.io/ready-after": "1s"}},
+                "spec": {"containers": [{"name": "hello", "image": "registry.test/hello:1", "ports": [{"containerPort": 8080}]}]},
+            },
+        },
+    })
+}
+
+pub(super) fn large_service() -> Value {
+    json!({"metadata": {"name": "large"}, "spec": {"selector": {"app": "large"}, "ports": [{"port": 80, "targetPort": 8080}]}})
+}
+
 /// Addresses on the nodes' network, so that the host reaches them under `--network`.
 pub(super) fn pool() -> Value {
     json!({"metadata": {"name": "demo"}, "spec": {
@@ -60,7 +81,7 @@ pub(super) fn broken_service() -> Value {
     }})
 }
 
-/// The endpoints of the Service without a selector, kept by hand; of the Service's family.
+/// The endpoints of the Service without a selector, in the Service's IP family.
 pub(super) fn legacy_slice(ipv6: bool) -> Value {
     let (family, addresses) = if ipv6 {
         ("IPv6", ["fd00:192:168:10::40", "fd00:192:168:10::41"])

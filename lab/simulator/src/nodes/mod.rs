@@ -24,6 +24,7 @@ mod tests;
 
 pub use loss::{Times, run as watch_over};
 pub use probing::{Ended, Found};
+pub use registration::stored;
 pub use runner::{ProbeRequest, Prober, run};
 pub(crate) use scheduler::selects;
 pub use simulated_node::{SIMULATED, Settings, SettingsError, SimulatedNode, simulated_nodes};

@@ -4,14 +4,29 @@
 //! The flags of the last start count. A node that is no longer asked for is removed, as a cloud removes one; its pods
 //! follow it like those of any node that is lost. What people changed by hand stays.
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use service_api::address::Family;
 
 use super::SimulatedNode;
-use super::simulated_node::{GIVEN_ZONE, NO_NETWORK, SIMULATED, ZONE};
+use super::simulated_node::{GIVEN_ZONE, MAX_NODES, NO_NETWORK, SIMULATED, ZONE, numbered};
 use crate::local::{Local, NODES};
 use crate::registry::error::ApiError;
 use crate::registry::object::meta;
+use crate::registry::verbs::Api;
+
+/// The simulated nodes that an earlier start left in the data directory.
+pub fn stored(api: Arc<Api>, families: &[Family]) -> Vec<SimulatedNode> {
+    let local = Local::new(api, "kubelet");
+    let resume = |simulated: SimulatedNode| {
+        let node = local.get(NODES, "", &simulated.name).filter(is_simulated)?;
+        let zone = node["metadata"]["annotations"][GIVEN_ZONE].as_str().map(str::to_owned);
+        Some(SimulatedNode { zone, ..simulated })
+    };
+    (1..=MAX_NODES).map(|number| numbered(number, families)).filter_map(resume).collect()
+}
 
 /// Makes the Node objects of the simulated nodes, and brings those that are there in line.
 ///

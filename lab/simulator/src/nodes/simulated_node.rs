@@ -13,7 +13,7 @@ use service_api::address::Family;
 use thiserror::Error;
 
 /// Most nodes that a lab can have: each needs a /24 of `10.244.0.0/16`.
-const MAX_NODES: u8 = 250;
+pub(super) const MAX_NODES: u8 = 250;
 /// The address of the first node, of each family.
 const FIRST_V4: Ipv4Addr = Ipv4Addr::new(192, 168, 10, 20);
 const FIRST_V6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x192, 0x168, 0x10, 0, 0, 0, 0x20);
@@ -83,14 +83,17 @@ pub fn simulated_nodes(
         0 => None,
         zones => Some(settings.zones[usize::from(number - 1) % zones].clone()),
     };
-    Ok((1..=count)
-        .map(|number| SimulatedNode {
-            name: format!("k8s-node-{number}"),
-            zone: zone(number),
-            addresses: families.iter().map(|family| address(*family, number)).collect(),
-            pod_ranges: families.iter().map(|family| pod_range(*family, number)).collect(),
-        })
-        .collect())
+    Ok((1..=count).map(|number| SimulatedNode { zone: zone(number), ..numbered(number, families) }).collect())
+}
+
+/// The node with this number, without a zone.
+pub(super) fn numbered(number: u8, families: &[Family]) -> SimulatedNode {
+    SimulatedNode {
+        name: format!("k8s-node-{number}"),
+        zone: None,
+        addresses: families.iter().map(|family| address(*family, number)).collect(),
+        pod_ranges: families.iter().map(|family| pod_range(*family, number)).collect(),
+    }
 }
 
 fn address(family: Family, number: u8) -> IpAddr {

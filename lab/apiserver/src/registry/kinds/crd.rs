@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use service_api::errors::{self, FieldErrors};
-use service_api::{names, status};
+use service_api::{crds, names, status};
 
 use super::fields::{default_fields, list, text};
 use super::generic::Generic;
@@ -14,6 +14,8 @@ use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 pub(crate) const RESOURCE: &str = "customresourcedefinitions";
+const SCHEMA_IS_IGNORED: &str = "the lab does not apply the schema of a CRD, so its objects get no defaults, \
+    validation, pruning or list keys; test those on a real cluster";
 const GENERIC: Generic = Generic { namespaced: false, has_status: true };
 
 /// A definition is established as soon as it is stored.
@@ -36,6 +38,13 @@ impl Strategy for Crd {
         let mut faults = GENERIC.validate_create(obj);
         check_spec(obj, &mut faults);
         faults
+    }
+
+    fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
+        if text(new, "/spec/group") == crds::GROUP || sub != Subresource::None {
+            return Vec::new();
+        }
+        vec![SCHEMA_IS_IGNORED.to_owned()]
     }
 
     fn begin_create(&self, obj: &mut Value, _tx: &mut Tx<'_>, ctx: &Context<'_>) -> Result<(), ApiError> {

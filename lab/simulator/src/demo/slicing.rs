@@ -1,0 +1,43 @@
+//! A Service with more endpoints than fit in one EndpointSlice.
+
+use std::cmp::Reverse;
+use std::io::Write;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::{Demo, DemoError, NAMESPACES, SERVICES, SLICES, is_ready, objects, write_table};
+use crate::local::{DEPLOYMENTS, PODS};
+use crate::registry::object::meta;
+use crate::registry::verbs::Api;
+
+/// A namespace of its own keeps these pods out of the lists in `demo`.
+const NAMESPACE: &str = "demo-large";
+const REPLICAS: usize = 120;
+
+/// Creates the Service and its pods, and prints the size of each of its slices. This needs two nodes.
+///
+/// # Errors
+/// If the lab rejects an object, or the output is closed.
+pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
+    let demo = Demo::new(api);
+    demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
+    demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &objects::large_deployment(REPLICAS))?;
+    // Pods that arrive in several batches could start a second slice before the first is full.
+    demo.wait(PODS, Some(NAMESPACE), |pods| pods.len() >= REPLICAS && pods.iter().all(is_ready)).await;
+    demo.create(SERVICES, "Service", NAMESPACE, &objects::large_service())?;
+    demo.wait(SLICES, Some(NAMESPACE), |slices| slices.iter().map(size).sum::<usize>() >= REPLICAS).await;
+
+    let mut slices = demo.local.list(SLICES, Some(NAMESPACE));
+    slices.sort_by_key(|slice| Reverse(size(slice)));
+    writeln!(
+        out,
+        "\nThe Service {NAMESPACE}/large is split, so a change to one pod rewrites only one slice:\n"
+    )?;
+    let rows = slices.iter().map(|slice| [meta(slice, "name").to_owned(), size(slice).to_string()]);
+    Ok(write_table(out, ["ENDPOINTSLICE", "ENDPOINTS"], rows)?)
+}
+
+fn size(slice: &Value) -> usize {
+    slice["endpoints"].as_array().map_or(0, Vec::len)
+}
