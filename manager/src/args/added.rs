@@ -53,6 +53,8 @@ pub(crate) struct AddedFlags {
 
 impl AddedFlags {
     pub(crate) fn declare(subcommand: clap::Command) -> clap::Command {
+        // Otherwise the help would list these flags under the last heading of the released ones.
+        let subcommand = subcommand.next_help_heading(None);
         match subcommand.get_name() {
             "explain" => ExplainFlags::augment_args(subcommand),
             "simulate" => SimulateFlags::augment_args(subcommand),

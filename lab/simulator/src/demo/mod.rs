@@ -185,11 +185,13 @@ pub fn shell_path(path: &Path) -> String {
 
 struct Demo {
     local: Local,
+    /// The limit of each wait.
+    patience: Duration,
 }
 
 impl Demo {
     fn new(api: &Arc<Api>) -> Self {
-        Self { local: Local::new(Arc::clone(api), "lab-demo") }
+        Self { local: Local::new(Arc::clone(api), "lab-demo"), patience: PATIENCE }
     }
 
     fn create(
@@ -232,7 +234,7 @@ impl Demo {
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout(PATIENCE, wait).await.is_ok()
+        tokio::time::timeout(self.patience, wait).await.is_ok()
     }
 
     /// Shows the endpoints while one of their pods is deleted.

@@ -13,7 +13,7 @@ pub(super) fn deployment() -> Value {
         "spec": {
             "replicas": 3, "selector": {"matchLabels": labels()},
             "template": {
-                "metadata": {"labels": labels()},
+                "metadata": {"labels": labels(), "annotations": {"lab.service-controller-manager.io/ends-after": "3s"}},
                 "spec": {"containers": [{
                     "name": "hello", "image": "registry.test/hello:1", "ports": [{"name": "http", "containerPort": 8080}],
                 }]},

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Demo, DemoError, NAMESPACES, SERVICES, SLICES, is_ready, objects, write_table};
+use super::{Demo, DemoError, NAMESPACES, SERVICES, SLICES, objects, write_table};
 use crate::local::{DEPLOYMENTS, PODS};
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
@@ -20,19 +21,22 @@ const REPLICAS: usize = 120;
 /// # Errors
 /// If the lab rejects an object, or the output is closed.
 pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
-    let demo = Demo::new(api);
+    let demo = Demo { patience: Duration::from_mins(1), ..Demo::new(api) };
     demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
     demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &objects::large_deployment(REPLICAS))?;
     // Pods that arrive in several batches could start a second slice before the first is full.
-    demo.wait(PODS, Some(NAMESPACE), |pods| pods.len() >= REPLICAS && pods.iter().all(is_ready)).await;
+    let is_ready =
+        |deployment: &Value| deployment["status"]["readyReplicas"] == deployment["spec"]["replicas"];
+    demo.wait(DEPLOYMENTS, Some(NAMESPACE), |deployments| deployments.iter().all(is_ready)).await;
+    let pods = demo.local.list(PODS, Some(NAMESPACE)).len();
     demo.create(SERVICES, "Service", NAMESPACE, &objects::large_service())?;
-    demo.wait(SLICES, Some(NAMESPACE), |slices| slices.iter().map(size).sum::<usize>() >= REPLICAS).await;
+    demo.wait(SLICES, Some(NAMESPACE), |slices| slices.iter().map(size).sum::<usize>() >= pods).await;
 
     let mut slices = demo.local.list(SLICES, Some(NAMESPACE));
     slices.sort_by_key(|slice| Reverse(size(slice)));
     writeln!(
         out,
-        "\nThe Service {NAMESPACE}/large is split, so a change to one pod rewrites only one slice:\n"
+        "\nThe Service {NAMESPACE}/large has {pods} pods. A change to one of them rewrites only its slice:\n"
     )?;
     let rows = slices.iter().map(|slice| [meta(slice, "name").to_owned(), size(slice).to_string()]);
     Ok(write_table(out, ["ENDPOINTSLICE", "ENDPOINTS"], rows)?)
