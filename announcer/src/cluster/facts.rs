@@ -93,9 +93,10 @@ impl Scope {
 fn announced_addresses(service: &Service) -> Vec<IpAddr> {
     let Some(stored) = condition(service, ANNOUNCED_CONDITION) else { return Vec::new() };
     match service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOUNCED_RECORD)) {
+        _ if stored.status == "True" => virtual_addresses(service),
         Some(record) => record.split(',').filter_map(|address| address.parse().ok()).collect(),
         // Releases before 0.5 write no annotation.
-        None if stored.status == "True" || stored.reason == NO_ANNOUNCER => virtual_addresses(service),
+        None if stored.reason == NO_ANNOUNCER => virtual_addresses(service),
         None => Vec::new(),
     }
 }

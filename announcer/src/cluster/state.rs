@@ -268,7 +268,8 @@ impl State {
             .or_else(of_recorded_pool)
             .or_else(|| stored.filter(|stored| stored.reason == NO_ADVERTISEMENT).map(|_| Vec::new()));
         let is_listed = services.iter().any(|(_, service)| service.announced_addresses.contains(&address));
-        let was_announced = old.map_or(is_listed, |old| old.was_announced);
+        // An address that appears while this process runs is new, even if a restored or outdated status lists it.
+        let was_announced = old.map_or(is_listed && !self.membership.has_joined, |old| old.was_announced);
         let eligible = self.eligible(address, &services, advertisements.as_deref());
         Some(Tracked {
             eligible: eligible.map(|eligible| Eligible { was_announced, ..eligible }),
@@ -379,14 +380,10 @@ impl State {
             let first = service.addresses.iter().find_map(|address| self.tracked.get(address));
             let sent = self.sent.get(name);
             let is_in_flight = sent.is_some_and(|sent| sent.replaces == service.resource_version);
-            let own = [
-                sent.map(|sent| &sent.message),
-                self.written.get(name).map(|written| &written.verdict.message),
-            ];
-            let is_stored = service
-                .announced
-                .as_ref()
-                .is_some_and(|stored| stored.status == "True" && own.contains(&Some(&stored.message)));
+            let written = self.written.get(name).map(|written| &written.verdict.message);
+            let own = [sent.map(|sent| &sent.message), written];
+            let stored = service.announced.as_ref().filter(|stored| stored.status == "True");
+            let is_stored = stored.is_some_and(|stored| own.contains(&Some(&stored.message)));
             first.is_some_and(|first| first.standing == Standing::Abandoned) && (is_in_flight || is_stored)
         })
     }

@@ -125,7 +125,9 @@ impl ConditionWriter {
             resource_version: service.resource_version.clone(),
             ..ObjectMeta::default()
         };
-        let annotations = json!({ANNOUNCED_RECORD: state.announced_record(service)});
+        // A true condition covers all addresses, so the exported manifest of a working Service has no record to become outdated.
+        let record = state.announced_record(service).filter(|_| condition["status"] == "False");
+        let annotations = json!({ANNOUNCED_RECORD: record});
         let patch = json!({"metadata": {"annotations": annotations}, "status": {"conditions": [condition]}});
         Some((Service { metadata, ..Service::default() }, patch, verdict))
     }

@@ -118,8 +118,8 @@ impl Station {
                 Some(Question { address: target.into(), asker: sender.into(), asker_mac: mac, is_check });
         }
         let holder = heartbeat::signer(self.cluster, trailer);
-        // A proxy ignores ARP probes. Some hosts reply to one with themselves as the target.
-        let is_ordinary = !target.is_unspecified() && arp.target_mac != arp.sender_mac;
+        // A proxy ignores ARP probes. Gratuitous replies, and some hosts' replies to a probe, have their sender as the target.
+        let is_ordinary = !target.is_unspecified() && target != sender && arp.target_mac != arp.sender_mac;
         let proxied_to = (arp.operation == ArpOperation::REPLY && is_ordinary).then_some(target.into());
         let statement = Statement { address: sender.into(), mac, holder, proxied_to };
         received.statement = (!sender.is_unspecified()).then_some(statement);

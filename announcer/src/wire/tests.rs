@@ -27,6 +27,17 @@ fn station(number: u8) -> Station {
     }
 }
 
+#[test]
+fn a_gratuitous_arp_reply_is_not_taken_for_that_of_a_proxy() {
+    let mut frame = station(2).announcement([192, 0, 2, 100].into(), HOLDER, None);
+    let (operation, target_mac) = (20..22, 32..38);
+    frame[operation].copy_from_slice(&etherparse::ArpOperation::REPLY.0.to_be_bytes());
+    for mac in [[0xff; 6], [0; 6], station(2).mac.0] {
+        frame[target_mac.clone()].copy_from_slice(&mac);
+        assert_eq!(station(1).read(&frame).unwrap().statement.unwrap().proxied_to, None, "{mac:?}");
+    }
+}
+
 fn addresses() -> impl Strategy<Value = IpAddr> {
     prop_oneof![
         any::<[u8; 3]>().prop_map(|[a, b, c]| IpAddr::from([10, a, b, c])),

@@ -72,7 +72,7 @@ async fn arp_and_ndp_proxies_neither_own_an_address_nor_hide_its_owner() {
 async fn an_address_is_checked_only_before_its_first_announcement(#[case] server: Server) {
     let mut site = Site::without_announcers(server, 2).await;
     site.start_announcers("").await;
-    site.create_pool(json!({"addresses": ["192.0.2.100/31", V6]})).await;
+    site.create_pool(json!({"addresses": ["192.0.2.100/30", V6]})).await;
     let ready = [("n1", "ready"), ("n2", "ready")];
     site.set_endpoints("web", &ready).await;
     let spec = json!({"ipFamilyPolicy": "RequireDualStack", "externalTrafficPolicy": "Local"});
@@ -89,12 +89,30 @@ async fn an_address_is_checked_only_before_its_first_announcement(#[case] server
     site.until_condition("web", &format!("the host {} answers for it too", mac_of("server"))).await;
     site.until_condition("web", "True Announced").await;
 
+    // A working Service has no record, and one from an outdated manifest does not count.
+    let path = format!("{SERVICES}/web");
+    assert_eq!(site.get(&path).await["metadata"]["annotations"].get(ANNOUNCED_RECORD), None);
+    site.announcers.clear();
+    let outdated = json!({"metadata": {"annotations": {ANNOUNCED_RECORD: "192.0.2.101"}}});
+    site.send("PATCH", &path, outdated).await;
+    sh("ip -n server link set eth0 address 02:00:00:00:00:99");
+    site.start_announcers("").await;
+    site.until_condition("web", "the host 02:00:00:00:00:99 answers for it too").await;
+
     // The Service's next address is checked, although its condition is true.
     sh("ip -n server addr add 192.0.2.101/24 dev eth0");
     let request = json!({"spec": {"loadBalancerIP": "192.0.2.101"}});
-    site.send("PATCH", &format!("{SERVICES}/web"), request).await;
+    site.send("PATCH", &path, request).await;
     site.until_condition("web", "False AddressConflict: 192.0.2.101 is not announced").await;
     only_answering("192.0.2.101", "server").await;
-    let service = site.get(&format!("{SERVICES}/web")).await;
-    assert_eq!(service["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
+    assert_eq!(site.get(&path).await["metadata"]["annotations"][ANNOUNCED_RECORD], V6);
+
+    // So is an address that arrives with a true condition, as when another cluster's backup is restored with its status.
+    sh(&format!("ip -n server addr flush dev eth0 to {V4}/24"));
+    site.create_service("restored", json!({})).await;
+    site.until_condition("restored", "True Announced").await;
+    sh("ip -n server addr add 192.0.2.103/24 dev eth0");
+    let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.103"}]}}});
+    site.send("PATCH", &format!("{SERVICES}/restored/status"), status).await;
+    site.until_condition("restored", "False AddressConflict: 192.0.2.103 is not announced").await;
 }
