@@ -1,5 +1,7 @@
 //! Finds out how a cluster allocates. kube-apiserver does not publish its flags, but its rejections name the ranges.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value, values_of};
@@ -86,8 +88,8 @@ impl Survey {
                     pool.spec.addresses.clear();
                 }
             }
-            let labels = serde_json::from_value(namespace["metadata"]["labels"].clone()).unwrap_or_default();
-            bands.set_pools(&pools, &services.labels, &labels);
+            // Admission may add the labels by which a pool selects Services.
+            bands.set_pools(&pools, &labels_of(&sample), &labels_of(namespace));
             bands.port_ranges = port_ranges;
             for kind in Kind::ALL {
                 find_cooling_values(services, &mut bands, kind).await?;
@@ -139,6 +141,10 @@ impl Survey {
     pub(super) fn server_has(&self, value: Value) -> bool {
         self.bands.server.iter().any(|range| range.contains(value))
     }
+}
+
+fn labels_of(object: &Json) -> BTreeMap<String, String> {
+    serde_json::from_value(object["metadata"]["labels"].clone()).unwrap_or_default()
 }
 
 /// Returns the denial, if a policy or a quota allows fewer node ports than a step may hold.

@@ -13,7 +13,9 @@ const MAX_NAMED_PODS: usize = 5;
 /// Describes a workload, as an error if it is unhealthy. A pod on a node that is not ready is not the workload's fault.
 pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str>) -> Result<String, String> {
     let count = |field: &str| workload["status"][field].as_u64().unwrap_or(0);
-    let (ready, desired) = match workload["spec"]["replicas"].as_u64() {
+    let replicas = workload["spec"]["replicas"].as_u64();
+    let is_daemon_set = replicas.is_none();
+    let (ready, desired) = match replicas {
         Some(replicas) => (count("readyReplicas"), replicas),
         None => (count("numberReady"), count("desiredNumberScheduled")),
     };
@@ -22,30 +24,35 @@ pub(super) fn assess(workload: &Json, pods: &[Json], ready_nodes: &BTreeSet<&str
 
     let unready: Vec<String> = pods
         .iter()
-        .filter(|pod| is_active(pod) && !is_ready(pod) && ready_nodes.contains(node_of(pod)))
+        .filter(|pod| should_run(pod, is_daemon_set) && !is_ready(pod) && ready_nodes.contains(node_of(pod)))
         .take(MAX_NAMED_PODS)
         .map(describe)
         .collect();
     let nodes_without_pod = count("desiredNumberScheduled").saturating_sub(count("currentNumberScheduled"));
     let old = count("replicas").saturating_sub(count("updatedReplicas"));
+    let rolls_out = workload["spec"]["updateStrategy"]["type"] != "OnDelete";
     if !unready.is_empty() {
         Err(format!("{summary}, and unready: {}", listed(unready)))
     } else if ready == 0 {
         Err(summary)
     } else if nodes_without_pod > 0 {
         Err(format!("{summary}, and {nodes_without_pod} not created"))
-    } else if count("updatedReplicas") > 0 && ready <= old {
-        // If the new pods of a rollout cannot be scheduled, the old ones stay ready and would pass every step.
+    } else if rolls_out && ready <= old {
+        // If the new pods of a rollout cannot be created or scheduled, the old ones stay ready and would pass every step.
         Err(format!("{summary}, and {old} of an older revision"))
+    } else if rolls_out && is_daemon_set && count("updatedNumberScheduled") == 0 {
+        // A DaemonSet's old pods are not counted, because a node that is off keeps its own.
+        Err(format!("{summary}, and none of the latest revision"))
     } else {
         Ok(summary)
     }
 }
 
-/// An evicted pod can stay long after its replacement has started.
-fn is_active(pod: &Json) -> bool {
-    pod["metadata"]["deletionTimestamp"].is_null()
-        && !matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded")
+/// A Deployment's evicted pod can stay long after its replacement has started. A DaemonSet's stays only while the controller
+/// backs off from a node on which its pods keep failing.
+fn should_run(pod: &Json, is_daemon_set: bool) -> bool {
+    let has_ended = matches!(text(&pod["status"]["phase"]), "Failed" | "Succeeded");
+    pod["metadata"]["deletionTimestamp"].is_null() && (is_daemon_set || !has_ended)
 }
 
 /// Until a DaemonSet's pod is scheduled, only its affinity names its node.

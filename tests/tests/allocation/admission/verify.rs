@@ -132,7 +132,7 @@ impl Cluster {
     /// Makes only the first `ready` pods of such a workload ready.
     async fn set_ready_pods(&self, paths: &[String], ready: usize) {
         let status = if paths[0].contains("/daemonsets/") {
-            json!({"desiredNumberScheduled": 3, "currentNumberScheduled": 3, "numberReady": ready})
+            json!({"desiredNumberScheduled": 3, "currentNumberScheduled": 3, "updatedNumberScheduled": 2, "numberReady": ready})
         } else {
             json!({"replicas": 3, "updatedReplicas": 3, "readyReplicas": ready})
         };
@@ -266,7 +266,7 @@ async fn a_cluster_wide_pool_passes_but_a_wrong_flag_and_a_stopped_strict_webhoo
     replaced["spec"] = json!({"replicas": 0, "selector": deployment["spec"]["selector"], "template": deployment["spec"]["template"]});
     cluster.server.apply(&replaced).await.unwrap();
     let path = cluster.server.apply(&deployment).await.unwrap();
-    deployment["status"] = json!({"replicas": 2, "readyReplicas": 2});
+    deployment["status"] = json!({"replicas": 2, "updatedReplicas": 2, "readyReplicas": 2});
     succeed(&cluster.server.client, "PUT", &format!("{path}/status"), &deployment).await;
     cluster.assert_command(None, "verify --steps=components", 0, &["2 of 2 pods ready"]).await;
 
@@ -308,12 +308,23 @@ async fn each_workload_fails_on_one_ready_node_and_on_all_but_not_on_a_node_that
         cluster.set_ready_pods(&paths, 2).await;
     }
     let evicted = json!({"phase": "Failed", "conditions": null});
-    cluster.set_status("/api/v1/namespaces/kube-system/pods/service-ledger-second", evicted).await;
+    cluster.set_status("/api/v1/namespaces/kube-system/pods/service-ledger-second", evicted.clone()).await;
     cluster.assert_command(user, command, 0, &["service-node-proxy: 2 of 3 pods ready"]).await;
 
     let proxy = "/apis/apps/v1/namespaces/kube-system/daemonsets/service-node-proxy";
     cluster.set_status(proxy, json!({"desiredNumberScheduled": 4})).await;
     cluster.assert_command(user, command, 1, &["and 1 not created"]).await;
+
+    // A DaemonSet's pod that keeps failing, and two rollouts whose pods cannot be created.
+    let apps = "/apis/apps/v1/namespaces/kube-system";
+    cluster.set_status("/api/v1/namespaces/kube-system/pods/service-node-proxy-second", evicted).await;
+    cluster.set_status(&format!("{apps}/deployments/service-ledger"), json!({"updatedReplicas": 0})).await;
+    cluster
+        .set_status(&format!("{apps}/daemonsets/service-announcer"), json!({"updatedNumberScheduled": 0}))
+        .await;
+    let failures =
+        ["proxy-second on node second (Failed)", "3 of an older revision", "none of the latest revision"];
+    cluster.assert_command(user, command, 1, &failures).await;
 }
 
 #[tokio::test]
@@ -346,6 +357,11 @@ async fn policies_fail_no_step_and_hide_no_broken_component() {
         "rejected another (node ports were not tested)",
     ];
     cluster.assert_command(user, &format!("{ALLOCATION} --labels=team=a"), 0, &passed).await;
+
+    let second = json!({"metadata": {"name": "second"}, "spec": {"cidrs": ["10.200.0.0/24"]}});
+    succeed(&cluster.server.client, "POST", "/apis/networking.k8s.io/v1/servicecidrs", &second).await;
+    let pool = "verify --steps=ranges,pool --pools --labels=team=a";
+    cluster.assert_command(user, pool, 0, &["skip  pool", "several ServiceCIDRs"]).await;
 
     let only_creates = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["services"], "operations": ["CREATE"]});
     cluster.configure(&json!({"rules": [only_creates]})).await;

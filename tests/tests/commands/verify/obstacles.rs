@@ -48,6 +48,19 @@ async fn a_full_pool_fails_only_if_it_forbids_fallback() {
 }
 
 #[tokio::test]
+async fn a_pool_may_select_by_a_label_that_admission_adds() {
+    let lab = Lab::with(&[]).await;
+    let spec = json!({"addresses": ["10.96.16.0/24"], "serviceSelector": {"matchLabels": {"tier": "gold"}}});
+    lab.send("POST", &format!("{OWN}/servicepools"), pool(&spec)).await;
+    let add_label: Fault = |exchange| {
+        if exchange.response["kind"] == "Service" {
+            exchange.response["metadata"]["labels"]["tier"] = json!("gold");
+        }
+    };
+    lab.verify("--steps=ranges", add_label).await.assert(0, &["ServicePool all", "10.96.16.0/24"]);
+}
+
+#[tokio::test]
 async fn a_webhook_that_hides_the_node_port_range_fails_no_step() {
     let lab = Lab::with(&[]).await;
     let forbidden: Fault = |exchange| {

@@ -28,6 +28,9 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     survey.require_rejections()?;
     let kind = if survey.uses_node_ports() {
         Kind::Port
+    } else if survey.service_cidrs.len() > 1 {
+        // A dry run then returns a placeholder address, so it cannot show when the webhook has seen the pool.
+        return Err(Stop::skip("with several ServiceCIDRs, this step needs node ports"));
     } else {
         survey.require_service_cidrs()?;
         survey.primary
