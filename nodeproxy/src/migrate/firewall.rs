@@ -2,7 +2,7 @@
 //!
 //! A packet must be accepted by every table, so no rule in the proxy's own table can do that.
 
-use std::io;
+use std::io::{Error, Result};
 
 use service_api::address::Family;
 
@@ -12,30 +12,34 @@ use super::{
 };
 use crate::{iptables::Tool, nft::wire::Socket};
 
+const KUBELET_CHAIN: &str = "KUBE-KUBELET-CANARY";
+
 /// Writes `KUBE-FORWARD` even if nothing drops packets yet, so that the rules that others insert later come before it.
-pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool) -> io::Result<()> {
+/// With `append`, so do the existing rules, unless they drop every packet.
+pub(crate) async fn allow_forwarding(family: Family, mark: u32, is_start: bool, append: bool) -> Result<()> {
     let legacy = read_legacy(family, "filter").await.ok().flatten().unwrap_or_default();
-    // Like kube-proxy, this uses one variant of iptables: the kubelet's, or else the one on `PATH`.
-    if legacy.chains.iter().any(|chain| chain == "KUBE-KUBELET-CANARY")
-        || matches!(Tool::system(family).uses_nftables().await, Ok(false))
+    // Like kube-proxy, this uses one variant of iptables: the kubelet's, preferably nft, or else the one on `PATH`.
+    if !netlink::has_chain(family, "filter", KUBELET_CHAIN)
+        && (legacy.chains.iter().any(|chain| chain == KUBELET_CHAIN)
+            || matches!(Tool::system(family).uses_nftables().await, Ok(false)))
     {
         if is_start || !legacy.has_forward_chain() {
-            Tool::legacy(family).restore(&forward_chain::script(mark, &legacy)).await?;
+            Tool::legacy(family).restore(&forward_chain::script(mark, &legacy, append)).await?;
             log_written(Tool::legacy(family), &legacy, is_start);
         }
         return Ok(());
     }
-    let filter = netlink::read_filter_chain(family, "FORWARD").map_err(io::Error::other)?;
+    let filter = netlink::read_filter_chain(family, "FORWARD").map_err(Error::other)?;
     if is_start || !filter.has_forward_chain() {
-        let transaction = forward_chain::transaction(family, mark, &filter);
-        Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(io::Error::other)?;
+        let transaction = forward_chain::transaction(family, mark, &filter, append);
+        Socket::netfilter().and_then(|mut socket| socket.transact(&transaction)).map_err(Error::other)?;
         log_written(Tool::system(family), &filter, is_start);
     }
     Ok(())
 }
 
 /// A table of legacy iptables, if it exists. Listing a missing table would create it.
-pub(super) async fn read_legacy(family: Family, table: &str) -> io::Result<Option<Inventory<String>>> {
+pub(super) async fn read_legacy(family: Family, table: &str) -> Result<Option<Inventory<String>>> {
     if !has_legacy_table(family, table) {
         return Ok(None);
     }

@@ -36,9 +36,10 @@ const RELATED_OR_ESTABLISHED: u16 = 0b110;
 const COMMENT: &str = "kubernetes forwarding rules";
 const CONNTRACK_COMMENT: &str = "kubernetes forwarding conntrack rule";
 
-/// Replaces the chain's rules, and jumps to it from the top of `FORWARD` unless that has a jump already.
-pub(super) fn script(mark: u32, filter: &Inventory<String>) -> String {
-    let jump = format!("-I FORWARD -m comment --comment \"{COMMENT}\" -j {KUBE_FORWARD}\n");
+/// Replaces the chain's rules, and jumps to it from `FORWARD` unless that has a jump already.
+pub(super) fn script(mark: u32, filter: &Inventory<String>, append: bool) -> String {
+    let command = if append && !filter.drops("FORWARD") { "-A" } else { "-I" };
+    let jump = format!("{command} FORWARD -m comment --comment \"{COMMENT}\" -j {KUBE_FORWARD}\n");
     format!(
         "*filter\n:{KUBE_FORWARD} - [0:0]\n\
          -A {KUBE_FORWARD} -m comment --comment \"{COMMENT}\" -m mark --mark {mark:#x}/{mark:#x} -j ACCEPT\n\
@@ -49,7 +50,7 @@ pub(super) fn script(mark: u32, filter: &Inventory<String>) -> String {
 }
 
 /// The equivalent of [`script`].
-pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>) -> Vec<u8> {
+pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>, append: bool) -> Vec<u8> {
     let mut names = OwnNames::beside(&std::iter::empty());
     let mut batch = Batch::begin(family_number(family), "filter", &mut names);
     if filter.chains.is_empty() {
@@ -71,7 +72,8 @@ pub(super) fn transaction(family: Family, mark: u32, filter: &Inventory<u64>) ->
         batch.add(Kind::NewRule, CREATE | APPEND, |body| push_rule(body, KUBE_FORWARD, &matches, None));
     }
     if !filter.has_jump("FORWARD", KUBE_FORWARD) {
-        batch.add(Kind::NewRule, CREATE, |body| {
+        let flags = if append && !filter.drops("FORWARD") { CREATE | APPEND } else { CREATE };
+        batch.add(Kind::NewRule, flags, |body| {
             push_rule(body, "FORWARD", &[Match::comment(COMMENT)], Some(KUBE_FORWARD));
         });
     }
@@ -94,11 +96,8 @@ impl Match {
 
     fn mark(bits: u32) -> Self {
         let (value, mask, invert, padding) = (bits, bits, 0, 0);
-        Self {
-            name: "mark",
-            revision: 1,
-            info: [value, mask, invert, padding].map(u32::to_ne_bytes).concat(),
-        }
+        let info = [value, mask, invert, padding].map(u32::to_ne_bytes).concat();
+        Self { name: "mark", revision: 1, info }
     }
 
     fn established() -> Self {

@@ -28,6 +28,7 @@ use crate::{
 pub(crate) use firewall::allow_forwarding;
 pub(crate) use ipvs::{Drain, DrainError, has_ipvs_interface};
 pub use ipvs::{DrainSettings, remove_ipvs};
+pub(crate) use netlink::has_chain;
 pub(crate) use node_ports::{CLOSED_ADDRESSES, closed_addresses};
 use plan::Inventory;
 pub(crate) use warnings::Replacement;

@@ -147,12 +147,10 @@ pub(super) fn read_filter_chain(family: Family, built_in: &str) -> Result<Invent
     Ok(inventory)
 }
 
-pub(super) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
+pub(crate) fn has_chain(family: Family, table: &str, chain: &str) -> bool {
     let header = of_family(family_number(family));
-    matches!(
-        Socket::netfilter().and_then(|mut socket| read_chain(&mut socket, &header, table, chain)),
-        Ok(Some(_))
-    )
+    let found = Socket::netfilter().and_then(|mut socket| read_chain(&mut socket, &header, table, chain));
+    matches!(found, Ok(Some(_)))
 }
 
 /// The chains outside iptables that drop translated connections unless another rule accepts them, as `nft` names them.

@@ -4,12 +4,8 @@ use std::net::IpAddr;
 
 use service_api::address::Family;
 
-use super::{has_legacy_nat, ipvs, netlink, plan::Destination};
-use crate::{
-    addresses,
-    iptables::{self, Tool},
-    sync::Known,
-};
+use super::{firewall::read_legacy, ipvs, netlink, plan::Destination};
+use crate::{addresses, sync::Known};
 
 pub(crate) const CLOSED_ADDRESSES: &str = "node ports will stop working on addresses where the previous rules served them; to keep \
     them, use kube-proxy's configuration file, or --proxy-mode=iptables and its --nodeport-addresses";
@@ -26,10 +22,9 @@ pub(crate) async fn closed_addresses(
     for &family in families {
         let mut before = netlink::node_port_destinations(family).unwrap_or_default();
         before.extend(of_ipvs.iter().copied().map(Destination::Address));
-        if has_legacy_nat(family) {
-            let saved = iptables::parse(&Tool::legacy(family).save_table("nat").await.unwrap_or_default());
-            let rules = saved.get("nat").and_then(|chains| chains.get("KUBE-SERVICES")).into_iter().flatten();
-            before.extend(rules.filter_map(|rule| destination(rule)));
+        if let Ok(Some(nat)) = read_legacy(family, "nat").await {
+            let jumps = nat.rules_of("KUBE-SERVICES").filter(|jump| jump.target == "KUBE-NODEPORTS");
+            before.extend(jumps.filter_map(|jump| destination(&jump.id)));
         }
         let ours = known.node.node_port_ips(known.settings, family);
         let kept = |ip: &IpAddr| {
@@ -44,9 +39,6 @@ pub(crate) async fn closed_addresses(
 }
 
 fn destination(rule: &str) -> Option<Destination> {
-    if iptables::target(rule)? != "KUBE-NODEPORTS" {
-        return None;
-    }
     if rule.contains("--dst-type LOCAL") {
         return Some(Destination::AnyLocal { loopback: !rule.starts_with("! -d ") });
     }

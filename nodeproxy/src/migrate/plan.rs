@@ -60,12 +60,9 @@ impl Jump<String> {
         let unquoted = rule.split('"').step_by(2).collect::<Vec<_>>().join("text");
         let matches: Vec<&str> =
             unquoted.split(' ').take_while(|word| !matches!(*word, "-j" | "-g")).collect();
-        Some(Self {
-            chain: chain.to_owned(),
-            target: iptables::target(&rule)?.to_owned(),
-            is_unconditional: matches!(matches[..], [] | ["-m", "comment", "--comment", _]),
-            id: rule,
-        })
+        let is_unconditional = matches!(matches[..], [] | ["-m", "comment", "--comment", _]);
+        let target = iptables::target(&rule)?.to_owned();
+        Some(Self { chain: chain.to_owned(), target, is_unconditional, id: rule })
     }
 }
 
@@ -95,11 +92,15 @@ impl<Id> Inventory<Id> {
         self.has_jump("FORWARD", KUBE_FORWARD) && accepting == 2
     }
 
-    /// A NAT rule that keeps packets from kube-proxy. Jumps do not count, because network plugins insert harmless ones.
+    /// A NAT rule that acts on packets before kube-proxy does.
     pub(super) fn rule_before_services(&self, chain: &str) -> Option<&Jump<Id>> {
         let position = self.rules_of(chain).position(|jump| jump.target == "KUBE-SERVICES")?;
-        let mut earlier = self.rules_of(chain).take(position);
-        earlier.find(|jump| matches!(jump.target.as_str(), "ACCEPT" | "RETURN" | "DNAT" | "REDIRECT"))
+        self.rules_of(chain).take(position).find(|jump| jump.target == "RETURN" || self.diverts(&jump.target))
+    }
+
+    fn diverts(&self, target: &str) -> bool {
+        matches!(target, "ACCEPT" | "DNAT" | "REDIRECT" | "MARK")
+            || self.rules_of(target).any(|jump| self.diverts(&jump.target))
     }
 
     /// Keeps two chains that name no Service: `KUBE-MARK-MASQ` if another program jumps to it, and during a takeover

@@ -41,8 +41,8 @@ impl Replacement<'_> {
         }
         for &family in self.families.iter().filter(|_| self.backend == Backend::Nftables) {
             if netlink::has_chain(family, "nat", KUBE_MARK_MASQ) {
-                warnings
-                    .extend(about_nat(Tool::system(family), &netlink::read_nat(family).unwrap_or_default()));
+                let nat = netlink::read_nat(family).unwrap_or_default();
+                warnings.extend(about_nat(Tool::system(family), &nat));
             }
             if let Ok(Some(nat)) = read_legacy(family, "nat").await {
                 warnings.extend(about_nat(Tool::legacy(family), &nat));
@@ -188,7 +188,7 @@ fn about_nat<Id>(tool: Tool, nat: &Inventory<Id>) -> Vec<String> {
     if let Some(Jump { chain, target, .. }) = earlier {
         warnings.push(format!(
             "`{tool} -t nat -S {chain}` has the target {target} before KUBE-SERVICES, but after a takeover Services come first; \
-             if that rule blocks or redirects Service traffic, do that in an nftables chain with a priority below -101"
+             if it blocks, marks or redirects Service traffic, use an nftables chain with a priority below -101, or --backend=iptables"
         ));
     }
     warnings

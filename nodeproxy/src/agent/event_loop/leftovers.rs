@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use service_api::address::Family;
+
 use super::{Agent, takeover::Takeover};
 use crate::{
     config::Backend,
     handover::Role,
     migrate::{self, Drain, DrainError},
+    names::TABLE,
     sync::Known,
 };
 
@@ -14,6 +17,13 @@ use crate::{
 const DRAIN_PERIOD: Duration = Duration::from_secs(5);
 /// How soon a step follows a sync. Each step reads all virtual servers, so changes are batched.
 pub(super) const DRAIN_DELAY: Duration = Duration::from_secs(1);
+
+/// Whether release 0.4.0 or mode `nftables` has served the node. Both can run without `KUBE-FORWARD`, so a new jump at the top
+/// would bypass the bans and network policies that are in force.
+pub(super) fn has_standard_nat_chains(family: Family) -> bool {
+    let has = |chain| migrate::has_chain(family, TABLE, chain);
+    has("nat-prerouting") && !has("early/nat-prerouting")
+}
 
 impl Agent {
     /// Call this whenever the proxy starts to serve the node.
@@ -82,9 +92,10 @@ impl Agent {
         if !(is_main_proxy && self.options.forward_chain && self.options.backend == Backend::Nftables) {
             return;
         }
+        let (mark, append) = (self.settings.rules.mark, is_start && self.appends_jump);
         // A family that could not be synced keeps the previous proxy's rules unchanged.
         for &family in self.settings.families.iter().filter(|family| !self.lagging.contains(family)) {
-            if let Err(error) = migrate::allow_forwarding(family, self.settings.rules.mark, is_start).await
+            if let Err(error) = migrate::allow_forwarding(family, mark, is_start, append).await
                 && self.cluster.has_services(family)
             {
                 self.reporter.warn_once(format!(

@@ -90,6 +90,8 @@ pub(super) struct Agent {
     /// When the drain takes its next step.
     drain_due: Instant,
     sysctls_applied: bool,
+    /// Whether a missing jump to `KUBE-FORWARD` belongs below the existing rules at the start.
+    appends_jump: bool,
 }
 
 impl Agent {
@@ -138,6 +140,7 @@ impl Agent {
             drain: None,
             drain_due: Instant::now(),
             sysctls_applied: false,
+            appends_jump: settings.families.iter().copied().any(leftovers::has_standard_nat_chains),
             client,
             settings,
             options,

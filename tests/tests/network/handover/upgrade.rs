@@ -13,6 +13,32 @@ fn has_early_chains() -> bool {
     sh("nft list chains").contains("early/")
 }
 
+/// Mode `nftables` leaves a node as 0.4.0 did when it recognized no firewall.
+#[rstest]
+#[case::ban("iptables", "-s 192.0.2.2 -j REJECT", false)]
+#[case::legacy_ban("iptables-legacy", "-s 192.0.2.2 -j REJECT", false)]
+#[case::firewall("iptables", "-j REJECT", true)]
+#[tokio::test]
+#[ignore = "needs root, kubectl and network tools"]
+async fn an_upgrade_keeps_a_ban_in_force(#[case] tool: &str, #[case] rule: &str, #[case] is_open: bool) {
+    let node = Node::start().await;
+    node.configure(PODS, "");
+    // The kubelet's chain stays in legacy iptables when a node changes to nft.
+    sh(&format!(
+        "{tool} -N KUBE-KUBELET-CANARY; {tool} -I FORWARD {rule}
+        iptables-legacy -S KUBE-KUBELET-CANARY || iptables-legacy -N KUBE-KUBELET-CANARY"
+    ));
+    for mode in ["nftables", "iptables"] {
+        let mut proxy = node.spawn(BINARY, &format!("proxy --proxy-mode={mode}"));
+        until_logged(&mut proxy, SERVING).await;
+        proxy.signal("TERM").await.unwrap();
+        proxy.ended().await.unwrap();
+    }
+    let rules = sh(&format!("{tool} -S FORWARD"));
+    assert!(rules.contains("KUBE-FORWARD"), "{rules}");
+    assert_eq!(from_client(NODE_PORT).is_some(), is_open, "{rules}");
+}
+
 /// `SCM_OLD_BINARY` names the binary of 0.4.0. Without it, mode `nftables` stands in, which still has that release's chains.
 #[rstest]
 #[case::same_layout("shared", "shared")]

@@ -52,6 +52,24 @@ async fn what_the_proxy_does_not_provide_is_named_while_kube_proxy_serves() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, kubectl, kube-proxy and network tools"]
+async fn a_nat_chain_before_services_is_named_unless_it_is_harmless() {
+    let node = Node::start().await;
+    node.configure(PODS, "");
+    let _upstream = node.kube_proxy().await;
+    sh("iptables -t nat -N plugin; iptables -t nat -N inner
+        iptables -t nat -A plugin -j inner; iptables -t nat -I PREROUTING -j plugin");
+    for (target, is_named) in
+        [("RETURN", false), ("ACCEPT", true), ("REDIRECT", true), ("MARK --or-mark 0x4000", true)]
+    {
+        sh(&format!("iptables -t nat -F inner; iptables -t nat -A inner -s 192.0.2.2 -j {target}"));
+        let (status, log) = node.spawn(BINARY, "proxy --preflight").ended().await.unwrap();
+        assert!(status.success(), "{log}");
+        assert_eq!(log.contains("the target plugin before KUBE-SERVICES"), is_named, "{target}: {log}");
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs root, kubectl and network tools"]
 async fn an_nftables_firewall_that_ipvs_bypasses_is_named() {
     let node = Node::start().await;
