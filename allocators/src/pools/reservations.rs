@@ -59,7 +59,7 @@ impl Pools {
                     self.refresh(kind, key, false);
                 }
                 Err(text) => {
-                    self.faults.push(PoolFault { pool: self.all[id.0].name.clone(), text: text.clone() })
+                    self.faults.push(PoolFault { pool: self.all[id.0].name.clone(), text: text.clone() });
                 }
             }
             let declared = Declared { pool: id, reservation: reservation.clone(), value };

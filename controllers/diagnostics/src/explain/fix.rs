@@ -10,7 +10,6 @@ pub(crate) enum Fix {
     InspectWorkload,
     SameNamespace,
     CheckOnCluster,
-    CheckPolicyOnCluster,
     AnnotateSlice,
     ConvertEndpoints,
     HealthControllerPod,
@@ -34,7 +33,6 @@ impl Fix {
                 "Put the Service and its pods in the same namespace, or correct spec.selector."
             }
             Self::CheckOnCluster => "Run `check` on the cluster once the pods exist.",
-            Self::CheckPolicyOnCluster => "Run `check` on the cluster once the pods exist.",
             Self::AnnotateSlice => {
                 "Move the annotation to the Service's hand-written EndpointSlices. For pods, use a readiness probe."
             }

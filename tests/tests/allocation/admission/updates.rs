@@ -280,7 +280,7 @@ async fn concurrent_updates_leak_no_port_of_the_pool(cluster: &Cluster, others: 
     let second = async {
         // On a busy machine, the first update could otherwise outlast its turn.
         lease::prolong_turn(&cluster.client(), "twins/twin").await;
-        others.release_during("twin", second).await
+        Box::pin(others.release_during("twin", second)).await
     };
     let (first, second) = others.holding("twin", first, second).await;
     assert_eq!((first.code, second.code), (200, 200), "{} {}", first.json(), second.json());

@@ -21,11 +21,11 @@ const NAMESPACED: &[Case] = &[
     }),
     ("webhook", "handled a create without one", |exchange| install(exchange, "service-webhook", &[])),
     ("load-balancer", "to remove a stale condition", |exchange| {
-        install(exchange, "service-load-balancer", &[])
+        install(exchange, "service-load-balancer", &[]);
     }),
     ("load-balancer", "to remove a stale condition", |exchange| install(exchange, "service-announcer", &[])),
     ("endpoint-health", "to remove a stale annotation", |exchange| {
-        install(exchange, "service-endpoint-health", &[])
+        install(exchange, "service-endpoint-health", &[]);
     }),
     ("ranges", "names the range of valid ports", |exchange| accept(exchange, "survey")),
     ("node-port-range", "service-webhook to have the API server's", |exchange| {
@@ -90,7 +90,7 @@ const NAMESPACED: &[Case] = &[
         exchange.replace("/metadata/managedFields", json!([{"manager": "kube-controller-manager"}]));
     }),
     ("type-changes", "a node port in the upper band", |exchange| {
-        exchange.replace("/spec/ports/0/nodePort", json!(30001))
+        exchange.replace("/spec/ports/0/nodePort", json!(30001));
     }),
     ("conditions", "ready=true serving=false", |exchange| {
         exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true));

@@ -275,7 +275,7 @@ fn policies<'s>(lookup: &Lookup<'s>, found: &mut Vec<Dangling<'s>>) {
                     .note(format!(
                         "spec.podSelector matches no pods. An operator may create them from {resource}."
                     ))
-                    .with_fix(Fix::CheckPolicyOnCluster),
+                    .with_fix(Fix::CheckOnCluster),
                 None => code.note("spec.podSelector matches no pods, so the policy has no effect."),
             }
         } else if let Some(peer) = local.find(|peer| peer.pods.as_ref().is_some_and(is_unused)) {
