@@ -5,6 +5,7 @@
 #   advisories         no dependency has a known vulnerability; downloads the RustSec database
 #   minimum-rust       the oldest supported Rust, which rustup must have, type-checks everything
 #   macos              the program and its tests type-check for Apple silicon; see hack/check-macos.sh
+#   libraries          another program can use both libraries with an older Kubernetes version
 #   package            the crates can be packaged
 #   tests              the slow variants of CI's tests, all seeds of the simulation, and 100 of the control experiment
 #   kind               the command of the kind guide passes on kind and Podman, with the binary that it builds for users
@@ -20,7 +21,7 @@ source hack/steps.sh
 
 release=99dd3d5
 minimum_rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-checks=(advisories minimum-rust macos package tests kind kustomize-upgrade helm-upgrade)
+checks=(advisories minimum-rust macos libraries package tests kind kustomize-upgrade helm-upgrade)
 
 (($#)) || set -- "${checks[@]}"
 for name; do
@@ -40,6 +41,7 @@ check() {
     advisories) cargo-deny --locked check advisories ;;
     minimum-rust) cargo "+$minimum_rust.0" check --workspace --all-targets --locked ;;
     macos) hack/check-macos.sh ;;
+    libraries) hack/check-libraries.sh ;;
     package) cargo package --workspace --exclude service-tests --locked ;;
     tests) env -u SCM_BINARY hack/test-real.sh extended ;;
     kind) env -u SCM_BINARY hack/test-kind.sh ;;

@@ -14,6 +14,7 @@ use crate::meta::{self, Naming};
 use crate::names;
 use crate::object::Normalize;
 use crate::service::PROTOCOLS;
+use crate::versions::List;
 
 const ADDRESS_TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
 const MAX_ENDPOINTS: usize = 1000;
@@ -48,8 +49,8 @@ pub fn prepare_update(new: &mut EndpointSlice, old: &EndpointSlice) {
     meta::prepare_update(&mut new.metadata, &old.metadata);
     let changed = new.metadata.labels != old.metadata.labels
         || new.address_type != old.address_type
-        || !same_list(new.endpoints.as_ref(), old.endpoints.as_ref())
-        || !same_list(new.ports.as_ref(), old.ports.as_ref());
+        || new.endpoints.items() != old.endpoints.items()
+        || new.ports.items() != old.ports.items();
     if changed {
         new.metadata.generation = Some(old.metadata.generation.unwrap_or(0) + 1);
     }
@@ -58,21 +59,15 @@ pub fn prepare_update(new: &mut EndpointSlice, old: &EndpointSlice) {
     }
 }
 
-/// An absent list equals an empty one.
-fn same_list<T: PartialEq>(a: Option<&Vec<T>>, b: Option<&Vec<T>>) -> bool {
-    a.map_or(&[][..], Vec::as_slice) == b.map_or(&[][..], Vec::as_slice)
-}
-
 /// The v1 API has no `topology`; a node name that an older version kept there moves to
 /// `nodeName`.
 fn drop_topology(slice: &mut EndpointSlice, old: Option<&EndpointSlice>) {
     let known: BTreeSet<String> = old
-        .and_then(|o| o.endpoints.as_ref())
         .into_iter()
-        .flatten()
+        .flat_map(|old| old.endpoints.items())
         .filter_map(|e| e.deprecated_topology.as_ref()?.get(HOSTNAME_LABEL).cloned())
         .collect();
-    for endpoint in slice.endpoints.iter_mut().flatten() {
+    for endpoint in slice.endpoints.items_mut() {
         let topology = endpoint.deprecated_topology.take();
         let node = topology.as_ref().and_then(|t| t.get(HOSTNAME_LABEL));
         if let Some(node) = node
@@ -118,7 +113,7 @@ pub fn validate_update(new: &EndpointSlice, old: &EndpointSlice) -> FieldErrors 
 }
 
 fn validate_endpoints(slice: &EndpointSlice, path: &Path) -> FieldErrors {
-    let endpoints = slice.endpoints.as_deref().unwrap_or_default();
+    let endpoints = slice.endpoints.items();
     if endpoints.len() > MAX_ENDPOINTS {
         return vec![too_many(path, endpoints.len(), MAX_ENDPOINTS)].into();
     }
@@ -283,7 +278,7 @@ pub fn warnings(new: &EndpointSlice, old: Option<&EndpointSlice>) -> Vec<String>
     if manager.is_some_and(|m| CONTROLLERS.contains(&m.as_str())) {
         return out;
     }
-    for (i, endpoint) in new.endpoints.iter().flatten().enumerate() {
+    for (i, endpoint) in new.endpoints.items().iter().enumerate() {
         let list = Path::root("endpoints").index(i).child("addresses");
         for (j, address) in endpoint.addresses.iter().enumerate() {
             out.extend(ip_warnings(&list.index(j), address));

@@ -3,7 +3,7 @@
 //! k8s-openapi's type cannot distinguish a missing `parentRef` from an empty one, but their errors differ. This module therefore
 //! has its own type, with the same JSON.
 
-use k8s_openapi::api::networking::v1::ParentReference;
+use k8s_openapi::api::networking::v1::{IPAddressSpec, ParentReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +34,9 @@ pub struct AddressSpec {
 
 impl From<k8s_openapi::api::networking::v1::IPAddress> for Address {
     fn from(ip: k8s_openapi::api::networking::v1::IPAddress) -> Self {
-        Self { metadata: ip.metadata, spec: AddressSpec { parent_ref: Some(ip.spec.parent_ref) } }
+        // Before Kubernetes 1.36, the spec is optional.
+        let spec: Option<IPAddressSpec> = ip.spec.into();
+        Self { metadata: ip.metadata, spec: AddressSpec { parent_ref: spec.map(|spec| spec.parent_ref) } }
     }
 }
 

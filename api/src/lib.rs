@@ -59,3 +59,4 @@ pub mod path;
 pub mod service;
 pub mod servicecidr;
 pub mod status;
+mod versions;

@@ -13,6 +13,8 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
+use crate::versions::List;
+
 /// Drops what Go's JSON encoder leaves out: empty strings, lists and maps, zeros and `false`
 /// where the type has no way to tell them from absent.
 pub trait Normalize {
@@ -187,9 +189,11 @@ impl Normalize for Endpoints {
 impl Normalize for EndpointSlice {
     fn normalize(&mut self) {
         self.metadata.normalize();
-        list(&mut self.endpoints);
+        k8s_openapi::k8s_if_ge_1_36! {
+            list(&mut self.endpoints);
+        }
         list(&mut self.ports);
-        for endpoint in self.endpoints.iter_mut().flatten() {
+        for endpoint in self.endpoints.items_mut() {
             endpoint.normalize();
         }
     }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
-use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
+use k8s_openapi::api::networking::v1::{IPAddress, IPAddressSpec, ServiceCIDR};
 use service_api::crds;
 use service_api::service::spec_of;
 
@@ -317,7 +317,9 @@ fn holders(objects: &Objects) -> BTreeMap<IpAddr, Holder> {
     for address in objects.addresses.iter().flatten() {
         let name = address.metadata.name.as_deref().unwrap_or_default();
         let Ok(ip) = name.parse::<IpAddr>() else { continue };
-        let parent = &address.spec.parent_ref;
+        // Before Kubernetes 1.36, the spec is optional.
+        let spec: Option<&IPAddressSpec> = (&address.spec).into();
+        let Some(IPAddressSpec { parent_ref: parent }) = spec else { continue };
         let text = |field: &Option<String>| field.clone().unwrap_or_default();
         let kind = [text(&parent.group), parent.resource.clone()];
         let key = [text(&parent.namespace), parent.name.clone()];

@@ -1,0 +1,29 @@
+//! Access to the fields whose types depend on the Kubernetes version that a program selects in `k8s-openapi`.
+
+/// A list that some versions declare as required, and others as optional, such as `EndpointSlice.endpoints`.
+pub(crate) trait List<T> {
+    /// The items. An absent list has none.
+    fn items(&self) -> &[T];
+
+    fn items_mut(&mut self) -> &mut [T];
+}
+
+impl<T> List<T> for Vec<T> {
+    fn items(&self) -> &[T] {
+        self
+    }
+
+    fn items_mut(&mut self) -> &mut [T] {
+        self
+    }
+}
+
+impl<T> List<T> for Option<Vec<T>> {
+    fn items(&self) -> &[T] {
+        self.as_deref().unwrap_or_default()
+    }
+
+    fn items_mut(&mut self) -> &mut [T] {
+        self.as_deref_mut().unwrap_or_default()
+    }
+}
