@@ -3,18 +3,17 @@
 //! A pod is some 5 KB of JSON of which an endpoint needs a twentieth: everything else is skipped by
 //! the parser and never allocated. These types live for one event; the caches keep smaller ones.
 
-mod endpoint_pod;
 pub mod kind;
 pub(crate) mod lenient;
 pub mod messages;
 pub mod partial;
 mod pod;
-mod pod_with_reason;
 mod salvage;
 mod service;
 mod slice;
 pub mod stored;
 pub mod typed;
+mod watched_pod;
 
 use std::fmt;
 
@@ -23,14 +22,13 @@ use serde::{Deserialize, Deserializer};
 
 use crate::protobuf::{Decoder, decode};
 
-pub use self::endpoint_pod::EndpointPodWire;
 pub use self::kind::{CustomKind, ObjectKind};
 pub use self::lenient::{Lenient, Read, Watched};
+pub use self::messages::PodDetails;
 pub use self::pod::{
     AllocatableWire, ConditionWire, ContainerPortWire, ContainerWire, IpWire, NodeStatusWire, NodeWire,
     PodSpecWire, PodStatusWire, PodWire,
 };
-pub use self::pod_with_reason::PodWithReason;
 pub use self::service::{
     IntOrText, IpAddressSpecWire, IpAddressWire, ParentWire, ServicePortWire, ServiceSpecWire, ServiceWire,
 };
@@ -39,6 +37,8 @@ pub use self::slice::{
     RefWire, SliceWire, SubsetWire,
 };
 pub use self::stored::Stored;
+pub use self::watched_pod::WatchedPod;
+pub use crate::compat::endpoint_pod::EndpointPodWire;
 
 /// String pairs in the order of their keys, as labels and annotations are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -235,7 +235,7 @@ macro_rules! watched {
 watched! {
     NodeWire: Nodes by decode::<messages::Node, _>;
     ServiceWire: Services by decode::<messages::Service, _>;
-    PodWire: Pods by |raw| messages::pod(raw, None);
+    PodWire: Pods by |raw| messages::pod(raw, None).map(|(pod, _)| pod);
     SliceWire: Slices by decode::<messages::EndpointSlice, _>, metadata_alone;
     EndpointsWire: Endpoints by decode::<messages::Endpoints, _>, metadata_alone;
     IpAddressWire: Addresses by decode::<messages::IpAddress, _>;

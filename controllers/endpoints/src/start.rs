@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use service_client::objects::ObjectKind::{Endpoints, Nodes, Pods, Services, Slices};
-use service_client::objects::{Lenient, ObjectKind, PodWithReason, Read, Watched};
+use service_client::objects::{Lenient, ObjectKind, Read, Watched, WatchedPod};
 use service_client::text::Text;
 use service_client::watch::stream::WatchEvent;
 use service_controllers_runtime::controller::Controller;
@@ -70,9 +70,9 @@ impl EndpointControllers {
                 false
             });
             runtime.spawn(stale_nodes::follow(Arc::clone(&this.context), health, nodes));
-            this.watch(runtime, |state, watched: PodWithReason| {
+            this.watch(runtime, |state, watched: WatchedPod| {
                 state.apply_pod(&watched.pod);
-                state.index.record_termination(&watched);
+                state.index.apply_pod_details(&watched);
                 false
             });
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::{apimachinery::pkg::apis::meta::v1 as api, jiff::Timestamp};
 use prost::Message;
+use serde::{Deserialize, Deserializer};
 
 use crate::{
     objects::{IdentityWire, MetaWire, OwnerWire, Pairs},
@@ -18,6 +19,12 @@ pub struct Time {
 }
 
 impl Time {
+    /// An invalid time counts as absent.
+    pub(super) fn from_json<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = Option::<String>::deserialize(deserializer)?;
+        Ok(Self { seconds: text.and_then(|text| text.parse().ok()).map(Timestamp::as_second) })
+    }
+
     fn timestamp(self) -> Option<Timestamp> {
         Timestamp::from_second(self.seconds?).ok()
     }

@@ -12,7 +12,8 @@ mod service;
 pub use endpoints::{EndpointPort, EndpointSlice, EndpointSubset, Endpoints};
 pub use meta::{Entry, ObjectMeta, Time};
 pub(crate) use meta::{Identified, PartialObjectMetadata, Status};
-pub(crate) use pod::{Node, choose_reason, pod, pod_with_reason};
+pub use pod::PodDetails;
+pub(crate) use pod::{Node, PodParts, pod};
 pub use service::{IpAddress, Service};
 
 fn convert<A, B: From<A>>(items: Vec<A>) -> Vec<B> {

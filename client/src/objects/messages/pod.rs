@@ -1,20 +1,24 @@
 //! Pods and Nodes.
 
 use prost::Message;
+use serde::Deserialize;
 
 use super::{Entry, ObjectMeta, Time, convert, meta::pairs};
 use crate::objects::{
-    AllocatableWire, ConditionWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire, PodMetaWire, PodSpecWire,
-    PodStatusWire, PodWire,
+    AllocatableWire, ConditionWire, ContainerWire, IgnoredValue, IpWire, NodeStatusWire, NodeWire,
+    PodMetaWire, PodSpecWire, PodStatusWire, PodWire, list,
 };
 use crate::protobuf::DecodeError;
+
+/// The longest reason that is kept for the log. The API limits neither its length nor its characters.
+const LONGEST_REASON: usize = 64;
 
 #[derive(Message)]
 struct Pod {
     #[prost(message, required, tag = 1)]
     metadata: PodMeta,
     #[prost(message, required, tag = 2)]
-    spec: PodSpecWire,
+    spec: PodSpec,
     #[prost(message, required, tag = 3)]
     status: PodStatus,
 }
@@ -35,32 +39,99 @@ struct PodMeta {
     labels: Vec<Entry>,
 }
 
-#[derive(Message)]
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodSpec {
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 2)]
+    containers: Vec<ContainerWire>,
+    #[prost(string, tag = 10)]
+    node_name: String,
+    #[prost(string, tag = 16)]
+    hostname: String,
+    #[prost(string, tag = 17)]
+    subdomain: String,
+    #[serde(deserialize_with = "list")]
+    #[prost(message, repeated, tag = 20)]
+    init_containers: Vec<ContainerWire>,
+}
+
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct PodStatus {
     #[prost(string, tag = 1)]
     phase: String,
+    #[serde(deserialize_with = "list")]
     #[prost(message, repeated, tag = 2)]
     conditions: Vec<Condition>,
     #[prost(string, tag = 4)]
     reason: String,
+    #[serde(rename = "podIP")]
     #[prost(string, tag = 6)]
     pod_ip: String,
+    #[serde(rename = "podIPs", deserialize_with = "list")]
     #[prost(message, repeated, tag = 12)]
     pod_ips: Vec<IpWire>,
 }
 
-/// Decodes a pod with all its conditions, or with those of one type.
-pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<PodWire, DecodeError> {
-    pod_with_reason(raw, condition_type).map(|(pod, _)| pod)
+/// The place for new fields of a pod, which the released [`PodWire`] and its cached form cannot gain.
+///
+/// Only details that differ from the default are cached, so the default should be what most pods have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PodDetails {
+    /// Whether the phase is Failed.
+    pub has_failed: bool,
+    /// `status.reason`, such as `Evicted`, or else the reason of the condition `DisruptionTarget`, if that is one word.
+    pub reason: Option<String>,
 }
 
-/// Like [`pod`], with the reason for stopping it.
-pub(crate) fn pod_with_reason(
-    raw: &[u8],
-    condition_type: Option<&str>,
-) -> Result<(PodWire, String), DecodeError> {
-    let Pod { metadata, spec, status: PodStatus { phase, mut conditions, reason, pod_ip, pod_ips } } =
-        Pod::decode(raw)?;
+impl PodStatus {
+    fn reason(&self) -> Option<String> {
+        let disruption =
+            self.conditions.iter().find(|one| one.r#type == "DisruptionTarget" && one.status == "True");
+        let reason = if self.reason.is_empty() { &disruption?.reason } else { &self.reason };
+        let is_word = (1..=LONGEST_REASON).contains(&reason.len())
+            && reason.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        is_word.then(|| reason.clone())
+    }
+}
+
+/// A pod that was decoded from either encoding.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct PodParts {
+    metadata: PodMetaWire,
+    spec: PodSpec,
+    status: PodStatus,
+}
+
+impl PodParts {
+    /// Converts the pod to the public types, with all its conditions or with those of one type.
+    pub(crate) fn split(self, condition_type: Option<&str>) -> (PodWire, PodDetails) {
+        let Self { metadata, spec, mut status } = self;
+        let details = PodDetails { has_failed: status.phase == "Failed", reason: status.reason() };
+        let spec = PodSpecWire {
+            node_name: spec.node_name,
+            hostname: spec.hostname,
+            subdomain: spec.subdomain,
+            containers: spec.containers,
+            init_containers: spec.init_containers,
+        };
+        status.conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
+        let status = PodStatusWire {
+            phase: status.phase,
+            pod_ip: status.pod_ip,
+            pod_ips: status.pod_ips,
+            conditions: convert(status.conditions),
+        };
+        (PodWire { metadata, spec, status }, details)
+    }
+}
+
+/// Decodes a pod with all its conditions, or with those of one type.
+pub(crate) fn pod(raw: &[u8], condition_type: Option<&str>) -> Result<(PodWire, PodDetails), DecodeError> {
+    let Pod { metadata, spec, status } = Pod::decode(raw)?;
     let metadata = PodMetaWire {
         name: metadata.name,
         namespace: metadata.namespace,
@@ -69,30 +140,18 @@ pub(crate) fn pod_with_reason(
         deletion_timestamp: metadata.deletion_timestamp.map(|_| IgnoredValue),
         labels: pairs(metadata.labels),
     };
-    let reason = choose_reason(reason, conditions.iter().map(|one| [&one.r#type, &one.status, &one.reason]));
-    conditions.retain(|condition| condition_type.is_none_or(|wanted| condition.r#type == wanted));
-    let status = PodStatusWire { phase, pod_ip, pod_ips, conditions: convert(conditions) };
-    Ok((PodWire { metadata, spec, status }, reason))
-}
-
-/// Chooses between `status.reason` and the conditions, each given as its type, status and reason.
-pub(crate) fn choose_reason<'a>(
-    of_status: String,
-    mut conditions: impl Iterator<Item = [&'a String; 3]>,
-) -> String {
-    match conditions.find(|[kind, status, _]| *kind == "DisruptionTarget" && *status == "True") {
-        Some([_, _, reason]) if of_status.is_empty() => reason.clone(),
-        _ => of_status,
-    }
+    Ok(PodParts { metadata, spec, status }.split(condition_type))
 }
 
 /// `PodCondition` or `NodeCondition`.
-#[derive(Message)]
+#[derive(Message, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct Condition {
     #[prost(string, tag = 1)]
     r#type: String,
     #[prost(string, tag = 2)]
     status: String,
+    #[serde(deserialize_with = "Time::from_json")]
     #[prost(message, required, tag = 4)]
     last_transition_time: Time,
     #[prost(string, tag = 5)]

@@ -24,13 +24,12 @@ use self::addresses::Parent;
 use self::endpoints::EndpointsObject;
 use self::listing::Listings;
 use self::pods::{PodChange, PodIndex};
-use self::reasons::Termination;
 use self::slice_set::SliceSet;
 use self::topology::Topology;
 use crate::cache::{Interners, Node, Pod, Service, SliceManager};
 #[allow(deprecated)]
 pub use crate::compat::events;
-use crate::objects::{NodeWire, PodWire, ServiceWire};
+use crate::objects::{NodeWire, PodDetails, PodWire, ServiceWire, WatchedPod};
 use crate::text::{Labels, Text};
 
 /// The cached objects of one namespace.
@@ -38,8 +37,8 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
-    /// Why pods stop, by name.
-    terminations: HashMap<Text, Termination>,
+    /// The details of the pods that have any, by name.
+    pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
     /// Slices made from pods, by Service.
@@ -290,6 +289,16 @@ impl Index {
         self.put_pod(namespace, pod, &labels)
     }
 
+    /// Stores the details of a cached pod.
+    pub fn apply_pod_details(&mut self, WatchedPod { pod, details, .. }: &WatchedPod) {
+        let Some(namespace) = self.namespaces.get_mut(pod.metadata.namespace.as_str()) else { return };
+        if *details == PodDetails::default() {
+            namespace.pod_details.remove(pod.metadata.name.as_str());
+        } else {
+            namespace.pod_details.insert(self.shared.texts.text(&pod.metadata.name), details.clone());
+        }
+    }
+
     fn put_pod(&mut self, namespace: Text, pod: Pod, labels: &Labels) -> Option<PodFact> {
         let space = self.namespaces.get_mut(&namespace)?;
         let name = Arc::clone(&pod.name);
@@ -302,7 +311,7 @@ impl Index {
     pub fn delete_pod(&mut self, namespace: &str, name: &str) -> PodFact {
         let name = self.shared.texts.text(name);
         let (namespace, space) = self.open_namespace(namespace);
-        space.terminations.remove(&name);
+        space.pod_details.remove(&name);
         let change = space.pods.remove(&name);
         PodFact { namespace, name, change }
     }

@@ -1,38 +1,13 @@
 //! Why a pod gets no traffic, in words for the log. No plan depends on this.
 
-use service_client::objects::{NodeWire, PodWithReason};
+use service_client::objects::{NodeWire, PodDetails};
 
 use super::Index;
 use crate::cache::{Endpoint, Pod, Target};
 use crate::controller::{Controller, Key};
 use crate::text::Text;
 
-/// The longest reason that is logged. The API limits neither its length nor its characters.
-const LONGEST_REASON: usize = 64;
-
-/// Why a pod stops. It is cached only for the few pods that have failed or have a reason.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Termination {
-    has_failed: bool,
-    reason: Option<Text>,
-}
-
 impl Index {
-    /// Records why a cached pod stops, or that it does not.
-    pub fn record_termination(&mut self, PodWithReason { pod, reason, .. }: &PodWithReason) {
-        let Some(namespace) = self.namespaces.get_mut(pod.metadata.namespace.as_str()) else { return };
-        let is_word = (1..=LONGEST_REASON).contains(&reason.len())
-            && reason.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        let reason = is_word.then(|| self.shared.texts.text(reason));
-        let has_failed = pod.status.phase == "Failed";
-        if has_failed || reason.is_some() {
-            let name = self.shared.texts.text(&pod.metadata.name);
-            namespace.terminations.insert(name, Termination { has_failed, reason });
-        } else {
-            namespace.terminations.remove(pod.metadata.name.as_str());
-        }
-    }
-
     /// Records whether a Node has failed. One without a `Ready` condition, as in the lab, has not.
     pub(super) fn record_node_readiness(&mut self, name: &Text, node: &NodeWire) {
         if node
@@ -67,8 +42,8 @@ impl Index {
 
     /// Why a pod should get no traffic from any Service, as in `failed: Evicted`, or `None` if it is healthy.
     fn why_unavailable(&self, namespace: &str, pod: &Pod) -> Option<String> {
-        let Termination { has_failed, reason } =
-            self.namespace(namespace)?.terminations.get(&pod.name).cloned().unwrap_or_default();
+        let PodDetails { has_failed, reason, .. } =
+            self.namespace(namespace)?.pod_details.get(&pod.name).cloned().unwrap_or_default();
         let node = pod.node.as_ref();
         let states = [
             // A deleted pod also gets a final phase, which only shows how its containers handled the signal.
@@ -91,15 +66,16 @@ impl Index {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
+    use service_client::objects::WatchedPod;
 
     use super::*;
 
     fn apply(index: &mut Index, is_deleted: bool, status: &Value) -> Option<String> {
         let metadata = json!({"namespace": "shop", "name": "web", "deletionTimestamp": is_deleted.then_some("2026-01-01T00:00:00Z")});
-        let wire: PodWithReason =
+        let wire: WatchedPod =
             from_value(json!({"metadata": metadata, "spec": {"nodeName": "n"}, "status": status})).unwrap();
         index.apply_pod(&wire.pod);
-        index.record_termination(&wire);
+        index.apply_pod_details(&wire);
         index.why_unavailable("shop", index.namespace("shop").unwrap().pods.get("web").unwrap().0)
     }
 
@@ -128,7 +104,7 @@ mod tests {
             assert_eq!(apply(&mut index, is_deleted, &status).as_deref(), Some(expected), "{status}");
         }
         index.delete_pod("shop", "web");
-        assert!(index.namespace("shop").unwrap().terminations.is_empty());
+        assert!(index.namespace("shop").unwrap().pod_details.is_empty());
     }
 
     #[test]

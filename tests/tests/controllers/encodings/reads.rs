@@ -99,7 +99,7 @@ async fn lists_and_watches_agree() {
     compare::<Lean<IPAddress>>(&server, false).await;
     compare::<objects::PodWire>(&server, false).await;
     compare::<objects::EndpointPodWire>(&server, false).await;
-    compare::<objects::PodWithReason>(&server, false).await;
+    compare::<objects::WatchedPod>(&server, false).await;
     compare::<objects::NodeWire>(&server, false).await;
     compare::<objects::ServiceWire>(&server, false).await;
     compare::<Lean<Service>>(&server, false).await;

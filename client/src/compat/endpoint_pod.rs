@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{IdentityWire, ObjectKind, PodWire, Watched, messages};
+use crate::objects::{IdentityWire, ObjectKind, PodWire, Watched, messages};
 use crate::protobuf::Decoder;
 
 const READY: &str = "Ready";
@@ -21,7 +21,8 @@ impl From<PodWire> for EndpointPodWire {
 
 impl Watched for EndpointPodWire {
     const KIND: ObjectKind = ObjectKind::Pods;
-    const PROTOBUF: Option<Decoder<Self>> = Some(|raw| messages::pod(raw, Some(READY)).map(Self));
+    const PROTOBUF: Option<Decoder<Self>> =
+        Some(|raw| messages::pod(raw, Some(READY)).map(|(pod, _)| Self(pod)));
 
     fn version(&self) -> &str {
         self.0.version()
