@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
+use super::explanation::{PodExplanation, ServiceExplanation, SliceExplanation};
 use super::planned::Planned;
-use super::report::others::{
-    AddressExplanation, CidrExplanation, NodePortExplanation, PodExplanation, SliceExplanation,
-};
-use super::report::{EndpointConditions, EndpointHints, PodState, ServiceExplanation, SliceState};
+use super::report::others::{AddressExplanation, CidrExplanation, NodePortExplanation};
+use super::report::{EndpointConditions, EndpointHints, PodState, SliceState};
 use super::*;
 use crate::requests::slices::{self, SliceWrite};
 
@@ -160,7 +159,7 @@ fn add(snapshot: &mut Snapshot, kind: Kind, object: &Value) {
 }
 
 fn explained(snapshot: &Snapshot, draft: &Draft) -> ServiceExplanation {
-    service(snapshot, "n", "s", &draft.question()).unwrap()
+    of_service(snapshot, "n", "s", &draft.question()).unwrap()
 }
 
 /// Slice, conditions and hints of each pod in each family.
