@@ -1,7 +1,19 @@
 //! Holds work back while a cache awaits a relist, so that a controller does not overwrite slices with older data.
 //!
 //! A standby's API server may have lagged, so a new leader relists every kind. After a restore of etcd, the kinds are relisted
-//! one by one. `docs/decisions/0028-an-unwell-api-server.md` has the rules and their reasons.
+//! one by one. `docs/decisions/0028-an-unwell-api-server.md` has the reasons.
+//!
+//! Before a new leader closes a watch to relist, it checks that lists work by requesting a single object. If the full list of
+//! pods then fails, removals wait until it succeeds, as they do with Kubernetes' controllers.
+//!
+//! * A reconcile waits for the lists of the kinds that it reads, for up to 10 s. The limit is about half a second if a list
+//!   fails, or if the leader has seen a change of a pod that removes an endpoint.
+//! * To proceed without a new list of pods, a reconcile needs a working watch of them. In the first 10 s, that watch must also
+//!   have caught up with the Service's last write by another process, so that no endpoint returns to an older state. If pods can
+//!   be neither listed nor watched, their endpoints stay as they are. The same holds for the Endpoints objects that are mirrored.
+//!
+//! A restore closes every watch, so when a relist begins to arrive, the same rules apply to the kinds whose watches are
+//! interrupted. If the relist shows that resource versions went backwards, all other kinds are relisted too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,20 @@
-//! Closes the gaps in kube's watcher, which `docs/decisions/0021-watches.md` lists.
+//! Closes the gaps in kube's watcher. `docs/decisions/0021-watches.md` has the reasons.
 //!
 //! A [`Guard`] holds the state of one watch. `layer` handles the watcher's requests, `body` translates the events of a
 //! watch, and `state` has the transitions. None of them decodes an object.
+//!
+//! | kube's watcher (5.3) | With the guard |
+//! | --- | --- |
+//! | Parses only JSON | The watcher gets only event types, resource versions and continue tokens as JSON, while protobuf objects bypass it |
+//! | Ignores `Retry-After` and restarts a throttled list | Waits, then repeats only the rejected page |
+//! | Gives every watch the same timeout | Chooses between 145 and 290 s each time, so that processes do not reconnect in step |
+//! | Reopens a closed watch immediately | Backs off if the watch delivered nothing |
+//! | Retries the same resource version after HTTP 410, or after an `Expired` error without a status code | Relists |
+//! | Retries a denied or failing watch for ever | Falls back to repeated lists, as client-go does |
+//! | Does not notice that etcd was restored from a backup | Checks the server's resource version when a watch closes early, and relists if that version has decreased |
+//! | Fails a list on one undecodable object | Switches to decoding each object separately, and names the bad one |
+//! | Continues after a malformed line, losing its event | Reopens the watch at the last good version |
+//! | Buffers a line of any length | Fails the watch after 64 MiB |
 
 mod body;
 mod json;

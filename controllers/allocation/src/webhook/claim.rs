@@ -4,6 +4,15 @@
 //! is different. The server commits its allocations first, and then stores the Service only if that still has the version which
 //! the update was based on. After a conflict it repeats admission, and leaks what it had allocated. Meanwhile its repair loop may
 //! delete the new IPAddress of an update that then succeeds. So only the Service itself shows how an update ended.
+//!
+//! * A slow request can outlast its claim, so for a minute its values are chosen only if no others are free.
+//! * In a pool, requests for one Service take turns of one second, because only one of them can be stored. A Service with two
+//!   claims reuses the newer one's values. If admission takes longer than a turn, concurrent requests can therefore leak a value
+//!   or fail.
+//! * An annotation is limited to 16 KiB, apart from the addresses of updates, which nothing else protects. The whole Lease holds
+//!   256 KiB.
+//! * A released node port is not used for one second, and others are preferred for ten minutes, because no API shows when
+//!   kube-apiserver frees it.
 
 use std::fmt;
 use std::time::Duration;

@@ -2,6 +2,11 @@
 //!
 //! The proxy's rules translate new connections before IPVS sees them. Only IPVS can translate those that it already has, so each
 //! virtual server stays until it is idle. `docs/decisions/0048-draining-ipvs.md` has the reasons.
+//!
+//! The drain has two side effects:
+//!
+//! * If a Service has no endpoints, its addresses can lead to a pod whose host port equals the Service's port.
+//! * Busy clients may see resets just after the takeover, if they reuse a source port that IPVS still remembers.
 
 mod guard;
 mod interface;

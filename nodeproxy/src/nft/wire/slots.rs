@@ -2,6 +2,8 @@
 //!
 //! The kernel walks a set from its start for each 32 KiB page of a dump, so the cost of a dump is quadratic. The size classes tell
 //! which keys a rule can draw, and looking those up is linear.
+//!
+//! On older kernels, this can miss another program's element that no rule draws.
 
 use netlink_bindings::{
     nftables::{Nfgenmsg, PushSetelemListAttrs},

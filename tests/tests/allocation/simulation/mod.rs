@@ -8,6 +8,19 @@
 //!
 //! Each seed runs in a child process without address randomization, and with `deterministic.c` in place of the clocks and
 //! the entropy source. Nothing less gives an exact replay, because kube-runtime and tokio randomize their own order.
+//!
+//! The simulation checks that:
+//!
+//! * At every revision, ready pods stay published, no pod's state goes back in time, others' metadata survives, and no address or
+//!   port has two owners. After a restore, the controllers have 30 s to recover.
+//! * Each change is published within a deadline, and a fault delays only the work that depends on what it breaks.
+//! * The leader exits only if it is cut off from its Lease or the server is restored, and it abandons no write that is still
+//!   being admitted.
+//! * Throttling, a takeover and a client that undoes writes each stay within a budget of requests.
+//! * In the end, a fresh controller has nothing to write, and the webhook can fill its pool.
+//!
+//! A failure prints the command that replays it. The simulation needs Linux 5.6, `cc`, `setarch`, `unshare`, and either root or
+//! user namespaces. Code under simulation must not start threads.
 
 mod call;
 mod endpoints;

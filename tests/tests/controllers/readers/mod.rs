@@ -4,6 +4,9 @@
 //! Upstream packs slices in random order, so whether it harms a reader differs between runs of one seed. The two sides are
 //! therefore not compared seed by seed. Ours must harm no reader at all. The control checks the
 //! models, which may fail under upstream only where its source explains that.
+//!
+//! A seed orders rollouts, scaling, port changes and recreated pods around two takeovers. The test fails if we leave a reader
+//! with wrong endpoints, or briefly with none.
 
 mod objects;
 mod rules;

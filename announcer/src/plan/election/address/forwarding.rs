@@ -2,6 +2,27 @@
 //!
 //! The holder offers a packet that it does not know to each previous holder in turn. One that does not know it either returns
 //! it, and in the end the holder treats it as it would without forwarding. The holder's heartbeats list the previous holders.
+//!
+//! A node leaves the list after an hour, about two seconds after its kernel stops answering ARP or NDP, or with its last endpoint
+//! under the `Local` policy.
+//!
+//! Decision 0032 has the main limits. These cases are rare:
+//!
+//! * A previous holder looks up its route to the client with the load balancer address as the source. With policy routing,
+//!   replies may take another route, whose loss goes unnoticed. So does an IPv4 route through a second interface that has lost
+//!   its carrier. Those connections hang too.
+//! * If that lookup fails even for a moment, active connections are reset. Without forwarding, the move would already have reset
+//!   them.
+//! * A port that a NAT has reused is not recognized on the holder itself, or with `nf_conntrack_tcp_be_liberal=1`. If the address
+//!   moves twice within two minutes, such a connection may be reset, or hang if the closed connection's pod is gone. On the
+//!   holder, the same happens without forwarding.
+//! * A move may reset the connections of a client whose packets arrive with a TTL from 160 to 193.
+//! * If several previous holders cannot return packets, only the latest keeps its connections.
+//! * An announcer forwards only to nodes whose heartbeats it has heard since it started.
+//! * Until the holder notices that a previous holder's announcer has crashed, which takes up to 4 s, that node may reset
+//!   connections that belong to the nodes after it on the list.
+//! * While a node that cannot return packets is on the list, a conntrack flush on the holder resets connections that the holder
+//!   might have picked up again.
 
 use std::net::IpAddr;
 

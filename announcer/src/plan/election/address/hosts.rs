@@ -1,4 +1,31 @@
 //! Other hosts that use an address. One that had it before the announcers never loses it to them.
+//!
+//! Only a host that uses an address owns it. An IPv4 host that replies must also answer a unicast ARP probe, whose sender is
+//! 0.0.0.0 and which Linux's proxy ARP ignores. An IPv6 reply needs the flag Override, unless it comes from a node, because
+//! MetalLB omits the flag as a proxy does. A host's own probes only delay the first announcement, at most six times.
+//!
+//! A host that had an address before the announcers gets it back. The holder's heartbeats name that host, so it is forgotten only
+//! if all announcers stop together.
+//!
+//! # Frames and their effect on other hosts
+//!
+//! A host gives up an IPv4 address if an ARP packet has it as the sender (RFC 5227, 2.1.1 and 2.4), or if an ARP probe, whose
+//! sender is 0.0.0.0, asks for it during the host's own check. It gives up a tentative IPv6 address after an advertisement for
+//! it, or a solicitation from `::` (RFC 4862, 5.4.3 and 5.4.4).
+//!
+//! So announcers ask from the node's own address. Outside the interface's subnets they must send ARP probes, which pause while a
+//! host checks the address. A known host gets them by unicast, which dhcpcd ignores but systemd-networkd still treats as a
+//! conflict.
+//!
+//! A host waits for up to a second before it sends its first probe, and may already count an announcement that arrives in that
+//! second. So an address that another host had earlier is not announced once a minute, but only for five seconds after it moves
+//! or the holder's carrier returns.
+//!
+//! * An IPv6 address is then announced by unicast to the 256 hosts that the holder has heard most recently, except the earlier
+//!   one. A client that is missed finds the new holder through neighbour unreachability detection, within about a minute.
+//! * An IPv4 address is still announced by broadcast, because a router that is missed may keep its ARP entry for hours. dhcpcd
+//!   listens only from its first probe on, but systemd-networkd with `DuplicateAddressDetection=ipv4` gives the address up if it
+//!   starts in those five seconds.
 
 use std::net::IpAddr;
 

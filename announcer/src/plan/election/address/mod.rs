@@ -4,6 +4,14 @@
 //! Standby -> Waiting (for its turn) -> Probing (nobody holds it) -----> `take` -> Holding
 //!                                   `> Preparing (a planned move) --^
 //! ```
+//!
+//! * A node ranks only itself. There is one exception, because a holder may not know yet that its cache is stale. If another
+//!   node's cache shows that the holder should rank below that node, the node takes over after 10 s. The replaced holder does not
+//!   use this exception to take the address back until its own cache has changed.
+//! * Of two holders on one link, the higher term wins. If only one of the two holders has an interface in the address's subnet,
+//!   it raises its term so that it wins.
+//! * Claims are also sent on the link of the default route, so that nodes that are not connected to the address's link know that
+//!   the address has a holder.
 
 mod candidate;
 mod forwarding;

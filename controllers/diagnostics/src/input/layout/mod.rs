@@ -2,6 +2,9 @@
 //!
 //! A repository may define an object several times, but the rules read a snapshot that has each object once. So each
 //! snapshot gets some objects to check, and the definitions that the index resolves their references to.
+//!
+//! A rule that follows a new kind of reference must add it to `definition.rs`. A cluster dump is not indexed. It comes from one
+//! cluster, and is too large to keep in memory twice.
 
 mod definition;
 mod file;

@@ -7,6 +7,10 @@
 //! ```
 //!
 //! `CONTROL_SEEDS` is a count or a range. A seed fixes the requests and their conflicts, but not the timing between Services.
+//!
+//! The test fails on a value that two Services hold, a leak that kube-apiserver did not cause, or an unfounded warning of the
+//! ledger. It also fails on a status code that differs from the bare server's, and on a value on the wrong side of a pool's
+//! boundary. Those two have exemptions, such as a full pool or a killed replica, which the test counts and limits.
 
 mod client;
 mod exemptions;

@@ -1,4 +1,13 @@
-//! A control experiment on the real kernel: the same sequence of events with and without forwarding. See `docs/testing.md`.
+//! A control experiment on the real kernel: the same sequence of events with and without forwarding.
+//!
+//! A seed chooses three events, such as a rollout, a crash or a power loss. It also chooses our proxy or kube-proxy in mode
+//! `nftables` or `iptables`, with `--nodeport-addresses=primary`. The three nodes are network namespaces, the API server is the
+//! lab, and an upgrade keeps the same release.
+//!
+//! Connections are opened before each event, for both traffic policies and both IP families. The test fails if one hangs for 30
+//! s, or if it is reset without an accepted cause, such as the exit of its pod or a lost conntrack entry.
+//!
+//! A long run needs an otherwise idle machine, because under heavy load the ports of the test's switch go down seconds apart.
 
 mod cluster;
 mod oracle;
