@@ -69,8 +69,11 @@ pub async fn run(
         for node in &nodes {
             simulation.see_node(parse(&node.body), Timestamp::now());
         }
-        for pod in &pods {
-            simulation.see(&parse(&pod.body), Timestamp::now());
+        // The kubelets must know every address that is in use before they assign one.
+        let mut pods: Vec<Value> = pods.iter().map(|pod| parse(&pod.body)).collect();
+        pods.sort_by_key(|pod| pod["status"]["podIPs"][0].is_null());
+        for pod in pods {
+            simulation.see(&pod, Timestamp::now());
         }
         loop {
             if let Some(prober) = &prober {

@@ -145,6 +145,28 @@ async fn a_probe_that_can_not_pass_stops_the_rollout() {
 }
 
 #[tokio::test]
+async fn a_pod_that_waited_for_a_restart_gets_an_unused_address() {
+    let cluster = TestCluster { user: Local::new(testing::api(), "user"), stop: CancellationToken::new() };
+    let settings = Settings { count: 1, zones: Vec::new() };
+    let have_addresses = |pods: &[Value]| pods.iter().all(|pod| pod["status"]["podIP"].is_string());
+    // The second pod is listed first.
+    for name in ["b", "a"] {
+        let pod = json!({
+            "metadata": {"name": name, "annotations": quick()},
+            "spec": {"containers": [{"name": "c", "image": "i:1"}]},
+        });
+        cluster.user.create(PODS, "default", &pod).unwrap();
+        let stop = async {
+            cluster.until(PODS, "an address for each pod", have_addresses).await;
+        };
+        let nodes = simulated_nodes(&settings, &[Family::V4]).unwrap();
+        run(&cluster.user, nodes, None, stop).await.unwrap();
+    }
+    let pods = cluster.user.list(PODS, None);
+    assert_ne!(pods[0]["status"]["podIP"], pods[1]["status"]["podIP"]);
+}
+
+#[tokio::test]
 async fn a_cordoned_node_gets_no_pods() {
     let cluster = TestCluster::start(2);
     cluster.until(NODES, "two nodes", |nodes| nodes.len() == 2).await;
