@@ -48,7 +48,7 @@ impl Explains {
                 handle.block_on(load::from_server(&client, subject))?
             };
             let mut snapshot = input.finish(question.now);
-            snapshot.omit_kubelet_messages();
+            snapshot.omit_pod_messages();
             found(&snapshot, &question)
         });
         match explaining.await {

@@ -266,3 +266,26 @@ fn deleting_an_essential_service_is_not_advised(#[case] name: &str, #[case] advi
     let frees = explain::address(&snapshot, ip).frees;
     assert!(frees.starts_with(advice), "{frees}");
 }
+
+#[test]
+fn a_flag_is_not_quoted_with_its_value() {
+    let manifests = [server("name: c"), client("args: ['--auth:hunter2', 'http://web:81']")].join("\n");
+    assert_first(&manifests, "", "Warning ClientPortMismatch: uses web:81 (its command)");
+}
+
+#[rstest]
+#[case(POD.replace("status: 'True'", "status: 'False', message: hunter2"))]
+#[case(DEPLOYMENT.replace(
+    "metadata: {name: web}",
+    "metadata: {name: web, uid: d}, status: {conditions: [{type: ReplicaFailure, status: 'True', message: hunter2}]}",
+))]
+fn messages_about_pods_can_be_omitted(#[case] backend: String) {
+    let objects = [STORED.to_owned(), POD.replace("web", "unrelated"), backend].join("\n");
+    let mut snapshot = input(Subject::All, &objects, "").finish(0);
+    let reveals = |snapshot: &explain::Snapshot| {
+        format!("{:?}", check(snapshot, &Scope::default(), &Question::default())).contains("hunter2")
+    };
+    assert!(reveals(&snapshot));
+    snapshot.omit_pod_messages();
+    assert!(!reveals(&snapshot));
+}

@@ -182,7 +182,9 @@ impl Settings {
                 }
                 let is_own = key.starts_with("listen") && matches!(section, "server" | "http");
                 let key = if is_own || section == "net" { key } else { format!("{section}{key}") };
-                self.read_word(&key, if before.starts_with("--") { before } else { origin }, word);
+                // A word such as `--auth:value` is more than the name of a flag, so it must not be quoted.
+                let is_flag = before.starts_with("--") && !before.contains(':');
+                self.read_word(&key, if is_flag { before } else { origin }, word);
             }
         }
         self.found.retain(|setting| !matches!(&setting.meaning, Meaning::Remote { host, .. } if upstreams.contains(&host.as_str())));

@@ -165,9 +165,15 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Keeps only the reasons of pods' Events and container states, for a reader who may not see pod specs. The kubelet's
-    /// messages quote the commands of containers, probes and hooks, and their output. Call it once all objects are added.
-    pub fn omit_kubelet_messages(&mut self) {
+    /// Removes the messages about pods, for a reader who may not see pod specs. The kubelet quotes commands and their
+    /// output, and admission quotes the values that it rejects. Call it once all objects are added.
+    pub fn omit_pod_messages(&mut self) {
+        for failure in self.related.templates.values_mut().filter_map(|template| template.failure.as_mut()) {
+            "see its condition ReplicaFailure.".clone_into(failure);
+        }
+        for condition in self.pods.values_mut().flat_map(|pod| &mut pod.not_true) {
+            condition.message = None;
+        }
         for container in self.pods.values_mut().filter_map(|pod| pod.container.as_mut()) {
             container.message = None;
         }
