@@ -100,10 +100,39 @@ fn explain_and_simulate_name_the_definition_that_they_ignored() {
     };
     for command in ["explain web", "simulate"] {
         let text = run(format!("{command} -f ."));
-        has(&text, &["Note DuplicateWorkload", "prod/web.yaml:", "staging/web.yaml:", "-f common,prod"]);
-        assert!(!run(format!("{command} -f common,staging,test")).contains("DuplicateWorkload"));
+        has(&text, &["Note DuplicateObject", "prod/web.yaml:", "staging/web.yaml:", "-f common,prod"]);
+        assert!(!run(format!("{command} -f common,staging,test")).contains("DuplicateObject"));
     }
-    assert!(!repository.check("-f .", 1).contains("DuplicateWorkload"));
+    assert!(!repository.check("-f .", 1).contains("DuplicateObject"));
+}
+
+#[test]
+fn an_ignored_definition_of_another_kind_is_named_too() {
+    let (_, workload) = WEB.split_once("---").unwrap();
+    let exported = workload.replace("{name: web}", "{name: other, uid: a}").replace("80", "NUMBER");
+    let manifest = |version: &str, kind: &str, content: &str| {
+        format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: other}}\n{content}\n")
+    };
+    let backend = "spec: {defaultBackend: {service: {name: web, port: {number: NUMBER}}}}";
+    let rules = "spec: {podSelector: {}, ingress: [{ports: [{port: NUMBER}]}]}";
+    for object in [
+        exported,
+        manifest("v1", "ConfigMap", "data: {PORT: 'NUMBER'}"),
+        manifest("networking.k8s.io/v1", "Ingress", backend),
+        manifest("networking.k8s.io/v1", "NetworkPolicy", rules),
+    ] {
+        let repository = Repository::with(&[
+            ("common/web.yaml", WEB),
+            ("prod/other.yaml", &object.replace("NUMBER", "81")),
+            ("staging/other.yaml", &object.replace("NUMBER", "80")),
+        ]);
+        for arguments in ["explain web -f .", "simulate -f ."] {
+            let output =
+                Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+            let text = String::from_utf8(output.stdout).unwrap();
+            has(&text, &["Note DuplicateObject", "prod/other.yaml:", "staging/other.yaml:"]);
+        }
+    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ codes! {
     UnknownField: "Correct the field's spelling or indentation, or remove it.",
     Rejected: "Correct the field.",
     DuplicateService: "Rename or remove one of the definitions.",
-    DuplicateWorkload: "If the files are for different environments, pass one at a time, such as `-f common,prod`. Otherwise keep one definition.",
+    DuplicateObject: "If the files are for different environments, pass one at a time, such as `-f common,prod`. Otherwise keep one definition.",
     NamespaceOmitted: "Set metadata.namespace, or pass the namespace that the manifests are applied to with -n.",
     Deleting: "If the deletion does not finish, check the controllers that own metadata.finalizers.",
     NoClusterIP: "Check that the allocation controller is running and that the ServiceCIDR has free addresses.",

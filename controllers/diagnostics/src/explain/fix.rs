@@ -47,7 +47,7 @@ impl Fix {
             }
             Self::RoutePort => "Set the Route's spec.port.targetPort to the name of a Service port.",
             Self::SpreadReplicas => "Run replicas on at least two nodes, and add a PodDisruptionBudget.",
-            Self::OneEnvironment => Code::DuplicateWorkload.fix(),
+            Self::OneEnvironment => Code::DuplicateObject.fix(),
         }
     }
 }

@@ -34,8 +34,8 @@ pub(crate) struct Manifests {
     /// The file, the line and the position in `services` of each Service's last definition.
     pub places: BTreeMap<Key, (Text, usize, usize)>,
     pub workloads: BTreeMap<ObjectId, Workload>,
-    /// The file, the line and a hash of each workload's last definition.
-    pub workload_places: BTreeMap<ObjectId, (Text, usize, u64)>,
+    /// The file, the line and a hash of each other object's last definition, by whether that has a uid.
+    pub other_places: BTreeMap<(ObjectId, bool), (Text, usize, u64)>,
     /// Objects that are stored as they are, in JSON.
     pub objects: Vec<(Kind, Vec<u8>)>,
     /// Whether it is an edit of `simulate`, which a later one may undo.

@@ -35,6 +35,7 @@ impl Input {
         }
         if (group, kind) == ("", "ConfigMap") {
             let value = strict::parse(json)?;
+            self.report_replaced(object, &value, change);
             let key = self.identify(object, &value).key;
             self.snapshot.related.config_maps.insert(key, Settings::of_config_map(&value));
             return Ok(());
@@ -58,8 +59,10 @@ impl Input {
             self.snapshot.related.pools.is_incomplete |= !strict::is_built_in(group);
             self.snapshot.related.report(id, Code::UnknownKind.problem(message));
         } else if PoolObjects::reads(group, kind) {
+            self.report_replaced(object, &value, change);
             self.read_pool(object, id, &value, change);
         } else if networking {
+            self.report_replaced(object, &value, change);
             self.read_networking(object, id, &value)?;
         } else if is_policy {
             references::other_policy(&mut self.snapshot.related, id);
@@ -129,6 +132,7 @@ impl Input {
             return Ok(());
         };
         self.locate(object, value);
+        self.report_replaced(object, value, change);
         if let Some(service) = workload.service_name() {
             references::of_stateful_set(&mut self.snapshot.related, id.clone(), service);
         }
@@ -158,22 +162,35 @@ impl Input {
                 .self_labeling
                 .insert((id.key.0.clone(), format!("{} {}", id.kind, id.key.1)));
         }
-        self.report_replaced_workload(object, &id, value, change);
         self.batch(change).workloads.insert(id, workload);
         Ok(())
     }
 
-    /// Reports a workload that replaces a different definition in its batch.
-    fn report_replaced_workload(&mut self, object: Object<'_>, id: &ObjectId, value: &Value, change: bool) {
-        let hash = FixedState::default().hash_one(value);
+    /// Reports an object of a file that replaces a different definition in its batch.
+    fn report_replaced(&mut self, object: Object<'_>, value: &Value, change: bool) {
+        if object.file.is_empty() {
+            return;
+        }
+        let (id, metadata) = (self.identify(object, value), &value["metadata"]);
+        let content = [
+            &metadata["labels"],
+            &metadata["annotations"],
+            &value["spec"],
+            &value["data"],
+            &value["webhooks"],
+        ];
+        let hash = FixedState::default().hash_one(content);
         let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
-        if let Some((file, line, earlier)) = self.batch(change).workload_places.insert(id.clone(), place)
+        // A manifest is meant to replace a stored object.
+        let key = (id.clone(), metadata["uid"].is_string());
+        if let Some((file, line, earlier)) = self.batch(change).other_places.insert(key, place)
             && earlier != hash
         {
+            self.locate(object, value);
             let places = object.places_with(&file, line);
             let message =
                 format!("The {} is defined {places}. Only the last definition is checked.", id.kind);
-            self.snapshot.related.report(id.clone(), Code::DuplicateWorkload.note(message));
+            self.snapshot.related.report(id, Code::DuplicateObject.note(message));
         }
     }
 }

@@ -162,7 +162,6 @@ const HOLDER: &str = "{protocols: [TCP], parentRef: {resource: services, namespa
 #[case("Warning LoadBalancerPending", balancer("00:55") + FAILURE)]
 #[case("Problem LoadBalancerPending", balancer("00:00") + FAILURE)]
 #[case("Note NetworkPolicyRestricts", manifests(&policy("[{from: [{podSelector: {}}]}]"), &[]))]
-#[case("Note DuplicateWorkload", manifests(&DEPLOYMENT.replace("80", "81"), &[]))]
 #[case("Note NoContainerPorts", manifests("", &["{containerPort: 80} => "]))]
 #[case("Warning ClientPortMismatch", cluster("", &["[{ports => [{args: ['http://10.96.0.9:30080'], ports"]))]
 fn a_code_is_reported(#[case] expected: &str, #[case] objects: String) {
@@ -180,6 +179,12 @@ fn a_code_is_reported(#[case] expected: &str, #[case] objects: String) {
         explained.iter().flatten().flatten().map(|found| format!("{} {}", found.severity, found.reason)),
     );
     assert!(labels.iter().any(|label| label == expected), "{expected}: {labels:?}");
+}
+
+#[test]
+fn a_replaced_definition_is_reported() {
+    let changes = format!("{}\n{DEPLOYMENT}", DEPLOYMENT.replace("80", "81"));
+    assert_first(SERVICE, &changes, "Note DuplicateObject");
 }
 
 #[test]

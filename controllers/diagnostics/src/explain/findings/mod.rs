@@ -297,7 +297,23 @@ pub(super) fn of_backend_manifests(snapshot: &Snapshot, service: &Service) -> Ve
             }
         }
     }
+    let replaced: Vec<Finding> =
+        replaced_objects(snapshot, &key.0).filter(|note| !found.contains(note)).take(MAX_REPLACED).collect();
+    found.extend(replaced);
     found
+}
+
+/// The most notes about replaced definitions besides those of a Service's backends. They all have the same fix.
+const MAX_REPLACED: usize = 3;
+
+/// A definition that was replaced is not kept, so it may have affected any Service of its namespace.
+fn replaced_objects(snapshot: &Snapshot, namespace: &str) -> impl Iterator<Item = Finding> {
+    let code = Code::DuplicateObject.name();
+    snapshot.related.findings.iter().filter_map(move |(id, findings)| {
+        let (note, _) = findings.iter().find(|(finding, _)| finding.reason == code)?;
+        let is_near = id.key.0.is_empty() || id.key.0 == namespace;
+        (is_near && !is_ignored(snapshot.ignored_by(id), code)).then(|| in_object(id, note))
+    })
 }
 
 /// A misspelled code in an ignore annotation silences nothing.
