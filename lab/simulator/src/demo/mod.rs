@@ -242,7 +242,11 @@ impl Demo {
         if !self.wait(SLICES, Some(NAMESPACE), |slices| ready_endpoints(slices) >= 3 && agree(slices)).await {
             return self.explain_missing_endpoints(out);
         }
-        match self.local.list(PODS, Some(NAMESPACE)).iter().find(|pod| is_ready(pod)) {
+        // The first node shares its zone with the third, so both zones keep a ready endpoint.
+        let pods = self.local.list(PODS, Some(NAMESPACE));
+        let first =
+            pods.iter().filter(|pod| is_ready(pod)).min_by_key(|&pod| pod["spec"]["nodeName"].as_str());
+        match first {
             Some(pod) => self.replace_pod(out, pod).await,
             None => Ok(()),
         }
