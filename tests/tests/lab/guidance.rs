@@ -43,6 +43,19 @@ async fn logged(lab: &Lab, object: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_placement_rule_that_the_lab_ignores_gets_a_warning() {
+    let lab = start(&["--controllers=none"]).await;
+    let pod = json!({"metadata": {"name": "a"}, "spec": {
+        "containers": [{"name": "c", "image": "web"}],
+        "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
+        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}},
+    }});
+    let warnings = create(&lab, "/api/v1/namespaces/default/pods", &pod).await;
+    has(&warnings.concat(), &["spec.topologySpreadConstraints: the lab ignores", "podAntiAffinity"]);
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
     let lab = start(&["--controllers=none"]).await;
     let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

@@ -15,7 +15,7 @@ use crate::registry::strategy::{Context, Findings, Strategy, Subresource};
 pub(crate) const GROUP: &str = "apiextensions.k8s.io";
 pub(crate) const RESOURCE: &str = "customresourcedefinitions";
 const SCHEMA_IS_IGNORED: &str = "the lab does not apply the schema of a CRD, so its objects get no defaults, \
-    validation, pruning or list keys; test those on a real cluster";
+    validation, pruning, list keys or conversion; test those on a real cluster";
 const GENERIC: Generic = Generic { namespaced: false, has_status: true };
 
 /// A definition is established as soon as it is stored.

@@ -20,7 +20,21 @@ pub(super) fn spec_warnings(spec: &Value, path: &Path) -> Vec<String> {
     }
     port_warnings(&containers, &mut warnings);
     port_name_warnings(&containers, &mut warnings);
+    ignored_placement(spec, path, &mut warnings);
     warnings
+}
+
+/// Only the lab warns of these fields. Where pods run decides their topology hints.
+fn ignored_placement(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
+    for field in [
+        "topologySpreadConstraints",
+        "affinity.podAffinity.requiredDuringSchedulingIgnoredDuringExecution",
+        "affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution",
+    ] {
+        if !list(spec, &format!("/{}", field.replace('.', "/"))).is_empty() {
+            warnings.push(format!("{path}.{field}: the lab ignores this field and places pods round-robin"));
+        }
+    }
 }
 
 /// All containers in the order in which upstream visits them.
