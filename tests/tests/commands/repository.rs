@@ -120,6 +120,8 @@ fn an_ignored_definition_of_another_kind_is_named_too() {
         manifest("v1", "ConfigMap", "data: {PORT: 'NUMBER'}"),
         manifest("networking.k8s.io/v1", "Ingress", backend),
         manifest("networking.k8s.io/v1", "NetworkPolicy", rules),
+        manifest("networking.k8s.io/v1", "ServiceCIDR", "spec: {cidrs: [10.NUMBER.0.0/16]}"),
+        manifest("v1", "Endpoints", "subsets: [{addresses: [{ip: 192.0.2.1}], ports: [{port: NUMBER}]}]"),
     ] {
         let repository = Repository::with(&[
             ("common/web.yaml", WEB),

@@ -252,6 +252,9 @@ impl Input {
         let Some(kind) = Kind::named(object.group, object.kind) else {
             return self.read_related(object, change);
         };
+        if matches!(object.kind, "ServicePool" | "NodePortRange" | "ServiceCIDR") {
+            self.report_replaced(object, &strict::parse(object.json)?, change);
+        }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
         if change && !namespaced {
             Snapshot::new(Subject::All).add(kind, object.json)?;
@@ -400,6 +403,7 @@ impl Input {
         if !errors.is_empty() {
             self.snapshot.related.report(id, admission::rejection(object.kind, &aggregate(&errors)));
         }
+        self.report_replaced(object, value, change);
         self.batch(change).objects.push((kind, json));
         Ok(())
     }

@@ -25,8 +25,10 @@ pub(super) fn is_read(group: &str, kind: &str) -> bool {
 }
 
 pub(super) fn is_cluster_scoped(kind: &str) -> bool {
-    matches!(kind, "APIService" | "LoadBalancerPool" | "NodePort" | "NodePortRange" | "ServicePool")
-        || kind.ends_with("WebhookConfiguration")
+    matches!(
+        kind,
+        "APIService" | "LoadBalancerPool" | "NodePort" | "NodePortRange" | "ServiceCIDR" | "ServicePool"
+    ) || kind.ends_with("WebhookConfiguration")
 }
 
 pub(super) fn read(related: &mut Related, id: ObjectId, object: &Value) -> Result<(), Error> {

@@ -167,19 +167,15 @@ impl Input {
     }
 
     /// Reports an object of a file that replaces a different definition in its batch.
-    fn report_replaced(&mut self, object: Object<'_>, value: &Value, change: bool) {
-        if object.file.is_empty() {
+    pub(super) fn report_replaced(&mut self, object: Object<'_>, value: &Value, change: bool) {
+        // Objects with a generated name replace nothing.
+        if object.file.is_empty() || value["metadata"]["name"].is_null() {
             return;
         }
         let (id, metadata) = (self.identify(object, value), &value["metadata"]);
-        let content = [
-            &metadata["labels"],
-            &metadata["annotations"],
-            &value["spec"],
-            &value["data"],
-            &value["webhooks"],
-        ];
-        let hash = FixedState::default().hash_one(content);
+        let content =
+            ["spec", "data", "webhooks", "subsets", "endpoints", "ports"].map(|field| &value[field]);
+        let hash = FixedState::default().hash_one((&metadata["labels"], &metadata["annotations"], content));
         let place = (self.snapshot.index.shared.texts.text(object.file), object.line, hash);
         // A manifest is meant to replace a stored object.
         let key = (id.clone(), metadata["uid"].is_string());
