@@ -1,4 +1,4 @@
-//! The flags of the controllers that run only when `--controllers` names them.
+//! The flags of controllers that the released argument types lack. Most are for controllers that run only when `--controllers` names them.
 
 use clap::Args;
 use ipnet::IpNet;

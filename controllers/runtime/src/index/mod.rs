@@ -37,7 +37,7 @@ use crate::text::{Labels, Text};
 pub struct Namespace {
     /// Pods and selectors.
     pub pods: PodIndex,
-    /// The details of the pods that have any, by name.
+    /// The details of the pods that have any, by name. Only the controllers' watch fills this, so it is empty in the diagnostics.
     pub pod_details: HashMap<Text, PodDetails>,
     /// Services by name.
     pub services: HashMap<Text, Arc<Service>>,
