@@ -148,3 +148,26 @@ async fn no_route_reveals_a_password() {
     assert!(leaks.is_empty(), "these routes reveal the password: {leaks:?}");
     lab.stop().await.unwrap();
 }
+
+/// A user is often named after its Service, so `USER:PASSWORD` can look like `HOST:PORT`.
+#[tokio::test]
+async fn a_numeric_password_is_not_reported_as_a_port() {
+    let lab = Lab::start_with(BINARY, &["10.96.0.0/16"], "30000-32767", &[]).await.unwrap();
+    let service =
+        json!({"metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}});
+    send(&lab, "POST", SERVICES, &service).await;
+    let client = json!({"metadata": {"name": "client"}, "spec": {"containers": [{
+        "name": "app", "image": "app",
+        "command": ["curl", "-u", "web:54321", "--user=web:54321"],
+        "env": [
+            {"name": "BASIC_AUTH", "value": "web:54321"},
+            {"name": "DB_CREDENTIALS", "value": "web:54321"},
+            {"name": "AUTH_SERVER", "value": "web:9000"},
+        ],
+    }]}});
+    send(&lab, "POST", PODS, &client).await;
+    let findings = lab.client.get("/page/findings").await.unwrap().1.to_string();
+    assert!(!findings.contains("54321"), "{findings}");
+    has(&findings, &["web:9000"]);
+    lab.stop().await.unwrap();
+}

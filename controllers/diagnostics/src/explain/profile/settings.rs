@@ -24,6 +24,9 @@ const SIDE_KEYS: &str = "admin cluster debug diagnostic gossip health metric pee
 /// Parts of keys whose value the container does not connect to.
 const PASSIVE_KEYS: &str =
     "allow callback cors external image issuer noproxy origin password public redirect secret token";
+/// Endings of keys whose value can be `USER:PASSWORD`, which looks like `HOST:PORT` if the password is a number.
+const CREDENTIAL_KEYS: &str =
+    "apikey auth credential credentials creds login passwd pwd user userinfo userpass users";
 
 /// What a setting says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -215,6 +218,9 @@ fn interpret(key: &str, word: &str) -> Option<(Meaning, Option<u16>)> {
         return None;
     }
     let (scheme, rest) = word.split_once("://").unwrap_or(("", word));
+    if scheme.is_empty() && (key == "u" || any(CREDENTIAL_KEYS, |ending| key.ends_with(ending))) {
+        return None;
+    }
     let authority = rest.rsplit('@').next()?.split(['/', '?']).next()?;
     let (host, port_text) = authority.split_once(':').unwrap_or((authority, ""));
     // Smaller numbers are more often versions, as in `postgres:16`.
