@@ -30,6 +30,7 @@ pub mod metrics;
 pub mod namespace_defaults;
 pub mod namespace_lifecycle;
 pub mod openapi;
+pub mod pod_annotations;
 pub mod registry;
 pub mod repair;
 pub mod server;

@@ -56,6 +56,47 @@ async fn a_placement_rule_that_the_lab_ignores_gets_a_warning() {
 }
 
 #[tokio::test]
+async fn an_annotation_that_the_lab_ignores_gets_a_warning() {
+    let lab = start(&["--controllers=none"]).await;
+    let annotations = json!({
+        "example.com/flap": "often",
+        "lab.service-controller-manager.io/ends-after": "7",
+        "lab.service-controller-manager.io/init-fails": "false",
+        "lab.service-controller-manager.io/never-ready": "yes",
+        "lab.service-controller-manager.io/ready-after": "5 minutes",
+        "lab.service-controller-manager.io/starts-after": "5s",
+    });
+    let pod = json!({
+        "metadata": {"name": "a", "labels": {"app": "a"}, "annotations": annotations},
+        "spec": {"containers": [{"name": "c", "image": "web"}]},
+    });
+    let warnings = create(&lab, "/api/v1/namespaces/default/pods", &pod).await;
+    let [switch, duration, unknown] = &warnings[..] else { panic!("{warnings:?}") };
+    has(switch, &["never-ready", "true or false"]);
+    has(duration, &["ready-after", "a duration such as"]);
+    has(unknown, &["starts-after", "start-after"]);
+
+    let deployment = json!({
+        "metadata": {"name": "a", "annotations": {"lab.service-controller-manager.io/flap": "5s"}},
+        "spec": {"selector": {"matchLabels": {"app": "a"}}, "template": pod},
+    });
+    let of_deployment = create(&lab, "/apis/apps/v1/namespaces/default/deployments", &deployment).await;
+    assert_eq!(of_deployment[..3], warnings);
+    has(&of_deployment[3], &["flap", "move it to spec.template.metadata.annotations"]);
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pod_security_level_gets_a_warning_unless_it_allows_everything() {
+    let lab = start(&["--controllers=none"]).await;
+    let namespace = |level: &str| json!({"metadata": {"name": level, "labels": {"pod-security.kubernetes.io/enforce": level}}});
+    assert_eq!(create(&lab, "/api/v1/namespaces", &namespace("privileged")).await, Vec::<String>::new());
+    let warnings = create(&lab, "/api/v1/namespaces", &namespace("baseline")).await;
+    has(&warnings.concat(), &["Pod Security labels but does not"]);
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_crd_of_another_project_gets_a_warning_about_its_schema() {
     let lab = start(&["--controllers=none"]).await;
     let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

@@ -72,6 +72,19 @@ impl Strategy for Namespace {
         faults
     }
 
+    fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
+        let restricts = |mode: &str| {
+            let level = new["metadata"]["labels"].get(format!("pod-security.kubernetes.io/{mode}"));
+            level.is_some_and(|level| level != "privileged")
+        };
+        if sub == Subresource::None && ["enforce", "audit", "warn"].into_iter().any(restricts) {
+            return vec![
+                "the lab stores Pod Security labels but does not check pods against them".to_owned(),
+            ];
+        }
+        Vec::new()
+    }
+
     fn refuse_delete(&self, obj: &Value) -> Option<ApiError> {
         let name = text(obj, "/metadata/name");
         IMMORTAL

@@ -18,6 +18,7 @@ use super::pod_status;
 use super::pod_validate::{self, SpecOf};
 use super::pod_warnings::spec_warnings;
 use super::topology;
+use crate::pod_annotations;
 use crate::registry::Tx;
 use crate::registry::error::ApiError;
 use crate::registry::strategy::{Context, Strategy, Subresource};
@@ -108,10 +109,12 @@ impl Strategy for Pod {
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
-        match new.get("spec") {
-            Some(spec) if sub != Subresource::Status => spec_warnings(spec, &Path::root("spec")),
-            _ => Vec::new(),
+        if sub == Subresource::Status {
+            return Vec::new();
         }
+        let mut warnings = spec_warnings(&new["spec"], &Path::root("spec"));
+        warnings.extend(pod_annotations::invalid(new));
+        warnings
     }
 
     fn grace_seconds(&self, obj: &Value, asked: Option<i64>) -> Option<i64> {

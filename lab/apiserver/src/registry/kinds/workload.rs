@@ -12,6 +12,7 @@ use super::meta;
 use super::pod_spec::default_pod_spec;
 use super::pod_validate::{self, SpecOf};
 use super::pod_warnings::spec_warnings;
+use crate::pod_annotations;
 use crate::registry::strategy::Subresource;
 
 /// Defaults of the fields that both kinds have.
@@ -25,13 +26,16 @@ pub(super) fn default_common(obj: &mut Value) {
     default_fields(obj, [("status", json!({}))]);
 }
 
-/// What is odd about the template.
+/// Returns the warnings about a workload's pod template.
 pub(super) fn warnings(obj: &Value, sub: Subresource) -> Vec<String> {
-    let path = Path::root("spec").child("template").child("spec");
-    match obj.pointer("/spec/template/spec") {
-        Some(spec) if sub == Subresource::None => spec_warnings(spec, &path),
-        _ => Vec::new(),
+    if sub != Subresource::None {
+        return Vec::new();
     }
+    let template = &obj["spec"]["template"];
+    let mut warnings = spec_warnings(&template["spec"], &Path::root("spec").child("template").child("spec"));
+    warnings.extend(pod_annotations::invalid(template));
+    warnings.extend(pod_annotations::misplaced(obj));
+    warnings
 }
 
 /// Faults of an object that shall be created.

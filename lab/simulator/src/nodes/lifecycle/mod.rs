@@ -23,6 +23,7 @@ use std::net::IpAddr;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
+use service_lab_apiserver::pod_annotations::{PREFIX, millis};
 
 use self::containers::State;
 use self::pod::Members;
@@ -30,7 +31,6 @@ use super::probes;
 use super::probing::Probing;
 use super::simulated_node::SimulatedNode;
 
-const PREFIX: &str = "lab.service-controller-manager.io/";
 const START_AFTER: i64 = 1_000;
 const INIT_TAKES: i64 = 500;
 const ENDS_AFTER: i64 = 2_000;
@@ -183,14 +183,6 @@ fn shutdown_delay(container: &Value) -> Option<i64> {
 
 fn annotation<'a>(pod: &'a Value, name: &str) -> Option<&'a str> {
     pod.pointer("/metadata/annotations")?.get(format!("{PREFIX}{name}"))?.as_str()
-}
-
-/// A duration such as `500ms`, `10s` or `2m`, in milliseconds; a bare number is seconds.
-pub(super) fn millis(text: &str) -> Option<i64> {
-    let text = text.trim();
-    let unit = if text.contains(char::is_alphabetic) { "" } else { "s" };
-    let length = service_api::duration::parse(&format!("{text}{unit}"))?;
-    i64::try_from(length.as_millis()).ok()
 }
 
 fn after(time: Timestamp, millis: i64) -> Timestamp {

@@ -1,0 +1,51 @@
+//! The annotations that control a simulated pod, and the warnings about those that have no effect.
+//!
+//! `docs/lab-api.md` describes what each annotation does.
+
+use serde_json::Value;
+
+/// The prefix of the annotations' keys.
+pub const PREFIX: &str = "lab.service-controller-manager.io/";
+
+const DURATIONS: &[&str] =
+    &["start-after", "ready-after", "init-takes", "flap", "fail", "complete", "ends-after"];
+const SWITCHES: &[&str] = &["init-fails", "never-ready", "run-commands"];
+
+/// Converts a duration such as `500ms`, `10s` or `2m` to milliseconds. A number without a unit is in seconds.
+#[must_use]
+pub fn millis(text: &str) -> Option<i64> {
+    let text = text.trim();
+    let unit = if text.contains(char::is_alphabetic) { "" } else { "s" };
+    let length = service_api::duration::parse(&format!("{text}{unit}"))?;
+    i64::try_from(length.as_millis()).ok()
+}
+
+/// Warns of each annotation of a pod or pod template that has an unknown name or an invalid value.
+pub(crate) fn invalid(pod: &Value) -> impl Iterator<Item = String> {
+    annotations(pod).filter_map(|(name, value)| Some(warning(name, &mistake(name, value)?)))
+}
+
+/// Warns of each annotation that is on a workload itself, from where it does not reach the pods.
+pub(crate) fn misplaced(workload: &Value) -> impl Iterator<Item = String> {
+    annotations(workload).map(|(name, _)| warning(name, "move it to spec.template.metadata.annotations"))
+}
+
+/// The lab's annotations of an object, without their prefix.
+fn annotations(object: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let all = object["metadata"]["annotations"].as_object().into_iter().flatten();
+    all.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?, value.as_str()?)))
+}
+
+fn mistake(name: &str, value: &str) -> Option<String> {
+    if DURATIONS.contains(&name) {
+        millis(value).is_none().then(|| "expected a duration such as 500ms, 10s or 2m".to_owned())
+    } else if SWITCHES.contains(&name) {
+        value.parse::<bool>().is_err().then(|| "expected true or false".to_owned())
+    } else {
+        Some(format!("the known names are {}", [DURATIONS, SWITCHES].concat().join(", ")))
+    }
+}
+
+fn warning(name: &str, advice: &str) -> String {
+    format!("the lab ignores the annotation {PREFIX}{name}: {advice}")
+}
