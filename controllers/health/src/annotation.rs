@@ -75,7 +75,12 @@ pub(crate) struct HttpRequest {
 
 /// As in a pod, zero means the default.
 #[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields, default, expecting = "a probe")]
+#[serde(
+    rename_all = "camelCase",
+    deny_unknown_fields,
+    default,
+    expecting = "an object with tcpSocket or httpGet"
+)]
 struct Probe {
     tcp_socket: Option<TcpSocket>,
     http_get: Option<HttpGet>,
@@ -88,13 +93,13 @@ struct Probe {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with a port")]
 struct TcpSocket {
     port: Value,
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "an object with a port")]
 struct HttpGet {
     port: Value,
     #[serde(default)]
@@ -112,7 +117,7 @@ enum Scheme {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with a name and a value")]
 struct Header {
     name: String,
     value: String,
@@ -137,9 +142,10 @@ impl HealthCheck {
         if text.len() > MAX_BYTES {
             return Err(InvalidCheck::TooLong);
         }
-        let value: Value =
-            serde_json::from_str(text).or_else(|_| serde_saphyr::from_str(text)).map_err(syntax)?;
-        let probe = Probe::deserialize(value).map_err(syntax)?;
+        let value: Value = serde_json::from_str(text)
+            .or_else(|_| serde_saphyr::from_str(text))
+            .map_err(|error| malformed(&error))?;
+        let probe: Probe = serde_path_to_error::deserialize(value).map_err(|error| unsupported(&error))?;
         let (port, http) = match (probe.tcp_socket, probe.http_get) {
             (Some(tcp), None) => (tcp.port, None),
             (None, Some(http)) => (http.port.clone(), Some(http.request()?)),
@@ -183,9 +189,22 @@ impl HttpGet {
     }
 }
 
-/// The first line of a parser's message. The YAML parser adds an excerpt below it.
-fn syntax(error: impl std::fmt::Display) -> InvalidCheck {
-    InvalidCheck::Syntax(error.to_string().chars().take_while(|c| !c.is_control()).take(300).collect())
+/// Gives only the position of a syntax error, because the parser's message quotes the text.
+fn malformed(error: &serde_saphyr::Error) -> InvalidCheck {
+    let position = error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+    InvalidCheck::Syntax(format!("invalid JSON or YAML{}", position.unwrap_or_default()))
+}
+
+/// Names the field but not its value. That may be a credential, and the message reaches logs, Events and the web UI.
+fn unsupported(error: &serde_path_to_error::Error<serde_json::Error>) -> InvalidCheck {
+    let cause = error.inner().to_string();
+    let message = match cause.rsplit_once(", expected ") {
+        Some((found, _)) if found.starts_with("unknown field") => cause,
+        Some((_, expected)) if error.path().iter().next().is_none() => format!("expected {expected}"),
+        Some((_, expected)) => format!("{}: expected {expected}", error.path()),
+        None => cause,
+    };
+    InvalidCheck::Syntax(message.chars().take_while(|c| !c.is_control()).take(300).collect())
 }
 
 fn resolve_port(port: &Value, slice: &EndpointSlice) -> Option<u16> {
@@ -219,6 +238,21 @@ mod tests {
         let check = parse(text).unwrap();
         assert_eq!((check.port, check.period.as_secs(), check.timeout.as_secs()), (8080, 10, 1));
         assert_eq!((check.success_threshold, check.failure_threshold, check.fails_open), (1, 3, true));
+    }
+
+    #[rstest]
+    #[case("http://user:54321@db/", "expected an object with tcpSocket or httpGet")]
+    #[case("httpGet: http://user:54321@db/", "httpGet: expected an object with a port")]
+    #[case(
+        "httpGet: {port: api, httpHeaders: ['Token: a, expected 54321']}",
+        "httpGet.httpHeaders[0]: expected"
+    )]
+    #[case("httpGet: {port: api, httpHeaders: [{name: Token, value: 54321}]}", "value: expected a string")]
+    #[case("httpGet: {port: api, scheme: 'http://user:54321@db'}", "expected `HTTP` or `HTTPS`")]
+    #[case("httpGet:\n  path: *54321", "at line 2")]
+    fn a_message_does_not_quote_a_value(#[case] text: &str, #[case] expected: &str) {
+        let message = parse(text).unwrap_err().to_string();
+        assert!(message.contains(expected) && !message.contains("54321"), "{message}");
     }
 
     #[rstest]
