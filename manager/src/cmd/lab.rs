@@ -64,11 +64,9 @@ pub(super) async fn run(
     controllers::warn_of_others(&args.controllers.selection);
     let shutdown = shutdown::on_signal_or_hangup().map_err(CommandError::Signals)?;
     let place = KubeconfigPlace::choose(&args)?;
-    let mut simulated_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
+    let requested_nodes = nodes::simulated_nodes(&nodes(&args), &families(&args))?;
     let bound = server::build(config(&args, token, place.file.clone())).await?;
-    if simulated_nodes.is_empty() {
-        simulated_nodes = nodes::stored(bound.api(), &families(&args));
-    }
+    let simulated_nodes = resumed_nodes(&args, &bound).unwrap_or(requested_nodes);
     let node_count = simulated_nodes.len();
     let has_load_balancers = is_enabled(&args, ControllerId::LoadBalancer);
     if has_load_balancers || args.controllers.selection.has_star() {
@@ -283,6 +281,15 @@ fn nodes(args: &LabArgs) -> nodes::Settings {
         args.zones.clone()
     };
     nodes::Settings { count, zones }
+}
+
+/// The nodes of the data directory, unless it has none or the flags ask for others.
+fn resumed_nodes(args: &LabArgs, bound: &Bound) -> Option<Vec<nodes::SimulatedNode>> {
+    if args.nodes > 0 || !args.zones.is_empty() {
+        return None;
+    }
+    let families = args.service_cluster_ip_range.is_some().then(|| families(args));
+    Some(nodes::stored(bound.api(), families.as_deref())).filter(|stored| !stored.is_empty())
 }
 
 /// The families of nodes and pods: those of the Service ranges, in their order.

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use service_api::address::Family;
@@ -17,15 +18,21 @@ use crate::registry::error::ApiError;
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
-/// The simulated nodes that an earlier start left in the data directory.
-pub fn stored(api: Arc<Api>, families: &[Family]) -> Vec<SimulatedNode> {
+/// The simulated nodes that an earlier start left in the data directory. Without `families`, each keeps its own.
+pub fn stored(api: Arc<Api>, families: Option<&[Family]>) -> Vec<SimulatedNode> {
     let local = Local::new(api, "kubelet");
-    let resume = |simulated: SimulatedNode| {
-        let node = local.get(NODES, "", &simulated.name).filter(is_simulated)?;
+    let resume = |number| {
+        let node = local.get(NODES, "", &numbered(number, &[]).name).filter(is_simulated)?;
         let zone = node["metadata"]["annotations"][GIVEN_ZONE].as_str().map(str::to_owned);
-        Some(SimulatedNode { zone, ..simulated })
+        Some(SimulatedNode { zone, ..numbered(number, families.unwrap_or(&families_of(&node)?)) })
     };
-    (1..=MAX_NODES).map(|number| numbered(number, families)).filter_map(resume).collect()
+    (1..=MAX_NODES).filter_map(resume).collect()
+}
+
+/// The IP families of a Node's pod CIDRs.
+fn families_of(node: &Value) -> Option<Vec<Family>> {
+    let family = |cidr: &Value| Some(Family::of(cidr.as_str()?.parse::<IpNet>().ok()?.addr()));
+    node["spec"]["podCIDRs"].as_array()?.iter().map(family).collect()
 }
 
 /// Makes the Node objects of the simulated nodes, and brings those that are there in line.
@@ -147,6 +154,9 @@ fn zone_change(simulated: &SimulatedNode, node: &Value) -> Option<ZoneChange> {
     };
     let label = value("/metadata/labels", ZONE);
     let given = Some(value("/metadata/annotations", GIVEN_ZONE)).filter(|zone| !zone.is_empty());
+    if given.is_none() && simulated.zone.is_none() {
+        return None;
+    }
     let to = simulated.zone.clone().unwrap_or_default();
     (given.as_ref().unwrap_or(&label) != &to).then_some(ZoneChange { from: label, to })
 }
@@ -220,6 +230,22 @@ mod tests {
             .unwrap();
         register(&local, &simulated_nodes, Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(zones(&local), ["a", "mine"]);
+    }
+
+    #[rstest]
+    fn resuming_changes_no_node(
+        #[values(&[Family::V4][..], &[Family::V6][..], &[Family::V6, Family::V4][..])] families: &[Family],
+        #[values(&[][..], &["a"][..])] zones: &[&str],
+    ) {
+        let api = testing::api();
+        let local = Local::new(Arc::clone(&api), "kubelet");
+        register(&local, &asked(2, zones, families), Timestamp::UNIX_EPOCH).unwrap();
+        local
+            .update(NODES, ("", "k8s-node-2"), |node| node["metadata"]["labels"][ZONE] = json!("mine"))
+            .unwrap();
+        let before = local.list(NODES, None);
+        register(&local, &stored(api, None), Timestamp::UNIX_EPOCH).unwrap();
+        assert_eq!(local.list(NODES, None), before);
     }
 
     #[test]
