@@ -46,12 +46,40 @@ async fn logged(lab: &Lab, object: &str) -> String {
 async fn a_placement_rule_that_the_lab_ignores_gets_a_warning() {
     let lab = start(&["--controllers=none"]).await;
     let pod = json!({"metadata": {"name": "a"}, "spec": {
-        "containers": [{"name": "c", "image": "web"}],
+        "containers": [{"name": "c", "image": "web", "ports": [{"containerPort": 80, "hostPort": 80}]}],
         "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}],
         "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}},
     }});
     let warnings = create(&lab, "/api/v1/namespaces/default/pods", &pod).await;
-    has(&warnings.concat(), &["spec.topologySpreadConstraints: the lab ignores", "podAntiAffinity"]);
+    has(
+        &warnings.concat(),
+        &["spec.topologySpreadConstraints: the lab ignores", "podAntiAffinity", "host ports"],
+    );
+    lab.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_field_of_a_workload_that_the_lab_ignores_gets_a_warning() {
+    let lab = start(&["--controllers=none", "--nodes=1"]).await;
+    let surge = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}});
+    for (group, resource, field, value) in [
+        ("apps", "deployments", "progressDeadlineSeconds", json!(5)),
+        ("apps", "statefulsets", "minReadySeconds", json!(5)),
+        ("apps", "daemonsets", "updateStrategy", surge),
+        ("batch", "jobs", "completionMode", json!("Indexed")),
+        ("batch", "jobs", "ttlSecondsAfterFinished", json!(0)),
+    ] {
+        let path = format!("/apis/{group}/v1/namespaces/default/{resource}");
+        let restart = if resource == "jobs" { "Never" } else { "Always" };
+        let pod = json!({"restartPolicy": restart, "containers": [{"name": "c", "image": "web"}]});
+        let mut workload = json!({"metadata": {"generateName": "a-"}, "spec": {
+            "selector": {"matchLabels": {"app": "a"}},
+            "template": {"metadata": {"labels": {"app": "a"}}, "spec": pod},
+        }});
+        assert_eq!(create(&lab, &path, &workload).await, Vec::<String>::new(), "{resource}");
+        workload["spec"][field] = value;
+        has(&create(&lab, &path, &workload).await.concat(), &[field, "the lab ignores this field"]);
+    }
     lab.stop().await.unwrap();
 }
 

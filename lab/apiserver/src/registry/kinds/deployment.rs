@@ -59,7 +59,8 @@ impl Strategy for Deployment {
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
-        workload::warnings(new, sub)
+        let ignored = [("progressDeadlineSeconds", json!(600))];
+        [workload::warnings(new, sub), workload::ignored_fields(new, sub, &ignored)].concat()
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {

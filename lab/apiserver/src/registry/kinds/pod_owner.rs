@@ -92,7 +92,24 @@ impl Strategy for PodOwner {
     }
 
     fn warnings(&self, new: &Value, _old: Option<&Value>, sub: Subresource) -> Vec<String> {
-        workload::warnings(new, sub)
+        let ignored = match self {
+            Self::StatefulSet => vec![
+                ("minReadySeconds", json!(0)),
+                ("updateStrategy.rollingUpdate.maxUnavailable", json!(1)),
+                ("persistentVolumeClaimRetentionPolicy.whenDeleted", json!("Retain")),
+                ("persistentVolumeClaimRetentionPolicy.whenScaled", json!("Retain")),
+            ],
+            Self::DaemonSet => {
+                vec![("minReadySeconds", json!(0)), ("updateStrategy.rollingUpdate.maxSurge", json!(0))]
+            }
+            Self::Job => vec![
+                ("completionMode", json!("NonIndexed")),
+                ("activeDeadlineSeconds", Value::Null),
+                ("podFailurePolicy", Value::Null),
+                ("ttlSecondsAfterFinished", Value::Null),
+            ],
+        };
+        [workload::warnings(new, sub), workload::ignored_fields(new, sub, &ignored)].concat()
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, sub: Subresource) {

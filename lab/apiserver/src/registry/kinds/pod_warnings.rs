@@ -35,6 +35,10 @@ fn ignored_placement(spec: &Value, path: &Path, warnings: &mut Vec<String>) {
             warnings.push(format!("{path}.{field}: the lab ignores this field and places pods round-robin"));
         }
     }
+    let mut ports = list(spec, "/containers").iter().flat_map(|container| list(container, "/ports"));
+    if ports.any(|port| spec["hostNetwork"] == true || port["hostPort"].as_u64() > Some(0)) {
+        warnings.push(format!("{path}.containers: the lab ignores host ports when it places pods"));
+    }
 }
 
 /// All containers in the order in which upstream visits them.
@@ -141,7 +145,8 @@ mod tests {
     #[case(json!({"containers": [{"ports": [{"containerPort": 80, "protocol": "TCP"}, {"containerPort": 80, "protocol": "UDP"}]}]}), &[])]
     #[case(json!({"containers": [{"ports": [{"containerPort": 80, "protocol": "TCP", "hostPort": 80}]},
         {"ports": [{"containerPort": 80, "protocol": "TCP"}]}]}),
-        &["spec.containers[1].ports[0]: overlapping port definition with spec.containers[0].ports[0]"])]
+        &["spec.containers[1].ports[0]: overlapping port definition with spec.containers[0].ports[0]",
+          "spec.containers: the lab ignores host ports when it places pods"])]
     #[case(json!({"containers": [{"ports": [{"containerPort": 80, "name": "a"}]}, {"ports": [{"containerPort": 81, "name": "a"}]}]}),
         &["spec.containers[1].ports[0]: duplicate port name \"a\" with spec.containers[0].ports[0], services and probes that \
            select ports by name will use spec.containers[0].ports[0]"])]

@@ -38,6 +38,21 @@ pub(super) fn warnings(obj: &Value, sub: Subresource) -> Vec<String> {
     warnings
 }
 
+/// Warns of the `fields` of the spec that the lab's controllers ignore, unless they are absent or have the given default.
+pub(super) fn ignored_fields(obj: &Value, sub: Subresource, fields: &[(&str, Value)]) -> Vec<String> {
+    if sub != Subresource::None {
+        return Vec::new();
+    }
+    let is_set = |(field, default): &&(&str, Value)| {
+        obj.pointer(&format!("/spec/{}", field.replace('.', "/"))).is_some_and(|value| value != default)
+    };
+    fields
+        .iter()
+        .filter(is_set)
+        .map(|(field, _)| format!("spec.{field}: the lab ignores this field"))
+        .collect()
+}
+
 /// Faults of an object that shall be created.
 pub(super) fn create_faults(obj: &Value) -> FieldErrors {
     let mut faults = meta::faults(obj, Naming::SUBDOMAIN);
