@@ -1,8 +1,8 @@
 //! Prints the rules of a node from a cluster or from files. It changes nothing and needs no privileges.
 
-use std::{fmt::Write as _, path::PathBuf};
+use std::{collections::BTreeSet, fmt::Write as _, path::PathBuf};
 
-use kube::Client;
+use kube::{Client, Resource, ResourceExt as _};
 use service_api::address::Family;
 use service_client::source::{self, FetchError, Fetched, Item, Query, Summary};
 
@@ -101,6 +101,10 @@ pub fn read(paths: &[PathBuf]) -> Result<Objects, DumpError> {
     let mut objects = Objects::default();
     let summary = source::read(paths, &mut |item| objects.add(item));
     report(&summary.map_err(|error| DumpError::Parse(error.to_string()))?);
+    report_repeated(&objects.services);
+    report_repeated(&objects.slices);
+    report_repeated(&objects.nodes);
+    report_repeated(&objects.cidrs);
     Ok(objects)
 }
 
@@ -133,6 +137,18 @@ fn report(summary: &Summary) {
         if !summary.has(group, kind) {
             tracing::warn!("the input has no {kind}s, so {effect}");
         }
+    }
+}
+
+fn report_repeated<K: Resource<DynamicType = ()>>(objects: &[K]) {
+    let mut seen = BTreeSet::new();
+    if let Some(repeated) =
+        objects.iter().find(|object| !seen.insert((object.namespace(), object.name_any())))
+    {
+        let (kind, name) = (K::kind(&()), repeated.name_any());
+        tracing::warn!(
+            "some {kind}s, such as {name:?}, are defined more than once; only the last definition is used"
+        );
     }
 }
 
@@ -205,7 +221,7 @@ pub fn rules_with(
         if format == OutputFormat::Iptables {
             let program = if family == Family::V4 { "iptables-restore" } else { "ip6tables-restore" };
             let _ = writeln!(text, "# for {program} --noflush");
-            text.push_str(&iptables::render(known, family, variant, &std::collections::BTreeSet::new()));
+            text.push_str(&iptables::render(known, family, variant, &BTreeSet::new()));
         } else {
             tables.push((family, known.ordered_table(options.layout, options.nat_order(), family)));
         }

@@ -117,6 +117,9 @@ fn an_ignored_definition_of_another_kind_is_named_too() {
     let rules = "spec: {podSelector: {}, ingress: [{ports: [{port: NUMBER}]}]}";
     for object in [
         exported,
+        manifest("v1", "Service", "spec: {clusterIP: 10.96.0.NUMBER, ports: [{port: 80}]}")
+            .replace("other", "other, namespace: default, uid: a"),
+        manifest("v1", "Node", "spec: {podCIDR: 10.NUMBER.0.0/24}"),
         manifest("v1", "ConfigMap", "data: {PORT: 'NUMBER'}"),
         manifest("networking.k8s.io/v1", "Ingress", backend),
         manifest("networking.k8s.io/v1", "NetworkPolicy", rules),
@@ -135,6 +138,41 @@ fn an_ignored_definition_of_another_kind_is_named_too() {
             has(&text, &["Note DuplicateObject", "prod/other.yaml:", "staging/other.yaml:"]);
         }
     }
+}
+
+/// Runs a command among the files, and returns its exit code and all that it prints.
+fn run_among(files: &[(&str, &str)], arguments: &str) -> (Option<i32>, String) {
+    let repository = Repository::with(files);
+    let output = Command::new(BINARY).args(arguments.split(' ')).current_dir(&repository.0).output().unwrap();
+    (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+#[test]
+fn ranges_and_the_proxy_name_a_repeated_service() {
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}";
+    let node = "{apiVersion: v1, kind: Node, metadata: {name: a}}";
+    let files = [("node.yaml", node), ("a.yaml", service), ("b.yaml", &service.replace("0.5", "0.6"))];
+    for command in ["ranges -f .", "proxy --dry-run --hostname-override a -f ."] {
+        has(&run_among(&files, command).1, &["some Services", "web", "defined more than once"]);
+        assert!(!run_among(&files[..2], command).1.contains("more than once"));
+    }
+}
+
+#[test]
+fn a_finding_in_a_replaced_definition_names_its_file() {
+    let misspelled = WEB.replace("containerPort:", "nmae: a, containerPort:");
+    let (_, text) = run_among(&[("a/web.yaml", &misspelled), ("b/web.yaml", WEB)], "simulate -f a,b");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    has(&text, &["UnknownField", "an earlier definition, at a/web.yaml:"]);
+}
+
+#[test]
+fn a_repeated_workload_alone_is_nothing_to_simulate() {
+    let (_, workload) = WEB.split_once("---").unwrap();
+    let (code, text) =
+        run_among(&[("a.yaml", workload), ("b.yaml", &workload.replace("80", "81"))], "simulate -f .");
+    assert_eq!(code, Some(1), "{text}");
+    has(&text, &["nothing to simulate"]);
 }
 
 #[test]

@@ -250,6 +250,23 @@ impl Related {
     pub(crate) fn report(&mut self, object: ObjectId, finding: Finding) {
         self.findings.entry(object).or_default().push((finding, None));
     }
+
+    /// Records where an object is defined. Findings are shown with that file, so those from an earlier file name theirs.
+    pub(crate) fn set_source(&mut self, object: &ObjectId, source: Source) {
+        let file = Arc::clone(&source.file);
+        let earlier = self.sources.insert(object.clone(), source);
+        let Some(earlier) = earlier.filter(|earlier| !earlier.file.is_empty() && earlier.file != file) else {
+            return;
+        };
+        for (finding, line) in self.findings.get_mut(object).into_iter().flatten() {
+            if let Some(line) = line.take() {
+                finding.message = format!(
+                    "{} This is in an earlier definition, at {}:{line}.",
+                    finding.message, earlier.file
+                );
+            }
+        }
+    }
 }
 
 /// Whether `selector` matches `labels`.

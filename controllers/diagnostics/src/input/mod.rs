@@ -252,7 +252,9 @@ impl Input {
         let Some(kind) = Kind::named(object.group, object.kind) else {
             return self.read_related(object, change);
         };
-        if matches!(object.kind, "ServicePool" | "NodePortRange" | "ServiceCIDR") {
+        if matches!(object.kind, "Node" | "ServicePool" | "NodePortRange" | "ServiceCIDR")
+            && !object.file.is_empty()
+        {
             self.report_replaced(object, &strict::parse(object.json)?, change);
         }
         let namespaced = matches!(kind, Kind::Service | Kind::Pod | Kind::Endpoints | Kind::EndpointSlice);
@@ -268,10 +270,9 @@ impl Input {
         let placed = stamp.namespace.is_some_and(|namespace| !namespace.is_empty());
         if !change && placed && stamp.uid.is_some_and(|uid| !uid.is_empty()) {
             if kind == Kind::Service {
-                self.locate(
-                    object,
-                    &serde_json::json!({"metadata": partial::metadata::<Value>(object.json)?}),
-                );
+                let value = strict::parse(object.json)?;
+                self.locate(object, &value);
+                self.report_replaced(object, &value, change);
             }
             // An edited dump may have nulls, which kubectl accepts.
             return self.snapshot.add(kind, object.json).or_else(|error| {
@@ -459,7 +460,7 @@ impl Input {
                 .to_owned(),
         };
         if !self.is_overridden(object, &id) {
-            self.snapshot.related.sources.insert(id.clone(), source);
+            self.snapshot.related.set_source(&id, source);
         }
         id
     }

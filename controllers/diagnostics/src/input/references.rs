@@ -27,7 +27,13 @@ pub(super) fn is_read(group: &str, kind: &str) -> bool {
 pub(super) fn is_cluster_scoped(kind: &str) -> bool {
     matches!(
         kind,
-        "APIService" | "LoadBalancerPool" | "NodePort" | "NodePortRange" | "ServiceCIDR" | "ServicePool"
+        "APIService"
+            | "LoadBalancerPool"
+            | "Node"
+            | "NodePort"
+            | "NodePortRange"
+            | "ServiceCIDR"
+            | "ServicePool"
     ) || kind.ends_with("WebhookConfiguration")
 }
 

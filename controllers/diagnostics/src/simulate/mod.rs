@@ -118,10 +118,11 @@ impl Simulator {
     #[must_use]
     pub fn has_services(&self) -> bool {
         let input = &self.input;
+        let mut findings = input.snapshot.related.findings.values().flatten();
         input.snapshot.knows(Kind::Service)
             || !input.manifests.services.is_empty()
             || !input.changes.is_empty()
-            || !input.snapshot.related.findings.is_empty()
+            || findings.any(|(finding, _)| finding.reason != Code::DuplicateObject.name())
     }
 
     /// The writes for the initial state and after each edit. `planned` is called after each Service, in each step.

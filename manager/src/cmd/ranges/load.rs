@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::{Namespace, Node, Service};
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
-use kube::{Client, Resource};
+use kube::{Client, Resource, ResourceExt as _};
 use service_allocators::ranges::Objects;
 use service_api::crds::{self, NodePortRange, ServicePool};
 use service_client::source::{DumpError, FetchError, Fetched, Item, Query, fetch, printable};
@@ -116,11 +116,11 @@ impl Input {
         for service in &mut objects.services {
             service.metadata.namespace.get_or_insert_with(|| namespace.to_owned());
         }
-        keep_last(&mut objects.services);
-        keep_last(&mut objects.nodes);
-        keep_last(&mut objects.cidrs);
-        keep_last(&mut objects.port_ranges);
-        keep_last(&mut objects.pools);
+        keep_last(&mut objects.services, &mut self.notes);
+        keep_last(&mut objects.nodes, &mut self.notes);
+        keep_last(&mut objects.cidrs, &mut self.notes);
+        keep_last(&mut objects.port_ranges, &mut self.notes);
+        keep_last(&mut objects.pools, &mut self.notes);
     }
 
     fn finish(mut self, covers: impl Fn(&str, &str) -> bool) -> Self {
@@ -148,10 +148,20 @@ impl Input {
     }
 }
 
-fn keep_last<K: Resource>(objects: &mut Vec<K>) {
-    let keyed = objects
-        .drain(..)
-        .map(|object| ((object.meta().namespace.clone(), object.meta().name.clone()), object));
-    let unique: BTreeMap<_, _> = keyed.collect();
+fn keep_last<K: Resource<DynamicType = ()> + PartialEq>(objects: &mut Vec<K>, notes: &mut Vec<String>) {
+    let (mut unique, mut replaced) = (BTreeMap::new(), None);
+    for object in objects.drain(..) {
+        let key = (object.namespace(), object.meta().name.clone());
+        if unique.get(&key).is_some_and(|earlier| *earlier != object) {
+            replaced.get_or_insert_with(|| object.name_any());
+        }
+        unique.insert(key, object);
+    }
+    if let Some(name) = replaced {
+        let kind = K::kind(&());
+        notes.push(format!(
+            "some {kind}s, such as {name:?}, are defined more than once; only the last definition is used"
+        ));
+    }
     objects.extend(unique.into_values());
 }
