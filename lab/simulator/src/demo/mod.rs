@@ -37,6 +37,8 @@ const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 /// How long the demo waits for pods or endpoints before it continues without them.
 const PATIENCE: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(200);
+/// How many endpoints are listed besides the terminating ones.
+const MAX_ROWS: usize = 4;
 
 /// Why the demo failed.
 #[derive(Debug, Error)]
@@ -95,7 +97,7 @@ pub async fn tour_with(
     out: &mut (impl Write + Send),
 ) -> Result<Option<IpAddr>, DemoError> {
     let demo = Demo::new(api);
-    demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
+    demo.create_namespace(NAMESPACE).await?;
     if load_balancers != LoadBalancers::Pending {
         demo.create_pool()?;
     }
@@ -209,6 +211,15 @@ impl Demo {
         }
     }
 
+    /// An earlier lab may have stopped while it deleted the namespace, so this waits for that deletion to finish.
+    async fn create_namespace(&self, name: &str) -> Result<(), DemoError> {
+        let is_terminating = |namespace: &Value| {
+            meta(namespace, "name") == name && !meta(namespace, "deletionTimestamp").is_empty()
+        };
+        self.wait(NAMESPACES, None, |namespaces| !namespaces.iter().any(is_terminating)).await;
+        self.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": name}}))
+    }
+
     /// Whether the Service's primary IP family is IPv6.
     fn is_ipv6(&self, service: &str) -> bool {
         let service = self.local.get(SERVICES, NAMESPACE, service);
@@ -276,10 +287,12 @@ impl Demo {
     async fn replace_pod(&self, out: &mut (impl Write + Send), pod: &Value) -> Result<(), DemoError> {
         let name = meta(pod, "name");
         let uid = meta(pod, "uid");
-        writeln!(
-            out,
-            "\nThe Service hello prefers endpoints in the client's zone. A deleted pod serves while it terminates:\n"
-        )?;
+        // In a reused data directory, the Service may have no preference, or the nodes no zones.
+        let slices = self.local.list(SLICES, Some(NAMESPACE));
+        let has_hints = endpoints(&slices).any(|endpoint| endpoint["hints"].is_object());
+        let preference =
+            if has_hints { "prefers endpoints in the client's zone" } else { "has no zone hints" };
+        writeln!(out, "\nThe Service hello {preference}. A deleted pod serves while it terminates:\n")?;
         // The pod may already be gone.
         let _ = self.local.delete(PODS, (NAMESPACE, name), None, Some(uid));
         let terminating =
@@ -309,7 +322,10 @@ impl Demo {
             ("ZONE HINT", "/hints/forZones/0/name"),
             ("POD", "/targetRef/name"),
         ];
-        let rows = endpoints(&slices).map(|endpoint| {
+        let (shown, omitted): (Vec<_>, Vec<_>) = endpoints(&slices)
+            .enumerate()
+            .partition(|(row, endpoint)| *row < MAX_ROWS || endpoint["conditions"]["terminating"] == true);
+        let rows = shown.into_iter().map(|(_, endpoint)| {
             columns.map(|(_, path)| match endpoint.pointer(path) {
                 Some(Value::String(text)) => text.clone(),
                 Some(value) => value.to_string(),
@@ -317,6 +333,9 @@ impl Demo {
             })
         });
         write_table(out, columns.map(|(heading, _)| heading), rows)?;
+        if !omitted.is_empty() {
+            writeln!(out, "(and {} more)", omitted.len())?;
+        }
         if !seen {
             writeln!(out, "(The change did not arrive within {} s.)", PATIENCE.as_secs())?;
         }
@@ -390,6 +409,22 @@ mod tests {
     fn a_path_is_one_word_for_the_shell() {
         assert_eq!(shell_path(Path::new("/tmp/lab-1/kubeconfig")), "/tmp/lab-1/kubeconfig");
         assert_eq!(shell_path(Path::new("/Ann's $files/kc")), r"'/Ann'\''s $files/kc'");
+    }
+
+    #[tokio::test]
+    async fn a_long_table_is_cut_but_keeps_the_terminating_endpoint() {
+        let demo = Demo::new(&testing::api());
+        demo.create_namespace(NAMESPACE).await.unwrap();
+        let endpoint = |host| json!({"addresses": [format!("10.1.0.{host}")], "conditions": {"terminating": host == 30}});
+        let slice = json!({
+            "metadata": {"name": "hello", "labels": {"kubernetes.io/service-name": "hello"}},
+            "addressType": "IPv4", "endpoints": (1..=50).map(endpoint).collect::<Vec<_>>(),
+        });
+        demo.create(SLICES, "EndpointSlice", NAMESPACE, &slice).unwrap();
+        let mut shown = Vec::new();
+        demo.show_endpoints_once(&mut shown, |_| true).await.unwrap();
+        let text = String::from_utf8(shown).unwrap();
+        assert!(text.contains("10.1.0.30") && text.ends_with("(and 45 more)\n"), "{text}");
     }
 
     #[tokio::test]

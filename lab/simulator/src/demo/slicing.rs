@@ -5,16 +5,17 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{Demo, DemoError, NAMESPACES, SERVICES, SLICES, objects, write_table};
+use super::{Demo, DemoError, SERVICES, SLICES, objects, write_table};
 use crate::local::{DEPLOYMENTS, PODS};
 use crate::registry::object::meta;
 use crate::registry::verbs::Api;
 
 /// A namespace of its own keeps these pods out of the lists in `demo`.
 const NAMESPACE: &str = "demo-large";
-const REPLICAS: usize = 120;
+/// One more than a slice holds. This leaves room on the nodes for the demo's suggestions.
+const REPLICAS: usize = 101;
 
 /// Creates the Service and its pods, and prints the size of each of its slices. This needs two nodes.
 ///
@@ -22,11 +23,12 @@ const REPLICAS: usize = 120;
 /// If the lab rejects an object, or the output is closed.
 pub async fn show_slicing(api: &Arc<Api>, out: &mut (impl Write + Send)) -> Result<(), DemoError> {
     let demo = Demo { patience: Duration::from_mins(1), ..Demo::new(api) };
-    demo.create(NAMESPACES, "Namespace", "", &json!({"metadata": {"name": NAMESPACE}}))?;
+    demo.create_namespace(NAMESPACE).await?;
     demo.create(DEPLOYMENTS, "Deployment", NAMESPACE, &objects::large_deployment(REPLICAS))?;
     // Pods that arrive in several batches could start a second slice before the first is full.
-    let is_ready =
-        |deployment: &Value| deployment["status"]["readyReplicas"] == deployment["spec"]["replicas"];
+    let is_ready = |deployment: &Value| {
+        deployment["spec"]["replicas"] == deployment["status"]["readyReplicas"].as_u64().unwrap_or(0)
+    };
     demo.wait(DEPLOYMENTS, Some(NAMESPACE), |deployments| deployments.iter().all(is_ready)).await;
     let pods = demo.local.list(PODS, Some(NAMESPACE)).len();
     demo.create(SERVICES, "Service", NAMESPACE, &objects::large_service())?;

@@ -92,10 +92,15 @@ fn ensure_withdrawn(operation: &str, response: Response) -> Outcome<()> {
     )
 }
 
+/// The lab runs its controllers in its own process, so no workload shows which of them are enabled.
+fn skip_absent(run: &Context<'_>, reason: &str) -> Stop {
+    Stop::skip(if run.installed.is_lab { "the lab does not report its optional controllers" } else { reason })
+}
+
 /// The Service is not a LoadBalancer, because a cloud provider could provision one that has no class.
 pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
     if !run.installed.has_load_balancer() {
-        return Err(Stop::skip("the load balancer is not installed"));
+        return Err(skip_absent(run, "the load balancer is not installed"));
     }
     let path = run.services.path_of(name_of(&run.services.create("load-balancer", headless("none")).await?));
     let patch = json!({"status": status_with(ASSIGNED_CONDITION, "a test of the controller")});
@@ -111,7 +116,7 @@ pub(super) async fn load_balancer(run: &Context<'_>) -> Outcome {
 /// The slice has no endpoints, so nothing is probed.
 pub(super) async fn endpoint_health(run: &Context<'_>) -> Outcome {
     if !run.installed.has_endpoint_health() {
-        return Err(Stop::skip("the health checks are not installed"));
+        return Err(skip_absent(run, "the health checks are not installed"));
     }
     let name = "endpoint-health";
     let collection =
