@@ -174,8 +174,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
         now: Seconds,
         rng: &'a mut R,
     ) -> Self {
-        let membership =
-            pools.membership(service.metadata.labels.as_ref().unwrap_or(&BTreeMap::new()), namespace);
+        let membership = pools.membership_of(service, namespace);
         Self { ports: ServicePorts::of(service), ..Self::of(pools, spec::key(service), membership, now, rng) }
     }
 
@@ -344,8 +343,7 @@ impl<'a, R: Rng> Chooser<'a, R> {
 
     /// The pool in which the Service has an unexpired reservation of `value`.
     fn reserving_pool(&self, value: Value) -> Option<PoolId> {
-        let reserved = self.pools.reserved.get(&value.locate())?;
-        (reserved.owner == self.service && !reserved.is_over(self.now)).then_some(reserved.pool)
+        self.pools.reserving_pool(&self.service, value, self.now)
     }
 
     fn candidate(&self, wanted: Wanted<'_>, value: Value) -> Option<Candidate> {

@@ -16,7 +16,10 @@ mod availability;
 mod chooser;
 mod cooling;
 mod define;
+mod describe;
+mod field;
 mod fill;
+mod origin;
 mod parts;
 mod policy;
 mod ports;
@@ -49,7 +52,10 @@ pub use crate::value::{Kind, Seconds, Value};
 pub use availability::{Availability, Withheld};
 pub use chooser::{Chooser, Hints, Shortage};
 pub use define::PoolFault;
+pub use describe::{Allocated, Reason};
+pub use field::{Field, FieldValue, fields_of};
 pub use fill::{Level, PoolUsage};
+pub use origin::{Band, Origin, Scope};
 pub use policy::{Membership, Policy, Violation, is_system_service, values_of};
 pub use reservations::{UnusedCause, UnusedReservation};
 pub use share::{Share, ShareError};
@@ -378,8 +384,22 @@ impl Pools {
 
     /// The name of the pool that contains a value.
     pub fn pool_of(&self, value: Value) -> Option<&str> {
+        self.pool_containing(value).map(|id| self.name(id))
+    }
+
+    fn name(&self, id: PoolId) -> &str {
+        &self.all[id.0].name
+    }
+
+    fn pool_containing(&self, value: Value) -> Option<PoolId> {
         let (kind, key) = value.locate();
-        self.part_of(kind, key).map(|id| self.all[id.0].name.as_str())
+        self.part_of(kind, key)
+    }
+
+    /// The pool in which the Service has an unexpired reservation of `value`.
+    fn reserving_pool(&self, service: &ServiceKey, value: Value, now: Seconds) -> Option<PoolId> {
+        let reserved = self.reserved.get(&value.locate())?;
+        (reserved.owner == *service && !reserved.is_over(now)).then_some(reserved.pool)
     }
 
     fn part_of(&self, kind: Kind, key: Key) -> Option<PoolId> {

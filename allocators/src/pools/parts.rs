@@ -4,7 +4,7 @@
 //! where a part begins or ends. It does not know why a value is unavailable.
 
 use super::define::Stretch;
-use super::{Key, Kind, Open, PoolId, Share};
+use super::{Band, Key, Kind, Open, PoolId, Share};
 use crate::free::FreeSet;
 use crate::pick::Interval;
 
@@ -86,6 +86,12 @@ impl Parts {
     /// Whether a value is in the upper band of its part.
     pub(super) fn is_upper(&self, key: Key) -> bool {
         self.find(key).is_some_and(|i| key >= self.0[i].upper)
+    }
+
+    /// The band of a value of `pool`, or `None` if the pool has no lower band.
+    pub(super) fn band_of(&self, pool: PoolId, key: Key) -> Option<Band> {
+        let has_lower_band = self.0.iter().any(|part| part.pool == pool && part.upper > part.first);
+        has_lower_band.then(|| if self.is_upper(key) { Band::Upper } else { Band::Lower })
     }
 
     /// Whether a value of a part is in the share.

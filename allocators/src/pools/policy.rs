@@ -64,6 +64,10 @@ impl Pools {
         )
     }
 
+    pub(super) fn membership_of(&self, service: &Service, namespace: &Labels) -> Membership {
+        self.membership(service.metadata.labels.as_ref().unwrap_or(&Labels::new()), namespace)
+    }
+
     /// Whether pools let a Service request this value.
     pub(super) fn admit(
         &self,

@@ -33,7 +33,8 @@ struct StoredPorts {
     health_check: Option<u16>,
 }
 
-fn assigned(field: Option<i32>) -> Option<u16> {
+/// The node port in a field of a Service. Zero means that there is none.
+pub(super) fn assigned(field: Option<i32>) -> Option<u16> {
     u16::try_from(field?).ok().filter(|number| *number != 0)
 }
 

@@ -1,9 +1,15 @@
-//! Reads the reservations of a pool, and explains why a Service lacks a value that was reserved for it.
+//! Reads the reservations of a pool, and warns about those that a Service does not use or may use for the wrong port.
 
-use k8s_openapi::api::core::v1::Service;
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort};
 use service_api::crds::Reservation;
 use service_api::names::dns_label;
+use service_api::service::{ports, spec_of};
 
+use super::cooling::Usage;
+use super::field::port_name;
+use super::ports::assigned;
 use super::{
     Kind, Policy, PoolFault, PoolId, Pools, Reserved, Value, define, is_usable, unusable, values_of,
 };
@@ -106,6 +112,65 @@ impl Policy<'_> {
             .filter_map(|declared| self.explain(declared, &owner, &values))
             .filter(|unused| unused.cause != UnusedCause::OtherValue || !keeps_values)
             .collect()
+    }
+
+    /// A warning for each reserved node port that one of several ports took only because of its position in `spec.ports`.
+    ///
+    /// A reservation names no port, so a Service whose ports were reordered or extended can get the node port on another port
+    /// than before. A firewall rule for that node port then exposes the wrong one.
+    ///
+    /// `service` has been filled in by a plan that is not committed yet. `requested` are the values that the client specified.
+    pub fn ambiguous_reservations(
+        &self,
+        service: &Service,
+        old: Option<&Service>,
+        requested: &[Value],
+    ) -> Vec<String> {
+        let owner = spec::key(service);
+        if !self.pools.reserved_for.contains_key(&owner) {
+            return Vec::new();
+        }
+        let mut seen = BTreeSet::new();
+        let mut chosen: Vec<(&ServicePort, Value)> = ports(spec_of(service))
+            .iter()
+            .filter_map(|port| Some((port, Value::Port(assigned(port.node_port)?))))
+            .filter(|(port, value)| !requested.contains(value) && !self.had_before(&owner, old, port, *value))
+            .collect();
+        // Ports that differ only in their protocol share a node port, so their order does not matter.
+        chosen.retain(|(_, value)| seen.insert(*value));
+        if chosen.len() < 2 {
+            return Vec::new();
+        }
+        let warning = |(port, value): (&ServicePort, Value)| {
+            let pool = self.pools.name(self.pools.reserving_pool(&owner, value, self.now)?);
+            Some(format!(
+                "ServicePool {pool}: port {} got the reserved node port {value} because of its position; \
+                 to tie the reservation to one port, set that port's nodePort",
+                port_name(port)
+            ))
+        };
+        chosen.into_iter().filter_map(warning).collect()
+    }
+
+    /// Whether a port of the same name or number had this node port, in the stored Service or before the node port's cool-down.
+    fn had_before(
+        &self,
+        owner: &ServiceKey,
+        old: Option<&Service>,
+        port: &ServicePort,
+        value: Value,
+    ) -> bool {
+        let is_same_port = |name: &Option<String>, number: i32| *name == port.name || number == port.port;
+        let mut stored = old.map(spec_of).map(ports).unwrap_or_default().iter();
+        if stored.any(|stored| stored.node_port == port.node_port && is_same_port(&stored.name, stored.port))
+        {
+            return true;
+        }
+        let (kind, key) = value.locate();
+        let released = self.pools.part_of(kind, key).and_then(|id| self.pools.cooling[id.0].get(kind, key));
+        released.filter(|released| released.owner.as_ref() == Some(owner)).is_some_and(
+            |released| matches!(&released.usage, Usage::Port { name, port, .. } if is_same_port(name, *port)),
+        )
     }
 
     fn explain(

@@ -1,5 +1,6 @@
 //! Pools beside plain models: nothing is given twice, nothing leaks, and without a pool the choice is upstream's.
 
+mod describe;
 mod histories;
 mod policy;
 mod reservations;

@@ -168,3 +168,60 @@ fn a_spare_reservation_is_not_reported() {
     let web = create(&mut live, web("a/80/TCP")).unwrap();
     assert_eq!(unused(&live, &web, None), []);
 }
+
+/// The ports that the warnings about ambiguous reservations name, each with its node port.
+fn ambiguous(
+    before: &AllocationTracker,
+    request: &Service,
+    result: &Service,
+    old: Option<&Service>,
+) -> Vec<String> {
+    let policy = Policy { pools: &before.pools, ledger: &before.ledger, now: 0 };
+    let warnings = policy.ambiguous_reservations(result, old, &values_of(request));
+    let subject = |warning: &String| {
+        let words: Vec<&str> = warning.split(' ').collect();
+        format!("{}={}", words[3], words[9])
+    };
+    warnings.iter().map(subject).collect()
+}
+
+#[rstest]
+#[case::one_port(&[30010], "https/443/TCP", &[])]
+#[case::more_ports_than_reservations(&[30010], "admin/8443/TCP https/443/TCP", &["admin=30010"])]
+#[case::one_reservation_for_each_port(&[30010, 30011], "b/81/TCP a/80/TCP", &["b=30010", "a=30011"])]
+#[case::requested(&[30010], "admin/8443/TCP https/443/TCP/30010 c/90/TCP", &[])]
+#[case::the_other_port_is_requested(&[30010], "admin/8443/TCP/30012 https/443/TCP", &[])]
+#[case::two_protocols(&[30010], "a/53/TCP b/53/UDP", &[])]
+#[case::no_reservation(&[], "a/80/TCP b/81/TCP", &[])]
+fn create_warns_if_the_order_of_ports_decides_a_reservation(
+    #[case] reserved: &[i32],
+    #[case] ports: &str,
+    #[case] expected: &[&str],
+) {
+    let before = cluster(4, reserved, 0);
+    let created = create(&mut before.clone(), web(ports)).unwrap();
+    assert_eq!(ambiguous(&before, &web(ports), &created, None), expected);
+}
+
+#[rstest]
+#[case::without_a_cool_down(0, &["admin=30010"])]
+#[case::a_cool_down_remembers_the_port(60, &[])]
+fn recreate_warns_if_a_reservation_moves_to_another_port(#[case] cool_down: i64, #[case] expected: &[&str]) {
+    let mut before = cluster(4, &[30010], cool_down);
+    let first = create(&mut before, web("https/443/TCP")).unwrap();
+    delete(&mut before, &first);
+    let request = web("admin/8443/TCP https/443/TCP c/90/TCP");
+    let created = create(&mut before.clone(), request.clone()).unwrap();
+    assert_eq!(ambiguous(&before, &request, &created, None), expected);
+}
+
+#[rstest]
+#[case::ports_added("admin/8443/TCP c/90/TCP https/443/TCP", &[])]
+#[case::port_renamed("tls/443/TCP admin/8443/TCP", &[])]
+#[case::port_replaced("admin/8443/TCP tls/444/TCP", &["admin=30010"])]
+fn update_warns_if_a_reservation_moves_to_another_port(#[case] ports: &str, #[case] expected: &[&str]) {
+    let mut before = cluster(4, &[30010], 0);
+    let old = create(&mut before, web("https/443/TCP")).unwrap();
+    let updated = update(&mut before.clone(), &old, web(ports)).unwrap();
+    assert_eq!(ambiguous(&before, &web(ports), &updated, Some(&old)), expected);
+}
