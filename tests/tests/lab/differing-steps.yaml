@@ -370,6 +370,13 @@ eps-slice-owner-removed-by-hand:
     - {op: replace, path: /writes, value: {endpointslices: {create: 1, delete: 1}}}
   9: [*slice-updated]
 
+# C31: the label is removed immediately.
+eps-slice-reserved-label-by-hand:
+  7:
+    - {op: remove, path: /expectObjects/0/items/0/metadata/labels/service.kubernetes.io~1headless}
+    - *no-trigger-time
+    - *slice-updated
+
 # C29: each pod stays in its slice, which gets the new port.
 eps-port-named-to-number:
   9:

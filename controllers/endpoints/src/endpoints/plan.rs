@@ -118,9 +118,7 @@ pub fn after(
     let digest = Some(digest(&desired.subsets));
     if let Some(known) = known {
         // Before Kubernetes 1.33, upstream's controller removes `managed-by`, so its absence alone causes no write.
-        let ignored = |key: &str| {
-            key == keys::HEADLESS || (key == keys::ENDPOINTS_MANAGED_BY && known.labels.get(key).is_none())
-        };
+        let ignored = |key: &str| key == keys::ENDPOINTS_MANAGED_BY && known.labels.get(key).is_none();
         let mark = known.annotations.get(keys::OVER_CAPACITY).map(|value| &**value);
         if known.digest == digest
             && known.labels.equal_without(&desired.labels, ignored)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use service_client::keys;
 use service_client::text::{Address, Text};
 use service_controllers_runtime::cache::{AddressType, Endpoint, Ports, Slice};
 use service_controllers_runtime::controller::{Controller, Key};
@@ -122,8 +123,22 @@ pub(super) fn report(attempt: &Attempt, state: &State, writes: &[SliceWrite], ca
     }
     attempt.changed_endpoints(named);
     let counts = counts.into_iter().map(|(change, count)| describe_count(change, count));
-    let parts: Vec<String> = describe_ports(&old, &new).into_iter().chain(counts).collect();
+    let causes = describe_headless_label(writes).into_iter().chain(describe_ports(&old, &new));
+    let parts: Vec<String> = causes.chain(counts).collect();
     attempt.wrote_slices(Planned::default(), capacity, (!parts.is_empty()).then(|| parts.join(", ")), None);
+}
+
+/// Describes a change of the label that makes proxies ignore a slice.
+fn describe_headless_label(writes: &[SliceWrite]) -> Option<String> {
+    let is_labelled = |slice: &Slice| slice.labels.get(keys::HEADLESS).is_some();
+    writes.iter().find_map(|write| {
+        let SliceWrite::Update { old, new } = write else { return None };
+        match (is_labelled(old), is_labelled(new)) {
+            (false, true) => Some("headless label added".to_owned()),
+            (true, false) => Some("headless label removed".to_owned()),
+            _ => None,
+        }
+    })
 }
 
 fn describe_count(change: Change, count: usize) -> String {

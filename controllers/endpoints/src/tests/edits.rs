@@ -24,7 +24,7 @@ fn a_slice_without_owner_is_replaced() {
     assert_eq!(sim.settle(), 2);
     assert_ne!(only_slice(&sim, "web").metadata.name, name);
 
-    // Also together with a label that is not compared.
+    // The same happens if its labels are wrong too.
     let mut sim = served();
     let name = edit(&mut sim, "web", true, |s| {
         s.metadata.owner_references.clear();
@@ -82,16 +82,21 @@ fn a_slice_that_is_deleted_is_made_again_whoever_wrote_it() {
 
 #[test]
 fn a_slice_that_is_only_filled_up_keeps_its_labels() {
-    let headless = |sim: &Sim| label_of(only_slice(sim, "web"), keys::HEADLESS);
     let mut sim = served();
-    edit(&mut sim, "web", true, |s| s.metadata.labels.0.push((keys::HEADLESS.into(), "mine".into())));
-    assert_eq!(sim.settle(), 0);
+    sim.change_service("web", |service| service.spec.cluster_ip = "None".into());
+    sim.settle();
+    let headless = |sim: &Sim| label_of(only_slice(sim, "web"), keys::HEADLESS);
+    edit(&mut sim, "web", true, |slice| {
+        slice.metadata.labels.0.retain(|(key, _)| key != keys::HEADLESS);
+        slice.metadata.labels.0.push((keys::HEADLESS.into(), "mine".into()));
+    });
+    assert_eq!(sim.settle(), 0, "proxies do not read the value of the label");
     sim.pod(pod("p3", "web", "10.1.0.3"));
     assert_eq!(sim.settle(), 2, "the slice and the Endpoints");
     assert_eq!(headless(&sim).as_deref(), Some("mine"));
     sim.set_ready("p1", false);
     sim.settle();
-    assert_eq!(headless(&sim), None, "an endpoint of it changed");
+    assert_eq!(headless(&sim).as_deref(), Some(""), "an endpoint of it changed");
 }
 
 /// A label of a slice.

@@ -5,6 +5,7 @@ mod details;
 mod driver;
 mod edits;
 mod faults;
+mod headless;
 mod histories;
 mod indexes;
 mod left_out;

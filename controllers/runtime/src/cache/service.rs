@@ -88,7 +88,7 @@ pub struct Service {
     pub ports: Vec<ServicePort>,
     /// Its IP families. A headless Service that was stored before dual stack has none.
     pub families: SmallVec<[AddressType; 2]>,
-    /// Whether it has no cluster IP.
+    /// Whether `spec.clusterIP` is `None`. A Service that still waits for its cluster IP is not headless.
     pub headless: bool,
     /// Whether it is of type `ExternalName`.
     pub external_name: bool,
@@ -112,7 +112,6 @@ impl Service {
         let annotation =
             |key: &str| wire.metadata.annotations.0.iter().find(|(k, _)| k == key).map(|(_, v)| v.as_str());
         let mode = annotation(keys::TOPOLOGY_HINTS).or_else(|| annotation(keys::TOPOLOGY_MODE));
-        let headless = matches!(wire.spec.cluster_ip.as_str(), "None" | "");
         Self {
             namespace: shared.texts.text(&wire.metadata.namespace),
             name: shared.texts.text(&wire.metadata.name),
@@ -142,7 +141,7 @@ impl Service {
                 })
                 .collect(),
             families: families(wire),
-            headless,
+            headless: wire.spec.cluster_ip == "None",
             external_name: wire.spec.r#type == "ExternalName",
             publish_not_ready: wire.spec.publish_not_ready_addresses,
             traffic: wire

@@ -86,9 +86,16 @@ fn update_ports_and_labels(draft: &mut Draft, slice: &Slice, ports: &Ports, serv
         draft.ports = ports.clone();
         draft.mark_outdated();
     }
-    if !slice.labels.equal_without(&service.labels, keys::is_reserved) {
+    if !slice.labels.equal_without(&service.labels, keys::is_reserved)
+        || has_wrong_headless_label(slice, service)
+    {
         draft.mark_outdated();
     }
+}
+
+/// Proxies ignore a slice that has this label, so a wrong one cuts off the Service. Upstream does not compare it.
+fn has_wrong_headless_label(slice: &Slice, service: &Service) -> bool {
+    slice.labels.get(keys::HEADLESS).is_some() != service.headless
 }
 
 /// Replaces each endpoint in scope with the desired endpoint of the same pod, or removes it if there is none.
@@ -229,6 +236,7 @@ pub(super) fn ensure_placeholder(service: &Service, drafts: &mut Vec<Draft>) {
         slice.endpoints.is_empty()
             && slice.ports.is_empty()
             && slice.labels.valued().eq(slice_labels(service).valued())
+            && !has_wrong_headless_label(slice, service)
     };
     match &mut drafts[..] {
         [draft] if draft.existing.as_deref().is_some_and(is_placeholder) => draft.action = Action::Keep,
