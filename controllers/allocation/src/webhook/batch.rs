@@ -31,6 +31,9 @@ pub(super) const BATCH: usize = 64;
 /// How often a waiting request is decided again.
 pub(super) const RETRY: Duration = Duration::from_millis(50);
 const MANAGER: &str = "service-webhook";
+/// The start of the warning that a client gets if its values could not be claimed in the Lease. `verify` fails on it, also with
+/// a webhook of another release, so it must not change.
+pub const CLAIM_NOT_WRITTEN: &str = "the webhook could not write its claim";
 
 /// A job and where its decision goes. There is none if another write may have superseded the request.
 pub(super) type Queued = (Job, oneshot::Sender<Option<Decision>>);
@@ -93,7 +96,7 @@ impl Batcher {
 
         let mut again = Vec::new();
         let mut pause = RETRY;
-        for ((mut job, reply), attempt) in queued.into_iter().zip(attempts) {
+        for ((mut job, reply), mut attempt) in queued.into_iter().zip(attempts) {
             let Change { key, withdrawn, .. } = &*job.change;
             let current = job
                 .namespace
@@ -122,6 +125,12 @@ impl Batcher {
             } else if attempt.waits {
                 again.push((job, reply));
             } else {
+                if self.isolated && attempt.claim.is_some() && !job.is_superseded {
+                    attempt.decision.warnings.push(format!(
+                        "{CLAIM_NOT_WRITTEN} to the Lease {}, so another replica may choose the same values; its log names the cause",
+                        self.lease
+                    ));
+                }
                 let kept = &attempt.decision.claim;
                 let mut claims = self.claims.lock();
                 claims.release(key, |value| withdrawn.values.contains(value) && !kept.contains(value));

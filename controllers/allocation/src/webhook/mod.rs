@@ -46,6 +46,7 @@ use review::{Change, Subject, Verdict};
 
 use crate::ledger::{Changes, Ledger, Mode};
 
+pub use batch::CLAIM_NOT_WRITTEN;
 pub use metrics::WebhookMetrics;
 pub use replica::{Replica, ReviewError};
 pub use review::{Malformed, Stage};

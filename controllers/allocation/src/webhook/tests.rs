@@ -553,3 +553,17 @@ fn a_decision_is_repeated_if_a_leak_was_disproved_but_not_if_it_expired() {
         assert!(!attempt.is_contested(&late, known, &claims, now), "a request at its deadline is answered");
     });
 }
+
+#[test]
+fn create_warns_which_of_several_ports_got_a_reserved_node_port() {
+    let reservations = json!([{"nodePort": 31003, "namespace": "shop", "name": "web"}]);
+    let ports = json!([{"name": "admin", "port": 8443}, {"name": "https", "port": 443}]);
+    let webhook = webhook(Share::WHOLE, json!({"reservations": reservations}));
+    let new = service("shop", &json!({"type": "NodePort", "ports": ports}));
+    let response = ask(&webhook, Stage::Mutate, &question("1", &new, None));
+    assert_eq!(patched(&new, &response)["spec"]["ports"][0]["nodePort"], 31003);
+    assert!(
+        response["warnings"].to_string().contains("port admin got the reserved node port 31003"),
+        "{response}"
+    );
+}

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use rstest::rstest;
+use service_controllers::webhook::CLAIM_NOT_WRITTEN;
 
 use super::*;
 
@@ -108,4 +109,26 @@ async fn a_lease_that_is_full_of_obsolete_claims_takes_new_ones() {
     let annotations = succeed(client, "GET", LEASE, &Value::Null).await["metadata"]["annotations"].take();
     assert!(annotations.get(obsolete).is_none(), "the obsolete annotation is removed");
     assert!(annotations.to_string().contains(&format!("gold/web {}", address_of(&spec))), "{annotations}");
+}
+
+#[tokio::test]
+#[ignore = "needs KUBEBUILDER_ASSETS"]
+async fn create_warns_the_client_while_the_lease_cannot_be_written() {
+    const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings";
+    let cluster = start().await;
+    let client = &cluster.server.client;
+    let create_warns = async || {
+        let answer = cluster.post("default", &format!("s{}", rand::random::<u32>()), &json!({})).await;
+        assert_eq!(answer.code, 201, "{}", answer.json());
+        answer.warnings().iter().any(|warning| warning.starts_with(CLAIM_NOT_WRITTEN))
+    };
+    assert!(!create_warns().await);
+
+    let mut binding = succeed(client, "GET", &format!("{BINDINGS}/service-webhook"), &Value::Null).await;
+    remove(client, &format!("{BINDINGS}/service-webhook")).await;
+    eventually("the warning", async || create_warns().await.then_some(())).await;
+
+    binding["metadata"] = json!({"name": "service-webhook"});
+    succeed(client, "POST", BINDINGS, &binding).await;
+    eventually("the end of the warning", async || (!create_warns().await).then_some(())).await;
 }

@@ -5,14 +5,14 @@ use rand::Rng;
 use service_allocators::bands::port_band;
 use service_allocators::plan::Source;
 use service_allocators::pools::{
-    Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
+    self, Allocated, Chooser, Kind, Membership, Share, Shortage, Value, is_system_service, values_of,
 };
 use service_allocators::port::DEFAULT_RANGE;
 use service_allocators::{Plan, PlanError, PlanOptions};
 use service_api::service::{self, cluster_ips, ports, spec_of};
 
 use super::settled::Settled;
-use super::{Decision, Doubt, Input, Reason};
+use super::{ChosenValue, Decision, Doubt, Input, Reason};
 use crate::webhook::patch::{self, Operation};
 use crate::webhook::review::Verdict;
 
@@ -147,6 +147,12 @@ impl Input<'_> {
                 && (chosen.contains(value) || self.restricts(choice.membership, value.kind()))
         };
         let is_withheld = choice.addresses == Addresses::Withheld;
+        let (reasons, descriptions) = if self.hints.disposable {
+            let duplicate = |value: &Value| Reason { value: Some(*value), pool: None, rule: "Duplicate" };
+            (chosen.iter().map(duplicate).collect(), Vec::new())
+        } else {
+            (Vec::new(), self.describe(&choice.service, &chosen))
+        };
         Decision {
             verdict: if patch.is_empty() { Verdict::LeaveAlone } else { Verdict::Set(patch) },
             warnings: self.warnings_for(choice, shortage),
@@ -155,7 +161,8 @@ impl Input<'_> {
             doubt: shortage.map(doubt_about).or(is_withheld.then_some(Doubt::Cache)),
             exhausted: exhausted_pools(shortage),
             is_unconfirmed: false,
-            reasons: chosen.into_iter().map(|value| self.reason_for(value, choice.membership)).collect(),
+            reasons,
+            descriptions,
         }
     }
 
@@ -193,9 +200,10 @@ impl Input<'_> {
         let added = self.change.added(&choice.service);
         warnings.extend(self.check(&added).warnings);
         warnings.extend(added.iter().filter_map(|value| self.hints.leak_notice(*value)));
-        let unused =
-            self.known.policy(self.now).unused_reservations(&choice.service, self.change.old.as_ref());
+        let (policy, old) = (self.known.policy(self.now), self.change.old.as_ref());
+        let unused = policy.unused_reservations(&choice.service, old);
         warnings.extend(unused.into_iter().map(|reservation| reservation.message));
+        warnings.extend(policy.ambiguous_reservations(&choice.service, old, &values_of(&self.change.new)));
         let has_address_pool =
             [Kind::V4, Kind::V6].into_iter().any(|kind| choice.membership.pool(kind).is_some());
         if self.change.old.is_none() && has_address_pool && !self.known.knows_addresses() {
@@ -204,24 +212,23 @@ impl Input<'_> {
         warnings
     }
 
-    /// The rule by which a value was chosen.
-    fn reason_for(&self, value: Value, membership: Membership) -> Reason {
-        let pools = self.known.pool_state();
-        let key = Some(&self.change.key);
-        let own =
-            pools.names().find(|(id, _)| membership.pool(value.kind()) == Some(*id)).map(|(_, name)| name);
-        let (rule, pool) = match pools.pool_of(value) {
-            _ if self.hints.disposable => ("Duplicate", None),
-            pool if self.change.old.as_ref().is_some_and(|old| values_of(old).contains(&value)) => {
-                ("Kept", pool)
+    /// Describes the values that the response sets, for the log.
+    fn describe(&self, service: &Service, chosen: &[Value]) -> Vec<ChosenValue> {
+        let policy = self.known.policy(self.now);
+        let stored = self.change.old.as_ref().map(values_of).unwrap_or_default();
+        let with_pool = |mut description: Allocated| {
+            let value = description.subject.value;
+            if stored.contains(&value) {
+                description.reason = pools::Reason::Kept;
             }
-            pool if pools.reserved_for(value) == key => ("Reservation", pool),
-            pool if pools.last_owner(value) == key => ("CoolDown", pool),
-            _ if own.is_none() => ("SharedRange", None),
-            pool if pool == own => ("Pool", own),
-            _ => ("PoolFallback", own),
+            let pool = match &description.reason {
+                pools::Reason::SharedRange => None,
+                pools::Reason::Fallback { pool, .. } => Some(pool.clone()),
+                _ => policy.pools.pool_of(value).map(str::to_owned),
+            };
+            ChosenValue { description, pool }
         };
-        Reason { value: Some(value), pool: pool.map(str::to_owned), rule }
+        policy.describe(service, self.namespace, chosen, &[]).into_iter().map(with_pool).collect()
     }
 
     /// Whether the API server's own choice of a value of this kind could break a rule.

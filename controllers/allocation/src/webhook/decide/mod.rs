@@ -19,7 +19,7 @@ mod settled;
 use std::collections::BTreeMap;
 
 use rand::Rng;
-use service_allocators::pools::{Hints, Kind, Seconds, Share, Value, Violation};
+use service_allocators::pools::{Allocated, Hints, Kind, Seconds, Share, Value, Violation};
 use service_allocators::{Family, RangeUsage};
 
 pub(super) use self::doubt::Doubt;
@@ -30,7 +30,7 @@ use crate::ledger::Known;
 const RETRY_ADVICE: &str =
     "; if the Service does not request this value, the API server chose it, and you can retry";
 
-/// Why a value was chosen, or a request rejected or warned.
+/// Why a request was rejected or warned, or got values that will not be stored.
 #[derive(Debug, Clone)]
 pub(super) struct Reason {
     pub(super) value: Option<Value>,
@@ -48,6 +48,14 @@ impl From<&Violation> for Reason {
     }
 }
 
+/// A value that the response sets, as the log describes it.
+#[derive(Debug)]
+pub(super) struct ChosenValue {
+    pub(super) description: Allocated,
+    /// The pool whose rule gave the value, or from which the Service fell back.
+    pub(super) pool: Option<String>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Decision {
     pub(super) verdict: Verdict,
@@ -62,6 +70,7 @@ pub(super) struct Decision {
     /// Whether a pool was exhausted and the API server could not confirm that.
     pub(super) is_unconfirmed: bool,
     pub(super) reasons: Vec<Reason>,
+    pub(super) descriptions: Vec<ChosenValue>,
 }
 
 impl Decision {

@@ -1,11 +1,12 @@
-//! The log lines for the cluster IPs and node ports that a Service gets, releases or is denied, with the fields and rules of the webhook's.
+//! Logs the cluster IPs and node ports that a Service gets, releases or is denied, with the same fields as the webhook.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Service;
-use service_allocators::ServiceKey;
-use service_allocators::pools::{Chooser, Pools, Value, values_of};
+use service_allocators::pools::{self, Policy, Value, fields_of, values_of};
+use service_allocators::{AllocationTracker, ServiceKey};
 
+use super::typed;
 use crate::registry::error::ApiError;
 use crate::registry::ledger_index::now;
 use crate::registry::object::meta;
@@ -13,14 +14,14 @@ use crate::registry::object::meta;
 /// One value that a request allocates.
 pub(super) struct Allocated {
     service: ServiceKey,
-    value: Value,
+    /// The pool that contains the value.
     pool: Option<String>,
-    rule: &'static str,
+    description: pools::Allocated,
 }
 
 /// The values that `new` has and `old` did not. `requested` are those that the client specified.
 pub(super) fn allocations(
-    pools: &Pools,
+    tracker: &AllocationTracker,
     new: &Service,
     old: Option<&Service>,
     requested: &[Value],
@@ -32,52 +33,44 @@ pub(super) fn allocations(
         metadata.name.as_deref().unwrap_or_default(),
     );
     let held = old.map(values_of).unwrap_or_default();
-    let membership = Chooser::new(pools, new, namespace_labels, now(), &mut rand::rng()).membership();
-    let allocated = |value: Value| {
-        let pool = pools.pool_of(value);
-        let own_pool = membership.pool(value.kind());
-        let rule = if requested.contains(&value) {
-            "Requested"
-        } else if pools.reserved_for(value) == Some(&service) {
-            "Reservation"
-        } else if pools.last_owner(value) == Some(&service) {
-            "CoolDown"
-        } else if pools.names().any(|(id, name)| Some(id) == own_pool && Some(name) == pool) {
-            "Pool"
-        } else if own_pool.is_some() {
-            "PoolFallback"
-        } else {
-            "SharedRange"
-        };
-        Allocated { service: service.clone(), value, pool: pool.map(str::to_owned), rule }
+    let mut added = values_of(new);
+    added.retain(|value| !held.contains(value));
+    let policy = Policy { pools: &tracker.pools, ledger: &tracker.ledger, now: now() };
+    let with_context = |description: pools::Allocated| Allocated {
+        service: service.clone(),
+        pool: tracker.pools.pool_of(description.subject.value).map(str::to_owned),
+        description,
     };
-    values_of(new).into_iter().filter(|value| !held.contains(value)).map(allocated).collect()
+    policy.describe(new, namespace_labels, &added, requested).into_iter().map(with_context).collect()
 }
 
 /// Logs one line for each value.
 pub(super) fn log(allocations: &[Allocated]) {
-    for Allocated { service, value, pool, rule } in allocations {
+    for Allocated { service, pool, description } in allocations {
         tracing::info!(
             namespace = service.namespace(),
             service = service.name(),
             servicepool = pool.as_deref(),
-            objects = object(*value),
-            rule,
-            "allocated {} {value}",
-            noun(*value)
+            objects = object(description.subject.value),
+            rule = description.reason.rule(),
+            "{description}"
         );
     }
 }
 
-/// Logs one line for each value that a Service has released.
+/// Logs one line for each value that a Service has released. `service` is the version that still had the values.
 pub(super) fn log_releases(service: &serde_json::Value, values: &BTreeSet<Value>) {
-    for value in values {
+    if values.is_empty() || !tracing::enabled!(tracing::Level::INFO) {
+        return;
+    }
+    // The allocator has already decoded this object to find the values.
+    let Ok(decoded) = typed::read::<Service>(service) else { return };
+    for released in fields_of(&decoded).iter().filter(|field| values.contains(&field.value)) {
         tracing::info!(
             namespace = meta(service, "namespace"),
             service = meta(service, "name"),
-            objects = object(*value),
-            "released {} {value}",
-            noun(*value)
+            objects = object(released.value),
+            "released {released}"
         );
     }
 }
@@ -92,13 +85,6 @@ pub(super) fn log_rejection(service: &Service, requested: &[Value], error: &ApiE
         decision = error.to_string(),
         "rejected a Service"
     );
-}
-
-const fn noun(value: Value) -> &'static str {
-    match value {
-        Value::Address(_) => "cluster IP",
-        Value::Port(_) => "node port",
-    }
 }
 
 /// The name under which `logs --object` finds a value.
