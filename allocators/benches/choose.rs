@@ -1,6 +1,6 @@
-//! What one choice costs: choose a free value, take it, release it.
+//! Measures choosing, allocating and releasing one value.
 //!
-//! Names carry the size of the range and how full it is, so that runs can be compared.
+//! The name of each benchmark has the size of the range and how full it is.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::hint::black_box;
@@ -13,12 +13,12 @@ use service_allocators::{
     AddressLedger, Family, NodePortRange, PortLedger, PortSharing, Protocols, RangeState, ServiceKey,
 };
 
-/// A ledger with one range, filled at random to `taken` addresses.
-fn filled(cidr: &str, taken: u64, rng: &mut SmallRng) -> (AddressLedger, Family) {
+/// A ledger with one range, in which `allocated` random addresses are allocated.
+fn filled(cidr: &str, allocated: u64, rng: &mut SmallRng) -> (AddressLedger, Family) {
     let mut ledger = AddressLedger::new();
     ledger.set_range("kubernetes", &[cidr.parse().unwrap()], RangeState::Ready).unwrap();
     let family = if cidr.contains(':') { Family::V6 } else { Family::V4 };
-    for _ in 0..taken {
+    for _ in 0..allocated {
         let address = ledger.choose(family, rng).unwrap();
         ledger.insert(address);
     }
@@ -44,10 +44,10 @@ fn addresses(c: &mut Criterion) {
             });
         }
     }
-    for taken in [0_u64, 5_000, 50_000, 500_000] {
+    for allocated in [0_u64, 5_000, 50_000, 500_000] {
         let mut rng = SmallRng::seed_from_u64(1);
-        let (mut ledger, family) = filled("fd00:10:96::/64", taken, &mut rng);
-        group.bench_function(format!("v6-64/{taken}"), |b| {
+        let (mut ledger, family) = filled("fd00:10:96::/64", allocated, &mut rng);
+        group.bench_function(format!("v6-64/{allocated}"), |b| {
             b.iter(|| {
                 let address = ledger.choose(family, &mut rng).unwrap();
                 ledger.insert(address);
@@ -83,27 +83,27 @@ fn node_ports(c: &mut Criterion) {
     group.finish();
 }
 
-/// The same with no address staying the same: a range that lives at its fill.
+/// Allocates a new address and releases a random older one, so that the usage stays constant while the addresses change.
 fn churn(c: &mut Criterion) {
     let mut group = c.benchmark_group("churn");
     group.warm_up_time(Duration::from_millis(500)).measurement_time(Duration::from_secs(1)).sample_size(20);
-    for (name, cidr, taken) in
+    for (name, cidr, allocated) in
         [("12/50%", "10.96.0.0/12", 1 << 19), ("v6-64/50000", "fd00:10:96::/64", 50_000)]
     {
         let mut rng = SmallRng::seed_from_u64(1);
         let (mut ledger, family) = filled(cidr, 0, &mut rng);
         let mut held = Vec::new();
-        for _ in 0..taken {
+        for _ in 0..allocated {
             let address = ledger.choose(family, &mut rng).unwrap();
             ledger.insert(address);
             held.push(address);
         }
         group.bench_function(name, |b| {
             b.iter(|| {
-                let at = rng.random_range(0..held.len());
+                let index = rng.random_range(0..held.len());
                 let address = ledger.choose(family, &mut rng).unwrap();
                 ledger.insert(address);
-                let old = std::mem::replace(&mut held[at], address);
+                let old = std::mem::replace(&mut held[index], address);
                 ledger.remove(old)
             });
         });

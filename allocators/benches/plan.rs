@@ -1,4 +1,4 @@
-//! What a whole Service costs: plan, commit, plan its removal, commit.
+//! Measures planning and committing the creation and the deletion of a whole Service.
 #![allow(clippy::unwrap_used, missing_docs)]
 
 use std::time::Duration;
@@ -14,16 +14,16 @@ use service_allocators::{
 
 fn filled(permille: u64, rng: &mut SmallRng) -> Allocations {
     let ports = PortLedger::new(NodePortRange::default(), PortSharing::WithinService);
-    let mut ledger = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
+    let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
     let cidrs = ["10.96.0.0/16".parse().unwrap(), "fd00:10:96::/64".parse().unwrap()];
-    ledger.addresses.set_range("kubernetes", &cidrs, RangeState::Ready).unwrap();
+    allocations.addresses.set_range("kubernetes", &cidrs, RangeState::Ready).unwrap();
     for _ in 0..65_534 * permille / 1000 {
         for family in [Family::V4, Family::V6] {
-            let address = ledger.addresses.choose(family, rng).unwrap();
-            ledger.addresses.insert(address);
+            let address = allocations.addresses.choose(family, rng).unwrap();
+            allocations.addresses.insert(address);
         }
     }
-    ledger
+    allocations
 }
 
 fn service(spec: &Value) -> Service {
@@ -48,17 +48,18 @@ fn create_delete(c: &mut Criterion) {
     ];
     for permille in [0, 900] {
         let mut rng = SmallRng::seed_from_u64(1);
-        let mut ledger = filled(permille, &mut rng);
+        let mut allocations = filled(permille, &mut rng);
         for (name, spec) in &kinds {
-            let wanted = service(spec);
+            let template = service(spec);
             group.bench_function(format!("{name}/16/{}%", permille / 10), |b| {
                 b.iter_batched_ref(
-                    || wanted.clone(),
+                    || template.clone(),
                     |service| {
-                        let plan = ledger.plan_create(service, &mut rng, PlanOptions::default()).unwrap();
-                        ledger.commit(&plan);
-                        let plan = ledger.plan_delete(service);
-                        ledger.commit(&plan);
+                        let plan =
+                            allocations.plan_create(service, &mut rng, PlanOptions::default()).unwrap();
+                        allocations.commit(&plan);
+                        let plan = allocations.plan_delete(service);
+                        allocations.commit(&plan);
                     },
                     criterion::BatchSize::SmallInput,
                 );

@@ -1,12 +1,12 @@
-//! Prints what a range costs in memory, as the sets count it themselves.
+//! Prints the heap memory that the ledger reports for ranges of different sizes and usage.
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use service_allocators::{AddressLedger, Family, RangeState};
 
 fn main() {
-    println!("{:<24} {:>10} {:>12}", "range", "taken", "heap bytes");
-    for (cidr, taken) in [
+    println!("{:<24} {:>10} {:>12}", "range", "allocated", "heap bytes");
+    for (cidr, allocated) in [
         ("10.96.0.0/12", 0),
         ("10.96.0.0/12", 50_000),
         ("10.96.0.0/12", 500_000),
@@ -24,11 +24,11 @@ fn main() {
         }
         let family = if net.addr().is_ipv6() { Family::V6 } else { Family::V4 };
         let mut rng = SmallRng::seed_from_u64(1);
-        for _ in 0..taken {
+        for _ in 0..allocated {
             if let Ok(address) = ledger.choose(family, &mut rng) {
                 ledger.insert(address);
             }
         }
-        println!("{cidr:<24} {taken:>10} {:>12}", ledger.heap_bytes());
+        println!("{cidr:<24} {allocated:>10} {:>12}", ledger.heap_bytes());
     }
 }

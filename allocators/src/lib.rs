@@ -8,32 +8,42 @@
 //! Plan the Service against the cluster's [`Allocations`], store it, and then commit the plan. A plan succeeds or fails as a whole.
 //!
 //! ```
-//! use service_allocators::{ClusterFamilies, Family, Allocations, PlanOptions, PortLedger, PortSharing, RangeState};
+//! use service_allocators::{Allocations, ClusterFamilies, Family, PlanOptions, PortLedger, PortSharing, RangeState};
 //!
 //! let ports = PortLedger::new("30000-32767".parse()?, PortSharing::WithinService);
-//! let mut ledger = Allocations::new(ClusterFamilies::single(Family::V4), ports);
-//! ledger.addresses.set_range("kubernetes", &["10.96.0.0/24".parse()?], RangeState::Ready)?;
+//! let mut allocations = Allocations::new(ClusterFamilies::single(Family::V4), ports);
+//! allocations.addresses.set_range("kubernetes", &["10.96.0.0/24".parse()?], RangeState::Ready)?;
 //!
+//! // A load balancer with the policy Local also needs a health check node port, on which each node reports whether it has
+//! // a ready endpoint.
 //! let mut service = serde_json::from_value(serde_json::json!({
 //!     "metadata": {"namespace": "shop", "name": "web"},
-//!     "spec": {"type": "NodePort", "ports": [{"port": 80}]},
+//!     "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]},
 //! }))?;
-//! let plan = ledger.plan_create(&mut service, &mut rand::rng(), PlanOptions::default())?;
-//! ledger.commit(&plan);
+//! let plan = allocations.plan_create(&mut service, &mut rand::rng(), PlanOptions::default())?;
+//! allocations.commit(&plan);
 //!
-//! // The lower band, 30000-30085, is left for Services that request a specific port.
-//! assert!(plan.take_ports[0].port >= 30086);
-//! assert!(ledger.addresses.contains(plan.take_addresses[0]));
+//! // Planning has filled in all three values.
+//! let spec = service.spec.clone().unwrap_or_default();
+//! let cluster_ip = spec.cluster_ip.ok_or("no cluster IP")?;
+//! let node_port = spec.ports.unwrap_or_default()[0].node_port.ok_or("no node port")?;
+//! let health_check_port = spec.health_check_node_port.ok_or("no health check node port")?;
+//! assert!(allocations.addresses.contains(cluster_ip.parse()?));
+//! assert_ne!(node_port, health_check_port);
 //!
-//! ledger.commit(&ledger.plan_delete(&service));
-//! assert_eq!(ledger.ports.allocated(), 0);
+//! // Both ports are from the upper band. The lower band, 30000-30085, is left for Services that request a specific port.
+//! assert!(node_port >= 30086 && health_check_port >= 30086);
+//!
+//! allocations.commit(&allocations.plan_delete(&service));
+//! assert_eq!(allocations.ports.allocated(), 0);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! # The two bands
 //!
-//! As in Kubernetes, each range has a lower and an upper band. Automatic allocation chooses uniformly among the free values of the
-//! upper band, and uses the lower band only when the upper one is full. The cost does not depend on how full the range is.
+//! As in Kubernetes, each range has a small lower band and an upper band. Automatic allocation uses the lower band only when the
+//! upper one is full, so a Service that requests a low value, such as 10.96.0.10 for DNS, is likely to find it free. [`bands`] has
+//! the sizes.
 //!
 //! ```
 //! use service_allocators::{AddressError, AddressLedger, Family, RangeState};
@@ -51,6 +61,19 @@
 //! assert_eq!(addresses.choose(Family::V4, &mut rand::rng()), Err(AddressError::Full));
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # How a free value is chosen
+//!
+//! An allocator that tries values until one is free slows down as the range fills. This one counts instead. If a band has `n` free
+//! values, it draws one random number `k` below `n`, and takes the `k`-th free value. Every free value is equally likely, and the
+//! last one is as easy to find as the first. The source has one module for each step:
+//!
+//! 1. `bands` divides a range into its two bands.
+//! 2. `segments` splits overlapping ranges into disjoint parts, and offers those of the upper bands first.
+//! 3. `pick` draws `k`, and finds the part that contains the `k`-th free value.
+//! 4. [`free`] finds that value within the part. It keeps counts for groups of values, and skips whole groups.
+//!
+//! [`ip`] and [`port`] both choose in this way, and add only their own rules for overlapping ranges and requested values.
 //!
 //! # Where to look
 //!
@@ -79,11 +102,12 @@ pub mod port;
 pub mod prefix;
 pub mod ranges;
 mod refusal;
+mod segments;
 mod service_key;
 mod spec;
 mod value;
 
-pub use audit::{Claim, Finding, Holding, Limits, audit};
+pub use audit::{AddressRecord, Claim, Finding, Holding, Limits, audit};
 pub use error::{AddressError, PlanError};
 pub use families::ClusterFamilies;
 pub use ip::{AddressLedger, RangeState, RangeUsage};

@@ -1,7 +1,15 @@
-//! Chooses uniformly among the free values of several intervals, without allocating.
+//! Chooses uniformly among the free values of several intervals. Cluster IPs, node ports and pools all use this sampler.
 //!
-//! The *rank* of a free value is the number of free values before it. A choice draws a random rank and looks up its value, so
-//! the cost does not depend on how full the intervals are.
+//! The *rank* of a free value is the number of free values before it:
+//!
+//! ```text
+//! value      10  11  12  13  14  15
+//! allocated   x       x   x
+//! rank            0           1   2
+//! ```
+//!
+//! Each free value has exactly one rank, so drawing a random rank and looking up its value is a uniform choice. It never lands on
+//! an allocated value, so it needs no retries, however full the intervals are.
 
 use rand::{Rng, RngExt};
 use smallvec::SmallVec;
@@ -18,6 +26,10 @@ pub(crate) struct Interval<'a> {
     start: u64,
     /// The offset after its last value.
     end: u64,
+    /// The number of free values that the set has before the interval.
+    free_before: u64,
+    /// The number of free values in the interval.
+    free: u64,
 }
 
 impl<'a> Interval<'a> {
@@ -25,31 +37,33 @@ impl<'a> Interval<'a> {
     pub(crate) fn new(set: &'a FreeSet, base: u128, start: u128, end: u128) -> Self {
         let offset =
             |value: u128| u64::try_from(value.saturating_sub(base)).unwrap_or(u64::MAX).min(set.universe());
-        let (start, end) = (offset(start), offset(end));
-        Self { set, base, start: start.min(end), end }
+        let end = offset(end);
+        let start = offset(start).min(end);
+        let free_before = set.free_rank(start);
+        Self { set, base, start, end, free_before, free: set.free_rank(end) - free_before }
     }
 
     /// The number of free values.
     pub(crate) fn free(&self) -> u64 {
-        self.set.free_rank(self.end) - self.set.free_rank(self.start)
+        self.free
     }
 
     /// The number of unavailable values.
     pub(crate) fn taken(&self) -> u64 {
-        (self.end - self.start) - self.free()
+        (self.end - self.start) - self.free
     }
 
     /// The free value that has this rank within the interval.
     fn select(&self, rank: u64) -> Option<u128> {
-        let offset = self.set.select_free(self.set.free_rank(self.start) + rank)?;
+        let offset = self.set.select_free(self.free_before + rank)?;
         Some(self.base + u128::from(offset))
     }
 
-    /// The rank of `value`, if it is a free value of the interval.
+    /// The rank of `value` within the interval, if it is one of its free values.
     fn rank(&self, value: u128) -> Option<u64> {
         let offset = u64::try_from(value.checked_sub(self.base)?).ok()?;
         let is_free = (self.start..self.end).contains(&offset) && !self.set.contains(offset);
-        is_free.then(|| self.set.free_rank(offset) - self.set.free_rank(self.start))
+        is_free.then(|| self.set.free_rank(offset) - self.free_before)
     }
 }
 
@@ -58,10 +72,11 @@ const SAMPLING_THRESHOLD: usize = 8;
 /// The number of draws after which rejection sampling gives up.
 const MAX_DRAWS: usize = 32;
 
-/// Chooses a free value uniformly. The intervals must not overlap, and `excluded` must be in ascending order.
+/// Chooses a free value uniformly, without allocating it. The intervals must not overlap, and `excluded` must be in ascending order.
 ///
-/// Each port of a Service excludes the node ports of those before it, so computing the rank of every excluded value would take
-/// quadratic time. Rejection sampling avoids that, unless nearly all free values are excluded.
+/// `excluded` has values that are still free but must not be chosen, such as the node ports already planned for the same Service.
+/// Computing all of their ranks for each port of a large Service would take quadratic time. So if there are many, this first
+/// tries rejection sampling: it draws again whenever the result is excluded. That fails only if most free values are excluded.
 pub(crate) fn uniform<N: Copy + Ord + Into<u128>>(
     intervals: &[Interval<'_>],
     excluded: &[N],
@@ -76,7 +91,7 @@ pub(crate) fn uniform<N: Copy + Ord + Into<u128>>(
             }
         }
     }
-    skipping_excluded(intervals, excluded, rng)
+    draw_skipping_excluded(intervals, excluded, rng)
 }
 
 /// A random rank in `0..total`, or `None` if that range is empty.
@@ -101,8 +116,8 @@ fn value_at_rank(intervals: &[Interval<'_>], mut rank: u128) -> Option<u128> {
     None
 }
 
-/// Chooses in a single draw: takes a rank among the permitted values, and shifts it past the excluded ones.
-fn skipping_excluded<N: Copy + Into<u128>>(
+/// Chooses in a single draw: draws a rank among the permitted values, and then moves it past each excluded value at or before it.
+fn draw_skipping_excluded<N: Copy + Into<u128>>(
     intervals: &[Interval<'_>],
     excluded: &[N],
     rng: &mut impl Rng,
@@ -118,7 +133,9 @@ fn skipping_excluded<N: Copy + Into<u128>>(
     excluded_ranks.dedup();
     let mut rank = random_rank(total - excluded_ranks.len() as u128, rng)?;
     for excluded_rank in excluded_ranks {
-        rank += u128::from(excluded_rank <= rank);
+        if excluded_rank <= rank {
+            rank += 1;
+        }
     }
     value_at_rank(intervals, rank)
 }
@@ -132,16 +149,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_free_value_is_chosen_and_no_other() {
+    fn uniform_returns_every_permitted_value_and_no_other() {
         let mut set = FreeSet::new(40);
         for n in [3, 4, 21] {
             set.insert(n);
         }
         let intervals = [Interval::new(&set, 100, 100, 110), Interval::new(&set, 100, 120, 1000)];
-        let except = [105_u128, 106, 130, 500];
+        let excluded = [105_u128, 106, 130, 500];
         let mut rng = StdRng::seed_from_u64(1);
         let seen: BTreeSet<u128> =
-            (0..2000).map(|_| uniform(&intervals, &except, &mut rng).unwrap()).collect();
+            (0..2000).map(|_| uniform(&intervals, &excluded, &mut rng).unwrap()).collect();
         let expected = (100..110).chain(120..140).filter(|n| ![103, 104, 121, 105, 106, 130].contains(n));
         assert_eq!(seen, expected.collect());
         assert_eq!(intervals.iter().map(Interval::free).sum::<u64>(), 8 + 19);
@@ -150,28 +167,29 @@ mod tests {
 
     /// Excludes none, half, most and nearly all of the values.
     #[test]
-    fn exclusions_keep_the_choice_uniform() {
+    fn uniform_stays_uniform_with_exclusions() {
         let set = FreeSet::new(1000);
         let intervals = [Interval::new(&set, 0, 0, 400), Interval::new(&set, 0, 500, 1000)];
         let mut rng = StdRng::seed_from_u64(1);
         for step in [1, 2, 50, 449] {
             let all: Vec<u16> = (0..400).chain(500..1000).collect();
-            let (left, except): (Vec<u16>, Vec<u16>) = all.into_iter().partition(|number| number % step == 0);
-            let draws = 40 * left.len();
-            let mut times = std::collections::BTreeMap::new();
+            let (permitted, excluded): (Vec<u16>, Vec<u16>) =
+                all.into_iter().partition(|number| number % step == 0);
+            let draws = 40 * permitted.len();
+            let mut counts = std::collections::BTreeMap::new();
             for _ in 0..draws {
-                *times.entry(uniform(&intervals, &except, &mut rng).unwrap()).or_insert(0) += 1;
+                *counts.entry(uniform(&intervals, &excluded, &mut rng).unwrap()).or_insert(0) += 1;
             }
             assert_eq!(
-                times.keys().copied().collect::<Vec<_>>(),
-                left.iter().map(|n| u128::from(*n)).collect::<Vec<_>>()
+                counts.keys().copied().collect::<Vec<_>>(),
+                permitted.iter().map(|n| u128::from(*n)).collect::<Vec<_>>()
             );
-            assert!(times.values().all(|times| (10..90).contains(times)), "{step}: {times:?}");
+            assert!(counts.values().all(|count| (10..90).contains(count)), "{step}: {counts:?}");
         }
     }
 
     #[test]
-    fn there_is_no_choice_without_a_permitted_value() {
+    fn uniform_returns_none_without_a_permitted_value() {
         let set = FreeSet::new(20);
         let mut rng = StdRng::seed_from_u64(1);
         let none: [u128; 0] = [];

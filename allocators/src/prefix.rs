@@ -19,7 +19,7 @@ pub fn other(family: Family) -> Family {
     }
 }
 
-/// The address of `family` with this number; `None` when the number is too large for it.
+/// The address of `family` that has this number, or `None` if the number is too large.
 pub fn address(family: Family, number: u128) -> Option<IpAddr> {
     match family {
         Family::V4 => u32::try_from(number).ok().map(|n| IpAddr::V4(Ipv4Addr::from_bits(n))),
@@ -27,7 +27,7 @@ pub fn address(family: Family, number: u128) -> Option<IpAddr> {
     }
 }
 
-/// An address as a number; IPv4 addresses are the numbers below 2^32.
+/// An address as a number, which is below 2^32 for IPv4.
 pub fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(a) => u128::from(a.to_bits()),
@@ -38,7 +38,7 @@ pub fn number(address: IpAddr) -> u128 {
 /// Why a CIDR cannot be a Service range.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
-    /// Not a CIDR at all.
+    /// The text is not a CIDR.
     #[error("{0:?} is not a valid CIDR, such as 10.96.0.0/12 or fd00:10:96::/112")]
     Malformed(String),
     /// Bits are set beyond the prefix length.
@@ -46,7 +46,7 @@ pub enum PrefixError {
     HostBits {
         /// The CIDR as it was given.
         given: IpNet,
-        /// The same prefix without the surplus bits.
+        /// The same prefix without those bits.
         network: IpNet,
     },
     /// An IPv6 prefix that is too short.
@@ -63,7 +63,7 @@ pub struct ServicePrefix {
 }
 
 impl ServicePrefix {
-    /// Takes a CIDR without host bits; IPv6 prefixes must be [`SHORTEST_V6_PREFIX`] bits or longer.
+    /// Checks that `net` has no host bits, and that an IPv6 prefix has at least [`SHORTEST_V6_PREFIX`] bits.
     pub fn new(net: IpNet) -> Result<Self, PrefixError> {
         if net != net.trunc() {
             return Err(PrefixError::HostBits { given: net, network: net.trunc() });
@@ -96,12 +96,12 @@ impl ServicePrefix {
 
     /// The number of usable addresses, which is 0 for the smallest ranges.
     pub fn usable(self) -> u64 {
-        let lost = match self.family() {
+        let unusable = match self.family() {
             Family::V4 => 2,
             Family::V6 => 1,
         };
-        // 2^64 - 1 at most, as the prefix has 64 bits or more.
-        u64::try_from(self.size().saturating_sub(lost)).unwrap_or(u64::MAX)
+        // This is at most 2^64 - 1, because an IPv6 prefix has at least 64 bits.
+        u64::try_from(self.size().saturating_sub(unusable)).unwrap_or(u64::MAX)
     }
 
     /// The first usable address.
@@ -114,15 +114,19 @@ impl ServicePrefix {
         self.address(self.usable().checked_sub(1)?)
     }
 
-    /// The usable address number `offset`, counted from 0.
+    /// The usable address at `offset`, where the first one has offset 0.
     pub fn address(self, offset: u64) -> Option<IpAddr> {
-        (offset < self.usable()).then_some(())?;
+        if offset >= self.usable() {
+            return None;
+        }
         address(self.family(), self.first_number() + u128::from(offset))
     }
 
     /// The position of `address` among the usable addresses, or `None` if it is not one of them.
     pub fn offset(self, address: IpAddr) -> Option<u64> {
-        (Family::of(address) == self.family()).then_some(())?;
+        if Family::of(address) != self.family() {
+            return None;
+        }
         let offset = u64::try_from(number(address).checked_sub(self.first_number())?).ok()?;
         (offset < self.usable()).then_some(offset)
     }
@@ -132,7 +136,7 @@ impl ServicePrefix {
         self.net.contains(&address)
     }
 
-    /// The first usable address as a number (the one after the network address).
+    /// The number of the first usable address, which follows the network address.
     fn first_number(self) -> u128 {
         number(self.net.network()).saturating_add(1)
     }
@@ -166,7 +170,12 @@ mod tests {
     #[case("fd00:20::/125", 8, "fd00:20::1", "fd00:20::7")]
     #[case("fd00::/64", 1 << 64, "fd00::1", "fd00::ffff:ffff:ffff:ffff")]
     #[case("ffff:ffff:ffff:ffff::/64", 1 << 64, "ffff:ffff:ffff:ffff::1", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")]
-    fn first_and_last(#[case] cidr: &str, #[case] size: u128, #[case] first: IpAddr, #[case] last: IpAddr) {
+    fn first_and_last_skip_the_unusable_addresses(
+        #[case] cidr: &str,
+        #[case] size: u128,
+        #[case] first: IpAddr,
+        #[case] last: IpAddr,
+    ) {
         let prefix: ServicePrefix = cidr.parse().unwrap();
         assert_eq!(prefix.size(), size);
         assert_eq!(prefix.first(), Some(first));
@@ -188,7 +197,7 @@ mod tests {
     #[case("fd00::/126", 3)]
     #[case("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/128", 0)]
     #[case("fd00::/64", u64::MAX)]
-    fn sizes_of_tiny_and_huge_ranges(#[case] cidr: &str, #[case] usable: u64) {
+    fn usable_counts_tiny_and_huge_ranges(#[case] cidr: &str, #[case] usable: u64) {
         let prefix: ServicePrefix = cidr.parse().unwrap();
         assert_eq!(prefix.usable(), usable);
         assert_eq!(prefix.first().is_none(), usable == 0);
@@ -201,7 +210,7 @@ mod tests {
     #[case("10.0.0.0/8", "fd00::1")]
     #[case("fd00::/112", "10.0.0.1")]
     #[case("fd00::/112", "fd00::1:0")]
-    fn strangers_have_no_offset(#[case] cidr: ServicePrefix, #[case] address: IpAddr) {
+    fn offset_is_none_for_an_unusable_address(#[case] cidr: ServicePrefix, #[case] address: IpAddr) {
         assert_eq!(cidr.offset(address), None);
     }
 
@@ -211,7 +220,7 @@ mod tests {
     #[case("10.96.0.1/24", "10.96.0.1/24 has bits set beyond its prefix length, did you mean 10.96.0.0/24?")]
     #[case("fd00::/63", "shortest allowed prefix length for service CIDR is 64, got 63")]
     #[case("fd00::/48", "shortest allowed prefix length for service CIDR is 64, got 48")]
-    fn absurd_prefixes(#[case] cidr: &str, #[case] message: &str) {
+    fn parse_rejects_invalid_cidrs(#[case] cidr: &str, #[case] message: &str) {
         assert_eq!(cidr.parse::<ServicePrefix>().unwrap_err().to_string(), message);
     }
 }

@@ -1,36 +1,34 @@
-//! Why a pool does not give a value.
-//!
-//! Owns the texts that a user sees. It never decides anything.
+//! Why a ServicePool denies a Service a value, and the messages that the user sees. The rules themselves are in `pools`.
 
 use crate::service_key::ServiceKey;
 use crate::value::{Seconds, Value};
 
-/// Why a pool does not give a value.
+/// Why a ServicePool denies a Service a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PoolRefusal {
-    /// Kept for another Service.
+    /// The value is reserved for another Service.
     #[error("{value} is reserved for Service {owner} by ServicePool {pool}")]
     Reserved {
         /// The value.
         value: Value,
-        /// For whom.
+        /// The Service that it is reserved for.
         owner: ServiceKey,
-        /// By which pool.
+        /// The pool that has the reservation.
         pool: String,
     },
-    /// Given back a short time ago.
-    #[error("{value} was released {}and is cooling down in ServicePool {pool} for another {left}s", by(.owner.as_ref()))]
+    /// The value was released recently, and its cool-down has not ended.
+    #[error("{value} was released {}and is cooling down in ServicePool {pool} for another {left}s", by_owner(.owner.as_ref()))]
     Cooling {
         /// The value.
         value: Value,
-        /// Who gave it back, where that is known.
+        /// The Service that released it, if that is known.
         owner: Option<ServiceKey>,
         /// The pool.
         pool: String,
-        /// For how long.
+        /// The time until the cool-down ends.
         left: Seconds,
     },
-    /// In a pool that is for others alone.
+    /// The value is in an exclusive pool that does not select the Service.
     #[error("{value} is in ServicePool {pool}, which is exclusive to other Services")]
     Exclusive {
         /// The value.
@@ -38,7 +36,7 @@ pub enum PoolRefusal {
         /// The pool.
         pool: String,
     },
-    /// Not in the Service's own pool.
+    /// The value is outside the Service's pool, which forbids fallback.
     #[error("{value} is outside of ServicePool {pool}, which selects this Service and forbids fallback")]
     Outside {
         /// The value.
@@ -46,7 +44,7 @@ pub enum PoolRefusal {
         /// The pool.
         pool: String,
     },
-    /// Nothing left, and nothing from elsewhere.
+    /// The Service's pool has no free value, and forbids fallback.
     #[error("ServicePool {pool} has no free values and forbids fallback")]
     Full {
         /// The pool.
@@ -55,6 +53,7 @@ pub enum PoolRefusal {
 }
 
 impl PoolRefusal {
+    /// The name of the pool.
     pub(crate) fn pool(&self) -> &str {
         let (Self::Reserved { pool, .. }
         | Self::Cooling { pool, .. }
@@ -65,6 +64,7 @@ impl PoolRefusal {
     }
 }
 
-fn by(owner: Option<&ServiceKey>) -> String {
+/// `by Service namespace/name `, or nothing if the owner is not known.
+fn by_owner(owner: Option<&ServiceKey>) -> String {
     owner.map(|owner| format!("by Service {owner} ")).unwrap_or_default()
 }

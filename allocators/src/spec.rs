@@ -13,13 +13,13 @@ use service_api::service::{
 use crate::port::Protocols;
 use crate::service_key::ServiceKey;
 
-/// The key of a Service; a missing namespace is the empty one.
+/// The key of a Service. A missing namespace or name is treated as empty.
 pub(crate) fn key(service: &Service) -> ServiceKey {
     let text = |field: &Option<String>| field.clone().unwrap_or_default();
     ServiceKey::new(text(&service.metadata.namespace), text(&service.metadata.name))
 }
 
-/// Gets a node port for each port that asks for none (KEP-1864).
+/// Whether each port that requests no node port gets one automatically. A load balancer can opt out (KEP-1864).
 pub(crate) fn allocates_node_ports(spec: &ServiceSpec) -> bool {
     match type_of(spec) {
         "NodePort" => true,
@@ -32,7 +32,7 @@ pub(crate) fn is_headless_without_selector(spec: &ServiceSpec) -> bool {
     cluster_ip(spec) == CLUSTER_IP_NONE && spec.selector.as_ref().is_none_or(BTreeMap::is_empty)
 }
 
-/// Has, or shall have, addresses of the cluster.
+/// Whether the Service has or needs cluster IPs, which is true unless it is headless or of type ExternalName.
 pub(crate) fn holds_addresses(spec: &ServiceSpec) -> bool {
     needs_cluster_ip(spec) && stored_cluster_ips(spec) != [CLUSTER_IP_NONE]
 }
@@ -44,8 +44,10 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
 
 /// The addresses that a stored Service holds.
 pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
-    let held = stored_cluster_ips(spec).iter().filter(|_| holds_addresses(spec));
-    held.filter_map(|text| address(text)).collect()
+    if !holds_addresses(spec) {
+        return Vec::new();
+    }
+    stored_cluster_ips(spec).iter().filter_map(|text| address(text)).collect()
 }
 
 /// The cluster IPs that a Service does not write in canonical form, each with its spelling.
@@ -53,11 +55,14 @@ pub(crate) fn held_addresses(spec: &ServiceSpec) -> Vec<IpAddr> {
 /// kube-apiserver's repair loop compares the spelling with the name of the IPAddress, and so deletes that object as unused.
 pub fn non_canonical_addresses(spec: &ServiceSpec) -> impl Iterator<Item = (IpAddr, &str)> {
     // An IPv4 address that parses strictly is canonical, so most Services need no formatting.
-    let doubtful = stored_cluster_ips(spec).iter().filter(|text| text.parse::<Ipv4Addr>().is_err());
-    doubtful.filter_map(|text| Some((address(text).filter(|ip| ip.to_string() != *text)?, text.as_str())))
+    let candidates = stored_cluster_ips(spec).iter().filter(|text| text.parse::<Ipv4Addr>().is_err());
+    candidates.filter_map(|text| {
+        let ip = address(text)?;
+        (ip.to_string() != *text).then_some((ip, text.as_str()))
+    })
 }
 
-/// The ports that a stored Service holds, each once, with its protocols.
+/// The node ports that a stored Service holds, with the protocols of each. They include the health check node port, which is TCP.
 pub(crate) fn held_ports(spec: &ServiceSpec) -> BTreeMap<u16, Protocols> {
     let mut held = BTreeMap::new();
     let mut add = |port: Option<i32>, protocols| {
@@ -66,8 +71,10 @@ pub(crate) fn held_ports(spec: &ServiceSpec) -> BTreeMap<u16, Protocols> {
             *all = all.and(protocols);
         }
     };
-    for port in ports(spec).iter().filter(|_| needs_node_port(spec)) {
-        add(port.node_port, Protocols::named(protocol(port)));
+    if needs_node_port(spec) {
+        for port in ports(spec) {
+            add(port.node_port, Protocols::named(protocol(port)));
+        }
     }
     if needs_health_check(spec) {
         add(spec.health_check_node_port, Protocols::TCP);

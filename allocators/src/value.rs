@@ -19,7 +19,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
+    /// Every kind.
     pub const ALL: [Self; 3] = [Self::V4, Self::V6, Self::Port];
 
     /// `ipv4`, `ipv6` or `nodePorts`.
@@ -67,8 +67,20 @@ impl std::fmt::Display for Value {
     }
 }
 
-/// A value as a number: an address less one, as the address ledger counts, and a port as it is.
+/// A value as a number, so that addresses and ports can share their data structures.
+///
+/// The key of a port is its number. The key of an address is its number minus one, so that the exclusive end of the last IPv6
+/// range still fits in a `u128`. The all-zero address, which is usable in no range, wraps around to the largest key.
 pub(crate) type Key = u128;
+
+pub(crate) fn address_key(address: IpAddr) -> Key {
+    number(address).wrapping_sub(1)
+}
+
+/// The address that has this key, or `None` if the key is too large for `family`.
+pub(crate) fn address_at(family: Family, key: Key) -> Option<IpAddr> {
+    prefix::address(family, key.wrapping_add(1))
+}
 
 impl Value {
     /// Parses an address or a port number. Returns `None` for any other text.
@@ -76,23 +88,24 @@ impl Value {
         text.parse().map(Self::Address).or_else(|_| text.parse().map(Self::Port)).ok()
     }
 
-    /// What kind of value it is.
+    /// The kind of this value.
     pub fn kind(self) -> Kind {
         self.locate().0
     }
 
+    /// The kind and the key of this value.
     pub(crate) fn locate(self) -> (Kind, Key) {
         match self {
-            Self::Address(address) => (Kind::of(Family::of(address)), number(address).wrapping_sub(1)),
+            Self::Address(address) => (Kind::of(Family::of(address)), address_key(address)),
             Self::Port(port) => (Kind::Port, Key::from(port)),
         }
     }
 
+    /// The inverse of [`Self::locate`].
     pub(crate) fn at(kind: Kind, key: Key) -> Option<Self> {
-        let address = |family| prefix::address(family, key.wrapping_add(1)).map(Self::Address);
         match kind {
-            Kind::V4 => address(Family::V4),
-            Kind::V6 => address(Family::V6),
+            Kind::V4 => address_at(Family::V4, key).map(Self::Address),
+            Kind::V6 => address_at(Family::V6, key).map(Self::Address),
             Kind::Port => u16::try_from(key).ok().map(Self::Port),
         }
     }

@@ -103,11 +103,16 @@ impl Finding {
     }
 
     /// The message for a finding that is being repaired.
-    pub fn told_repairing(&self) -> String {
+    pub fn repair_message(&self) -> String {
         match self.remedy() {
             Some(remedy) => format!("{self}; {remedy}"),
             None => self.to_string(),
         }
+    }
+
+    /// The released name of [`Self::repair_message`].
+    pub fn told_repairing(&self) -> String {
+        self.repair_message()
     }
 
     /// The Service that gets the Event, or `None` if it may no longer exist.

@@ -58,9 +58,12 @@ impl Claim {
     }
 }
 
+/// The released name of [`AddressRecord`].
+pub use self::AddressRecord as Holding;
+
 /// The content of one IPAddress object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Holding {
+pub struct AddressRecord {
     /// The address, which is the object's name.
     pub address: IpAddr,
     /// The Service that holds it, or `None` if its parent is of another kind.
@@ -69,7 +72,7 @@ pub struct Holding {
     pub managed: bool,
 }
 
-/// What may be allocated.
+/// The ranges and the setting that the values of Services must comply with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
     /// The ranges of all ServiceCIDRs, whether or not they are ready.
@@ -82,11 +85,11 @@ pub struct Limits {
 
 impl Limits {
     /// The limits of these allocations.
-    pub fn of(ledger: &Allocations) -> Self {
+    pub fn of(allocations: &Allocations) -> Self {
         Self {
-            ranges: ledger.addresses.usage().map(|range| range.prefix).collect(),
-            node_ports: ledger.ports.ranges(),
-            port_sharing: ledger.ports.sharing(),
+            ranges: allocations.addresses.usage().map(|range| range.prefix).collect(),
+            node_ports: allocations.ports.ranges(),
+            port_sharing: allocations.ports.sharing(),
         }
     }
 }
@@ -95,10 +98,45 @@ impl Limits {
 ///
 /// Of two conflicting claims, the earlier one wins. Findings about addresses are in the order of the claims. Leaked addresses
 /// follow in ascending order, and findings about ports come last. The result is empty for a consistent cluster.
-pub fn audit(claims: &[Claim], holdings: &[Holding], limits: &Limits) -> Vec<Finding> {
-    let holders: HashMap<IpAddr, Option<&ServiceKey>> =
-        holdings.iter().map(|holding| (holding.address, holding.parent.as_ref())).collect();
-    let mut confirmed = HashSet::new();
+///
+/// ```
+/// use service_allocators::{AddressRecord, Claim, Finding, Limits, PortRanges, PortSharing, ServiceKey, audit};
+///
+/// let limits = Limits {
+///     ranges: vec!["10.96.0.0/24".parse()?],
+///     node_ports: PortRanges(vec!["30000-32767".parse()?]),
+///     port_sharing: PortSharing::WithinService,
+/// };
+/// let service = serde_json::from_value(serde_json::json!({
+///     "metadata": {"namespace": "shop", "name": "web"},
+///     "spec": {"type": "ClusterIP", "clusterIPs": ["10.96.0.20"]},
+/// }))?;
+///
+/// // The Service's address has no IPAddress, and the only IPAddress belongs to a Service that no longer exists.
+/// let (address, leaked) = ("10.96.0.20".parse()?, "10.96.0.21".parse()?);
+/// let deleted = ServiceKey::new("shop", "deleted");
+/// let records = [AddressRecord { address: leaked, parent: Some(deleted.clone()), managed: true }];
+///
+/// assert_eq!(
+///     audit(&[Claim::of(&service)], &records, &limits),
+///     [
+///         Finding::AddressNotAllocated { service: ServiceKey::new("shop", "web"), address },
+///         Finding::AddressLeaked { address: leaked, parent: deleted },
+///     ]
+/// );
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub fn audit(claims: &[Claim], records: &[AddressRecord], limits: &Limits) -> Vec<Finding> {
+    let mut findings = check_addresses(claims, records, limits);
+    findings.extend(check_ports(claims, limits));
+    findings
+}
+
+/// Finds cluster IPs that are invalid, unallocated, allocated to another object or out of range, and then the leaked addresses.
+fn check_addresses(claims: &[Claim], records: &[AddressRecord], limits: &Limits) -> Vec<Finding> {
+    let parents: HashMap<IpAddr, Option<&ServiceKey>> =
+        records.iter().map(|record| (record.address, record.parent.as_ref())).collect();
+    let mut used_by_parent = HashSet::new();
     let mut findings = Vec::new();
     for claim in claims {
         let service = || claim.service.clone();
@@ -106,13 +144,13 @@ pub fn audit(claims: &[Claim], holdings: &[Holding], limits: &Limits) -> Vec<Fin
             findings.push(Finding::AddressNotValid { service: service(), text: text.clone() });
         }
         for &address in &claim.addresses {
-            match holders.get(&address) {
+            match parents.get(&address) {
                 None => findings.push(Finding::AddressNotAllocated { service: service(), address }),
-                Some(Some(holder)) if **holder == claim.service => {
-                    confirmed.insert(address);
+                Some(Some(parent)) if **parent == claim.service => {
+                    used_by_parent.insert(address);
                 }
-                Some(holder) => {
-                    let holder = holder.cloned();
+                Some(parent) => {
+                    let holder = parent.cloned();
                     findings.push(Finding::AddressOfAnother { service: service(), address, holder });
                 }
             }
@@ -122,39 +160,38 @@ pub fn audit(claims: &[Claim], holdings: &[Holding], limits: &Limits) -> Vec<Fin
             }
         }
     }
-    findings.extend(leaked(holdings, &confirmed));
-    findings.extend(ports(claims, limits));
+    findings.extend(find_leaks(records, &used_by_parent));
     findings
 }
 
-fn leaked(holdings: &[Holding], confirmed: &HashSet<IpAddr>) -> impl Iterator<Item = Finding> {
-    let unused = |holding: &&Holding| holding.managed && !confirmed.contains(&holding.address);
-    let mut leaked: Vec<(IpAddr, &ServiceKey)> = holdings
+/// Finds the addresses that an allocator recorded for a Service that does not use them.
+fn find_leaks(records: &[AddressRecord], used_by_parent: &HashSet<IpAddr>) -> impl Iterator<Item = Finding> {
+    let mut leaks: Vec<(IpAddr, &ServiceKey)> = records
         .iter()
-        .filter(unused)
-        .filter_map(|holding| Some((holding.address, holding.parent.as_ref()?)))
+        .filter(|record| record.managed && !used_by_parent.contains(&record.address))
+        .filter_map(|record| Some((record.address, record.parent.as_ref()?)))
         .collect();
-    leaked.sort_unstable();
-    leaked.into_iter().map(|(address, parent)| Finding::AddressLeaked { address, parent: parent.clone() })
+    leaks.sort_unstable();
+    leaks.into_iter().map(|(address, parent)| Finding::AddressLeaked { address, parent: parent.clone() })
 }
 
-fn ports(claims: &[Claim], limits: &Limits) -> Vec<Finding> {
-    let mut held: BTreeMap<u16, Vec<(&ServiceKey, Protocols)>> = BTreeMap::new();
+/// Finds node ports that are out of range, or that conflict with an earlier claim.
+fn check_ports(claims: &[Claim], limits: &Limits) -> Vec<Finding> {
+    let mut holders_by_port: BTreeMap<u16, Vec<(&ServiceKey, Protocols)>> = BTreeMap::new();
     let mut findings = Vec::new();
     for claim in claims {
+        let service = || claim.service.clone();
         for &(port, protocols) in &claim.ports {
-            let service = || claim.service.clone();
             if !limits.node_ports.has(port) {
                 let ranges = limits.node_ports.clone();
                 findings.push(Finding::PortOutOfRange { service: service(), port, ranges });
             }
-            let holders = held.entry(port).or_default();
-            let in_the_way = holders.iter().find(|(_, others)| {
-                limits.port_sharing == PortSharing::WithinService || others.overlap(protocols)
+            let holders = holders_by_port.entry(port).or_default();
+            let conflicting = holders.iter().find(|(_, held)| {
+                limits.port_sharing == PortSharing::WithinService || held.overlap(protocols)
             });
-            if let Some((holder, _)) = in_the_way {
-                let holder = (*holder).clone();
-                findings.push(Finding::PortOfAnother { service: service(), port, holder });
+            if let Some(&(holder, _)) = conflicting {
+                findings.push(Finding::PortOfAnother { service: service(), port, holder: holder.clone() });
             }
             holders.push((&claim.service, protocols));
         }

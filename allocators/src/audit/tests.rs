@@ -1,4 +1,4 @@
-//! Each finding once, and none for a cluster in order.
+//! Tests each finding, and that a consistent cluster has none.
 
 use rstest::rstest;
 use serde_json::{Value, json};
@@ -21,8 +21,8 @@ fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-fn holding(address: &str, parent: Option<&str>) -> Holding {
-    Holding { address: ip(address), parent: parent.map(key), managed: true }
+fn record(address: &str, parent: Option<&str>) -> AddressRecord {
+    AddressRecord { address: ip(address), parent: parent.map(key), managed: true }
 }
 
 fn limits(port_sharing: PortSharing) -> Limits {
@@ -30,70 +30,74 @@ fn limits(port_sharing: PortSharing) -> Limits {
     Limits { ranges, node_ports: PortRanges(vec![NodePortRange::default()]), port_sharing }
 }
 
-/// What is found for Services `a`, `b`, ... of these specs.
-fn findings(sharing: PortSharing, holdings: &[Holding], specs: &[Value]) -> Vec<Finding> {
+/// Audits Services named `a`, `b` and `c` that have these specs.
+fn findings(sharing: PortSharing, records: &[AddressRecord], specs: &[Value]) -> Vec<Finding> {
     let names = ["a", "b", "c"];
     let claims: Vec<_> = names.iter().zip(specs).map(|(name, spec)| claim(name, spec.clone())).collect();
-    audit(&claims, holdings, &limits(sharing))
+    audit(&claims, records, &limits(sharing))
 }
 
 #[test]
-fn a_cluster_in_order() {
+fn audit_finds_nothing_in_a_consistent_cluster() {
     let specs = [
         json!({"clusterIPs": ["10.96.0.5"]}),
         json!({"clusterIPs": ["None"]}),
         json!({"type": "ExternalName", "ports": [{"port": 80, "nodePort": 80}]}),
     ];
-    // An address outside of every range that is no Service's is nobody's fault.
-    let holdings = [holding("10.96.0.5", Some("a")), holding("192.0.2.1", None)];
-    assert_eq!(findings(PortSharing::WithinService, &holdings, &specs), []);
+    // An address whose parent is not a Service may be outside every range.
+    let records = [record("10.96.0.5", Some("a")), record("192.0.2.1", None)];
+    assert_eq!(findings(PortSharing::WithinService, &records, &specs), []);
 }
 
 #[rstest]
 #[case::missing(&[], "10.96.0.5", Finding::AddressNotAllocated { service: key("a"), address: ip("10.96.0.5") })]
-#[case::anothers(
-    &[holding("10.96.0.5", Some("z"))],
+#[case::of_another_service(
+    &[record("10.96.0.5", Some("z"))],
     "10.96.0.5",
     Finding::AddressOfAnother { service: key("a"), address: ip("10.96.0.5"), holder: Some(key("z")) }
 )]
-#[case::something_elses(
-    &[holding("10.96.0.5", None)],
+#[case::of_another_kind(
+    &[record("10.96.0.5", None)],
     "10.96.0.5",
     Finding::AddressOfAnother { service: key("a"), address: ip("10.96.0.5"), holder: None }
 )]
 #[case::out_of_range(
-    &[holding("10.97.0.5", Some("a"))],
+    &[record("10.97.0.5", Some("a"))],
     "10.97.0.5",
     Finding::AddressOutOfRange { service: key("a"), address: ip("10.97.0.5"), edge_of: None }
 )]
 #[case::network_address(
-    &[holding("10.96.0.0", Some("a"))],
+    &[record("10.96.0.0", Some("a"))],
     "10.96.0.0",
     Finding::AddressOutOfRange { service: key("a"), address: ip("10.96.0.0"), edge_of: "10.96.0.0/24".parse().ok() }
 )]
 #[case::broadcast_address(
-    &[holding("10.96.0.255", Some("a"))],
+    &[record("10.96.0.255", Some("a"))],
     "10.96.0.255",
     Finding::AddressOutOfRange { service: key("a"), address: ip("10.96.0.255"), edge_of: "10.96.0.0/24".parse().ok() }
 )]
-#[case::no_address(&[], "ten", Finding::AddressNotValid { service: key("a"), text: "ten".into() })]
-fn an_address_at_fault(#[case] holdings: &[Holding], #[case] own: &str, #[case] finding: Finding) {
-    let found = findings(PortSharing::WithinService, holdings, &[json!({"clusterIPs": [own]})]);
+#[case::invalid(&[], "ten", Finding::AddressNotValid { service: key("a"), text: "ten".into() })]
+fn audit_reports_an_inconsistent_address(
+    #[case] records: &[AddressRecord],
+    #[case] cluster_ip: &str,
+    #[case] finding: Finding,
+) {
+    let found = findings(PortSharing::WithinService, records, &[json!({"clusterIPs": [cluster_ip]})]);
     assert_eq!(found[0], finding);
 }
 
 #[test]
-fn leaked_addresses_come_last_and_a_users_own_does_not_leak() {
-    let by_a_user = Holding { managed: false, ..holding("10.96.0.8", Some("gone")) };
-    let holdings = [
-        holding("10.96.0.9", Some("gone")),
-        holding("10.96.0.5", Some("a")),
-        by_a_user,
-        holding("10.96.0.7", Some("a")),
+fn audit_reports_leaks_last_and_skips_unmanaged_addresses() {
+    let unmanaged = AddressRecord { managed: false, ..record("10.96.0.8", Some("gone")) };
+    let records = [
+        record("10.96.0.9", Some("gone")),
+        record("10.96.0.5", Some("a")),
+        unmanaged,
+        record("10.96.0.7", Some("a")),
     ];
     let specs = [json!({"clusterIPs": ["10.96.0.5"]}), json!({"clusterIPs": ["10.96.0.6"]})];
     assert_eq!(
-        findings(PortSharing::WithinService, &holdings, &specs),
+        findings(PortSharing::WithinService, &records, &specs),
         [
             Finding::AddressNotAllocated { service: key("b"), address: ip("10.96.0.6") },
             Finding::AddressLeaked { address: ip("10.96.0.7"), parent: key("a") },
@@ -102,16 +106,16 @@ fn leaked_addresses_come_last_and_a_users_own_does_not_leak() {
     );
 }
 
-/// Report P05: the same number for two protocols of one Service is in order.
+/// One Service may always use a number for two protocols.
 #[rstest]
 #[case(PortSharing::WithinService, "TCP", "UDP", true)]
 #[case(PortSharing::PerProtocol, "TCP", "UDP", false)]
 #[case(PortSharing::PerProtocol, "TCP", "TCP", true)]
-fn a_port_of_two_services(
+fn audit_reports_a_port_conflict_between_services(
     #[case] sharing: PortSharing,
     #[case] first: &str,
     #[case] second: &str,
-    #[case] at_fault: bool,
+    #[case] conflicts: bool,
 ) {
     let spec = |protocols: &[&str]| {
         let ports: Vec<_> =
@@ -119,13 +123,13 @@ fn a_port_of_two_services(
         json!({"type": "NodePort", "ports": ports})
     };
     assert_eq!(findings(sharing, &[], &[spec(&["TCP", "UDP"])]), []);
-    let fault = Finding::PortOfAnother { service: key("b"), port: 30053, holder: key("a") };
-    let expected = if at_fault { vec![fault] } else { Vec::new() };
+    let conflict = Finding::PortOfAnother { service: key("b"), port: 30053, holder: key("a") };
+    let expected = if conflicts { vec![conflict] } else { Vec::new() };
     assert_eq!(findings(sharing, &[], &[spec(&[first]), spec(&[second])]), expected);
 }
 
 #[test]
-fn a_port_of_another_range() {
+fn audit_reports_a_port_outside_the_ranges() {
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 20000}]});
     let ranges = PortRanges(vec![NodePortRange::default()]);
     assert_eq!(
@@ -135,7 +139,7 @@ fn a_port_of_another_range() {
 }
 
 #[test]
-fn an_event_names_the_reason_and_what_to_do() {
+fn finding_has_a_reason_and_advice() {
     let finding = Finding::PortOfAnother { service: key("b"), port: 30053, holder: key("a") };
     assert_eq!((finding.reason(), finding.service()), ("PortAlreadyAllocated", Some(&key("b"))));
     assert_eq!(
@@ -144,12 +148,11 @@ fn an_event_names_the_reason_and_what_to_do() {
     );
 }
 
-/// Whoever reads it at night learns who else has the value, or which ranges there are.
 #[test]
-fn an_event_names_who_and_what_is_in_the_way() {
+fn finding_names_the_holder_or_the_ranges() {
     let (service, address) = (|| key("b"), ip("10.96.0.5"));
     let ranges = PortRanges(vec![NodePortRange::default()]);
-    for (finding, words) in [
+    for (finding, expected) in [
         (
             Finding::AddressOfAnother { service: service(), address, holder: Some(key("a")) },
             "Service default/a",
@@ -168,7 +171,7 @@ fn an_event_names_who_and_what_is_in_the_way() {
         ),
         (Finding::PortOutOfRange { service: service(), port: 7, ranges }, "valid ports: 30000-32767"),
     ] {
-        assert!(finding.to_string().contains(words) && finding.remedy().is_none(), "{finding}");
+        assert!(finding.to_string().contains(expected) && finding.remedy().is_none(), "{finding}");
     }
     let missing = Finding::AddressNotAllocated { service: service(), address };
     assert_eq!(

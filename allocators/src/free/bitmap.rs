@@ -1,7 +1,7 @@
-//! 65,536 bits with running counts.
+//! A bitmap of 65,536 numbers, in which a set bit is a taken number.
 //!
-//! A set bit is a taken number. Counts over 256 and 4,096 bits let rank and select read a few
-//! dozen small numbers instead of 1,024 words.
+//! It counts the taken numbers at three levels: 16 blocks, each of 16 groups, each of 4 words. To find the `k`-th free number, it
+//! reads at most 36 counts and one word, where a scan would read up to 1,024 words.
 
 const WORDS: usize = 1024;
 const WORD_BITS: u32 = 64;
@@ -16,17 +16,22 @@ const BLOCKS: usize = GROUPS / GROUPS_PER_BLOCK;
 #[derive(Debug, Clone)]
 pub(crate) struct Bitmap {
     words: [u64; WORDS],
-    /// Taken numbers of each word: cheaper to read than to count on a plain x86-64.
-    counts: [u8; WORDS],
-    /// Taken numbers of each 256.
-    groups: [u16; GROUPS],
-    /// Taken numbers of each 4,096.
-    blocks: [u16; BLOCKS],
+    /// How many numbers of each word are taken. Baseline x86-64 has no instruction that counts bits, so storing this is faster.
+    word_counts: [u8; WORDS],
+    /// How many numbers of each group are taken.
+    group_counts: [u16; GROUPS],
+    /// How many numbers of each block are taken.
+    block_counts: [u16; BLOCKS],
 }
 
 impl Default for Bitmap {
     fn default() -> Self {
-        Self { words: [0; WORDS], counts: [0; WORDS], groups: [0; GROUPS], blocks: [0; BLOCKS] }
+        Self {
+            words: [0; WORDS],
+            word_counts: [0; WORDS],
+            group_counts: [0; GROUPS],
+            block_counts: [0; BLOCKS],
+        }
     }
 }
 
@@ -41,9 +46,9 @@ impl Bitmap {
             return false;
         }
         *word |= bit(n);
-        self.counts[usize::from(n >> 6)] += 1;
-        self.groups[usize::from(n >> 8)] += 1;
-        self.blocks[usize::from(n >> 12)] += 1;
+        self.word_counts[usize::from(n >> 6)] += 1;
+        self.group_counts[usize::from(n >> 8)] += 1;
+        self.block_counts[usize::from(n >> 12)] += 1;
         true
     }
 
@@ -53,9 +58,9 @@ impl Bitmap {
             return false;
         }
         *word &= !bit(n);
-        self.counts[usize::from(n >> 6)] -= 1;
-        self.groups[usize::from(n >> 8)] -= 1;
-        self.blocks[usize::from(n >> 12)] -= 1;
+        self.word_counts[usize::from(n >> 6)] -= 1;
+        self.group_counts[usize::from(n >> 8)] -= 1;
+        self.block_counts[usize::from(n >> 12)] -= 1;
         true
     }
 
@@ -63,76 +68,77 @@ impl Bitmap {
     pub(crate) fn taken_rank(&self, n: u16) -> u32 {
         let (word, group, block) = (usize::from(n >> 6), usize::from(n >> 8), usize::from(n >> 12));
         let sum = |counts: &[u16]| counts.iter().map(|&c| u32::from(c)).sum::<u32>();
-        sum(&self.blocks[..block])
-            + sum(&self.groups[block * GROUPS_PER_BLOCK..group])
-            + self.counts[group * WORDS_PER_GROUP..word].iter().map(|&c| u32::from(c)).sum::<u32>()
+        sum(&self.block_counts[..block])
+            + sum(&self.group_counts[block * GROUPS_PER_BLOCK..group])
+            + self.word_counts[group * WORDS_PER_GROUP..word].iter().map(|&c| u32::from(c)).sum::<u32>()
             + (self.words[word] & (bit(n) - 1)).count_ones()
     }
 
-    /// The `k`-th free number, counted from 0; there must be more than `k`.
-    pub(crate) fn select_free(&self, mut k: u32) -> u16 {
-        let mut block = 0;
-        while block < BLOCKS - 1 {
-            let free = BLOCK_BITS - u32::from(self.blocks[block]);
-            if k < free {
-                break;
-            }
-            k -= free;
-            block += 1;
-        }
-        let mut group = block * GROUPS_PER_BLOCK;
-        let last_group = group + GROUPS_PER_BLOCK - 1;
-        while group < last_group {
-            let free = GROUP_BITS - u32::from(self.groups[group]);
-            if k < free {
-                break;
-            }
-            k -= free;
-            group += 1;
-        }
-        let mut word = group * WORDS_PER_GROUP;
-        let last_word = word + WORDS_PER_GROUP - 1;
-        while word < last_word {
-            let free = WORD_BITS - u32::from(self.counts[word]);
-            if k < free {
-                break;
-            }
-            k -= free;
-            word += 1;
-        }
-        let bit = select_bit(!self.words[word], k);
-        u16::try_from(word * 64).unwrap_or(0) + bit
+    /// The `k`-th free number, counted from 0. There must be more than `k`.
+    pub(crate) fn select_free(&self, k: u32) -> u16 {
+        let (block, k) = find_part(&self.block_counts, 0, BLOCKS, BLOCK_BITS, k);
+        let (group, k) =
+            find_part(&self.group_counts, block * GROUPS_PER_BLOCK, GROUPS_PER_BLOCK, GROUP_BITS, k);
+        let (word, k) = find_part(&self.word_counts, group * WORDS_PER_GROUP, WORDS_PER_GROUP, WORD_BITS, k);
+        u16::try_from(word * 64).unwrap_or(0) + select_bit(!self.words[word], k)
     }
 }
 
+/// Finds which of the `len` blocks, groups or words from `first` on contains their `k`-th free number. Each has `bits` numbers, and
+/// `taken` has their counts. Returns its index, and the rank of that free number within it.
+fn find_part<C: Copy + Into<u32>>(
+    taken: &[C],
+    first: usize,
+    len: usize,
+    bits: u32,
+    mut k: u32,
+) -> (usize, u32) {
+    let last = first + len - 1;
+    for (index, &count) in (first..).zip(&taken[first..last]) {
+        let free = bits - count.into();
+        if k < free {
+            return (index, k);
+        }
+        k -= free;
+    }
+    (last, k)
+}
+
+/// The mask of `n` within its word.
 fn bit(n: u16) -> u64 {
     1 << (n & 63)
 }
 
-const LOW: u64 = 0x0101_0101_0101_0101;
-const HIGH: u64 = LOW << 7;
+/// The lowest bit of each byte. Multiplying by it adds each byte to all higher ones, which turns counts into prefix sums.
+const LOW_BITS: u64 = 0x0101_0101_0101_0101;
+/// The highest bit of each byte.
+const HIGH_BITS: u64 = LOW_BITS << 7;
 
-/// The place of the `k`-th set bit of `word`, counted from 0; there must be more than `k`.
+/// The position of the `k`-th set bit of `word`, counted from 0. There must be more than `k`.
 ///
-/// Works on the eight bytes of a register at once, first for the byte, then for the bit in it.
+/// This treats a `u64` as eight counters of one byte, so that it needs no loop. It first finds the byte, and then the bit in it.
 fn select_bit(word: u64, k: u32) -> u16 {
+    // Count the set bits of each byte.
     let pairs = word - ((word >> 1) & 0x5555_5555_5555_5555);
     let nibbles = (pairs & 0x3333_3333_3333_3333) + ((pairs >> 2) & 0x3333_3333_3333_3333);
-    let bytes = (nibbles + (nibbles >> 4)) & 0x0f0f_0f0f_0f0f_0f0f;
-    let upto = bytes.wrapping_mul(LOW);
-    let byte = passed(upto, u64::from(k));
-    let before = ((upto << 8) >> (byte * 8)) & 0xff;
-    // One byte for each bit of the byte, 1 where the bit is set.
-    let spread = ((word >> (byte * 8)) & 0xff).wrapping_mul(LOW) & 0x8040_2010_0804_0201;
-    let bits = ((spread + (HIGH - LOW)) >> 7) & LOW;
-    let bit = passed(bits.wrapping_mul(LOW), u64::from(k) - before);
+    let byte_counts = (nibbles + (nibbles >> 4)) & 0x0f0f_0f0f_0f0f_0f0f;
+
+    let prefix_sums = byte_counts.wrapping_mul(LOW_BITS);
+    let byte = count_at_most(prefix_sums, u64::from(k));
+    let in_earlier_bytes = ((prefix_sums << 8) >> (byte * 8)) & 0xff;
+
+    // Give each bit of that byte its own counter, which is 1 if the bit is set, and search in the same way.
+    let spread = ((word >> (byte * 8)) & 0xff).wrapping_mul(LOW_BITS) & 0x8040_2010_0804_0201;
+    let bit_counts = ((spread + (HIGH_BITS - LOW_BITS)) >> 7) & LOW_BITS;
+    let bit = count_at_most(bit_counts.wrapping_mul(LOW_BITS), u64::from(k) - in_earlier_bytes);
     u16::try_from(byte * 8 + bit).unwrap_or(0)
 }
 
-/// How many of the eight bytes of `sums`, which are at most 64 and ascend, are at most `k`.
-fn passed(sums: u64, k: u64) -> u64 {
-    let at_most = (((k * LOW) | HIGH) - sums) & HIGH;
-    (at_most >> 7).wrapping_mul(LOW) >> 56
+/// How many of the eight bytes of `sums` are at most `k`. No byte may exceed 64.
+fn count_at_most(sums: u64, k: u64) -> u64 {
+    // The highest bit of a byte survives the subtraction only if that byte of `sums` is at most `k`.
+    let at_most = (((k * LOW_BITS) | HIGH_BITS) - sums) & HIGH_BITS;
+    (at_most >> 7).wrapping_mul(LOW_BITS) >> 56
 }
 
 #[cfg(test)]
@@ -142,10 +148,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn selects_each_set_bit(word in any::<u64>()) {
-            let places: Vec<u16> = (0..64).filter(|n| word & bit(*n) != 0).collect();
-            for (k, place) in places.into_iter().enumerate() {
-                prop_assert_eq!(select_bit(word, u32::try_from(k).unwrap()), place);
+        fn select_bit_finds_each_set_bit(word in any::<u64>()) {
+            let positions: Vec<u16> = (0..64).filter(|n| word & bit(*n) != 0).collect();
+            for (k, position) in positions.into_iter().enumerate() {
+                prop_assert_eq!(select_bit(word, u32::try_from(k).unwrap()), position);
             }
         }
     }

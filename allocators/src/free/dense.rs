@@ -1,35 +1,37 @@
-//! A set over up to 2^24 numbers: a directory of chunks with running counts of what is free.
+//! A universe of up to 2^24 numbers, divided into chunks.
+//!
+//! A tree of the chunks' free counts finds the chunk that has the `k`-th free number, and that chunk finds the number.
 
 use super::chunk::Chunk;
 use super::fenwick::Fenwick;
 
-const CHUNK: u64 = 1 << 16;
+const CHUNK_SIZE: u64 = 1 << 16;
 
 /// The numbers `0..universe`, each taken or free.
 #[derive(Debug, Clone)]
 pub(crate) struct Dense {
     chunks: Vec<Chunk>,
-    /// Free numbers of each chunk.
+    /// How many free numbers each chunk has.
     free: Fenwick,
 }
 
 impl Dense {
     pub(crate) fn new(universe: u64) -> Self {
-        let chunks: Vec<Chunk> = (0..universe.div_ceil(CHUNK))
-            .map(|i| Chunk::new(u32::try_from((universe - i * CHUNK).min(CHUNK)).unwrap_or(0)))
+        let chunks: Vec<Chunk> = (0..universe.div_ceil(CHUNK_SIZE))
+            .map(|i| Chunk::new(u32::try_from((universe - i * CHUNK_SIZE).min(CHUNK_SIZE)).unwrap_or(0)))
             .collect();
         let free = Fenwick::new(chunks.iter().map(|c| u64::from(c.free())));
         Self { chunks, free }
     }
 
     pub(crate) fn contains(&self, n: u64) -> bool {
-        let (chunk, low) = place(n);
-        self.chunks[chunk].contains(low)
+        let (chunk, offset) = locate(n);
+        self.chunks[chunk].contains(offset)
     }
 
     pub(crate) fn insert(&mut self, n: u64) -> bool {
-        let (chunk, low) = place(n);
-        let changed = self.chunks[chunk].insert(low);
+        let (chunk, offset) = locate(n);
+        let changed = self.chunks[chunk].insert(offset);
         if changed {
             self.free.decrement(chunk);
         }
@@ -37,8 +39,8 @@ impl Dense {
     }
 
     pub(crate) fn remove(&mut self, n: u64) -> bool {
-        let (chunk, low) = place(n);
-        let changed = self.chunks[chunk].remove(low);
+        let (chunk, offset) = locate(n);
+        let changed = self.chunks[chunk].remove(offset);
         if changed {
             self.free.increment(chunk);
         }
@@ -46,23 +48,23 @@ impl Dense {
     }
 
     pub(crate) fn free_rank(&self, n: u64) -> u64 {
-        let (chunk, low) = place(n);
-        let inside = self.chunks.get(chunk).map_or(0, |c| u64::from(c.free_rank(low)));
-        self.free.sum(chunk) + inside
+        let (chunk, offset) = locate(n);
+        let in_chunk = self.chunks.get(chunk).map_or(0, |c| u64::from(c.free_rank(offset)));
+        self.free.sum(chunk) + in_chunk
     }
 
-    /// The `k`-th free number; there must be more than `k`.
+    /// The `k`-th free number, counted from 0. There must be more than `k`.
     pub(crate) fn select_free(&self, k: u64) -> u64 {
-        let (chunk, before) = self.free.descend(|_, sum| sum <= k);
-        let low = self.chunks[chunk].select_free(u32::try_from(k - before).unwrap_or(0));
-        chunk as u64 * CHUNK + u64::from(low)
+        let (chunk, free_before) = self.free.longest_prefix(|_, sum| sum <= k);
+        let offset = self.chunks[chunk].select_free(u32::try_from(k - free_before).unwrap_or(0));
+        chunk as u64 * CHUNK_SIZE + u64::from(offset)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = u64> + '_ {
         self.chunks
             .iter()
             .enumerate()
-            .flat_map(|(i, chunk)| chunk.iter().map(move |low| i as u64 * CHUNK + u64::from(low)))
+            .flat_map(|(i, chunk)| chunk.iter().map(move |offset| i as u64 * CHUNK_SIZE + u64::from(offset)))
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -72,6 +74,7 @@ impl Dense {
     }
 }
 
-fn place(n: u64) -> (usize, u16) {
-    (usize::try_from(n / CHUNK).unwrap_or(usize::MAX), u16::try_from(n % CHUNK).unwrap_or(0))
+/// The index of the chunk that contains `n`, and the offset of `n` in it.
+fn locate(n: u64) -> (usize, u16) {
+    (usize::try_from(n / CHUNK_SIZE).unwrap_or(usize::MAX), u16::try_from(n % CHUNK_SIZE).unwrap_or(0))
 }

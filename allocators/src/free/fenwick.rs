@@ -1,13 +1,13 @@
-//! Running sums over a short array: a Fenwick tree.
+//! A Fenwick tree, also called a binary indexed tree: an array of counts with prefix sums.
 //!
-//! Owns counts only; what they count is the caller's. Every operation takes log2(length) steps.
+//! Changing a count, summing a prefix and searching for a prefix each take a logarithmic number of steps.
 
 use std::hint;
 
-/// Counts with running sums.
+/// An array of counts with prefix sums.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fenwick {
-    /// `tree[i]` is the sum of the `i & -i` counts that end with number `i` (counted from 1).
+    /// `tree[i]` is the sum of the last `lowest_bit(i)` of the first `i` counts. `tree[0]` is unused.
     tree: Vec<u64>,
 }
 
@@ -17,7 +17,7 @@ impl Fenwick {
         let mut tree = vec![0];
         tree.extend(counts);
         for i in 1..tree.len() {
-            let parent = i + (i & i.wrapping_neg());
+            let parent = i + lowest_bit(i);
             if parent < tree.len() {
                 tree[parent] += tree[i];
             }
@@ -30,16 +30,16 @@ impl Fenwick {
         let mut i = index + 1;
         while i < self.tree.len() {
             self.tree[i] += 1;
-            i += i & i.wrapping_neg();
+            i += lowest_bit(i);
         }
     }
 
-    /// Takes 1 from the count at `index`, which must not be 0.
+    /// Subtracts 1 from the count at `index`, which must not be 0.
     pub(crate) fn decrement(&mut self, index: usize) {
         let mut i = index + 1;
         while i < self.tree.len() {
             self.tree[i] -= 1;
-            i += i & i.wrapping_neg();
+            i += lowest_bit(i);
         }
     }
 
@@ -49,24 +49,24 @@ impl Fenwick {
         let mut sum = 0;
         while i > 0 {
             sum += self.tree[i];
-            i &= i - 1;
+            i -= lowest_bit(i);
         }
         sum
     }
 
-    /// The largest `n` for which `keep(n, sum of the first n counts)` holds, and that sum.
+    /// The largest `n` for which `accepts(n, sum of the first n counts)` holds, and that sum.
     ///
-    /// `keep` must hold for a leading part of the numbers `1..=length` and for none after it.
-    pub(crate) fn descend(&self, keep: impl Fn(usize, u64) -> bool) -> (usize, u64) {
+    /// Once `accepts` is false for some `n`, it must be false for every larger one. It is not called for 0.
+    pub(crate) fn longest_prefix(&self, accepts: impl Fn(usize, u64) -> bool) -> (usize, u64) {
         let (mut n, mut sum) = (0, 0);
         let mut step = self.tree.len().next_power_of_two() / 2;
         while step > 0 {
             let next = n + step;
             if let Some(count) = self.tree.get(next) {
-                // Both ways are as likely, so do not let the processor guess.
-                let kept = keep(next, sum + count);
-                n = hint::select_unpredictable(kept, next, n);
-                sum = hint::select_unpredictable(kept, sum + count, sum);
+                // Both outcomes are equally likely, so a branch would often be mispredicted.
+                let accepted = accepts(next, sum + count);
+                n = hint::select_unpredictable(accepted, next, n);
+                sum = hint::select_unpredictable(accepted, sum + count, sum);
             }
             step /= 2;
         }
@@ -79,6 +79,11 @@ impl Fenwick {
     }
 }
 
+/// The value of the lowest set bit of `i`.
+fn lowest_bit(i: usize) -> usize {
+    i & i.wrapping_neg()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,17 +91,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_plain_sums(counts in prop::collection::vec(0_u64..50, 0..70), k in 0_u64..2000) {
+        fn sum_and_longest_prefix_match_a_linear_scan(counts in prop::collection::vec(0_u64..50, 0..70), k in 0_u64..2000) {
             let tree = Fenwick::new(counts.iter().copied());
             for n in 0..=counts.len() {
                 prop_assert_eq!(tree.sum(n), counts[..n].iter().sum::<u64>());
             }
             let expected = (0..=counts.len()).rev().find(|&n| tree.sum(n) <= k).unwrap_or(0);
-            prop_assert_eq!(tree.descend(|_, sum| sum <= k), (expected, tree.sum(expected)));
+            prop_assert_eq!(tree.longest_prefix(|_, sum| sum <= k), (expected, tree.sum(expected)));
         }
 
         #[test]
-        fn changes_one_count(mut counts in prop::collection::vec(1_u64..50, 1..70), at in any::<prop::sample::Index>()) {
+        fn increment_and_decrement_change_one_count(mut counts in prop::collection::vec(1_u64..50, 1..70), at in any::<prop::sample::Index>()) {
             let mut tree = Fenwick::new(counts.iter().copied());
             let at = at.index(counts.len());
             tree.increment(at);

@@ -1,19 +1,27 @@
-//! A compressed set of allocated numbers that also finds the k-th free one.
+//! A set of taken numbers that can also find the `k`-th free one.
 //!
-//! To choose uniformly among the free numbers, draw a random `k` and call [`FreeSet::select_free`]. Its cost does not depend on
-//! how full the set is, because it never probes for a free number.
+//! A number is the offset of an address or a port in its range. To choose uniformly among the free numbers, draw a random `k`
+//! below [`FreeSet::free`] and call [`FreeSet::select_free`]. That never probes for a free number. It keeps counts for groups of
+//! numbers, skips the groups before the `k`-th free one, and repeats that within the group that it reaches.
+//!
+//! The size of the range, which is called the *universe*, decides how the numbers are stored:
+//!
+//! | Universe | Module | Storage | Cost of a lookup |
+//! | --- | --- | --- | --- |
+//! | Up to 2^24, such as an IPv4 /12 or the node ports | `dense` | Chunks of 65,536 numbers, each a short list or a bitmap | Bounded, however full it is |
+//! | Larger, such as an IPv6 /64 | `sparse` | The taken numbers, in sorted blocks | Logarithmic in the number of taken ones |
 
 mod bitmap;
-mod blocks;
 mod chunk;
 mod dense;
 mod fenwick;
 mod search;
+mod sparse;
 
-use blocks::Blocks;
 use dense::Dense;
+use sparse::Sparse;
 
-/// Universes up to this size are compressed, because they can fill up. Larger ones list the numbers that are taken.
+/// The largest universe that is stored in chunks. A cluster can fill one of this size, but only a tiny part of a larger one.
 const DENSE_MAX: u64 = 1 << 24;
 
 /// The numbers `0..universe`, each taken or free.
@@ -21,27 +29,27 @@ const DENSE_MAX: u64 = 1 << 24;
 pub struct FreeSet {
     universe: u64,
     taken: u64,
-    form: Representation,
+    representation: Representation,
 }
 
 #[derive(Debug, Clone)]
 enum Representation {
     Dense(Dense),
-    Sparse(Blocks),
+    Sparse(Sparse),
 }
 
 impl FreeSet {
     /// A set in which all of `0..universe` are free.
     pub fn new(universe: u64) -> Self {
-        let form = if universe <= DENSE_MAX {
+        let representation = if universe <= DENSE_MAX {
             Representation::Dense(Dense::new(universe))
         } else {
-            Representation::Sparse(Blocks::new())
+            Representation::Sparse(Sparse::new())
         };
-        Self { universe, taken: 0, form }
+        Self { universe, taken: 0, representation }
     }
 
-    /// How many numbers there are.
+    /// How many numbers there are, whether taken or free.
     pub fn universe(&self) -> u64 {
         self.universe
     }
@@ -56,10 +64,10 @@ impl FreeSet {
         self.universe - self.taken
     }
 
-    /// Whether `n` is taken; numbers outside of the universe never are.
+    /// Whether `n` is taken. A number outside the universe never is.
     pub fn contains(&self, n: u64) -> bool {
         n < self.universe
-            && match &self.form {
+            && match &self.representation {
                 Representation::Dense(set) => set.contains(n),
                 Representation::Sparse(set) => set.contains(n),
             }
@@ -68,7 +76,7 @@ impl FreeSet {
     /// Takes `n`, and returns whether it was free. A number outside the universe is ignored.
     pub fn insert(&mut self, n: u64) -> bool {
         let changed = n < self.universe
-            && match &mut self.form {
+            && match &mut self.representation {
                 Representation::Dense(set) => set.insert(n),
                 Representation::Sparse(set) => set.insert(n),
             };
@@ -79,7 +87,7 @@ impl FreeSet {
     /// Frees `n`, and returns whether it was taken.
     pub fn remove(&mut self, n: u64) -> bool {
         let changed = n < self.universe
-            && match &mut self.form {
+            && match &mut self.representation {
                 Representation::Dense(set) => set.remove(n),
                 Representation::Sparse(set) => set.remove(n),
             };
@@ -92,7 +100,7 @@ impl FreeSet {
         if n >= self.universe {
             return self.free();
         }
-        match &self.form {
+        match &self.representation {
             Representation::Dense(set) => set.free_rank(n),
             Representation::Sparse(set) => n - set.taken_rank(n),
         }
@@ -103,17 +111,17 @@ impl FreeSet {
         n.min(self.universe) - self.free_rank(n)
     }
 
-    /// The `k`-th free number, counted from 0.
+    /// The `k`-th free number, counted from 0, or `None` if there are not that many.
     pub fn select_free(&self, k: u64) -> Option<u64> {
-        (k < self.free()).then(|| match &self.form {
+        (k < self.free()).then(|| match &self.representation {
             Representation::Dense(set) => set.select_free(k),
             Representation::Sparse(set) => set.select_free(k),
         })
     }
 
-    /// The taken numbers, ascending.
+    /// The taken numbers, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u64> + '_ {
-        let (dense, sparse) = match &self.form {
+        let (dense, sparse) = match &self.representation {
             Representation::Dense(set) => (Some(set.iter()), None),
             Representation::Sparse(set) => (None, Some(set.iter())),
         };
@@ -122,7 +130,7 @@ impl FreeSet {
 
     /// Bytes on the heap.
     pub fn heap_bytes(&self) -> usize {
-        match &self.form {
+        match &self.representation {
             Representation::Dense(set) => set.heap_bytes(),
             Representation::Sparse(set) => set.heap_bytes(),
         }

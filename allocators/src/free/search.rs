@@ -1,19 +1,19 @@
-//! A binary search over positions, for predicates that need the position.
+//! A binary search whose predicate receives an index. That of a slice receives only the element.
 
 use std::hint;
 
-/// The first of the positions `0..length` for which `holds` is false; it must hold for a leading
-/// part of them and for none after it.
+/// The first index in `0..length` for which `predicate` is false, or `length` if there is none. The predicate must also be false
+/// for every later index.
 ///
-/// Which way a step goes is as good as random here, so the processor is kept from guessing it.
-pub(crate) fn partition_point(length: usize, holds: impl Fn(usize) -> bool) -> usize {
+/// The outcome of each step is random when a random value is chosen, so this avoids a branch that would often be mispredicted.
+pub(crate) fn partition_point(length: usize, predicate: impl Fn(usize) -> bool) -> usize {
     let (mut base, mut size) = (0, length);
     while size > 1 {
         let half = size / 2;
-        base = hint::select_unpredictable(holds(base + half), base + half, base);
+        base = hint::select_unpredictable(predicate(base + half), base + half, base);
         size -= half;
     }
-    base + usize::from(size > 0 && holds(base))
+    base + usize::from(size > 0 && predicate(base))
 }
 
 #[cfg(test)]
@@ -21,10 +21,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finds_every_border() {
+    fn partition_point_finds_every_boundary() {
         for length in 0..70 {
-            for border in 0..=length {
-                assert_eq!(partition_point(length, |i| i < border), border);
+            for boundary in 0..=length {
+                assert_eq!(partition_point(length, |i| i < boundary), boundary);
             }
         }
     }

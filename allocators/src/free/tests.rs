@@ -1,4 +1,4 @@
-//! The set against a plain `BTreeSet`, in both of its forms.
+//! Compares both representations with a `BTreeSet`, and checks their memory use.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,9 @@ use super::*;
 enum Step {
     Take(u64),
     Free(u64),
-    /// Takes a stretch of neighbours.
+    /// Takes consecutive numbers.
     Fill(u64, u16),
-    /// Frees a stretch of neighbours.
+    /// Frees consecutive numbers.
     Clear(u64, u16),
     /// Takes the free number at this fraction (of 2^32) of all free ones.
     TakeNth(u32),
@@ -43,8 +43,8 @@ fn universes() -> impl Strategy<Value = u64> {
     ]
 }
 
-/// Every number that the model can be asked about without walking the universe.
-fn landmarks(model: &BTreeSet<u64>, universe: u64) -> BTreeSet<u64> {
+/// The numbers to check, because a universe is too large to check them all: its ends, its middle, and a sample near taken numbers.
+fn sample_points(model: &BTreeSet<u64>, universe: u64) -> BTreeSet<u64> {
     let near = model.iter().flat_map(|&n| [n.saturating_sub(1), n, n.saturating_add(1)]);
     near.step_by(7)
         .chain([0, 1, universe / 2, universe.saturating_sub(1)])
@@ -56,7 +56,7 @@ fn check(set: &FreeSet, model: &BTreeSet<u64>) -> Result<(), TestCaseError> {
     prop_assert_eq!(set.taken(), model.len() as u64);
     prop_assert!(set.iter().eq(model.iter().copied()));
     let taken: Vec<u64> = model.iter().copied().collect();
-    for n in landmarks(model, set.universe()) {
+    for n in sample_points(model, set.universe()) {
         let below = taken.partition_point(|&x| x < n) as u64;
         prop_assert_eq!(set.contains(n), model.contains(&n));
         prop_assert_eq!(set.taken_rank(n), below);
@@ -73,7 +73,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn agrees_with_a_plain_set(universe in universes(), steps in steps()) {
+    fn random_operations_match_a_btree_set(universe in universes(), steps in steps()) {
         let mut set = FreeSet::new(universe);
         let mut model = BTreeSet::new();
         for step in steps {
@@ -109,7 +109,7 @@ proptest! {
 }
 
 #[test]
-fn the_last_free_number_of_a_large_universe() {
+fn select_free_reaches_both_ends_of_the_largest_universe() {
     let mut set = FreeSet::new(u64::MAX);
     for n in 0..1000 {
         set.insert(n);
@@ -121,7 +121,7 @@ fn the_last_free_number_of_a_large_universe() {
 }
 
 #[test]
-fn a_64_bit_universe_with_50_000_numbers_stays_small() {
+fn heap_bytes_stays_small_in_the_largest_universe() {
     let mut set = FreeSet::new(u64::MAX);
     for n in 0..50_000_u64 {
         set.insert(n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -129,9 +129,8 @@ fn a_64_bit_universe_with_50_000_numbers_stays_small() {
     assert!(set.heap_bytes() < 1 << 20, "{} bytes", set.heap_bytes());
 }
 
-/// A set that is nearly full or full is as cheap in memory as one that is nearly empty.
 #[test]
-fn memory_follows_the_smaller_side() {
+fn heap_bytes_of_a_nearly_full_set_is_close_to_that_of_an_empty_one() {
     let mut set = FreeSet::new(1 << 20);
     let empty = set.heap_bytes();
     for n in 0..1 << 20 {

@@ -3,8 +3,9 @@
 //! The set of addresses mirrors the names of the IPAddress objects, including those outside every range. It does not record
 //! which Service holds an address.
 
+mod messages;
+pub(crate) mod references;
 mod space;
-mod words;
 
 use std::net::IpAddr;
 
@@ -12,9 +13,12 @@ use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use rand::Rng;
 
+use crate::bands::Band;
 use crate::error::AddressError;
+use crate::free::FreeSet;
 use crate::prefix::{Family, PrefixError, ServicePrefix};
-use space::Space;
+use crate::value::Key;
+use space::AddressSpace;
 
 /// Whether addresses are allocated from a ServiceCIDR.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +52,7 @@ impl RangeState {
 pub struct RangeUsage {
     /// The range.
     pub prefix: ServicePrefix,
-    /// Whether a ready ServiceCIDR has it.
+    /// Whether any ready ServiceCIDR has this CIDR.
     pub ready: bool,
     /// The number of its usable addresses that are allocated.
     pub allocated: u64,
@@ -59,13 +63,13 @@ pub struct RangeUsage {
 /// All ranges and all allocated addresses, of both IP families.
 #[derive(Debug, Clone)]
 pub struct AddressLedger {
-    v4: Space,
-    v6: Space,
+    v4: AddressSpace,
+    v6: AddressSpace,
 }
 
 impl Default for AddressLedger {
     fn default() -> Self {
-        Self { v4: Space::new(Family::V4), v6: Space::new(Family::V6) }
+        Self { v4: AddressSpace::new(Family::V4), v6: AddressSpace::new(Family::V6) }
     }
 }
 
@@ -80,28 +84,22 @@ impl AddressLedger {
     ///
     /// A CIDR that is not a valid range is skipped and returned as the error. The others are still used.
     pub fn set_range(&mut self, name: &str, cidrs: &[IpNet], state: RangeState) -> Result<(), PrefixError> {
-        let (prefixes, faults): (Vec<_>, Vec<_>) =
-            cidrs.iter().map(|net| ServicePrefix::new(*net)).partition(Result::is_ok);
-        let prefixes: Vec<ServicePrefix> = prefixes.into_iter().flatten().collect();
-        for space in [&mut self.v4, &mut self.v6] {
-            let own: Vec<_> = prefixes.iter().copied().filter(|p| p.family() == space.family()).collect();
-            space.set_ranges(name, &own, state);
-        }
-        faults.into_iter().find_map(Result::err).map_or(Ok(()), Err)
+        let checked = cidrs.iter().map(|net| ServicePrefix::new(*net));
+        let prefixes: Vec<ServicePrefix> = checked.clone().filter_map(Result::ok).collect();
+        self.v4.set_ranges(name, &prefixes, state);
+        self.v6.set_ranges(name, &prefixes, state);
+        first_error(checked)
     }
 
-    /// [`Self::set_range`] from the object.
+    /// Calls [`Self::set_range`] with the name, the CIDRs and the state of a ServiceCIDR object.
     pub fn set_service_cidr(&mut self, cidr: &ServiceCIDR) -> Result<(), PrefixError> {
         let name = cidr.metadata.name.as_deref().unwrap_or_default();
         let texts = cidr.spec.as_ref().and_then(|s| s.cidrs.as_deref()).unwrap_or_default();
-        let (nets, faults): (Vec<_>, Vec<_>) =
-            texts.iter().map(|t| t.parse::<IpNet>().map_err(|_| t)).partition(Result::is_ok);
-        let nets: Vec<IpNet> = nets.into_iter().flatten().collect();
+        let parsed =
+            texts.iter().map(|text| text.parse::<IpNet>().map_err(|_| PrefixError::Malformed(text.clone())));
+        let nets: Vec<IpNet> = parsed.clone().filter_map(Result::ok).collect();
         self.set_range(name, &nets, RangeState::of(cidr))?;
-        match faults.into_iter().find_map(Result::err) {
-            Some(text) => Err(PrefixError::Malformed(text.clone())),
-            None => Ok(()),
-        }
+        first_error(parsed)
     }
 
     /// Removes the ServiceCIDR `name`. Its addresses stay allocated until they are removed.
@@ -112,7 +110,7 @@ impl AddressLedger {
 
     /// Whether any ServiceCIDR, in whatever state, has a range of this family.
     pub fn has_ranges(&self, family: Family) -> bool {
-        self.space(family).has_ranges()
+        !self.space(family).ranges().is_empty()
     }
 
     /// Chooses a free address of `family`, without allocating it. The choice is uniform among the upper bands of all ready
@@ -130,13 +128,13 @@ impl AddressLedger {
 
     /// The address that a dry run returns in place of an automatic choice: the network address of the first ready range.
     pub fn placeholder(&self, family: Family) -> Result<IpAddr, AddressError> {
-        self.space(family).first_ready().map(ServicePrefix::base).ok_or(AddressError::Full)
+        self.space(family).ready_prefixes().next().map(ServicePrefix::base).ok_or(AddressError::Full)
     }
 
     /// Checks a requested address as a dry run does: it must be usable in a ready range, but may be allocated.
     pub fn check_dry_run(&self, address: IpAddr) -> Result<(), AddressError> {
         let space = self.space(Family::of(address));
-        let first = space.first_ready().ok_or(AddressError::NotReady)?;
+        let first = space.ready_prefixes().next().ok_or(AddressError::NotReady)?;
         if space.is_usable(address) { Ok(()) } else { Err(AddressError::NotInRange(first)) }
     }
 
@@ -145,7 +143,7 @@ impl AddressLedger {
         self.space(Family::of(address)).contains(address)
     }
 
-    /// Whether a range of any ServiceCIDR, in whatever state, has `address`.
+    /// Whether `address` is a usable address of any ServiceCIDR, in whatever state.
     pub fn is_in_range(&self, address: IpAddr) -> bool {
         self.space(Family::of(address)).is_in_range(address)
     }
@@ -160,14 +158,28 @@ impl AddressLedger {
         self.v4.iter().chain(self.v6.iter())
     }
 
-    /// The stretches that automatic choice takes from, the end not included, with what is taken in them: those of the
-    /// upper bands, or those of the lower ones. An address is its number less one.
+    /// The range and the band to report for `address`, or `None` if it is a usable address of no range. The band is `None` if
+    /// that range has no lower band.
+    ///
+    /// Among overlapping ranges, this prefers a ready one, then one whose lower band has the address, and then the smallest.
+    #[allow(dead_code)] // OLD NAME (not yet called)
+    pub(crate) fn range_of(&self, address: IpAddr) -> Option<(ServicePrefix, Option<Band>)> {
+        self.space(Family::of(address)).range_of(address)
+    }
+
+    /// The disjoint segments that make up `band` in all ready ranges: the first key of each, the key after its last, and its
+    /// allocated offsets.
+    pub(crate) fn segments(&self, family: Family, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.space(family).segments().in_band(band)
+    }
+
+    #[allow(dead_code)] // OLD NAME
     pub(crate) fn stretches(
         &self,
         family: Family,
         upper: bool,
-    ) -> impl Iterator<Item = (u128, u128, &crate::free::FreeSet)> {
-        self.space(family).stretches(upper)
+    ) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.segments(family, if upper { Band::Upper } else { Band::Lower })
     }
 
     /// Allocates `address`, even outside the ranges. Returns whether it was free.
@@ -189,7 +201,7 @@ impl AddressLedger {
     /// The numbers of allocated and free addresses in the lower and upper band of a range, or `None` if no ServiceCIDR has that
     /// range.
     pub fn fill(&self, prefix: ServicePrefix) -> Option<[(u64, u64); 2]> {
-        self.space(prefix.family()).fill(prefix)
+        self.space(prefix.family()).count_by_band(prefix)
     }
 
     /// Bytes on the heap.
@@ -197,19 +209,23 @@ impl AddressLedger {
         self.v4.heap_bytes() + self.v6.heap_bytes()
     }
 
-    fn space(&self, family: Family) -> &Space {
+    fn space(&self, family: Family) -> &AddressSpace {
         match family {
             Family::V4 => &self.v4,
             Family::V6 => &self.v6,
         }
     }
 
-    fn space_mut(&mut self, family: Family) -> &mut Space {
+    fn space_mut(&mut self, family: Family) -> &mut AddressSpace {
         match family {
             Family::V4 => &mut self.v4,
             Family::V6 => &mut self.v6,
         }
     }
+}
+
+fn first_error<T, E>(mut results: impl Iterator<Item = Result<T, E>>) -> Result<(), E> {
+    results.find_map(Result::err).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

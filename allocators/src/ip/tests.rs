@@ -1,4 +1,4 @@
-//! Tiny, overlapping, full and huge ranges, then random histories against a plain model.
+//! Tests tiny, overlapping, full and huge ranges, and compares random operations with a simple model.
 
 use std::collections::BTreeSet;
 
@@ -51,7 +51,7 @@ fn usage(ledger: &AddressLedger) -> Vec<(String, u64, u64)> {
 #[case("fd00:21::/126", 3)]
 #[case("fd00:21::/127", 1)]
 #[case("fd00:21::/128", 0)]
-fn a_range_is_used_up_upper_band_first(#[case] cidr: &str, #[case] usable: u64) {
+fn choose_exhausts_the_upper_band_first(#[case] cidr: &str, #[case] usable: u64) {
     let mut ledger = ledger(&[("r", &[cidr])]);
     let prefix: ServicePrefix = cidr.parse().unwrap();
     let band = address_band(prefix.size());
@@ -61,7 +61,7 @@ fn a_range_is_used_up_upper_band_first(#[case] cidr: &str, #[case] usable: u64) 
         let is_upper = prefix.offset(address).unwrap() >= band;
         assert_eq!(is_upper, step < usable - band, "{address} in step {step}");
         assert_eq!(ledger.check(address), Ok(()));
-        assert!(ledger.insert(address), "{address} was given twice");
+        assert!(ledger.insert(address), "{address} was chosen twice");
         assert_eq!(usage(&ledger), [(cidr.to_owned(), step + 1, usable - step - 1)]);
     }
     assert_eq!(ledger.choose(prefix.family(), &mut rng), Err(AddressError::Full));
@@ -75,7 +75,7 @@ fn a_range_is_used_up_upper_band_first(#[case] cidr: &str, #[case] usable: u64) 
 #[case("fd00::/64")]
 #[case("ffff:ffff:ffff:ffff::/64")]
 #[case("10.0.0.0/8")]
-fn a_huge_range_starts_in_its_upper_band(#[case] cidr: &str) {
+fn choose_starts_in_the_upper_band_of_a_huge_range(#[case] cidr: &str) {
     let mut ledger = ledger(&[("r", &[cidr])]);
     let prefix: ServicePrefix = cidr.parse().unwrap();
     let mut rng = rng();
@@ -96,7 +96,7 @@ fn a_huge_range_starts_in_its_upper_band(#[case] cidr: &str) {
 #[case(&["10.0.0.0/24"])]
 #[case(&["10.0.0.0/25", "10.0.0.128/25"])]
 #[case(&["10.0.0.0/24", "10.0.0.64/26", "10.0.0.64/27"])]
-fn choice_is_uniform(#[case] cidrs: &[&str]) {
+fn choose_is_uniform(#[case] cidrs: &[&str]) {
     let mut ledger = AddressLedger::new();
     for cidr in cidrs {
         ledger.set_range(cidr, &[net(cidr)], RangeState::Ready).unwrap();
@@ -114,12 +114,12 @@ fn choice_is_uniform(#[case] cidrs: &[&str]) {
     let chi_square: f64 = counts.values().map(|&n| (f64::from(n) - expected).powi(2) / expected).sum();
     let freedom = f64::from(u32::try_from(counts.len() - 1).unwrap());
     assert!(counts.len() > 100, "only {} addresses were ever chosen", counts.len());
-    // The mean is `freedom`, the deviation the root of twice that; four of them are far out.
+    // The statistic has the mean `freedom` and the variance `2 * freedom`. This allows four standard deviations.
     assert!(chi_square < freedom + 4.0 * (2.0 * freedom).sqrt(), "chi-square {chi_square} for {freedom}");
 }
 
 #[test]
-fn overlapping_ranges_count_an_address_in_each() {
+fn usage_counts_an_address_in_each_overlapping_range() {
     let mut ledger =
         ledger(&[("wide", &["10.0.0.0/24"]), ("narrow", &["10.0.0.128/26"]), ("far", &["10.9.0.0/28"])]);
     // The narrow range's network and broadcast addresses are ordinary ones of the wide range.
@@ -141,7 +141,7 @@ fn overlapping_ranges_count_an_address_in_each() {
 }
 
 #[test]
-fn what_one_range_reserves_is_not_chosen_through_another() {
+fn choose_spares_a_lower_band_that_another_range_overlaps() {
     let mut ledger = ledger(&[("wide", &["10.0.0.0/24"]), ("narrow", &["10.0.0.128/25"])]);
     let mut rng = rng();
     let lower = |a: &IpAddr| {
@@ -160,8 +160,25 @@ fn what_one_range_reserves_is_not_chosen_through_another() {
     assert!(order[254 - 32..].iter().all(lower));
 }
 
+#[rstest]
+#[case::lower_band("10.0.0.16", Some(("10.0.0.0/24", Some(Band::Lower))))]
+#[case::upper_band("10.0.0.17", Some(("10.0.0.0/24", Some(Band::Upper))))]
+#[case::lower_band_of_a_larger_range("10.0.0.5", Some(("10.0.0.0/24", Some(Band::Lower))))]
+#[case::smallest_range("10.0.0.200", Some(("10.0.0.128/25", Some(Band::Upper))))]
+#[case::ready_range("10.0.0.65", Some(("10.0.0.0/24", Some(Band::Upper))))]
+#[case::no_lower_band("10.1.0.1", Some(("10.1.0.0/28", None)))]
+#[case::network_address("10.0.0.0", None)]
+fn range_of_names_the_range_that_decides_the_band(
+    #[case] address: &str,
+    #[case] expected: Option<(&str, Option<Band>)>,
+) {
+    let mut ledger = ledger(&[("r", &["10.0.0.0/24", "10.0.0.0/29", "10.0.0.128/25", "10.1.0.0/28"])]);
+    ledger.set_range("old", &[net("10.0.0.64/26")], RangeState::Deleting).unwrap();
+    assert_eq!(ledger.range_of(ip(address)), expected.map(|(cidr, band)| (cidr.parse().unwrap(), band)));
+}
+
 #[test]
-fn a_later_range_knows_what_is_taken_already() {
+fn set_range_counts_addresses_that_are_already_allocated() {
     let mut ledger = AddressLedger::new();
     assert_eq!(ledger.choose(Family::V4, &mut rng()), Err(AddressError::Full));
     for address in ["10.1.0.3", "10.1.0.0", "10.1.0.15", "192.168.0.1", "0.0.0.0", "fd00::3"] {
@@ -180,7 +197,7 @@ fn a_later_range_knows_what_is_taken_already() {
 }
 
 #[test]
-fn a_full_range_grows_by_another() {
+fn set_range_extends_a_full_range() {
     let mut ledger = ledger(&[("kubernetes", &["10.97.0.0/28"])]);
     for n in 1..15 {
         ledger.insert(ip(&format!("10.97.0.{n}")));
@@ -189,10 +206,10 @@ fn a_full_range_grows_by_another() {
     ledger.set_range("more", &[net("10.97.8.0/26")], RangeState::Ready).unwrap();
     let chosen = ledger.choose(Family::V4, &mut rng()).unwrap();
     assert!(net("10.97.8.0/26").contains(&chosen));
-    let interval = "provided IP cannot be allocated to a Service; \
+    let message = "provided IP cannot be allocated to a Service; \
                     the usable addresses of 10.97.8.0/26 are 10.97.8.1 to 10.97.8.62";
     for address in ["10.97.8.0", "10.97.8.63"] {
-        assert_eq!(ledger.check(ip(address)).unwrap_err().to_string(), interval);
+        assert_eq!(ledger.check(ip(address)).unwrap_err().to_string(), message);
     }
     assert_eq!(ledger.check(ip("10.97.8.1")), Ok(()));
 }
@@ -203,7 +220,7 @@ fn a_full_range_grows_by_another() {
 #[case("10.96.0.0/12", "10.112.0.1")]
 #[case("10.96.0.0/12", "fd00::1")]
 #[case("fd00:21::/124", "fd00:21::")]
-fn outside_of_the_only_range(#[case] cidr: &str, #[case] address: &str) {
+fn check_rejects_an_address_outside_the_only_range(#[case] cidr: &str, #[case] address: &str) {
     let ledger = ledger(&[("kubernetes", &[cidr])]);
     assert_eq!(
         ledger.check(ip(address)).unwrap_err().to_string(),
@@ -214,22 +231,22 @@ fn outside_of_the_only_range(#[case] cidr: &str, #[case] address: &str) {
 #[rstest]
 #[case(RangeState::NotReady)]
 #[case(RangeState::Deleting)]
-fn a_range_that_is_not_ready_gives_nothing(#[case] state: RangeState) {
+fn choose_and_check_skip_a_range_that_is_not_ready(#[case] state: RangeState) {
     let mut ledger = ledger(&[("r", &["10.0.0.0/28"])]);
     ledger.insert(ip("10.0.0.3"));
     ledger.set_range("r", &[net("10.0.0.0/28")], state).unwrap();
     assert_eq!(ledger.choose(Family::V4, &mut rng()), Err(AddressError::Full));
     assert_eq!(ledger.check(ip("10.0.0.4")), Err(AddressError::MismatchedNetwork));
     assert_eq!(ledger.usage().next().map(|u| (u.ready, u.allocated)), Some((false, 1)));
-    assert!(ledger.remove(ip("10.0.0.3")), "what it gave before can be given back");
-    // A second ServiceCIDR with the same CIDR brings it back; it still is one range.
+    assert!(ledger.remove(ip("10.0.0.3")), "its addresses can still be released");
+    // A second ServiceCIDR with the same CIDR makes it usable again, and the CIDR is still reported once.
     ledger.set_range("s", &[net("10.0.0.0/28")], RangeState::Ready).unwrap();
     assert_eq!(ledger.check(ip("10.0.0.4")), Ok(()));
     assert_eq!(usage(&ledger), [("10.0.0.0/28".to_owned(), 0, 14)]);
 }
 
 #[test]
-fn a_second_family_can_be_added_to_a_range() {
+fn set_range_adds_a_second_family() {
     let mut ledger = ledger(&[("r", &["10.0.0.0/28"])]);
     assert!(!ledger.has_ranges(Family::V6));
     ledger.set_range("r", &[net("10.0.0.0/28"), net("fd00::/112")], RangeState::Ready).unwrap();
@@ -238,7 +255,7 @@ fn a_second_family_can_be_added_to_a_range() {
 }
 
 #[test]
-fn a_range_that_is_too_large_is_told_and_the_other_one_used() {
+fn set_range_reports_an_oversized_cidr_and_uses_the_other() {
     let mut ledger = AddressLedger::new();
     let error = ledger.set_range("r", &[net("fd00::/48"), net("10.0.0.0/28")], RangeState::Ready);
     assert_eq!(error, Err(PrefixError::TooShort(48)));
@@ -246,7 +263,7 @@ fn a_range_that_is_too_large_is_told_and_the_other_one_used() {
 }
 
 #[test]
-fn dry_runs_look_at_ranges_only() {
+fn dry_run_ignores_allocated_addresses() {
     let mut ledger = ledger(&[("r", &["10.96.0.0/12"]), ("s", &["10.200.0.0/24"])]);
     ledger.insert(ip("10.96.0.10"));
     assert_eq!(ledger.check_dry_run(ip("10.96.0.10")), Ok(()));
@@ -260,18 +277,21 @@ fn dry_runs_look_at_ranges_only() {
 }
 
 #[rstest]
-#[case(json(None, false), RangeState::Ready)]
-#[case(json(Some("True"), false), RangeState::Ready)]
-#[case(json(Some("False"), false), RangeState::NotReady)]
-#[case(json(Some("True"), true), RangeState::Deleting)]
-fn the_state_of_an_object(#[case] cidr: ServiceCIDR, #[case] expected: RangeState) {
+#[case(service_cidr(None, false), RangeState::Ready)]
+#[case(service_cidr(Some("True"), false), RangeState::Ready)]
+#[case(service_cidr(Some("False"), false), RangeState::NotReady)]
+#[case(service_cidr(Some("True"), true), RangeState::Deleting)]
+fn range_state_follows_the_condition_and_the_deletion(
+    #[case] cidr: ServiceCIDR,
+    #[case] expected: RangeState,
+) {
     assert_eq!(RangeState::of(&cidr), expected);
     let mut ledger = AddressLedger::new();
     ledger.set_service_cidr(&cidr).unwrap();
     assert_eq!(ledger.check(ip("10.0.0.1")).is_ok(), expected == RangeState::Ready);
 }
 
-fn json(ready: Option<&str>, deleting: bool) -> ServiceCIDR {
+fn service_cidr(ready: Option<&str>, deleting: bool) -> ServiceCIDR {
     let time = "2026-01-01T00:00:00Z";
     let condition = ready.map(|status| {
         serde_json::json!([{"type": "Ready", "status": status, "reason": "", "message": "", "lastTransitionTime": time}])
@@ -284,10 +304,10 @@ fn json(ready: Option<&str>, deleting: bool) -> ServiceCIDR {
     .unwrap()
 }
 
-/// A source of randomness that counts what is drawn from it.
-struct Counting(StdRng, u32);
+/// A random number generator that counts its draws.
+struct CountingRng(StdRng, u32);
 
-impl rand::rand_core::TryRng for Counting {
+impl rand::rand_core::TryRng for CountingRng {
     type Error = std::convert::Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Self::Error> {
@@ -306,31 +326,50 @@ impl rand::rand_core::TryRng for Counting {
     }
 }
 
-/// A choice draws one number, however full the range is: nothing is tried and thrown away.
 #[test]
-fn nothing_probes() {
+fn choose_draws_once_however_full_the_range_is() {
     let mut ledger = ledger(&[("r", &["10.0.0.0/20"])]);
-    let mut rng = Counting(rng(), 0);
+    let mut rng = CountingRng(rng(), 0);
     let mut choices = 0;
     while let Ok(address) = ledger.choose(Family::V4, &mut rng) {
         ledger.insert(address);
         choices += 1;
-        // The last bits of evenness may cost a second draw once in some 2^40 choices.
+        // To avoid a bias, `rand` may draw a second time, but only in about one of 2^40 choices.
         assert_eq!(rng.1, choices, "draws after {choices} choices");
     }
     assert_eq!(choices, 4094);
 }
 
-/// Memory of the two rows that issue 2 names.
+/// Two /64 ranges have more free addresses than a `u64` can count.
+#[rstest]
+#[case(&["fd00::/64"], 1)]
+#[case(&["fd00::/64", "ffff:ffff:ffff:ffff::/64"], 2)]
+fn choose_is_uniform_in_the_largest_ipv6_ranges(#[case] cidrs: &[&str], #[case] draws_per_choice: u32) {
+    let mut ledger = ledger(&[("r", cidrs)]);
+    let mut rng = CountingRng(rng(), 0);
+    let choices = 4000 * u32::try_from(cidrs.len()).unwrap();
+    // Counts the choices in each /66, which is a quarter of a range.
+    let mut counts = std::collections::BTreeMap::<u128, u32>::new();
+    for _ in 0..choices {
+        let address = ledger.choose(Family::V6, &mut rng).unwrap();
+        assert!(ledger.insert(address));
+        *counts.entry(crate::prefix::number(address) >> 62).or_default() += 1;
+    }
+    assert_eq!(counts.len(), 4 * cidrs.len());
+    assert!(counts.values().all(|count| (850..1150).contains(count)), "{counts:?}");
+    // To avoid a bias in a range of nearly 2^64, `rand` may draw each number twice.
+    assert!(rng.1 <= 2 * draws_per_choice * choices, "{} draws", rng.1);
+}
+
 #[test]
-fn a_large_range_stays_small() {
+fn heap_bytes_stays_small_in_a_large_range() {
     let mut ledger = ledger(&[("r", &["10.96.0.0/12"])]);
     let mut rng = rng();
     for _ in 0..50_000 {
         let address = ledger.choose(Family::V4, &mut rng).unwrap();
         ledger.insert(address);
     }
-    assert!(ledger.heap_bytes() < 1 << 20, "{} bytes with 50,000 taken", ledger.heap_bytes());
+    assert!(ledger.heap_bytes() < 1 << 20, "{} bytes with 50,000 allocated", ledger.heap_bytes());
     let prefix: ServicePrefix = "10.96.0.0/12".parse().unwrap();
     for address in (0..prefix.usable()).filter_map(|n| prefix.address(n)) {
         ledger.insert(address);
@@ -339,8 +378,8 @@ fn a_large_range_stays_small() {
     assert!(ledger.heap_bytes() < 256 << 10, "{} bytes when full", ledger.heap_bytes());
 }
 
-/// CIDRs that overlap in every way: same, inside, side by side, of both families.
-const POOL: [&str; 9] = [
+/// CIDRs of both families that are nested or adjacent. Two ServiceCIDRs may also have the same one.
+const CIDRS: [&str; 9] = [
     "10.0.0.0/26",
     "10.0.0.0/27",
     "10.0.0.32/27",
@@ -354,7 +393,7 @@ const POOL: [&str; 9] = [
 
 #[derive(Debug, Clone)]
 enum Step {
-    SetRange { name: u8, pool: Vec<usize>, state: RangeState },
+    SetRange { name: u8, indices: Vec<usize>, state: RangeState },
     RemoveRange(u8),
     Insert(IpAddr),
     Remove(IpAddr),
@@ -374,9 +413,9 @@ fn family() -> impl Strategy<Value = Family> {
 
 fn step() -> impl Strategy<Value = Step> {
     let state = prop_oneof![3 => Just(RangeState::Ready), 1 => Just(RangeState::NotReady), 1 => Just(RangeState::Deleting)];
-    let pool = prop::collection::vec(0..POOL.len(), 1..3);
+    let indices = prop::collection::vec(0..CIDRS.len(), 1..3);
     prop_oneof![
-        2 => (0_u8..4, pool, state).prop_map(|(name, pool, state)| Step::SetRange { name, pool, state }),
+        2 => (0_u8..4, indices, state).prop_map(|(name, indices, state)| Step::SetRange { name, indices, state }),
         1 => (0_u8..4).prop_map(Step::RemoveRange),
         4 => address().prop_map(Step::Insert),
         3 => address().prop_map(Step::Remove),
@@ -384,11 +423,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Everything as plain lists.
+/// A slow but obvious implementation of the ledger.
 #[derive(Default)]
 struct Model {
     ranges: Vec<(u8, ServicePrefix, RangeState)>,
-    taken: BTreeSet<IpAddr>,
+    allocated: BTreeSet<IpAddr>,
 }
 
 impl Model {
@@ -396,13 +435,13 @@ impl Model {
         self.ranges.iter().filter(|r| r.2 == RangeState::Ready).map(|r| r.1)
     }
 
-    /// The free addresses that may be chosen now: upper ones, or else lower ones.
+    /// The free addresses that may be chosen now: those of the upper bands, or else those of the lower bands.
     fn candidates(&self, family: Family) -> BTreeSet<IpAddr> {
         let all: BTreeSet<IpAddr> = self
             .ready()
             .filter(|p| p.family() == family)
             .flat_map(|p| (0..p.usable()).filter_map(move |n| p.address(n)))
-            .filter(|a| !self.taken.contains(a))
+            .filter(|a| !self.allocated.contains(a))
             .collect();
         let is_lower =
             |a: &IpAddr| self.ready().any(|p| p.offset(*a).is_some_and(|o| o < address_band(p.size())));
@@ -411,21 +450,22 @@ impl Model {
     }
 
     fn usage(&self) -> BTreeSet<(String, u64, u64)> {
-        let count = |p: &ServicePrefix| self.taken.iter().filter(|a| p.offset(**a).is_some()).count() as u64;
+        let count =
+            |p: &ServicePrefix| self.allocated.iter().filter(|a| p.offset(**a).is_some()).count() as u64;
         self.ranges.iter().map(|(_, p, _)| (p.to_string(), count(p), p.usable() - count(p))).collect()
     }
 }
 
 proptest! {
     #[test]
-    fn agrees_with_plain_lists(steps in prop::collection::vec(step(), 1..80), seed in any::<u64>()) {
+    fn random_operations_match_the_model(steps in prop::collection::vec(step(), 1..80), seed in any::<u64>()) {
         let mut ledger = AddressLedger::new();
         let mut model = Model::default();
         let mut rng = StdRng::seed_from_u64(seed);
         for step in steps {
             match step {
-                Step::SetRange { name, pool, state } => {
-                    let cidrs: BTreeSet<&str> = pool.iter().map(|&i| POOL[i]).collect();
+                Step::SetRange { name, indices, state } => {
+                    let cidrs: BTreeSet<&str> = indices.iter().map(|&i| CIDRS[i]).collect();
                     let nets: Vec<IpNet> = cidrs.iter().map(|c| net(c)).collect();
                     ledger.set_range(&name.to_string(), &nets, state).unwrap();
                     model.ranges.retain(|r| r.0 != name);
@@ -435,8 +475,8 @@ proptest! {
                     ledger.remove_range(&name.to_string());
                     model.ranges.retain(|r| r.0 != name);
                 }
-                Step::Insert(a) => prop_assert_eq!(ledger.insert(a), model.taken.insert(a)),
-                Step::Remove(a) => prop_assert_eq!(ledger.remove(a), model.taken.remove(&a)),
+                Step::Insert(a) => prop_assert_eq!(ledger.insert(a), model.allocated.insert(a)),
+                Step::Remove(a) => prop_assert_eq!(ledger.remove(a), model.allocated.remove(&a)),
                 Step::Choose(family) => {
                     let candidates = model.candidates(family);
                     match ledger.choose(family, &mut rng) {
@@ -444,7 +484,7 @@ proptest! {
                             prop_assert!(candidates.contains(&a), "{} is not one of {:?}", a, candidates);
                             prop_assert_eq!(ledger.check(a), Ok(()));
                             ledger.insert(a);
-                            model.taken.insert(a);
+                            model.allocated.insert(a);
                         }
                         Err(error) => {
                             prop_assert_eq!(error, AddressError::Full);
@@ -454,14 +494,14 @@ proptest! {
                 }
             }
             let usage = usage(&ledger);
-            prop_assert_eq!(usage.len(), model.usage().len(), "a CIDR is told once");
+            prop_assert_eq!(usage.len(), model.usage().len(), "each CIDR is reported once");
             prop_assert_eq!(usage.into_iter().collect::<BTreeSet<_>>(), model.usage());
         }
         for n in 0..=255 {
             let a = IpAddr::from([10, 0, 0, n]);
             let usable = model.ready().any(|p| p.offset(a).is_some());
-            prop_assert_eq!(ledger.contains(a), model.taken.contains(&a));
-            prop_assert_eq!(ledger.check(a).is_ok(), usable && !model.taken.contains(&a));
+            prop_assert_eq!(ledger.contains(a), model.allocated.contains(&a));
+            prop_assert_eq!(ledger.check(a).is_ok(), usable && !model.allocated.contains(&a));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The node port ranges, the Services that hold each port and their protocols, and the choice of a free port.
 
 mod error;
-pub(crate) mod holds;
 mod range;
+pub(crate) mod references;
 mod space;
 
 use std::collections::BTreeMap;
@@ -12,10 +12,12 @@ use rand::Rng;
 use service_api::crds::{self, Role};
 use smallvec::SmallVec;
 
+use crate::bands::Band;
 use crate::free::FreeSet;
-use crate::pick;
+use crate::segments::Mode;
 use crate::service_key::ServiceKey;
-use space::{Class, Space};
+use crate::value::Key;
+use space::PortSpace;
 
 pub use error::PortError;
 pub use range::{NodePortRange, PortRangeError, PortRanges};
@@ -32,14 +34,16 @@ impl Protocols {
     pub const TCP: Self = Self(1);
 
     const NAMES: [(&'static str, u8); 3] = [("TCP", 1), ("UDP", 2), ("SCTP", 4)];
+    /// The bit that all other names share.
+    const UNKNOWN: u8 = 8;
 
     /// The protocol of this name, or TCP if there is no name. An unknown name conflicts only with unknown names.
     pub fn named(name: &str) -> Self {
         let name = if name.is_empty() { "TCP" } else { name };
-        Self(Self::NAMES.iter().find(|(n, _)| *n == name).map_or(8, |(_, bit)| *bit))
+        Self(Self::NAMES.iter().find(|(n, _)| *n == name).map_or(Self::UNKNOWN, |(_, bit)| *bit))
     }
 
-    /// The protocols of either set.
+    /// The union of the two sets.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -54,7 +58,7 @@ impl Protocols {
 impl fmt::Display for Protocols {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let known = Self::NAMES.iter().filter(|(_, bit)| self.0 & bit != 0).map(|(name, _)| *name);
-        let other = (self.0 & 8 != 0).then_some("an unknown protocol");
+        let other = (self.0 & Self::UNKNOWN != 0).then_some("an unknown protocol");
         f.write_str(&known.chain(other).collect::<Vec<_>>().join(" and "))
     }
 }
@@ -69,7 +73,7 @@ pub enum PortSharing {
     PerProtocol,
 }
 
-/// One Service's hold on a port.
+/// A Service that holds a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     /// The Service.
@@ -82,8 +86,8 @@ pub struct Holder {
 #[derive(Debug, Clone)]
 pub struct PortLedger {
     sharing: PortSharing,
-    space: Space,
-    /// Holders of each port, in a range or not.
+    space: PortSpace,
+    /// The holders of each allocated port, including ports outside the ranges.
     holders: BTreeMap<u16, Holders>,
 }
 
@@ -99,7 +103,7 @@ impl PortLedger {
 
     /// A ledger without ranges, from which no port can be allocated.
     pub fn without_ranges(sharing: PortSharing) -> Self {
-        Self { sharing, space: Space::default(), holders: BTreeMap::new() }
+        Self { sharing, space: PortSpace::default(), holders: BTreeMap::new() }
     }
 
     /// The ranges in effect on a cluster whose API server has the range `server`.
@@ -121,7 +125,7 @@ impl PortLedger {
         ledger
     }
 
-    /// [`Self::set_range`] from an object. Returns false, and changes nothing, if its ports are invalid.
+    /// Calls [`Self::set_range`] for a NodePortRange object. Returns false, and changes nothing, if its ports are invalid.
     pub(crate) fn set_range_object(&mut self, range: &crds::NodePortRange) -> bool {
         let port = |number: i32| u16::try_from(number).ok();
         let ends = port(range.spec.first_port).zip(port(range.spec.last_port));
@@ -135,16 +139,12 @@ impl PortLedger {
 
     /// Makes every port outside `limit` unusable, or lifts that restriction.
     pub fn set_limit(&mut self, limit: Option<NodePortRange>) {
-        if self.space.limit != limit {
-            self.space.limit = limit;
-            self.space.cut();
-            self.refill();
-        }
+        self.space.set_limit(limit);
     }
 
     /// The API server's range, if other ranges cannot extend it.
     pub fn limit(&self) -> Option<NodePortRange> {
-        self.space.limit
+        self.space.limit()
     }
 
     /// The `Excluded` range that contains `port`; the first by name if there are several.
@@ -160,32 +160,22 @@ impl PortLedger {
     /// Where ranges overlap, `Excluded` takes precedence over `StaticOnly`, and that over `Dynamic`. A port in the lower band of
     /// any of them counts as lower.
     pub fn set_range(&mut self, name: &str, range: NodePortRange, role: Role, band: Option<u32>) {
-        if self.space.set_range(name, range, role, band) {
-            self.refill();
-        }
+        self.space.set_range(name, range, role, band);
     }
 
     /// Removes the range `name`. Its ports stay allocated until they are released.
     pub fn remove_range(&mut self, name: &str) {
-        if self.space.remove_range(name) {
-            self.refill();
-        }
-    }
-
-    fn refill(&mut self) {
-        for port in self.holders.keys() {
-            self.space.insert(*port);
-        }
+        self.space.remove_range(name);
     }
 
     /// The first range from which ports may be allocated, or upstream's default range if there is none.
     pub fn range(&self) -> NodePortRange {
-        self.space.usable().first().copied().unwrap_or_default()
+        self.space.usable_ranges().first().copied().unwrap_or_default()
     }
 
     /// The distinct ranges from which ports may be allocated.
     pub fn ranges(&self) -> PortRanges {
-        PortRanges(self.space.usable())
+        PortRanges(self.space.usable_ranges())
     }
 
     /// All ranges with their names and roles, in the order they were added.
@@ -195,7 +185,7 @@ impl PortLedger {
 
     /// The numbers of allocated and free ports in the lower and upper band of the range `name`.
     pub fn fill(&self, name: &str) -> Option<[(u64, u64); 2]> {
-        self.space.fill(name)
+        self.space.count_by_band(name)
     }
 
     /// Whether Services may share a port number.
@@ -205,21 +195,29 @@ impl PortLedger {
 
     /// The number of allocated ports inside the ranges.
     pub fn allocated(&self) -> u64 {
-        self.space.taken()
+        let (allocated, _) = self.space.count();
+        allocated
     }
 
     /// The number of free ports inside the ranges.
     pub fn available(&self) -> u64 {
-        self.space.free()
+        let (_, free) = self.space.count();
+        free
     }
 
-    /// What stands behind "range is full": the range, its size and its use.
-    pub(crate) fn fullness(&self) -> String {
-        let (taken, all) = (self.allocated(), self.allocated() + self.available());
-        if all == 0 {
+    /// The details that follow upstream's "range is full", starting with a separator: the ranges and their usage.
+    pub(crate) fn describe_exhaustion(&self) -> String {
+        let (allocated, free) = self.space.count();
+        let total = allocated + free;
+        if total == 0 {
             return ": every node port is excluded, or no NodePortRange is usable".to_owned();
         }
-        format!(": {taken} of the {all} node ports {} are allocated", self.ranges())
+        format!(": {allocated} of the {total} node ports {} are allocated", self.ranges())
+    }
+
+    #[allow(dead_code)] // OLD NAME
+    pub(crate) fn fullness(&self) -> String {
+        self.describe_exhaustion()
     }
 
     /// The Services that hold `port`.
@@ -241,7 +239,7 @@ impl PortLedger {
     /// number.
     pub fn check_range(&self, number: i32) -> Result<(), PortError> {
         let port = u16::try_from(number).ok();
-        match port.and_then(|p| self.space.class(p)) {
+        match port.and_then(|port| self.space.mode(port)) {
             Some(_) => Ok(()),
             None => Err(PortError::NotInRange(self.ranges())),
         }
@@ -255,11 +253,11 @@ impl PortLedger {
         protocols: Protocols,
         owner: Option<&ServiceKey>,
     ) -> Result<(), PortError> {
-        let in_the_way = self.holders(port).iter().find(|holder| match self.sharing {
+        let conflicting = self.holders(port).iter().find(|holder| match self.sharing {
             PortSharing::WithinService => true,
             PortSharing::PerProtocol => Some(&holder.owner) != owner && holder.protocols.overlap(protocols),
         });
-        match in_the_way {
+        match conflicting {
             None => Ok(()),
             Some(holder) if holder.protocols == protocols => Err(PortError::Allocated),
             Some(Holder { owner, protocols }) => {
@@ -271,23 +269,32 @@ impl PortLedger {
     /// Chooses a free port, without allocating it. The choice is uniform among the upper bands, or among the lower ones if the
     /// upper ones are full. It skips the ports in `except`, which must be in ascending order.
     pub fn choose(&self, except: &[u16], rng: &mut impl Rng) -> Result<u16, PortError> {
-        let mut of = |class: Class| {
-            let intervals: SmallVec<[pick::Interval<'_>; 4]> = self.space.intervals(class).collect();
-            pick::uniform(&intervals, except, rng)
-        };
-        let port = of(Class::Upper).or_else(|| of(Class::Lower));
-        port.and_then(|p| u16::try_from(p).ok()).ok_or(PortError::Full)
+        self.space.choose(except, rng).ok_or(PortError::Full)
     }
 
-    /// Whether automatic choice may come upon `port`.
+    /// Whether `port` is in a band, so that it may be chosen automatically.
     pub(crate) fn is_dynamic(&self, port: u16) -> bool {
-        self.space.class(port).is_some_and(|class| class != Class::Static)
+        matches!(self.space.mode(port), Some(Mode::Dynamic(_)))
     }
 
-    /// The stretches that automatic choice takes from, the end not included, with what is taken in them: those of the
-    /// upper bands, or those of the lower ones.
-    pub(crate) fn stretches(&self, upper: bool) -> impl Iterator<Item = (u128, u128, &FreeSet)> {
-        self.space.stretches(if upper { Class::Upper } else { Class::Lower })
+    /// The range, its role and the band to report for `port`, or `None` if no Service may have that port. The band is `None` if
+    /// the range is `StaticOnly` or has no lower band.
+    ///
+    /// Among overlapping ranges, this is the smallest of those whose role and band apply to the port.
+    #[allow(dead_code)] // OLD NAME (not yet called)
+    pub(crate) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
+        self.space.range_of(port)
+    }
+
+    /// The disjoint segments that make up `band` in all `Dynamic` ranges: the first port of each, the port after its last, and
+    /// its allocated offsets.
+    pub(crate) fn segments(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.space.segments().in_band(band)
+    }
+
+    #[allow(dead_code)] // OLD NAME
+    pub(crate) fn stretches(&self, upper: bool) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.segments(if upper { Band::Upper } else { Band::Lower })
     }
 
     /// Makes `owner` hold `port` for exactly `protocols`, even if other Services hold it too.
@@ -300,7 +307,7 @@ impl PortLedger {
         self.space.insert(port);
     }
 
-    /// Ends the hold of `owner` on `port`. The port is free if no other Service holds it.
+    /// Removes `owner` from the holders of `port`. The port becomes free unless another Service holds it.
     pub fn release(&mut self, port: u16, owner: &ServiceKey) {
         let Some(holders) = self.holders.get_mut(&port) else { return };
         holders.retain(|h| h.owner != *owner);

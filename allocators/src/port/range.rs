@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A range of port numbers, both ends included; never empty, never with port 0.
+/// An inclusive range of port numbers. It is never empty, and never contains port 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct NodePortRange {
     first: u16,
@@ -13,7 +13,7 @@ pub struct NodePortRange {
 /// Why a text is not a valid range of ports.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortRangeError {
-    /// Neither `first-last` nor `first+count` nor a single port.
+    /// The text is not `first-last`, `first+count` or a single port.
     #[error("{0:?} is not a valid port range, such as 30000-32767, 30000+2767 or 30000")]
     Malformed(String),
     /// The end comes before the start.
@@ -28,7 +28,7 @@ impl NodePortRange {
     /// 32768-60999, from which Linux takes the source ports of a node's own connections by default.
     pub const LINUX_EPHEMERAL: Self = Self { first: 32768, last: 60999 };
 
-    /// The range from `first` to `last`; `None` when `first` is 0 or the range is empty.
+    /// The range from `first` to `last`, or `None` if `first` is 0 or the range is empty.
     pub fn new(first: u16, last: u16) -> Option<Self> {
         (first > 0 && first <= last).then_some(Self { first, last })
     }
@@ -43,12 +43,12 @@ impl NodePortRange {
         self.last
     }
 
-    /// How many ports there are, at least 1.
+    /// The number of ports, which is at least 1.
     pub fn size(self) -> u32 {
         u32::from(self.last - self.first) + 1
     }
 
-    /// Whether `port` is one of them.
+    /// Whether the range contains `port`.
     pub fn contains(self, port: u16) -> bool {
         (self.first..=self.last).contains(&port)
     }
@@ -59,12 +59,12 @@ impl NodePortRange {
     }
 }
 
-/// Several ranges, printed one after the other.
+/// A list of ranges, which is displayed with commas between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortRanges(pub Vec<NodePortRange>);
 
 impl PortRanges {
-    /// Whether one of them has `port`.
+    /// Whether any of the ranges contains `port`.
     pub fn has(&self, port: u16) -> bool {
         self.0.iter().any(|range| range.contains(port))
     }
@@ -81,7 +81,7 @@ impl fmt::Display for PortRanges {
 }
 
 impl Default for NodePortRange {
-    /// 30000-32767.
+    /// Upstream's default, 30000-32767.
     fn default() -> Self {
         Self { first: 30000, last: 32767 }
     }
@@ -101,17 +101,17 @@ impl FromStr for NodePortRange {
             |part: &str| part.trim().parse::<u64>().map_err(|_| PortRangeError::Malformed(text.to_owned()));
         let (first, last) = if let Some((first, last)) = text.split_once('-') {
             (number(first)?, number(last)?)
-        } else if let Some((first, more)) = text.split_once('+') {
-            (number(first)?, number(first)?.saturating_add(number(more)?))
+        } else if let Some((first, count)) = text.split_once('+') {
+            (number(first)?, number(first)?.saturating_add(number(count)?))
         } else {
             (number(text)?, number(text)?)
         };
         if last < first {
             return Err(PortRangeError::Reversed(text.to_owned()));
         }
-        let bounds = || PortRangeError::OutOfBounds(text.to_owned());
-        let port = |n: u64| u16::try_from(n).map_err(|_| bounds());
-        Self::new(port(first)?, port(last)?).ok_or_else(bounds)
+        let out_of_bounds = || PortRangeError::OutOfBounds(text.to_owned());
+        let port = |n: u64| u16::try_from(n).map_err(|_| out_of_bounds());
+        Self::new(port(first)?, port(last)?).ok_or_else(out_of_bounds)
     }
 }
 
@@ -125,7 +125,12 @@ mod tests {
     #[case("30000+2767", 30000, 32767, 2768)]
     #[case("30000", 30000, 30000, 1)]
     #[case(" 1 - 65535 ", 1, 65535, 65535)]
-    fn ranges(#[case] text: &str, #[case] first: u16, #[case] last: u16, #[case] size: u32) {
+    fn parse_accepts_each_notation(
+        #[case] text: &str,
+        #[case] first: u16,
+        #[case] last: u16,
+        #[case] size: u32,
+    ) {
         let range: NodePortRange = text.parse().unwrap();
         assert_eq!((range.first(), range.last(), range.size()), (first, last, size));
         assert_eq!(range.to_string().parse(), Ok(range));
@@ -138,7 +143,7 @@ mod tests {
     #[case("", PortRangeError::Malformed(String::new()))]
     #[case("a-b", PortRangeError::Malformed("a-b".into()))]
     #[case("-5", PortRangeError::Malformed("-5".into()))]
-    fn absurd_ranges(#[case] text: &str, #[case] error: PortRangeError) {
+    fn parse_rejects_invalid_ranges(#[case] text: &str, #[case] error: PortRangeError) {
         assert_eq!(text.parse::<NodePortRange>(), Err(error));
     }
 }

@@ -1,208 +1,164 @@
-//! The node ports of all ranges, cut into segments.
+//! The node port ranges, and which of their ports are allocated.
 //!
-//! Owns the ranges, what each port is for, and the set of taken ports of each segment. As with addresses, a segment is
-//! a stretch of ports that lie in the same ranges and bands. It never knows who holds a port.
+//! This module decides which band a port is in, and whether it may be allocated. [`Segments`] stores the ports and chooses among
+//! them. Neither records which Service holds a port.
 
-use std::collections::BTreeSet;
-
+use rand::Rng;
 use service_api::crds::Role;
 
 use super::NodePortRange;
-use crate::bands::port_band;
-use crate::free::FreeSet;
-use crate::pick::Interval;
+use crate::bands::{Band, Bands, port_band};
+use crate::segments::{Mode, Segments};
+use crate::value::Key;
 
-/// What a port is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Class {
-    /// Chosen first.
-    Upper,
-    /// Chosen when nothing else is left.
-    Lower,
-    /// Given to who asks for it.
-    Static,
-}
-
-#[derive(Debug, Clone)]
-struct Range {
+/// A NodePortRange object, or the range of `--service-node-port-range`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct NamedRange {
     name: String,
     ports: NodePortRange,
     role: Role,
-    /// The first port of the upper band.
-    upper: u32,
+    bands: Bands,
 }
 
-#[derive(Debug, Clone)]
-struct Segment {
-    first: u32,
-    set: FreeSet,
-    class: Class,
-}
-
-impl Segment {
-    fn end(&self) -> u32 {
-        self.first + u32::try_from(self.set.universe()).unwrap_or(u32::MAX)
-    }
-}
-
-/// See the module.
+/// The node port ranges and the allocated ports.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Space {
-    /// In the order they were added.
-    ranges: Vec<Range>,
-    /// Ascending, disjoint.
-    segments: Vec<Segment>,
-    /// No port outside it is usable, whatever the ranges say.
-    pub(super) limit: Option<NodePortRange>,
+pub(super) struct PortSpace {
+    /// In the order in which they were added.
+    ranges: Vec<NamedRange>,
+    /// If set, no port outside it may be allocated, even if a range contains that port.
+    limit: Option<NodePortRange>,
+    segments: Segments,
 }
 
-impl Space {
-    /// Makes `ports` the range `name`. Returns whether anything changed; the caller then tells what is taken anew.
+impl PortSpace {
+    /// Adds or replaces the range `name`. The size of its lower band defaults to upstream's.
     pub(super) fn set_range(
         &mut self,
         name: &str,
         ports: NodePortRange,
         role: Role,
-        band: Option<u32>,
-    ) -> bool {
-        let band = band.map_or_else(|| port_band(ports.size()), u64::from).min(u64::from(ports.size()));
-        let upper = u32::from(ports.first()) + u32::try_from(band).unwrap_or(u32::MAX);
-        let range = Range { name: name.to_owned(), ports, role, upper };
-        match self.ranges.iter_mut().find(|r| r.name == name) {
-            Some(known) if (known.ports, known.role, known.upper) == (ports, role, upper) => return false,
-            Some(known) => *known = range,
+        lower_size: Option<u32>,
+    ) {
+        let lower_size = lower_size.map_or_else(|| port_band(ports.size()), u64::from);
+        let bands = Bands::new(ports.first().into(), ports.size().into(), lower_size);
+        let range = NamedRange { name: name.to_owned(), ports, role, bands };
+        match self.ranges.iter_mut().find(|existing| existing.name == name) {
+            Some(existing) if *existing == range => return,
+            Some(existing) => *existing = range,
             None => self.ranges.push(range),
         }
-        self.cut();
-        true
+        self.rebuild_segments();
     }
 
-    /// Forgets the range `name`. Returns whether it was there.
-    pub(super) fn remove_range(&mut self, name: &str) -> bool {
-        let before = self.ranges.len();
-        self.ranges.retain(|r| r.name != name);
-        if self.ranges.len() == before {
-            return false;
+    pub(super) fn remove_range(&mut self, name: &str) {
+        if let Some(index) = self.ranges.iter().position(|range| range.name == name) {
+            self.ranges.remove(index);
+            self.rebuild_segments();
         }
-        self.cut();
-        true
     }
 
-    /// The ranges that ports may be had from, each once, in the order they were added.
-    pub(super) fn usable(&self) -> Vec<NodePortRange> {
-        let mut all: Vec<NodePortRange> = Vec::new();
-        for range in self.ranges.iter().filter(|r| r.role != Role::Excluded) {
+    pub(super) fn limit(&self) -> Option<NodePortRange> {
+        self.limit
+    }
+
+    pub(super) fn set_limit(&mut self, limit: Option<NodePortRange>) {
+        if self.limit != limit {
+            self.limit = limit;
+            self.rebuild_segments();
+        }
+    }
+
+    fn rebuild_segments(&mut self) {
+        let of_ranges = self.ranges.iter().flat_map(|range| range.bands.boundaries());
+        let of_limit =
+            self.limit.iter().flat_map(|limit| [limit.first().into(), Key::from(limit.last()) + 1]);
+        self.segments.rebuild(of_ranges.chain(of_limit), |port| mode_at(&self.ranges, self.limit, port));
+    }
+
+    /// All ranges with their names and roles, in the order in which they were added.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
+        self.ranges.iter().map(|range| (range.name.as_str(), range.ports, range.role))
+    }
+
+    /// The distinct ranges that are not `Excluded`, clamped to the limit, in the order in which they were added.
+    pub(super) fn usable_ranges(&self) -> Vec<NodePortRange> {
+        let mut usable = Vec::new();
+        for range in self.ranges.iter().filter(|range| range.role != Role::Excluded) {
             let limit = self.limit.unwrap_or(range.ports);
-            let inside = NodePortRange::new(
-                range.ports.first().max(limit.first()),
-                range.ports.last().min(limit.last()),
-            );
-            if let Some(ports) = inside.filter(|ports| !all.contains(ports)) {
-                all.push(ports);
+            let first = range.ports.first().max(limit.first());
+            let last = range.ports.last().min(limit.last());
+            if let Some(ports) = NodePortRange::new(first, last)
+                && !usable.contains(&ports)
+            {
+                usable.push(ports);
             }
         }
-        all
+        usable
     }
 
-    /// All ranges with their names and roles, in the order they were added.
-    pub(super) fn ranges(&self) -> impl Iterator<Item = (&str, NodePortRange, Role)> {
-        self.ranges.iter().map(|r| (r.name.as_str(), r.ports, r.role))
+    pub(super) fn segments(&self) -> &Segments {
+        &self.segments
     }
 
-    /// What `port` is for; `None` when nobody may have it.
-    pub(super) fn class(&self, port: u16) -> Option<Class> {
-        self.find(port).map(|(i, _)| self.segments[i].class)
+    /// How `port` may be allocated, or `None` if no Service may have it.
+    pub(super) fn mode(&self, port: u16) -> Option<Mode> {
+        self.segments.mode(port.into())
     }
 
-    /// The stretches of a class.
-    pub(super) fn intervals(&self, class: Class) -> impl Iterator<Item = Interval<'_>> {
-        let open = self.segments.iter().filter(move |s| s.class == class);
-        open.map(|s| Interval::new(&s.set, s.first.into(), s.first.into(), s.end().into()))
-    }
-
-    /// The stretches of a class as numbers, the end not included.
-    pub(super) fn stretches(&self, class: Class) -> impl Iterator<Item = (u128, u128, &FreeSet)> {
-        let open = self.segments.iter().filter(move |s| s.class == class);
-        open.map(|s| (u128::from(s.first), u128::from(s.end()), &s.set))
-    }
-
-    /// Taken and free ports of one range, of its lower and its upper band.
-    pub(super) fn fill(&self, name: &str) -> Option<[(u64, u64); 2]> {
-        let range = self.ranges.iter().find(|r| r.name == name)?;
-        let (first, end) = (u32::from(range.ports.first()), u32::from(range.ports.last()) + 1);
-        let count = |from: u32, to: u32| {
-            let intervals =
-                self.segments.iter().map(|s| Interval::new(&s.set, s.first.into(), from.into(), to.into()));
-            intervals
-                .fold((0, 0), |(taken, free), interval| (taken + interval.taken(), free + interval.free()))
+    /// See [`super::PortLedger::range_of`].
+    pub(super) fn range_of(&self, port: u16) -> Option<(NodePortRange, Role, Option<Band>)> {
+        let mode = self.mode(port)?;
+        let decides_mode = |range: &&NamedRange| match mode {
+            Mode::Dynamic(band) => range.bands.band_of(port.into()) == Some(band),
+            _ => range.role == Role::StaticOnly && range.ports.contains(port),
         };
-        Some([count(first, range.upper), count(range.upper, end)])
+        let range = self.ranges.iter().filter(decides_mode).min_by_key(|range| range.ports.size())?;
+        let band = range.bands.reported_band(port.into()).filter(|_| range.role == Role::Dynamic);
+        Some((range.ports, range.role, band))
     }
 
-    pub(super) fn taken(&self) -> u64 {
-        self.segments.iter().map(|s| s.set.taken()).sum()
-    }
-
-    pub(super) fn free(&self) -> u64 {
-        self.segments.iter().map(|s| s.set.free()).sum()
+    pub(super) fn choose(&self, excluded: &[u16], rng: &mut impl Rng) -> Option<u16> {
+        u16::try_from(self.segments.choose(excluded, rng)?).ok()
     }
 
     pub(super) fn insert(&mut self, port: u16) {
-        if let Some((i, place)) = self.find(port) {
-            self.segments[i].set.insert(place);
-        }
+        self.segments.insert(port.into());
     }
 
     pub(super) fn remove(&mut self, port: u16) {
-        if let Some((i, place)) = self.find(port) {
-            self.segments[i].set.remove(place);
-        }
+        self.segments.remove(port.into());
+    }
+
+    /// The numbers of allocated and free ports in all ranges.
+    pub(super) fn count(&self) -> (u64, u64) {
+        self.segments.count(0..Key::MAX)
+    }
+
+    /// The numbers of allocated and free ports in the lower and the upper band of the range `name`.
+    pub(super) fn count_by_band(&self, name: &str) -> Option<[(u64, u64); 2]> {
+        let range = self.ranges.iter().find(|range| range.name == name)?;
+        Some(self.segments.count_by_band(range.bands))
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.segments.capacity() * size_of::<Segment>()
-            + self.segments.iter().map(|s| s.set.heap_bytes()).sum::<usize>()
-            + self.ranges.capacity() * size_of::<Range>()
+        self.segments.heap_bytes() + self.ranges.capacity() * size_of::<NamedRange>()
     }
+}
 
-    fn find(&self, port: u16) -> Option<(usize, u64)> {
-        let port = u32::from(port);
-        let i = self.segments.partition_point(|s| s.first <= port).checked_sub(1)?;
-        (port < self.segments[i].end()).then(|| (i, u64::from(port - self.segments[i].first)))
+/// How `port` may be allocated, or `None` if no Service may have it.
+///
+/// Where ranges overlap, the most restrictive one applies: `Excluded`, then `StaticOnly`, then a lower band, then an upper band.
+fn mode_at(ranges: &[NamedRange], limit: Option<NodePortRange>, port: Key) -> Option<Mode> {
+    let number = u16::try_from(port).ok()?;
+    if limit.is_some_and(|limit| !limit.contains(number)) {
+        return None;
     }
-
-    /// Cuts the ports anew; all of them are free then.
-    pub(super) fn cut(&mut self) {
-        let mut borders = BTreeSet::new();
-        for range in &self.ranges {
-            borders.extend([u32::from(range.ports.first()), range.upper, u32::from(range.ports.last()) + 1]);
-        }
-        borders.extend(
-            self.limit.iter().flat_map(|limit| [u32::from(limit.first()), u32::from(limit.last()) + 1]),
-        );
-        let borders: Vec<u32> = borders.into_iter().collect();
-        self.segments = borders
-            .windows(2)
-            .filter_map(|pair| {
-                let class = self.class_of(pair[0])?;
-                Some(Segment { first: pair[0], set: FreeSet::new(u64::from(pair[1] - pair[0])), class })
-            })
-            .collect();
-    }
-
-    /// Excluded counts more than static, static more than dynamic, lower more than upper.
-    fn class_of(&self, port: u32) -> Option<Class> {
-        let number = u16::try_from(port).ok()?;
-        if self.limit.is_some_and(|limit| !limit.contains(number)) {
-            return None;
-        }
-        let covers = |r: &&Range| (u32::from(r.ports.first())..=u32::from(r.ports.last())).contains(&port);
-        let covering: Vec<&Range> = self.ranges.iter().filter(covers).collect();
-        match covering.iter().map(|r| r.role).max()? {
-            Role::Excluded => None,
-            Role::StaticOnly => Some(Class::Static),
-            Role::Dynamic if covering.iter().any(|r| port < r.upper) => Some(Class::Lower),
-            Role::Dynamic => Some(Class::Upper),
-        }
+    let containing = || ranges.iter().filter(|range| range.ports.contains(number));
+    let in_a_lower_band = containing().any(|range| range.bands.band_of(port) == Some(Band::Lower));
+    match containing().map(|range| range.role).max()? {
+        Role::Excluded => None,
+        Role::StaticOnly => Some(Mode::StaticOnly),
+        Role::Dynamic if in_a_lower_band => Some(Mode::Dynamic(Band::Lower)),
+        Role::Dynamic => Some(Mode::Dynamic(Band::Upper)),
     }
 }

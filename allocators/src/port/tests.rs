@@ -1,4 +1,4 @@
-//! Bands, holders and sharing, then random histories against a plain model.
+//! Tests bands, holders and shared ports, and compares random operations with a simple model.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn owner(name: &str) -> ServiceKey {
 #[case("30000-30005", 0)]
 #[case("30000", 0)]
 #[case("1-65535", 128)]
-fn a_range_is_used_up_upper_band_first(#[case] range: &str, #[case] band: u16) {
+fn choose_exhausts_the_upper_band_first(#[case] range: &str, #[case] band: u16) {
     let mut ledger = ledger(range);
     let (first, size) = (ledger.range().first(), ledger.range().size());
     assert_eq!((ledger.allocated(), ledger.available()), (0, u64::from(size)));
@@ -36,7 +36,7 @@ fn a_range_is_used_up_upper_band_first(#[case] range: &str, #[case] band: u16) {
     for step in 0..size {
         let port = ledger.choose(&[], &mut rng).unwrap();
         assert_eq!(port >= first + band, step < size - u32::from(band), "{port} in step {step}");
-        assert!(!ledger.contains(port), "{port} was given twice");
+        assert!(!ledger.contains(port), "{port} was chosen twice");
         ledger.hold(port, &owner("a"), Protocols::TCP);
         assert_eq!(ledger.allocated(), u64::from(step) + 1);
     }
@@ -45,7 +45,7 @@ fn a_range_is_used_up_upper_band_first(#[case] range: &str, #[case] band: u16) {
 }
 
 #[test]
-fn choice_leaves_out_the_exceptions_and_stays_uniform() {
+fn choose_skips_excluded_ports_and_stays_uniform() {
     let mut ledger = ledger("30000-30031");
     ledger.hold(30020, &owner("a"), Protocols::TCP);
     let except = [30003, 30018, 30020, 30031];
@@ -60,7 +60,7 @@ fn choice_leaves_out_the_exceptions_and_stays_uniform() {
 }
 
 #[test]
-fn exceptions_fill_a_band() {
+fn choose_uses_the_lower_band_if_the_upper_is_excluded() {
     let ledger = ledger("30000-30031");
     let upper: Vec<u16> = (30016..=30031).collect();
     let port = ledger.choose(&upper, &mut StdRng::seed_from_u64(3)).unwrap();
@@ -75,7 +75,7 @@ fn exceptions_fill_a_band() {
 #[case(80)]
 #[case(-5)]
 #[case(70_000)]
-fn numbers_outside_of_the_range(#[case] number: i32) {
+fn check_range_rejects_numbers_outside_the_range(#[case] number: i32) {
     assert_eq!(
         ledger("30000-32767").check_range(number).unwrap_err().to_string(),
         "provided port is not in the valid range. The range of valid ports is 30000-32767"
@@ -90,18 +90,18 @@ fn numbers_outside_of_the_range(#[case] number: i32) {
     UDP,
     "provided port is already allocated: Service default/d2 holds it for TCP and UDP"
 )]
-fn a_held_port_names_its_owner_unless_all_is_the_same(
+fn check_holders_names_the_holder_if_the_protocols_differ(
     #[case] held: Protocols,
-    #[case] asked: Protocols,
+    #[case] requested: Protocols,
     #[case] message: &str,
 ) {
     let mut ledger = ledger("30000-32767");
     ledger.hold(30053, &owner("d2"), held);
-    assert_eq!(ledger.check_holders(30053, asked, None).unwrap_err().to_string(), message);
+    assert_eq!(ledger.check_holders(30053, requested, None).unwrap_err().to_string(), message);
 }
 
 #[test]
-fn protocols_share_a_number_when_the_setting_says_so() {
+fn per_protocol_sharing_lets_services_share_a_number() {
     let mut ledger = PortLedger::new(NodePortRange::default(), PortSharing::PerProtocol);
     let (a, b) = (owner("a"), owner("b"));
     ledger.hold(30053, &a, Protocols::TCP);
@@ -110,16 +110,16 @@ fn protocols_share_a_number_when_the_setting_says_so() {
     assert_eq!(ledger.check_holders(30053, Protocols::TCP, Some(&a)), Ok(()));
     assert_eq!(ledger.check_holders(30053, UDP, Some(&b)), Ok(()));
     ledger.hold(30053, &b, UDP);
-    assert_eq!(ledger.allocated(), 1, "one number");
+    assert_eq!(ledger.allocated(), 1, "a shared number counts once");
     ledger.release(30053, &a);
-    assert!(ledger.contains(30053), "its last user is still there");
+    assert!(ledger.contains(30053), "the other Service still holds it");
     assert_eq!(ledger.check_holders(30053, Protocols::TCP, Some(&a)), Ok(()));
     ledger.release(30053, &b);
     assert_eq!((ledger.contains(30053), ledger.allocated()), (false, 0));
 }
 
 #[test]
-fn ports_of_another_range_are_remembered_and_not_counted() {
+fn hold_records_a_port_outside_the_ranges_without_counting_it() {
     let mut ledger = ledger("30000-30031");
     ledger.hold(20000, &owner("old"), Protocols::TCP);
     assert_eq!(ledger.holders(20000).len(), 1);
@@ -131,7 +131,7 @@ fn ports_of_another_range_are_remembered_and_not_counted() {
 }
 
 #[test]
-fn ranges_come_and_go_while_ports_are_held() {
+fn set_range_and_remove_range_keep_allocated_ports() {
     let mut ledger = ledger("30000-30009");
     let range = |text: &str| text.parse().unwrap();
     ledger.hold(30105, &owner("a"), Protocols::TCP);
@@ -149,11 +149,11 @@ fn ranges_come_and_go_while_ports_are_held() {
     assert_eq!(ledger.choose(&[], &mut rng), Err(PortError::Full));
     ledger.remove_range("kubernetes");
     assert_eq!((ledger.allocated(), ledger.available()), (10, 0));
-    assert!(ledger.contains(30001), "what is held stays held");
+    assert!(ledger.contains(30001), "a port stays allocated without its range");
 }
 
 #[test]
-fn a_role_says_what_ports_are_for() {
+fn set_range_applies_the_most_restrictive_role() {
     let mut ledger = ledger("30000-30019");
     let range = |text: &str| text.parse().unwrap();
     ledger.set_range("fixed", range("30005-30014"), Role::StaticOnly, None);
@@ -164,9 +164,9 @@ fn a_role_says_what_ports_are_for() {
         assert!(!(30005..=30014).contains(&port), "{port}");
     }
     assert_eq!(ledger.check_range(30006), Ok(()));
-    let refused = ledger.check_range(30011).unwrap_err().to_string();
+    let message = ledger.check_range(30011).unwrap_err().to_string();
     assert_eq!(
-        refused,
+        message,
         "provided port is not in the valid range. The range of valid ports is 30000-30019, 30005-30014"
     );
     ledger.set_range("mine", range("30010-30012"), Role::Dynamic, None);
@@ -175,17 +175,44 @@ fn a_role_says_what_ports_are_for() {
 }
 
 #[rstest]
+#[case::lower_band(30085, Some(("30000-32767", Role::Dynamic, Some(Band::Lower))))]
+#[case::upper_band(30086, Some(("30000-32767", Role::Dynamic, Some(Band::Upper))))]
+#[case::lower_band_of_a_larger_range(30005, Some(("30000-32767", Role::Dynamic, Some(Band::Lower))))]
+#[case::no_lower_band(32000, Some(("32000-32009", Role::Dynamic, None)))]
+#[case::static_only(31000, Some(("31000-31099", Role::StaticOnly, None)))]
+#[case::excluded(31050, None)]
+#[case::out_of_range(80, None)]
+fn range_of_names_the_range_that_decides_the_band(
+    #[case] port: u16,
+    #[case] expected: Option<(&str, Role, Option<Band>)>,
+) {
+    let mut ledger = ledger("30000-32767");
+    for (ports, role) in [
+        ("30000-30009", Role::Dynamic),
+        ("32000-32009", Role::Dynamic),
+        ("31000-31099", Role::StaticOnly),
+        ("31050-31059", Role::Excluded),
+    ] {
+        ledger.set_range(ports, ports.parse().unwrap(), role, None);
+    }
+    assert_eq!(
+        ledger.range_of(port),
+        expected.map(|(ports, role, band)| (ports.parse().unwrap(), role, band))
+    );
+}
+
+#[rstest]
 #[case("", "TCP")]
 #[case("UDP", "UDP")]
 #[case("SCTP", "SCTP")]
 #[case("tcp", "an unknown protocol")]
-fn protocol_names(#[case] name: &str, #[case] shown: &str) {
+fn protocols_display_their_names(#[case] name: &str, #[case] shown: &str) {
     assert_eq!(Protocols::named(name).to_string(), shown);
 }
 
 proptest! {
     #[test]
-    fn counters_equal_a_recount(
+    fn random_operations_match_the_model(
         steps in prop::collection::vec((0_u16..60, 0_usize..3, any::<bool>(), 1_u8..8), 1..120),
         seed in any::<u64>(),
     ) {
@@ -193,14 +220,14 @@ proptest! {
         let owners = [owner("a"), owner("b"), owner("c")];
         let mut held = BTreeSet::new();
         let mut rng = StdRng::seed_from_u64(seed);
-        for (port, who, takes, protocols) in steps {
+        for (port, index, allocates, protocols) in steps {
             let port = 29_995 + port;
-            if takes {
-                ledger.hold(port, &owners[who], Protocols(protocols));
-                held.insert((port, who));
+            if allocates {
+                ledger.hold(port, &owners[index], Protocols(protocols));
+                held.insert((port, index));
             } else {
-                ledger.release(port, &owners[who]);
-                held.remove(&(port, who));
+                ledger.release(port, &owners[index]);
+                held.remove(&(port, index));
             }
             let ports: BTreeSet<u16> = held.iter().map(|(p, _)| *p).collect();
             let inside = ports.iter().filter(|p| (30_000..=30_049).contains(*p)).count() as u64;

@@ -1,4 +1,4 @@
-//! Small clusters, and what is said of them.
+//! Tests the report with small clusters.
 
 use serde_json::{Value, json};
 
@@ -57,74 +57,74 @@ fn cluster() -> Objects {
 }
 
 #[test]
-fn each_range_is_counted_by_band() {
-    let report = survey(&cluster(), &Questions::default());
+fn report_counts_each_range_by_band() {
+    let report = report(&cluster(), &ReportOptions::default());
     let of = |name: &str| report.service_cidrs.iter().find(|r| r.name == name).unwrap();
     assert_eq!(
         (of("kubernetes").lower, of("kubernetes").upper),
-        (Band { used: 1, free: 15 }, Band { used: 1, free: 237 })
+        (BandUsage { used: 1, free: 15 }, BandUsage { used: 1, free: 237 })
     );
-    // Its own lower band is 32 addresses; it has those of the smaller range in it, too.
+    // The /23 has its own lower band of 32 addresses, and also counts the addresses of the /24 that it contains.
     assert_eq!((of("wide").lower.used, of("wide").upper.used), (1, 1));
     assert_eq!(of("wide").lower.free + of("wide").upper.free, 510 - 2);
     assert_eq!(of("old").state, "Deleting");
     let ports = &report.node_port_ranges[0];
     assert_eq!(
         (ports.name.as_str(), ports.lower, ports.upper.used),
-        ("kubernetes", Band { used: 1, free: 85 }, 1)
+        ("kubernetes", BandUsage { used: 1, free: 85 }, 1)
     );
 }
 
 #[test]
-fn who_blocks_the_removal_of_a_range_is_named() {
-    let report = survey(&cluster(), &Questions { shown: 1, ..Questions::default() });
+fn report_lists_the_holders_that_block_a_removal() {
+    let report = report(&cluster(), &ReportOptions { shown: 1, ..ReportOptions::default() });
     let blockers = |name: &str| {
         let range = report.service_cidrs.iter().find(|r| r.name == name).unwrap();
-        (range.blockers.count, Shown(&range.blockers).to_string())
+        (range.blockers.count, ListDisplay(&range.blockers).to_string())
     };
     assert_eq!(blockers("kubernetes"), (2, "shop/a (10.96.0.1) and 1 more".to_owned()));
     assert_eq!(blockers("old"), (2, "shop/c (10.97.0.9) and 1 more".to_owned()));
     assert_eq!(blockers("wide"), (0, String::new()), "the other range has them all");
     let ports = &report.node_port_ranges[0].blockers;
-    assert_eq!((ports.count, Shown(ports).to_string()), (2, "shop/a (30000) and 1 more".to_owned()));
+    assert_eq!((ports.count, ListDisplay(ports).to_string()), (2, "shop/a (30000) and 1 more".to_owned()));
 }
 
 #[test]
-fn what_is_in_no_range_is_named() {
-    let report = survey(&cluster(), &Questions::default());
-    let strays: Vec<String> = report.outside.first.iter().map(ToString::to_string).collect();
-    assert_eq!(strays, ["shop/c (node port 20000)", "shop/d (172.16.0.9)"]);
+fn report_lists_values_that_are_in_no_range() {
+    let report = report(&cluster(), &ReportOptions::default());
+    let outside: Vec<String> = report.outside.first.iter().map(ToString::to_string).collect();
+    assert_eq!(outside, ["shop/c (node port 20000)", "shop/d (172.16.0.9)"]);
 }
 
 #[test]
-fn another_range_is_looked_at_before_it_exists() {
-    let questions = Questions {
+fn report_previews_proposed_ranges() {
+    let options = ReportOptions {
         if_cidrs: ["10.96.0.0/16", "10.244.0.0/16", "fd00::/48"].iter().map(|t| t.parse().unwrap()).collect(),
         if_node_ports: Some("30500-40000".parse().unwrap()),
-        ..Questions::default()
+        ..ReportOptions::default()
     };
-    let report = survey(&cluster(), &questions);
+    let report = report(&cluster(), &options);
     let [same, pods, huge, ports] = &report.outlook[..] else { panic!("{:#?}", report.outlook) };
     assert_eq!((same.lower.used, same.upper.used, same.moves.count), (2, 0, 2));
-    assert_eq!(Shown(&same.moves).to_string(), "shop/c (10.97.0.9), shop/d (172.16.0.9)");
+    assert_eq!(ListDisplay(&same.moves).to_string(), "shop/c (10.97.0.9), shop/d (172.16.0.9)");
     assert_eq!(pods.clashes, ["overlaps the pod network 10.244.0.0/24"]);
     assert_eq!(pods.moves.count, 4);
     assert!(huge.fault.as_deref().unwrap().starts_with("shortest allowed prefix length"), "{huge:?}");
-    assert_eq!(Shown(&ports.moves).to_string(), "shop/c (node port 20000), shop/a (node port 30000)");
+    assert_eq!(ListDisplay(&ports.moves).to_string(), "shop/c (node port 20000), shop/a (node port 30000)");
     assert!(ports.clashes[0].starts_with("overlaps the ephemeral ports 32768-60999"), "{:?}", ports.clashes);
 }
 
 #[test]
-fn networks_that_clash_are_named() {
+fn report_lists_overlaps_with_nodes_and_pods() {
     let mut objects = cluster();
     objects.cidrs = read(&[cidr("a", "192.168.0.0/16", false), cidr("b", "10.0.0.0/8", false)]);
-    let report = survey(&objects, &Questions::default());
+    let report = report(&objects, &ReportOptions::default());
     assert_eq!(report.service_cidrs[0].clashes, ["contains the address 192.168.1.10 of Node n1"]);
     assert_eq!(report.service_cidrs[1].clashes, ["overlaps the pod network 10.244.0.0/24"]);
 }
 
 #[test]
-fn roles_and_pools_are_shown() {
+fn report_includes_roles_and_pools() {
     let mut objects = cluster();
     let range = |name: &str, first: i32, last: i32, role: &str| json!({"metadata": {"name": name}, "spec": {"firstPort": first, "lastPort": last, "role": role}});
     objects.port_ranges = read(&[
@@ -135,30 +135,30 @@ fn roles_and_pools_are_shown() {
     objects.pools = read(&[
         json!({"metadata": {"name": "gold"}, "spec": {"addresses": ["10.96.0.192/28", "10.1.0.0/24"]}}),
     ]);
-    let report = survey(&objects, &Questions::default());
+    let report = report(&objects, &ReportOptions::default());
     let sizes: Vec<u64> = report.node_port_ranges.iter().map(|r| r.lower.free + r.upper.free).collect();
     assert_eq!(sizes, [899, 99, 0]);
     assert_eq!(report.node_port_ranges.iter().map(|r| r.blockers.count).collect::<Vec<_>>(), [1, 1, 0]);
-    assert_eq!(report.pools[0].kinds["ipv4"], [Band::default(), Band { used: 1, free: 15 }]);
+    assert_eq!(report.pools[0].kinds["ipv4"], [BandUsage::default(), BandUsage { used: 1, free: 15 }]);
     assert_eq!(report.pools[0].faults, ["10.1.0.0/24 is in no ServiceCIDR"]);
 }
 
 #[test]
-fn what_is_not_known_is_said() {
-    let report = survey(&Objects::default(), &Questions::default());
+fn report_notes_what_it_could_not_check() {
+    let report = report(&Objects::default(), &ReportOptions::default());
     assert_eq!(report.notes.len(), 4, "{:?}", report.notes);
     assert!(serde_json::to_value(&report).unwrap()["serviceCIDRs"].is_array());
 }
 
 #[test]
-fn an_excluded_range_and_unknown_cidrs_put_no_service_out_of_range() {
+fn report_does_not_call_excluded_ports_or_unchecked_addresses_out_of_range() {
     let mut objects = cluster();
     objects.cidrs.clear();
     objects.port_ranges = read(&[
         json!({"metadata": {"name": "no"}, "spec": {"firstPort": 30100, "lastPort": 30199, "role": "Excluded"}}),
     ]);
     assert_eq!(
-        survey(&objects, &Questions::default()).outside.first,
-        [Stray { service: "shop/c".into(), value: "node port 20000".into() }]
+        report(&objects, &ReportOptions::default()).outside.first,
+        [OutOfRangeValue { service: "shop/c".into(), value: "node port 20000".into() }]
     );
 }

@@ -1,0 +1,267 @@
+//! Keeps the allocations and the pools up to date with the objects of a cluster.
+//!
+//! An address is allocated while an IPAddress of that name exists or a Service has it. A port is allocated while a NodePort of
+//! that name exists or a Service has it. The caller watches the objects, and passes in each change and the time.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use service_api::crds;
+use service_api::crds::nodeport::port_of;
+
+use crate::families::ClusterFamilies;
+use crate::ip::references::AddressReferences;
+use crate::plan::Allocations;
+use crate::pools::{Freed, PoolFault, Pools, Seconds, Value};
+use crate::port::PortLedger;
+use crate::port::references::PortReferences;
+use crate::prefix::PrefixError;
+use crate::service_key::ServiceKey;
+
+/// The released name of [`AllocationTracker`].
+pub use self::AllocationTracker as LiveLedger;
+
+/// Keeps [`Allocations`] and [`Pools`] in step with a cluster's objects.
+///
+/// Pass in each event of the watches. Events of different kinds may arrive in any order.
+///
+/// ```
+/// use service_allocators::{AllocationTracker, ClusterFamilies, Family, PortLedger, PortSharing, ServiceKey};
+///
+/// let ports = PortLedger::new("30000-32767".parse()?, PortSharing::WithinService);
+/// let mut tracker = AllocationTracker::new(ClusterFamilies::single(Family::V4), ports);
+/// tracker.set_cidr(&serde_json::from_value(serde_json::json!({
+///     "metadata": {"name": "kubernetes"},
+///     "spec": {"cidrs": ["10.96.0.0/24"]},
+/// }))?)?;
+///
+/// let web = ServiceKey::new("shop", "web");
+/// let address = "10.96.0.20".parse()?;
+/// let now = 1_800_000_000;
+///
+/// // The watches deliver an IPAddress, and the Service that has this address.
+/// tracker.set_address("10.96.0.20", now);
+/// tracker.move_addresses(&web, &[], &[address], now);
+///
+/// // If the IPAddress is deleted by mistake, no other Service can get the address.
+/// tracker.remove_address("10.96.0.20", || None, now);
+/// assert!(tracker.ledger.addresses.check(address).is_err());
+/// assert_eq!(tracker.services_with(address), [web.clone()]);
+///
+/// // The address is free once the Service is gone too.
+/// tracker.move_addresses(&web, &[address], &[], now);
+/// assert!(tracker.ledger.addresses.check(address).is_ok());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug, Clone)]
+pub struct AllocationTracker {
+    /// The ranges and the allocated values.
+    pub ledger: Allocations,
+    /// The ServicePools, and the values that they withhold.
+    pub pools: Pools,
+    /// The objects from which `pools` is built, by name.
+    pool_objects: BTreeMap<String, crds::ServicePool>,
+    address_references: AddressReferences,
+    port_references: PortReferences,
+}
+
+impl AllocationTracker {
+    /// A tracker without allocated values or pools. `ports` defines the node port ranges, and whether Services may share a port.
+    pub fn new(families: ClusterFamilies, ports: PortLedger) -> Self {
+        Self {
+            ledger: Allocations::new(families, ports),
+            pools: Pools::default(),
+            pool_objects: BTreeMap::new(),
+            address_references: AddressReferences::default(),
+            port_references: PortReferences::default(),
+        }
+    }
+
+    /// The Services that have the address.
+    pub fn services_with(&self, address: IpAddr) -> &[ServiceKey] {
+        self.address_references.services(address)
+    }
+
+    /// Records that an IPAddress of this name exists. A name that is not an address is ignored.
+    pub fn set_address(&mut self, name: &str, now: Seconds) {
+        if let Ok(address) = name.parse() {
+            self.address_references.set_object(address, true);
+            self.sync_address(address, || None, now);
+        }
+    }
+
+    /// Records that the IPAddress of this name was deleted. The address cools down if `owner` returns a Service.
+    ///
+    /// Callers of [`Self::move_addresses`] should return `None`, because kube-apiserver also deletes the IPAddresses of rejected
+    /// creates.
+    pub fn remove_address(&mut self, name: &str, owner: impl FnOnce() -> Option<ServiceKey>, now: Seconds) {
+        if let Ok(address) = name.parse() {
+            self.address_references.set_object(address, false);
+            self.sync_address(address, owner, now);
+        }
+    }
+
+    /// Records that the addresses of a Service changed from `before` to `after`.
+    pub fn move_addresses(
+        &mut self,
+        service: &ServiceKey,
+        before: &[IpAddr],
+        after: &[IpAddr],
+        now: Seconds,
+    ) {
+        for address in before.iter().filter(|address| !after.contains(address)) {
+            self.address_references.remove_service(*address, service);
+            if self.services_with(*address).is_empty() {
+                self.start_cool_down(Value::Address(*address), Freed::by(service, now));
+            }
+            self.sync_address(*address, || None, now);
+        }
+        for address in after.iter().filter(|address| !before.contains(address)) {
+            self.address_references.add_service(*address, service);
+            self.sync_address(*address, || None, now);
+            self.pools.take(Value::Address(*address));
+        }
+    }
+
+    /// Updates the ledger and the pools after the references to `address` have changed. If that releases the address, it cools
+    /// down for the Service that `last_owner` returns.
+    fn sync_address(
+        &mut self,
+        address: IpAddr,
+        last_owner: impl FnOnce() -> Option<ServiceKey>,
+        now: Seconds,
+    ) {
+        if self.address_references.contains(address) {
+            self.ledger.addresses.insert(address);
+        } else {
+            let was_allocated = self.ledger.addresses.remove(address);
+            if was_allocated && !self.pools.is_empty() {
+                self.ensure_cool_down(Value::Address(address), last_owner(), now);
+            }
+        }
+        self.pools.follow(Value::Address(address), &self.ledger);
+    }
+
+    /// Records that the ports of a Service changed from `old` to `new`. `None` stands for a Service that does not exist. Use
+    /// [`Self::move_addresses`] for its addresses.
+    pub fn set_service(&mut self, old: Option<&Service>, new: Option<&Service>, now: Seconds) {
+        let Some(service) = new.or(old) else { return };
+        let plan = Allocations::port_changes(service, old, new);
+        for port in &plan.release_ports {
+            self.port_references.set_service(&mut self.ledger.ports, *port, &plan.service, None);
+            if self.ledger.ports.holders(*port).iter().all(|holder| holder.owner == plan.service) {
+                self.start_cool_down(Value::Port(*port), Freed::by(&plan.service, now).on_port(old, *port));
+            }
+        }
+        for claim in &plan.take_ports {
+            self.port_references.set_service(
+                &mut self.ledger.ports,
+                claim.port,
+                &plan.service,
+                Some(claim.protocols),
+            );
+            self.pools.take(Value::Port(claim.port));
+        }
+    }
+
+    /// Adds or updates a NodePort.
+    pub fn set_port(&mut self, port: &crds::NodePort, now: Seconds) {
+        let name = port.metadata.name.as_deref().unwrap_or_default();
+        self.change_port_object(name, now, |references, ledger| references.set_object(ledger, port));
+    }
+
+    /// Removes the NodePort of this name.
+    pub fn remove_port(&mut self, name: &str, now: Seconds) {
+        self.change_port_object(name, now, |references, ledger| references.remove_object(ledger, name));
+    }
+
+    /// Applies a change of the NodePort `name`, and updates the pools.
+    fn change_port_object(
+        &mut self,
+        name: &str,
+        now: Seconds,
+        change: impl FnOnce(&mut PortReferences, &mut PortLedger),
+    ) {
+        let Some(port) = port_of(name) else { return };
+        let owner = self.ledger.ports.holders(port).first().map(|holder| holder.owner.clone());
+        change(&mut self.port_references, &mut self.ledger.ports);
+        if !self.ledger.ports.contains(port) {
+            self.ensure_cool_down(Value::Port(port), owner, now);
+        }
+        self.pools.follow(Value::Port(port), &self.ledger);
+    }
+
+    /// Adds or updates a ServiceCIDR.
+    ///
+    /// # Errors
+    /// If one of its CIDRs is not a valid range. The others are still used.
+    pub fn set_cidr(&mut self, cidr: &ServiceCIDR) -> Result<(), PrefixError> {
+        self.ledger.addresses.set_service_cidr(cidr)
+    }
+
+    /// Removes the ServiceCIDR of this name.
+    pub fn remove_cidr(&mut self, name: &str) {
+        self.ledger.addresses.remove_range(name);
+    }
+
+    /// Adds or updates a NodePortRange. Returns false if it has no valid ports, in which case it counts as deleted. No ports are
+    /// allocated from a range that is being deleted.
+    pub fn set_port_range(&mut self, range: &crds::NodePortRange) -> bool {
+        let name = range.metadata.name.as_deref().unwrap_or_default();
+        let valid = self.ledger.ports.set_range_object(range);
+        if !valid || range.metadata.deletion_timestamp.is_some() {
+            self.remove_port_range(name);
+        }
+        valid
+    }
+
+    /// Removes the NodePortRange of this name.
+    pub fn remove_port_range(&mut self, name: &str) {
+        self.ledger.ports.remove_range(name);
+    }
+
+    /// Adds or updates a ServicePool. Returns the faults of all pools, or nothing if only its status has changed.
+    pub fn set_pool(&mut self, pool: &crds::ServicePool) -> &[PoolFault] {
+        let name = pool.metadata.name.clone().unwrap_or_default();
+        let spec_changed = self.pool_objects.get(&name).is_none_or(|cached| cached.spec != pool.spec);
+        if spec_changed {
+            self.pool_objects.insert(name, pool.clone());
+            self.rebuild_pools();
+        }
+        self.pools.restore(pool, &self.ledger);
+        if spec_changed { self.pools.faults() } else { &[] }
+    }
+
+    /// Removes the ServicePool of this name. Returns the faults of the remaining pools.
+    pub fn remove_pool(&mut self, name: &str) -> &[PoolFault] {
+        self.pool_objects.remove(name);
+        self.rebuild_pools();
+        self.pools.faults()
+    }
+
+    fn rebuild_pools(&mut self) {
+        let mut pools = Pools::new(self.pool_objects.values());
+        pools.adopt(&self.pools, &self.ledger);
+        self.pools = pools;
+    }
+
+    fn start_cool_down(&mut self, value: Value, freed: Freed) {
+        self.pools.advance(freed.at, &self.ledger);
+        self.pools.cool(value, freed);
+        self.pools.follow(value, &self.ledger);
+    }
+
+    /// Starts the cool-down when an IPAddress or NodePort is deleted, unless the deletion of its Service already did.
+    fn ensure_cool_down(&mut self, value: Value, owner: Option<ServiceKey>, now: Seconds) {
+        if let Some(owner) = owner
+            && self.pools.last_owner(value).is_none()
+        {
+            self.start_cool_down(value, Freed::by(&owner, now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! Which NodePort objects and Services refer to each node port.
+//!
+//! The two kinds arrive through separate watches, in any order. A Service therefore holds a port in the [`PortLedger`] until
+//! neither its spec nor one of its NodePort objects refers to that port.
+
+use std::collections::BTreeMap;
+
+use service_api::crds::NodePort;
+use service_api::crds::nodeport::{PortParent, port_of};
+
+use super::{PortLedger, Protocols, ServiceKey};
+
+/// The name of a NodePort is its port number and one of these. It has a protocol if Services may share the number.
+const NAME_SUFFIXES: [&str; 4] = ["", "-sctp", "-tcp", "-udp"];
+
+/// The references of NodePort objects and Services to node ports.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PortReferences {
+    /// The NodePort objects, by name.
+    objects: BTreeMap<String, PortRecord>,
+    /// The protocols for which each Service has each port in its spec.
+    services: BTreeMap<(u16, ServiceKey), Protocols>,
+}
+
+/// The content of a NodePort object.
+#[derive(Debug, Clone)]
+struct PortRecord {
+    port: u16,
+    owner: ServiceKey,
+    protocols: Protocols,
+}
+
+impl PortReferences {
+    /// Records a new or updated NodePort. It is ignored if its name is not that of a port.
+    pub(crate) fn set_object(&mut self, ledger: &mut PortLedger, object: &NodePort) {
+        let name = object.metadata.name.as_deref().unwrap_or_default();
+        self.remove_object(ledger, name);
+        let Some(port) = port_of(name) else { return };
+        let owner = owner_key(&object.spec.parent_ref);
+        let protocols = object.spec.protocols.iter().map(|protocol| Protocols::named(protocol));
+        let protocols = protocols.fold(Protocols::default(), Protocols::and);
+        self.objects.insert(name.to_owned(), PortRecord { port, owner: owner.clone(), protocols });
+        self.sync_ledger(ledger, port, &owner);
+    }
+
+    /// Records that the NodePort of this name was deleted.
+    pub(crate) fn remove_object(&mut self, ledger: &mut PortLedger, name: &str) {
+        if let Some(record) = self.objects.remove(name) {
+            self.sync_ledger(ledger, record.port, &record.owner);
+        }
+    }
+
+    /// Records the protocols for which `service` has `port` in its spec, or `None` if it no longer has that port.
+    pub(crate) fn set_service(
+        &mut self,
+        ledger: &mut PortLedger,
+        port: u16,
+        service: &ServiceKey,
+        protocols: Option<Protocols>,
+    ) {
+        match protocols {
+            Some(protocols) => self.services.insert((port, service.clone()), protocols),
+            None => self.services.remove(&(port, service.clone())),
+        };
+        self.sync_ledger(ledger, port, service);
+    }
+
+    /// Makes `owner` hold `port` for the protocols of all its references, or releases the port if it has none.
+    fn sync_ledger(&self, ledger: &mut PortLedger, port: u16, owner: &ServiceKey) {
+        let in_spec = self.services.get(&(port, owner.clone())).copied();
+        let in_objects = NAME_SUFFIXES
+            .iter()
+            .filter_map(|suffix| self.objects.get(&format!("{port}{suffix}")))
+            .filter(|record| record.owner == *owner)
+            .map(|record| record.protocols);
+        match in_objects.chain(in_spec).reduce(Protocols::and) {
+            Some(protocols) => ledger.hold(port, owner, protocols),
+            None => ledger.release(port, owner),
+        }
+    }
+}
+
+/// The key under which the parent of a NodePort holds its port. For a parent of another kind, both parts of the key contain a
+/// slash, so it cannot be the key of a Service.
+fn owner_key(parent: &PortParent) -> ServiceKey {
+    let PortParent { group, resource, namespace, name, .. } = parent;
+    if parent.is_service() {
+        ServiceKey::new(namespace, name)
+    } else {
+        ServiceKey::new(format!("{group}/{resource}"), format!("{namespace}/{name}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use service_api::crds::NodePortSpec;
+
+    use crate::PortSharing;
+
+    use super::*;
+
+    fn object(name: &str, parent: PortParent, protocols: &[&str]) -> NodePort {
+        let protocols = protocols.iter().map(|p| (*p).to_owned()).collect();
+        NodePort::new(name, NodePortSpec { parent_ref: parent, protocols, ..NodePortSpec::default() })
+    }
+
+    #[test]
+    fn a_port_is_released_with_its_last_reference() {
+        let mut ledger = PortLedger::new("30000-30009".parse().unwrap(), PortSharing::WithinService);
+        let mut references = PortReferences::default();
+        let web = ServiceKey::new("shop", "web");
+        references.set_service(&mut ledger, 30001, &web, Some(Protocols::TCP));
+        references
+            .set_object(&mut ledger, &object("30001", PortParent::service("shop", "web"), &["TCP", "UDP"]));
+        assert_eq!(ledger.holders(30001)[0].protocols, Protocols::TCP.and(Protocols::named("UDP")));
+        references.remove_object(&mut ledger, "30001");
+        assert_eq!(ledger.holders(30001)[0].protocols, Protocols::TCP);
+        references.set_object(&mut ledger, &object("30001", PortParent::service("shop", "web"), &["TCP"]));
+        references.set_service(&mut ledger, 30001, &web, None);
+        assert!(ledger.contains(30001));
+        references.remove_object(&mut ledger, "30001");
+        assert!(!ledger.contains(30001));
+    }
+
+    #[test]
+    fn set_object_allocates_a_port_for_a_parent_of_another_kind() {
+        let mut ledger = PortLedger::new("30000-30009".parse().unwrap(), PortSharing::WithinService);
+        let mut references = PortReferences::default();
+        let parent = PortParent {
+            group: "example.com".into(),
+            resource: "gateways".into(),
+            ..PortParent::service("a", "b")
+        };
+        references.set_object(&mut ledger, &object("30001", parent, &["TCP"]));
+        assert!(ledger.contains(30001));
+        references.remove_object(&mut ledger, "30001");
+        assert_eq!(ledger.allocated(), 0);
+    }
+}

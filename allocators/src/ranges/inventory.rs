@@ -1,0 +1,265 @@
+//! Reads the objects of a cluster into [`Allocations`], and builds each section of the report from them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::{IPAddressSpec, ParentReference, ServiceCIDR};
+use service_api::crds::Role;
+use service_api::service::spec_of;
+
+use super::output::Namespaced;
+use super::{
+    BandUsage, CidrReport, Holder, Objects, OutOfRangeValue, PoolReport, PortRangeReport, Report,
+    ReportOptions, TruncatedList, overlap, preview,
+};
+use crate::families::ClusterFamilies;
+use crate::ip::RangeState;
+use crate::plan::Allocations;
+use crate::pools::Pools;
+use crate::port::{NodePortRange, PortLedger, PortSharing};
+use crate::prefix::{Family, ServicePrefix};
+use crate::spec;
+
+/// The ranges and the allocated values of a cluster.
+pub(super) struct Inventory<'a> {
+    pub(super) objects: &'a Objects,
+    pub(super) options: &'a ReportOptions,
+    pub(super) allocations: Allocations,
+    /// The holder of each allocated address.
+    pub(super) address_holders: BTreeMap<IpAddr, Holder>,
+    cidrs: Vec<Cidr<'a>>,
+}
+
+/// One valid CIDR of a ServiceCIDR.
+struct Cidr<'a> {
+    /// The name of the ServiceCIDR.
+    name: &'a str,
+    prefix: ServicePrefix,
+    state: RangeState,
+}
+
+impl Cidr<'_> {
+    /// Whether `address` is one of its usable addresses.
+    fn contains(&self, address: IpAddr) -> bool {
+        self.prefix.offset(address).is_some()
+    }
+}
+
+impl<'a> Inventory<'a> {
+    pub(super) fn new(objects: &'a Objects, options: &'a ReportOptions) -> Self {
+        let ports =
+            PortLedger::effective(options.node_ports, &objects.port_ranges, PortSharing::WithinService);
+        let mut allocations = Allocations::new(ClusterFamilies::dual(Family::V4), ports);
+        let mut cidrs = Vec::new();
+        for object in &objects.cidrs {
+            // An invalid CIDR is skipped here, and reported in the notes.
+            let _ = allocations.addresses.set_service_cidr(object);
+            let (name, texts) = name_and_cidrs(object);
+            for prefix in texts.iter().filter_map(|text| text.parse().ok()) {
+                cidrs.push(Cidr { name, prefix, state: RangeState::of(object) });
+            }
+        }
+        let address_holders = address_holders(objects);
+        for address in address_holders.keys() {
+            allocations.addresses.insert(*address);
+        }
+        for service in &objects.services {
+            allocations.follow_ports(None, Some(service));
+        }
+        Self { objects, options, allocations, address_holders, cidrs }
+    }
+
+    pub(super) fn report(&self) -> Report {
+        let port_ranges = self.allocations.ports.named_ranges();
+        Report {
+            service_cidrs: self.cidrs.iter().map(|cidr| self.cidr_report(cidr)).collect(),
+            node_port_ranges: port_ranges
+                .map(|(name, ports, role)| self.port_range_report(name, ports, role))
+                .collect(),
+            pools: self.pool_reports(),
+            outside: self.list(self.objects.services.iter().flat_map(|service| self.out_of_range(service))),
+            outlook: preview::previews(self),
+            notes: self.notes(),
+        }
+    }
+
+    /// Restricts `items` to the requested namespace, and truncates them to the requested length.
+    pub(super) fn list<T: Namespaced>(&self, items: impl IntoIterator<Item = T>) -> TruncatedList<T> {
+        let namespace = self.options.namespace.as_deref();
+        let mut items = items.into_iter().filter(|item| namespace.is_none() || item.namespace() == namespace);
+        let first: Vec<T> = items.by_ref().take(self.options.shown).collect();
+        TruncatedList { count: first.len() + items.count(), first }
+    }
+
+    fn cidr_report(&self, cidr: &Cidr<'_>) -> CidrReport {
+        let [lower, upper] =
+            self.allocations.addresses.fill(cidr.prefix).unwrap_or_default().map(BandUsage::of);
+        let state = match cidr.state {
+            RangeState::Ready => "Ready",
+            RangeState::NotReady => "NotReady",
+            RangeState::Deleting => "Deleting",
+        };
+        CidrReport {
+            name: cidr.name.to_owned(),
+            cidr: cidr.prefix.to_string(),
+            state: state.to_owned(),
+            lower,
+            upper,
+            blockers: self.cidr_blockers(cidr),
+            clashes: overlap::of_cidr(cidr.prefix.net(), self.objects),
+        }
+    }
+
+    /// The holders of the addresses that would be in no range without this ServiceCIDR. One that is being deleted cannot replace it.
+    fn cidr_blockers(&self, cidr: &Cidr<'_>) -> TruncatedList<Holder> {
+        let in_another_range = |address: IpAddr| {
+            self.cidrs.iter().any(|other| {
+                other.name != cidr.name && other.state != RangeState::Deleting && other.contains(address)
+            })
+        };
+        let blockers = self
+            .address_holders
+            .iter()
+            .filter(|(address, _)| cidr.contains(**address) && !in_another_range(**address));
+        self.list(blockers.map(|(_, holder)| holder.clone()))
+    }
+
+    fn port_range_report(&self, name: &str, ports: NodePortRange, role: Role) -> PortRangeReport {
+        let [lower, upper] = self.allocations.ports.fill(name).unwrap_or_default().map(BandUsage::of);
+        PortRangeReport {
+            name: name.to_owned(),
+            ports: ports.to_string(),
+            role,
+            lower,
+            upper,
+            // No Service depends on an excluded range.
+            blockers: if role == Role::Excluded {
+                self.list([])
+            } else {
+                self.port_range_blockers(name, ports)
+            },
+            clashes: overlap::of_ports(ports, self.options.ephemeral),
+        }
+    }
+
+    /// The holders of the node ports that would be in no range without the range `name`.
+    fn port_range_blockers(&self, name: &str, ports: NodePortRange) -> TruncatedList<Holder> {
+        let ledger = &self.allocations.ports;
+        let in_another_range = |port: u16| {
+            ledger
+                .named_ranges()
+                .any(|(other, range, role)| other != name && role != Role::Excluded && range.contains(port))
+        };
+        let blocking = ledger.held().filter(|(port, _)| ports.contains(*port) && !in_another_range(*port));
+        self.list(blocking.flat_map(|(port, holders)| {
+            holders.iter().map(move |holder| Holder::service(&holder.owner, port.to_string()))
+        }))
+    }
+
+    fn pool_reports(&self) -> Vec<PoolReport> {
+        let mut pools = Pools::new(&self.objects.pools);
+        pools.adopt(&Pools::default(), &self.allocations);
+        let out_of_range = pools.outside(&self.allocations);
+        let mut reports = Vec::new();
+        for usage in pools.usage(&self.allocations) {
+            let kinds =
+                usage.kinds.iter().map(|(kind, bands)| (kind.name().to_owned(), bands.map(BandUsage::of)));
+            let faults = pools.faults().iter().chain(&out_of_range).filter(|fault| fault.pool == usage.pool);
+            reports.push(PoolReport {
+                kinds: kinds.collect(),
+                faults: faults.map(|fault| fault.text.clone()).collect(),
+                name: usage.pool,
+            });
+        }
+        reports
+    }
+
+    /// The cluster IPs and node ports of `service` that are in no range.
+    fn out_of_range(&self, service: &Service) -> Vec<OutOfRangeValue> {
+        let Allocations { addresses, ports, .. } = &self.allocations;
+        let mut values = Vec::new();
+        // Without any ServiceCIDR, the address ranges are unknown.
+        if !self.objects.cidrs.is_empty() {
+            for address in spec::held_addresses(spec_of(service)) {
+                if !addresses.is_in_range(address) {
+                    values.push(OutOfRangeValue::address(&spec::key(service), address));
+                }
+            }
+        }
+        for port in spec::held_ports(spec_of(service)).into_keys() {
+            // An excluded port is reported as a violation instead.
+            if ports.check_range(i32::from(port)).is_err() && ports.excluded_by(port).is_none() {
+                values.push(OutOfRangeValue::port(&spec::key(service), port));
+            }
+        }
+        values
+    }
+
+    /// The assumptions of the report, and what it could not check.
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if let Some(namespace) = &self.options.namespace {
+            notes.push(format!("only namespace {namespace} is listed; usage counts all namespaces"));
+        }
+        for (name, texts) in self.objects.cidrs.iter().map(name_and_cidrs) {
+            let valid = self.cidrs.iter().filter(|cidr| cidr.name == name).count();
+            if valid < texts.len() {
+                notes.push(format!("ServiceCIDR {name}: invalid CIDR in {}", texts.join(", ")));
+            }
+        }
+        if self.objects.cidrs.is_empty() {
+            notes.push(
+                "no ServiceCIDRs found (they need Kubernetes 1.33): cluster IPs are not checked".to_owned(),
+            );
+        }
+        if self.objects.addresses.is_none() {
+            notes.push("no IPAddresses found: usage is counted from Services".to_owned());
+        }
+        if let Some(range) = self.allocations.ports.limit() {
+            notes.push(format!("assuming that the API server's node port range is {range}"));
+        }
+        if self.objects.nodes.is_empty() {
+            notes.push("no Nodes found: overlaps with node and pod networks are not checked".to_owned());
+        }
+        notes
+    }
+}
+
+fn name_and_cidrs(object: &ServiceCIDR) -> (&str, &[String]) {
+    let name = object.metadata.name.as_deref().unwrap_or_default();
+    (name, object.spec.as_ref().and_then(|spec| spec.cidrs.as_deref()).unwrap_or_default())
+}
+
+/// The holder of each allocated address: the parent of its IPAddress or, if it has none, the first Service that has the address.
+fn address_holders(objects: &Objects) -> BTreeMap<IpAddr, Holder> {
+    let mut holders = BTreeMap::new();
+    for object in objects.addresses.iter().flatten() {
+        let name = object.metadata.name.as_deref().unwrap_or_default();
+        // Before Kubernetes 1.36, the spec is optional.
+        let spec: Option<&IPAddressSpec> = (&object.spec).into();
+        if let (Ok(address), Some(spec)) = (name.parse(), spec) {
+            holders.insert(address, parent_holder(&spec.parent_ref, address));
+        }
+    }
+    for service in &objects.services {
+        for address in spec::held_addresses(spec_of(service)) {
+            holders
+                .entry(address)
+                .or_insert_with(|| Holder::service(&spec::key(service), address.to_string()));
+        }
+    }
+    holders
+}
+
+fn parent_holder(parent: &ParentReference, address: IpAddr) -> Holder {
+    let join = |prefix: Option<&str>, name: &str| {
+        let parts: Vec<&str> = prefix.into_iter().chain([name]).filter(|part| !part.is_empty()).collect();
+        parts.join("/")
+    };
+    Holder {
+        kind: join(parent.group.as_deref(), &parent.resource),
+        name: join(parent.namespace.as_deref(), &parent.name),
+        value: address.to_string(),
+    }
+}

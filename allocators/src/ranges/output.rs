@@ -1,0 +1,208 @@
+//! The types of a report. `ranges` prints them as JSON, so their field names are a released interface.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use serde::Serialize;
+use service_api::crds::Role;
+
+use crate::service_key::ServiceKey;
+
+/// The usage of one band.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct BandUsage {
+    /// The number of allocated values.
+    pub used: u64,
+    /// The number of free values.
+    pub free: u64,
+}
+
+impl BandUsage {
+    pub(super) fn of((used, free): (u64, u64)) -> Self {
+        Self { used, free }
+    }
+}
+
+/// The first items of a list, and its full length.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct TruncatedList<T> {
+    /// The number of items, including those that are left out.
+    pub count: usize,
+    /// The first items.
+    pub first: Vec<T>,
+}
+
+/// An object that holds an address or a node port.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Holder {
+    /// The group and resource, such as `services`.
+    pub kind: String,
+    /// The namespace and name.
+    pub name: String,
+    /// The address or port.
+    pub value: String,
+}
+
+impl Holder {
+    pub(super) fn service(key: &ServiceKey, value: String) -> Self {
+        Self { kind: "services".to_owned(), name: key.to_string(), value }
+    }
+}
+
+/// A list item that can be filtered by namespace.
+pub(super) trait Namespaced {
+    /// The namespace of the object, or `None` if it is cluster-scoped.
+    fn namespace(&self) -> Option<&str>;
+}
+
+impl Namespaced for Holder {
+    fn namespace(&self) -> Option<&str> {
+        self.name.split_once('/').map(|(namespace, _)| namespace)
+    }
+}
+
+impl Namespaced for OutOfRangeValue {
+    fn namespace(&self) -> Option<&str> {
+        self.service.split_once('/').map(|(namespace, _)| namespace)
+    }
+}
+
+/// A CIDR of a ServiceCIDR.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CidrReport {
+    /// The ServiceCIDR's name.
+    pub name: String,
+    /// The CIDR.
+    pub cidr: String,
+    /// `Ready`, `NotReady` or `Deleting`.
+    pub state: String,
+    /// The band that automatic allocation uses last.
+    pub lower: BandUsage,
+    /// The band that automatic allocation uses first.
+    pub upper: BandUsage,
+    /// The holders of the values that would be in no range without it.
+    pub blockers: TruncatedList<Holder>,
+    /// A message for each pod network or node address that it overlaps.
+    pub clashes: Vec<String>,
+}
+
+/// A range of node ports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PortRangeReport {
+    /// The NodePortRange's name.
+    pub name: String,
+    /// The ports.
+    pub ports: String,
+    /// Whether they are allocated automatically, only on request, or never.
+    pub role: Role,
+    /// The band that automatic allocation uses last.
+    pub lower: BandUsage,
+    /// The band that automatic allocation uses first.
+    pub upper: BandUsage,
+    /// The holders of the values that would be in no range without it.
+    pub blockers: TruncatedList<Holder>,
+    /// A message if it overlaps the nodes' ephemeral ports.
+    pub clashes: Vec<String>,
+}
+
+/// A ServicePool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PoolReport {
+    /// Its name.
+    pub name: String,
+    /// The lower and the upper band of each kind of value that it has.
+    pub kinds: BTreeMap<String, [BandUsage; 2]>,
+    /// A message for each problem of its configuration.
+    pub faults: Vec<String>,
+}
+
+/// A cluster IP or node port of a Service that is in no range.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct OutOfRangeValue {
+    /// The namespace and name of the Service.
+    pub service: String,
+    /// The value, such as `10.96.0.5` or `node port 30005`.
+    pub value: String,
+}
+
+impl OutOfRangeValue {
+    pub(super) fn address(service: &ServiceKey, address: IpAddr) -> Self {
+        Self { service: service.to_string(), value: address.to_string() }
+    }
+
+    pub(super) fn port(service: &ServiceKey, port: u16) -> Self {
+        Self { service: service.to_string(), value: format!("node port {port}") }
+    }
+}
+
+/// The effect of replacing the current ranges with a proposed one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RangePreview {
+    /// The proposed range.
+    pub range: String,
+    /// Why it is not a valid range, if it is not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fault: Option<String>,
+    /// The usage that its lower band would have.
+    pub lower: BandUsage,
+    /// The usage that its upper band would have.
+    pub upper: BandUsage,
+    /// The values of the same kind that it does not contain. Their Services would have to be recreated.
+    pub moves: TruncatedList<OutOfRangeValue>,
+    /// The networks or ports that it overlaps, and the pools and reservations that it does not contain.
+    pub clashes: Vec<String>,
+}
+
+/// The report on all ranges of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    /// Each CIDR of each ServiceCIDR.
+    #[serde(rename = "serviceCIDRs")]
+    pub service_cidrs: Vec<CidrReport>,
+    /// Each NodePortRange.
+    pub node_port_ranges: Vec<PortRangeReport>,
+    /// Each ServicePool.
+    pub pools: Vec<PoolReport>,
+    /// The values of Services that are in no range.
+    pub outside: TruncatedList<OutOfRangeValue>,
+    /// A preview of each range that `--if-cidr` or `--if-node-ports` proposes.
+    pub outlook: Vec<RangePreview>,
+    /// The assumptions of the report, and what it could not check.
+    pub notes: Vec<String>,
+}
+
+/// Displays the first items of a list, and how many more there are.
+#[derive(Debug)]
+pub struct ListDisplay<'a, T>(pub &'a TruncatedList<T>);
+
+impl<T: fmt::Display> fmt::Display for ListDisplay<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let first: Vec<String> = self.0.first.iter().map(ToString::to_string).collect();
+        f.write_str(&first.join(", "))?;
+        match self.0.count - self.0.first.len() {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.kind != "services" {
+            write!(f, "{} ", self.kind)?;
+        }
+        write!(f, "{} ({})", self.name, self.value)
+    }
+}
+
+impl fmt::Display for OutOfRangeValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.service, self.value)
+    }
+}

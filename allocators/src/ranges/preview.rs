@@ -1,0 +1,89 @@
+//! Previews the effect of another `--service-cluster-ip-range` or `--service-node-port-range` on Services and pools.
+//!
+//! A preview puts today's values into [`Allocations`] that have only the proposed range.
+
+use ipnet::IpNet;
+use service_api::service::spec_of;
+
+use super::inventory::Inventory;
+use super::{BandUsage, OutOfRangeValue, RangePreview, overlap};
+use crate::families::ClusterFamilies;
+use crate::ip::RangeState;
+use crate::plan::Allocations;
+use crate::pools::{Kind, Pools};
+use crate::port::{DEFAULT_RANGE, NodePortRange, PortLedger, PortSharing};
+use crate::prefix::{Family, ServicePrefix};
+use crate::spec;
+
+/// A preview of each proposed CIDR, and then of the proposed node port range.
+pub(super) fn previews(inventory: &Inventory<'_>) -> Vec<RangePreview> {
+    let cidrs = inventory.options.if_cidrs.iter().map(|net| match ServicePrefix::new(*net) {
+        Ok(prefix) if prefix.usable() > 0 => preview_cidr(inventory, prefix),
+        Ok(_) => invalid_cidr(inventory, *net, "has no usable addresses".to_owned()),
+        Err(error) => invalid_cidr(inventory, *net, error.to_string()),
+    });
+    cidrs.chain(inventory.options.if_node_ports.map(|range| preview_ports(inventory, range))).collect()
+}
+
+fn invalid_cidr(inventory: &Inventory<'_>, net: IpNet, reason: String) -> RangePreview {
+    RangePreview {
+        range: net.to_string(),
+        fault: Some(reason),
+        lower: BandUsage::default(),
+        upper: BandUsage::default(),
+        moves: inventory.list([]),
+        clashes: overlap::of_cidr(net, inventory.objects),
+    }
+}
+
+fn preview_cidr(inventory: &Inventory<'_>, prefix: ServicePrefix) -> RangePreview {
+    let family = prefix.family();
+    let no_ports = PortLedger::without_ranges(PortSharing::WithinService);
+    let mut proposed = Allocations::new(ClusterFamilies::single(family), no_ports);
+    // This cannot fail, because the CIDR is already a valid `ServicePrefix`.
+    let _ = proposed.addresses.set_range(DEFAULT_RANGE, &[prefix.net()], RangeState::Ready);
+    for address in inventory.address_holders.keys() {
+        proposed.addresses.insert(*address);
+    }
+    let [lower, upper] = proposed.addresses.fill(prefix).unwrap_or_default().map(BandUsage::of);
+
+    let out_of_range = inventory.objects.services.iter().flat_map(|service| {
+        spec::held_addresses(spec_of(service))
+            .into_iter()
+            .filter(move |address| Family::of(*address) == family && prefix.offset(*address).is_none())
+            .map(move |address| OutOfRangeValue::address(&spec::key(service), address))
+    });
+    let mut clashes = overlap::of_cidr(prefix.net(), inventory.objects);
+    clashes.extend(pool_conflicts(inventory, Kind::of(family), &proposed));
+    let moves = inventory.list(out_of_range);
+    RangePreview { range: prefix.to_string(), fault: None, lower, upper, moves, clashes }
+}
+
+fn preview_ports(inventory: &Inventory<'_>, range: NodePortRange) -> RangePreview {
+    let ports = PortLedger::new(range, PortSharing::WithinService);
+    let mut proposed = Allocations::new(ClusterFamilies::single(Family::V4), ports);
+    let mut out_of_range = Vec::new();
+    for (port, holders) in inventory.allocations.ports.held() {
+        for holder in holders {
+            proposed.ports.hold(port, &holder.owner, holder.protocols);
+            if !range.contains(port) {
+                out_of_range.push(OutOfRangeValue::port(&holder.owner, port));
+            }
+        }
+    }
+    let [lower, upper] = proposed.ports.fill(DEFAULT_RANGE).unwrap_or_default().map(BandUsage::of);
+
+    let mut clashes = overlap::of_ports(range, inventory.options.ephemeral);
+    clashes.extend(pool_conflicts(inventory, Kind::Port, &proposed));
+    let moves = inventory.list(out_of_range);
+    RangePreview { range: range.to_string(), fault: None, lower, upper, moves, clashes }
+}
+
+/// A message for each part of a pool, and each reservation, that the proposed range does not contain.
+fn pool_conflicts(inventory: &Inventory<'_>, kind: Kind, proposed: &Allocations) -> Vec<String> {
+    let outside = Pools::new(&inventory.objects.pools).not_contained(kind, proposed);
+    outside
+        .iter()
+        .map(|part| format!("does not contain {part}; change the pool before you recreate Services"))
+        .collect()
+}

@@ -1,0 +1,178 @@
+//! The allocated values of a set of ranges, and the choice of a free one. Cluster IPs and node ports share this code.
+//!
+//! Ranges may overlap, and each has its own two bands. So the values are split at every boundary of a range or a band. The
+//! resulting *segments* do not overlap, and all values of one segment are in the same ranges and bands:
+//!
+//! ```text
+//! range a    | lower |            upper              |
+//! range b                    | lower |         upper         |
+//! segments   | lower | upper | lower |     upper     | upper |
+//! ```
+//!
+//! Every value is therefore stored once, and is as likely to be chosen as any other of its band, however many ranges contain it.
+//! The usage of a range is the sum over its segments. The segments change only when a range does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use rand::Rng;
+use smallvec::SmallVec;
+
+use crate::bands::{Band, Bands};
+use crate::free::FreeSet;
+use crate::pick::{self, Interval};
+use crate::value::Key;
+
+/// How the values of a segment may be allocated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Automatically, as part of this band, or on request.
+    Dynamic(Band),
+    /// Only on request.
+    StaticOnly,
+    /// Not at all, because none of their ServiceCIDRs is ready. Values that are already allocated still count towards the usage.
+    NotReady,
+}
+
+#[derive(Debug, Clone)]
+struct Segment {
+    first: Key,
+    /// Which values are allocated, as offsets from `first`.
+    set: FreeSet,
+    mode: Mode,
+}
+
+impl Segment {
+    /// The value after the last one.
+    fn end(&self) -> Key {
+        self.first + Key::from(self.set.universe())
+    }
+
+    fn allocated(&self) -> impl Iterator<Item = Key> + '_ {
+        self.set.iter().map(|offset| self.first + Key::from(offset))
+    }
+}
+
+/// A set of allocated values, split into segments.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Segments {
+    /// In ascending order.
+    segments: Vec<Segment>,
+    /// The allocated values that are in no segment. They are kept because a range that contains them may be added later.
+    outside: BTreeSet<Key>,
+}
+
+impl Segments {
+    /// Chooses a free value uniformly from the upper bands or, if they have none, from the lower bands. It skips the values in
+    /// `excluded`, which must be in ascending order.
+    pub(crate) fn choose<N: Copy + Ord + Into<Key>>(
+        &self,
+        excluded: &[N],
+        rng: &mut impl Rng,
+    ) -> Option<Key> {
+        [Band::Upper, Band::Lower].into_iter().find_map(|band| {
+            let intervals: SmallVec<[Interval<'_>; 4]> =
+                self.in_band(band).map(|(first, end, set)| Interval::new(set, first, first, end)).collect();
+            pick::uniform(&intervals, excluded, rng)
+        })
+    }
+
+    /// The segments of `band`: the first value of each, the value after its last, and its allocated offsets.
+    pub(crate) fn in_band(&self, band: Band) -> impl Iterator<Item = (Key, Key, &FreeSet)> {
+        self.segments
+            .iter()
+            .filter(move |segment| segment.mode == Mode::Dynamic(band))
+            .map(|segment| (segment.first, segment.end(), &segment.set))
+    }
+
+    /// How `value` may be allocated, or `None` if it is in no segment.
+    pub(crate) fn mode(&self, value: Key) -> Option<Mode> {
+        self.find(value).map(|(index, _)| self.segments[index].mode)
+    }
+
+    /// Whether `value` is allocated.
+    pub(crate) fn contains(&self, value: Key) -> bool {
+        match self.find(value) {
+            Some((index, offset)) => self.segments[index].set.contains(offset),
+            None => self.outside.contains(&value),
+        }
+    }
+
+    /// Allocates `value`. Returns whether it was free.
+    pub(crate) fn insert(&mut self, value: Key) -> bool {
+        match self.find(value) {
+            Some((index, offset)) => self.segments[index].set.insert(offset),
+            None => self.outside.insert(value),
+        }
+    }
+
+    /// Releases `value`. Returns whether it was allocated.
+    pub(crate) fn remove(&mut self, value: Key) -> bool {
+        match self.find(value) {
+            Some((index, offset)) => self.segments[index].set.remove(offset),
+            None => self.outside.remove(&value),
+        }
+    }
+
+    /// All allocated values: first those in segments, and then the others, each in ascending order.
+    pub(crate) fn allocated(&self) -> impl Iterator<Item = Key> + '_ {
+        self.segments.iter().flat_map(Segment::allocated).chain(self.outside.iter().copied())
+    }
+
+    /// The numbers of allocated and free values in the segments that start within `values`.
+    pub(crate) fn count(&self, values: Range<Key>) -> (u64, u64) {
+        let start = self.segments.partition_point(|segment| segment.first < values.start);
+        let end = self.segments.partition_point(|segment| segment.first < values.end);
+        let sets = self.segments[start..end].iter().map(|segment| &segment.set);
+        (sets.clone().map(FreeSet::taken).sum(), sets.map(FreeSet::free).sum())
+    }
+
+    /// [`Self::count`] for the lower and the upper band of one range, regardless of the bands of ranges that overlap it.
+    pub(crate) fn count_by_band(&self, bands: Bands) -> [(u64, u64); 2] {
+        [self.count(bands.lower()), self.count(bands.upper())]
+    }
+
+    /// Splits the values at `boundaries`, after a range has changed. Allocated values stay allocated.
+    ///
+    /// `mode_at` is called with the first value of each part, and returns `None` if that part is not to be a segment.
+    pub(crate) fn rebuild(
+        &mut self,
+        boundaries: impl Iterator<Item = Key>,
+        mode_at: impl Fn(Key) -> Option<Mode>,
+    ) {
+        let boundaries: BTreeSet<Key> = boundaries.collect();
+        let mut previous: BTreeMap<(Key, Key), Segment> =
+            self.segments.drain(..).map(|segment| ((segment.first, segment.end()), segment)).collect();
+
+        for (&first, &end) in boundaries.iter().zip(boundaries.iter().skip(1)) {
+            let Some(mode) = mode_at(first) else { continue };
+            let set = match previous.remove(&(first, end)) {
+                Some(unchanged) => unchanged.set,
+                // A segment is part of a range, and even an IPv6 /64 has fewer than 2^64 usable addresses.
+                None => FreeSet::new(u64::try_from(end - first).unwrap_or(u64::MAX)),
+            };
+            self.segments.push(Segment { first, set, mode });
+        }
+
+        let outside = std::mem::take(&mut self.outside);
+        for value in previous.values().flat_map(Segment::allocated).chain(outside) {
+            self.insert(value);
+        }
+    }
+
+    /// Bytes on the heap.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        // A B-tree node is at least half full.
+        self.outside.len() * 2 * size_of::<Key>()
+            + self.segments.capacity() * size_of::<Segment>()
+            + self.segments.iter().map(|segment| segment.set.heap_bytes()).sum::<usize>()
+    }
+
+    /// The index of the segment that contains `value`, and the offset of `value` in it.
+    fn find(&self, value: Key) -> Option<(usize, u64)> {
+        let index = self.segments.partition_point(|segment| segment.first <= value).checked_sub(1)?;
+        let segment = &self.segments[index];
+        let offset = u64::try_from(value - segment.first).ok()?;
+        (offset < segment.set.universe()).then_some((index, offset))
+    }
+}
