@@ -3,6 +3,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod allocation_modes;
 mod announce;
 mod api_faults;
 mod drop_in;

@@ -63,12 +63,12 @@ async fn run(program: &str, arguments: &[&str]) -> (String, Option<i32>) {
     }
 }
 
-async fn curl(url: &str) -> (String, Option<i32>) {
+pub(crate) async fn curl(url: &str) -> (String, Option<i32>) {
     run("curl", &["-s", "-m", "5", url]).await
 }
 
-/// Asks until the answer is this one.
-async fn until_answers(url: &str, wanted: &[&str]) {
+/// Repeats a request until it has had each of the `wanted` responses.
+pub(crate) async fn until_answers(url: &str, wanted: &[&str]) {
     let deadline = Instant::now() + PATIENCE;
     let mut missing: Vec<&str> = wanted.to_vec();
     while !missing.is_empty() {
