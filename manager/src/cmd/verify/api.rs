@@ -13,6 +13,7 @@ use service_controllers::objects::stored;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::claims::ClaimWarning;
 use super::outcome::{Outcome, Stop};
 use super::policy;
 use crate::cmd::probe::pods::is_unauthorized;
@@ -44,6 +45,11 @@ impl Rejection {
         self.message.contains("already allocated")
     }
 
+    /// The ServiceAccount admission plugin has no reason code of its own.
+    pub(super) fn lacks_service_account(&self) -> bool {
+        self.message.contains("error looking up service account")
+    }
+
     /// The message for the user, if a policy denied the request.
     pub(super) fn policy_denial(&self) -> Option<String> {
         let remedy = policy::remedy(&self.message)?;
@@ -71,12 +77,17 @@ pub(super) type Response = Result<Json, Rejection>;
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) client: Client,
+    pub(super) claim_warning: ClaimWarning,
     /// How long to wait for each expected change.
     pub(super) timeout: Duration,
     pub(super) interrupted: CancellationToken,
 }
 
 impl Api {
+    pub(super) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout, ..self.clone() }
+    }
+
     /// A signal takes effect between requests, because a cancelled request could create an object after the clean-up.
     pub(super) fn check_interrupted(&self) -> Outcome<()> {
         if self.interrupted.is_cancelled() {
@@ -188,17 +199,19 @@ impl Api {
 
     /// Waits until an object has a condition with this status.
     pub(super) async fn wait_for_condition(&self, path: &str, name: &str, status: &str) -> Outcome<()> {
-        self.eventually(async || {
-            let object = self.get(path).await?;
-            let seen = match condition(&object, name) {
-                Some(found) if found["status"] == status => return Ok(()),
-                Some(found) => format!("{name}={}: {}", text(&found["status"]), text(&found["message"])),
-                None if object.is_null() => "no such object".to_owned(),
-                None => "no such condition".to_owned(),
-            };
-            Err(Stop::fail(format!("the condition {name}={status} on {path}"), seen))
-        })
-        .await
+        self.eventually(async || self.check_condition(path, name, status).await).await
+    }
+
+    /// Fails unless an object has a condition with this status.
+    pub(super) async fn check_condition(&self, path: &str, name: &str, status: &str) -> Outcome<()> {
+        let object = self.get(path).await?;
+        let seen = match condition(&object, name) {
+            Some(found) if found["status"] == status => return Ok(()),
+            Some(found) => format!("{name}={}: {}", text(&found["status"]), text(&found["message"])),
+            None if object.is_null() => "no such object".to_owned(),
+            None => "no such condition".to_owned(),
+        };
+        Err(Stop::fail(format!("the condition {name}={status} on {path}"), seen))
     }
 }
 

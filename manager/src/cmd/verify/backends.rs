@@ -3,6 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
+use http::Method;
 use serde_json::{Value as Json, json};
 use service_client::source::Query;
 use service_controllers::keys::ZONE;
@@ -11,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::api::{Api, LONGEST_PAUSE, NAMESPACES, QUOTA_LAG, is_ready, items, name_of};
-use super::outcome::{Outcome, Stop, ensure};
+use super::outcome::{Outcome, Stop};
 use super::policy;
 use super::services::STEP_LABEL;
 use crate::cmd::probe::pods::{PodError, Pods, describe};
@@ -23,6 +24,7 @@ pub(super) const PORT_NAME: &str = "web";
 pub(super) struct Backends<'a> {
     api: &'a Api,
     template: Template,
+    labels: BTreeMap<String, String>,
     pods: Mutex<Pods<'a>>,
     /// The names of the current step's pods.
     started: RefCell<Vec<String>>,
@@ -32,8 +34,8 @@ pub(super) struct Backends<'a> {
 
 impl<'a> Backends<'a> {
     pub(super) fn new(api: &'a Api, template: Template, labels: BTreeMap<String, String>) -> Self {
-        let pods = Mutex::new(Pods::new(&api.client, &template, api.timeout).with_labels(labels));
-        Self { api, template, pods, started: RefCell::default(), obstacle: OnceCell::new() }
+        let pods = Mutex::new(Pods::new(&api.client, &template, api.timeout).with_labels(labels.clone()));
+        Self { api, template, labels, pods, started: RefCell::default(), obstacle: OnceCell::new() }
     }
 
     pub(super) fn path(&self, name: &str) -> String {
@@ -49,7 +51,7 @@ impl<'a> Backends<'a> {
         nodes.retain(is_usable);
         if nodes.is_empty() {
             let why = "no node can run a pod: every Linux node is unready, cordoned or tainted; see `kubectl describe nodes`, \
-                       or use --skip conditions,named-ports,zone-hints";
+                       or use --skip slice-labels,conditions,named-ports,zone-hints";
             return Err(Stop::Blocked(why.to_owned()));
         }
         Ok(nodes)
@@ -93,12 +95,20 @@ impl<'a> Backends<'a> {
         Ok(running)
     }
 
-    /// Admission rejects pods until a controller has given the new namespace its ServiceAccount.
+    /// kube-apiserver rejects pods until a controller has given the new namespace its ServiceAccount. The lab needs no account, and
+    /// may never get one, so this tries a pod. Any other rejection is reported when the pod is created.
     async fn wait_for_service_account(&self) -> Outcome<()> {
-        let path = format!("{NAMESPACES}/{}/serviceaccounts/default", self.template.namespace);
-        let exists =
-            async || ensure(!self.api.get(&path).await?.is_null(), "a default ServiceAccount", "none");
-        self.api.eventually(exists).await
+        let path = format!("{NAMESPACES}/{}/pods?dryRun=All", self.template.namespace);
+        let mut pod = self.template.pod(0, &Task::default(), None);
+        pod["metadata"]["labels"] = json!(self.labels);
+        let try_pod = async || match self.api.send(Method::POST, &path, &pod).await? {
+            Err(rejection) if rejection.lacks_service_account() => Err(Stop::fail(
+                "serviceaccount-controller to create the default ServiceAccount",
+                rejection.to_string(),
+            )),
+            _ => Ok(()),
+        };
+        self.api.eventually(try_pod).await
     }
 
     fn edit(&self, pod: &mut Json, step: &str, port: u16, zone: Option<&str>) {

@@ -9,7 +9,7 @@ use service_allocators::pools::{Kind, Pools, Value};
 use service_allocators::{Family, NodePortRange, ServicePrefix, prefix};
 use service_api::crds::{self, Role, ServicePool};
 
-/// How much of a band is searched. Before Kubernetes 1.33, only the first 65,536 addresses of an IPv6 range are usable.
+/// How much of each part of a band is searched. Before Kubernetes 1.33, only the first 65,536 addresses of an IPv6 range are usable.
 const SEARCHED: u128 = 65_000;
 /// The most values of one kind that a step holds.
 pub(super) const MAX_HELD: usize = 5;
@@ -64,6 +64,16 @@ impl Range {
         Self::new(Kind::of(Family::of(net.addr())), net.to_string(), all, band)
     }
 
+    fn of_pool(pool: &ServicePool) -> Vec<Self> {
+        let (spec, band) = (&pool.spec, pool.spec.lower_band.unwrap_or_default());
+        let cidrs = spec.addresses.iter().filter_map(|cidr| cidr.parse().ok());
+        let ports = spec.node_ports.iter().filter_map(|span| port_range(span.first_port, span.last_port));
+        cidrs
+            .map(|cidr| Self::of_pool_cidr(cidr, band.addresses))
+            .chain(ports.map(|ports| Self::of_ports(ports, band.node_ports)))
+            .collect()
+    }
+
     fn band(&self, band: Band) -> &ops::Range<u128> {
         match band {
             Band::Lower => &self.lower,
@@ -77,13 +87,6 @@ impl Range {
 
     pub(super) fn contains(&self, value: Value) -> bool {
         self.band_contains(Band::Lower, value) || self.band_contains(Band::Upper, value)
-    }
-
-    /// The values of a band, in a rotation that `seed` chooses.
-    fn values(&self, band: Band, seed: u32) -> impl Iterator<Item = Value> + use<> {
-        let (kind, ops::Range { start, end }) = (self.kind, self.band(band).clone());
-        let length = SEARCHED.min(end - start);
-        (0..length).filter_map(move |index| value(kind, start + (index + u128::from(seed)) % length))
     }
 }
 
@@ -113,6 +116,12 @@ fn value(kind: Kind, number: u128) -> Option<Value> {
     }
 }
 
+/// The values with these numbers, in a rotation that `seed` chooses.
+fn rotated(kind: Kind, numbers: ops::Range<u128>, seed: u32) -> impl Iterator<Item = Value> {
+    let length = SEARCHED.min(numbers.end - numbers.start);
+    (0..length).filter_map(move |index| value(kind, numbers.start + (index + u128::from(seed)) % length))
+}
+
 pub(super) fn port_range(first: i32, last: i32) -> Option<NodePortRange> {
     NodePortRange::new(first.try_into().ok()?, last.try_into().ok()?)
 }
@@ -123,6 +132,8 @@ pub(super) struct Bands {
     pub(super) server: Vec<Range>,
     pub(super) port_ranges: Vec<crds::NodePortRange>,
     pub(super) pools: Pools,
+    /// The ranges of all pools.
+    pool_ranges: Vec<Range>,
     /// The pools that select the run's Services.
     own_pools: BTreeMap<Kind, ServicePool>,
     taken: BTreeSet<Value>,
@@ -130,7 +141,14 @@ pub(super) struct Bands {
 
 impl Bands {
     pub(super) fn new(server: Vec<Range>, taken: BTreeSet<Value>) -> Self {
-        Self { server, port_ranges: Vec::new(), pools: Pools::default(), own_pools: BTreeMap::new(), taken }
+        Self {
+            server,
+            port_ranges: Vec::new(),
+            pools: Pools::default(),
+            pool_ranges: Vec::new(),
+            own_pools: BTreeMap::new(),
+            taken,
+        }
     }
 
     /// Applies the cluster's pools, given the labels of the run's Services and of their namespace.
@@ -141,6 +159,7 @@ impl Bands {
         namespace: &BTreeMap<String, String>,
     ) {
         self.pools = Pools::new(pools);
+        self.pool_ranges = pools.iter().flat_map(Range::of_pool).collect();
         let membership = self.pools.membership(service, namespace);
         for kind in Kind::ALL {
             let name =
@@ -162,14 +181,8 @@ impl Bands {
 
     /// The ranges from which the run's Services should get values of this kind.
     pub(super) fn ranges(&self, kind: Kind) -> Vec<Range> {
-        let mut ranges: Vec<Range> = if let Some(ServicePool { spec, .. }) = self.own_pool(kind) {
-            let band = spec.lower_band.unwrap_or_default();
-            let cidrs = spec.addresses.iter().filter_map(|cidr| cidr.parse().ok());
-            let ports = spec.node_ports.iter().filter_map(|span| port_range(span.first_port, span.last_port));
-            cidrs
-                .map(|cidr| Range::of_pool_cidr(cidr, band.addresses))
-                .chain(ports.map(|ports| Range::of_ports(ports, band.node_ports)))
-                .collect()
+        let mut ranges: Vec<Range> = if let Some(pool) = self.own_pool(kind) {
+            Range::of_pool(pool)
         } else {
             let dynamic =
                 self.port_ranges.iter().map(|range| &range.spec).filter(|spec| spec.role == Role::Dynamic);
@@ -185,11 +198,41 @@ impl Bands {
         ranges
     }
 
+    /// Whether a value is in a range of the API server, and belongs to the same pool as the run's Services, or like them to none.
+    fn is_usable(&self, value: Value) -> bool {
+        self.server.iter().any(|range| range.contains(value))
+            && self.pools.pool_of(value) == self.own_pool_name(value.kind())
+    }
+
+    /// The usable values of a band. The band is cut wherever another range begins or ends, so that one value decides for a whole
+    /// part, however large that is.
+    fn usable<'a>(&'a self, range: &Range, band: Band, seed: u32) -> impl Iterator<Item = Value> + use<'a> {
+        let (kind, numbers) = (range.kind, range.band(band));
+        let others = self.server.iter().chain(&self.pool_ranges).filter(|other| other.kind == kind);
+        let bounds = others.flat_map(|other| [other.lower.start, other.upper.end]);
+        let mut cuts: BTreeSet<u128> = bounds.filter(|bound| numbers.contains(bound)).collect();
+        cuts.extend([numbers.start, numbers.end]);
+        let parts: Vec<_> = cuts.iter().zip(cuts.iter().skip(1)).map(|(start, end)| *start..*end).collect();
+        parts
+            .into_iter()
+            .filter(move |part| value(kind, part.start).is_some_and(|first| self.is_usable(first)))
+            .flat_map(move |part| rotated(kind, part, seed))
+    }
+
+    /// The pool of the run's Services, if none of its values of this kind is usable.
+    pub(super) fn unusable_pool(&self, kind: Kind) -> Option<&str> {
+        // A policy can hide the API server's range of node ports.
+        let is_server_known = self.server.iter().any(|range| range.kind == kind);
+        let has_values = |range: &Range| {
+            self.usable(range, Band::Upper, 0).chain(self.usable(range, Band::Lower, 0)).next().is_some()
+        };
+        self.own_pool_name(kind).filter(|_| is_server_known && !self.ranges(kind).iter().any(has_values))
+    }
+
     /// Whether a value is unused, and no rule sets it aside for other Services.
     fn is_free(&self, value: Value) -> bool {
         !self.taken.contains(&value)
-            && self.server.iter().any(|range| range.contains(value))
-            && self.pools.pool_of(value) == self.own_pool_name(value.kind())
+            && self.is_usable(value)
             && self.pools.reserved_for(value).is_none()
             && !self.is_withheld(value)
     }
@@ -205,7 +248,7 @@ impl Bands {
 
     /// The free values of a band. Concurrent runs have different seeds, so they start at different values.
     pub(super) fn free(&self, kind: Kind, band: Band, seed: u32) -> impl Iterator<Item = Value> {
-        let all = self.ranges(kind).into_iter().flat_map(move |range| range.values(band, seed));
+        let all = self.ranges(kind).into_iter().flat_map(move |range| self.usable(&range, band, seed));
         all.filter(|value| self.is_free(*value))
     }
 
@@ -239,13 +282,19 @@ impl Bands {
         let mut seen = BTreeSet::new();
         let free = self.free(kind, Band::Upper, 0).chain(self.free(kind, Band::Lower, 0));
         let count = free.filter(|value| seen.insert(*value)).take(needed).count();
-        (count < needed).then(|| format!("fewer than {needed} {} are free", kind.noun()))
+        let pool = self.own_pool_name(kind).map(|pool| format!(" in ServicePool {pool}")).unwrap_or_default();
+        (count < needed).then(|| {
+            format!(
+                "fewer than {needed} {} are free{pool}, which is too few to test their allocation",
+                kind.noun()
+            )
+        })
     }
 
     /// Whether automatic allocation may give this value. It uses a range's lower band only when the upper one runs out.
     pub(super) fn may_be_chosen(&self, value: Value) -> bool {
         let is_running_out = |range: &Range| {
-            range.values(Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()
+            self.usable(range, Band::Upper, 0).filter(|value| self.is_free(*value)).nth(HEADROOM).is_none()
         };
         let allows = |range: &Range| {
             range.band_contains(Band::Upper, value) || (range.contains(value) && is_running_out(range))

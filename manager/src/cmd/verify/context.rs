@@ -6,6 +6,7 @@ use tokio::sync::OnceCell;
 
 use super::api::{Api, name_of};
 use super::backends::Backends;
+use super::controllers::Controllers;
 use super::installed::Installed;
 use super::outcome::{Outcome, Stop};
 use super::scratch;
@@ -21,11 +22,14 @@ pub(super) struct Context<'a> {
     pub(super) args: &'a VerifyArgs,
     pub(super) api: &'a Api,
     pub(super) installed: &'a Installed,
+    pub(super) controllers: &'a Controllers<'a>,
     pub(super) namespace: &'a Json,
     pub(super) services: Services<'a>,
     pub(super) backends: Backends<'a>,
     /// Chooses the values that the steps request.
     pub(super) seed: u32,
+    /// The first reason why the run could not test something that applies to the cluster. The run then cannot pass.
+    pub(super) first_obstacle: std::cell::OnceCell<String>,
     survey: OnceCell<Outcome<Survey>>,
 }
 
@@ -34,6 +38,7 @@ impl<'a> Context<'a> {
         args: &'a VerifyArgs,
         api: &'a Api,
         installed: &'a Installed,
+        controllers: &'a Controllers<'a>,
         namespace: &'a Json,
     ) -> Self {
         let mut template = Template::default();
@@ -46,10 +51,12 @@ impl<'a> Context<'a> {
             args,
             api,
             installed,
+            controllers,
             namespace,
-            services: Services::new(api, name_of(namespace), labels.clone()),
+            services: Services::new(api, controllers, name_of(namespace), labels.clone()),
             backends: Backends::new(api, template, labels),
             seed: uuid::Uuid::new_v4().as_fields().0,
+            first_obstacle: std::cell::OnceCell::new(),
             survey: OnceCell::new(),
         }
     }
@@ -60,12 +67,25 @@ impl<'a> Context<'a> {
         self.survey.get_or_init(take).await.as_ref().map_err(Stop::clone)
     }
 
-    /// The survey for a step that allocates. Skips the step if it could take the last addresses of a range or pool.
+    /// The survey for a step that allocates. Blocks the step if it could take the last addresses of a range or pool.
     pub(super) async fn survey_with_headroom(&self) -> Outcome<&Survey> {
         let survey = self.survey().await?;
         match survey.families.iter().find_map(|kind| survey.bands.shortage(*kind)) {
-            Some(shortage) => Err(Stop::Skip(shortage)),
+            Some(shortage) => Err(Stop::Blocked(shortage)),
             None => Ok(survey),
         }
+    }
+
+    pub(super) fn note_obstacle(&self, reason: &str) {
+        self.first_obstacle.get_or_init(|| reason.to_owned());
+    }
+
+    /// Adds to the description of a step that it left out node ports, if it did. Only a policy lets the run pass without them.
+    pub(super) fn qualify(&self, survey: &Survey, detail: String) -> String {
+        let Some(obstacle) = &survey.node_port_obstacle else { return detail };
+        if let Stop::Blocked(shortage) = obstacle {
+            self.note_obstacle(shortage);
+        }
+        format!("{detail} (node ports were not tested)")
     }
 }

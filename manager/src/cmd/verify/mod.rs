@@ -5,7 +5,9 @@
 mod api;
 mod backends;
 mod bands;
+mod claims;
 mod context;
+mod controllers;
 mod installed;
 mod outcome;
 mod permissions;
@@ -26,13 +28,15 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::api::{Api, NAMESPACES, SERVICE_CIDRS, name_of};
+use self::claims::ClaimWarning;
 use self::context::Context;
+use self::controllers::Controllers;
 use self::installed::Installed;
 use self::outcome::{Outcome, Stop, listed};
 use self::report::{Report, StepReport, Verdict};
 use self::steps::{STEPS, Step};
 use super::probe::progress;
-use crate::args::{ColorMode, ExplainFormat, VerifyArgs, VerifyFormat};
+use crate::args::{ColorMode, Controller, ExplainFormat, VerifyArgs, VerifyFormat};
 use crate::cluster::{self, ClusterError, Watched};
 use crate::output::{printed, to_stdout};
 use crate::paint::Paint;
@@ -41,6 +45,8 @@ use crate::trace::{self, TraceError};
 
 /// kube-apiserver gives up on a write after 34 s, so a request that is abandoned later creates nothing.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// A lab removes a namespace in less time than this, unless its namespace controller is disabled.
+const NAMESPACE_REMOVAL_IN_A_LAB: Duration = Duration::from_secs(3);
 
 /// Why the run could not start or finish.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +82,7 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
     let result = Box::pin(verify(args, &mut report)).await;
     report.seconds = start.elapsed().as_secs_f64();
     report.error = result.as_ref().err().map(ToString::to_string);
-    if !report.steps.is_empty() {
+    if report.has_started {
         show(args, &report.summary());
     }
     match args.output {
@@ -91,8 +97,10 @@ pub(crate) async fn run(args: &VerifyArgs) -> Result<bool, VerifyError> {
 /// The result ignores signals, as the clean-up must.
 async fn connect(args: &VerifyArgs) -> Result<Api, ClusterError> {
     let client = cluster::connect_as_kubectl(&args.place, Watched::default()).await?;
+    let claim_warning = ClaimWarning::default();
     Ok(Api {
-        client: bounded_by(&client, REQUEST_TIMEOUT),
+        client: bounded_by(&claim_warning.observe(&client), REQUEST_TIMEOUT),
+        claim_warning,
         timeout: args.timeout,
         interrupted: CancellationToken::new(),
     })
@@ -130,9 +138,15 @@ fn exclusion(args: &VerifyArgs, step: &Step) -> Option<&'static str> {
 async fn verify(args: &VerifyArgs, report: &mut Report) -> Result<(), VerifyError> {
     let steps = select(args)?;
     let result = run_in_namespace(args, &steps, report).await;
+    report.has_started = !report.steps.is_empty();
     for step in steps.iter().skip(report.steps.len()) {
         let reason = exclusion(args, step).unwrap_or("the run ended early").to_owned();
-        record(args, report, StepReport { name: step.name, verdict: Verdict::Skip { reason }, seconds: 0.0 });
+        let skipped = StepReport { name: step.name, verdict: Verdict::Skip { reason }, seconds: 0.0 };
+        if report.has_started {
+            record(args, report, skipped);
+        } else {
+            report.add(skipped);
+        }
     }
     result
 }
@@ -153,9 +167,10 @@ async fn run_in_namespace(
 
     let interrupted = shutdown::on_signal_or_hangup().map_err(VerifyError::Signals)?;
     let interruptible = Api { interrupted, ..api.clone() };
+    let controllers = Controllers::new(&interruptible, installed.is_lab);
     let in_namespace = async {
         let namespace = api.create(NAMESPACES, &scratch::manifest(&name, &args.labels)).await?;
-        let context = Context::new(args, &interruptible, &installed, &namespace).await;
+        let context = Context::new(args, &interruptible, &installed, &controllers, &namespace).await;
         let result = run_steps(&context, steps, report).await;
         context.backends.remove().await;
         result
@@ -164,7 +179,7 @@ async fn run_in_namespace(
         result = in_namespace => result,
         never = scratch::keep_alive(&api, &name) => match never {},
     };
-    let cleaned = clean_up(args, &api, &name).await;
+    let cleaned = clean_up(args, &api, &installed, &name).await;
     if let (Err(_), Err(error)) = (&result, &cleaned) {
         progress(&format!("warning: {error}"));
     }
@@ -180,12 +195,16 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
     {
         progress(&format!("warning: cannot remove what an earlier run left behind: {error}"));
     }
-    let mut first_obstacle = None;
     for step in steps {
         let start = Instant::now();
         let outcome = match exclusion(args, step) {
             Some(reason) => Err(Stop::skip(reason)),
             None => (step.run)(context).await,
+        };
+        // A missing claim also explains why a step failed.
+        let outcome = match outcome {
+            Err(abort @ Stop::Abort(_)) => Err(abort),
+            outcome => api.claim_warning.check().and(outcome),
         };
         if matches!(outcome, Err(Stop::Fail { .. } | Stop::Blocked(_))) {
             scratch::check_active(api, name_of(namespace)).await?;
@@ -195,7 +214,7 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
             Err(Stop::Skip(reason)) => Verdict::Skip { reason },
             Err(Stop::Fail { expected, seen }) => Verdict::Fail { expected, seen, next: step.next },
             Err(Stop::Blocked(reason)) => {
-                first_obstacle.get_or_insert_with(|| reason.clone());
+                context.note_obstacle(&reason);
                 Verdict::Skip { reason }
             }
             Err(abort @ Stop::Abort(_)) => return Err(abort),
@@ -205,8 +224,8 @@ async fn run_steps(context: &Context<'_>, steps: &[&Step], report: &mut Report) 
         scratch::release_values(api, name_of(namespace)).await?;
     }
     // After a failed step, the cluster is known to be broken, whatever the blocked steps would have shown.
-    match first_obstacle {
-        Some(obstacle) if report.failed == 0 => Err(Stop::Blocked(obstacle)),
+    match context.first_obstacle.get() {
+        Some(obstacle) if report.failed == 0 => Err(Stop::Blocked(obstacle.clone())),
         _ => Ok(()),
     }
 }
@@ -218,13 +237,26 @@ fn record(args: &VerifyArgs, report: &mut Report, step: StepReport) {
 }
 
 /// Once the deletions are accepted the cluster completes them by itself, so a slow one is only a warning.
-async fn clean_up(args: &VerifyArgs, api: &Api, name: &str) -> Result<(), VerifyError> {
+async fn clean_up(
+    args: &VerifyArgs,
+    api: &Api,
+    installed: &Installed,
+    name: &str,
+) -> Result<(), VerifyError> {
     let removed = api.persistently(async || scratch::remove(api, name).await).await;
     removed.map_err(|source| VerifyError::Cleanup { namespace: name.to_owned(), source })?;
-    for collection in [NAMESPACES].into_iter().chain(args.service_cidrs.then_some(SERVICE_CIDRS)) {
-        if let Err(error) = api.wait_until_gone(&format!("{collection}/{name}")).await {
-            progress(&format!("warning: the cluster has not finished the clean-up: {error}"));
+    let wait = async |collection: &str, timeout: Duration, controller: Controller| {
+        if let Err(error) = api.with_timeout(timeout).wait_until_gone(&format!("{collection}/{name}")).await {
+            let controller = controller.name();
+            progress(&format!(
+                "warning: the cluster has not finished the clean-up, which needs {controller}: {error}"
+            ));
         }
+    };
+    let timeout = if installed.is_lab { api.timeout.min(NAMESPACE_REMOVAL_IN_A_LAB) } else { api.timeout };
+    wait(NAMESPACES, timeout, Controller::Namespace).await;
+    if args.service_cidrs {
+        wait(SERVICE_CIDRS, api.timeout, Controller::ServiceCidr).await;
     }
     Ok(())
 }

@@ -78,6 +78,9 @@ pub(super) struct Report {
     pub(super) seconds: f64,
     /// Why the run could not start or finish.
     pub(super) error: Option<String>,
+    /// Whether the run got past its first step. If not, the text output has only the error.
+    #[serde(skip)]
+    pub(super) has_started: bool,
 }
 
 impl Report {

@@ -1,4 +1,4 @@
-//! The Services of the scratch namespace. None has endpoints behind a cluster IP, so none receives traffic.
+//! The Services of the scratch namespace. Their pods listen on no port, so none serves traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,17 @@ use service_allocators::pools::{Kind, Value, values_of};
 use service_client::source::Query;
 
 use super::api::{Api, NAMESPACES, Response, items, name_of, text};
+use super::controllers::Controllers;
 use super::outcome::{Outcome, Stop, ensure};
 use super::scratch::RUN_LABEL;
+use crate::args::Controller;
 
 /// Selects the pods of one step. It is not `app`, which a policy may require to have another value.
 pub(super) const STEP_LABEL: &str = "service-control-plane.io/verify-step";
 
 pub(super) struct Services<'a> {
     api: &'a Api,
+    controllers: &'a Controllers<'a>,
     path: String,
     pub(super) labels: BTreeMap<String, String>,
     /// The values that the run has had. They may be cooling down, so later steps do not request them.
@@ -25,8 +28,19 @@ pub(super) struct Services<'a> {
 }
 
 impl<'a> Services<'a> {
-    pub(super) fn new(api: &'a Api, namespace: &str, labels: BTreeMap<String, String>) -> Self {
-        Self { api, path: format!("{NAMESPACES}/{namespace}/services"), labels, used: Mutex::default() }
+    pub(super) fn new(
+        api: &'a Api,
+        controllers: &'a Controllers<'a>,
+        namespace: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Self {
+        Self {
+            api,
+            controllers,
+            path: format!("{NAMESPACES}/{namespace}/services"),
+            labels,
+            used: Mutex::default(),
+        }
     }
 
     /// A Service that has port 80, unless the spec has other ports.
@@ -96,7 +110,7 @@ impl<'a> Services<'a> {
         let service = if check_allocated(service).is_ok() {
             service.clone()
         } else {
-            self.api.eventually(reread).await?
+            self.controllers.wait_for(Controller::ServiceAllocation, reread).await?
         };
         self.used.lock().extend(values(&service));
         Ok(service)
@@ -115,11 +129,17 @@ impl<'a> Services<'a> {
     }
 }
 
-fn check_allocated(service: &Json) -> Outcome<()> {
+/// Fails unless a Service has every value that its spec needs.
+pub(super) fn check_allocated(service: &Json) -> Outcome<()> {
     let spec = &service["spec"];
     ensure(spec["type"] == "ExternalName" || !text(&spec["clusterIP"]).is_empty(), "a cluster IP", "none")?;
+    let has_families = spec["clusterIP"] == "None"
+        || items(&spec["clusterIPs"]).count() >= items(&spec["ipFamilies"]).count();
+    ensure(has_families, "a cluster IP for each IP family", spec["clusterIPs"].to_string())?;
+    let needs_ports = spec["type"] == "NodePort"
+        || (spec["type"] == "LoadBalancer" && spec["allocateLoadBalancerNodePorts"] != false);
     let has_ports = items(&spec["ports"]).all(|port| port["nodePort"].is_u64());
-    ensure(spec["type"] != "NodePort" || has_ports, "a node port for each port", spec["ports"].to_string())?;
+    ensure(!needs_ports || has_ports, "a node port for each port", spec["ports"].to_string())?;
     let needs_health_check = spec["type"] == "LoadBalancer" && spec["externalTrafficPolicy"] == "Local";
     ensure(!needs_health_check || spec["healthCheckNodePort"].is_u64(), "a health check node port", "none")
 }
@@ -136,13 +156,15 @@ pub(super) fn values_of_kind(service: &Json, kind: Kind) -> Vec<Value> {
     values(service).into_iter().filter(|value| value.kind() == kind).collect()
 }
 
-/// The spec of a Service that gets any value of this kind.
+/// The spec of a Service that gets any value of this kind. It asks for one IP family, because admission may default to two.
 pub(super) fn needing(kind: Kind) -> Json {
-    match kind {
+    let mut spec = match kind {
         Kind::V4 => json!({"ipFamilies": ["IPv4"]}),
         Kind::V6 => json!({"ipFamilies": ["IPv6"]}),
         Kind::Port => json!({"type": "NodePort"}),
-    }
+    };
+    spec["ipFamilyPolicy"] = "SingleStack".into();
+    spec
 }
 
 /// The spec of a Service that requests this value.

@@ -32,8 +32,8 @@ pub(super) struct Survey {
     /// Whether the API server stores Services without values, and leaves them to the allocation controller.
     pub(super) allocates_later: bool,
     pub(super) bands: Bands,
-    /// Why the run cannot use node ports, if it cannot. The steps then test only cluster IPs.
-    pub(super) node_port_obstacle: Option<String>,
+    /// Why the run cannot use node ports: a policy skips them, and a shortage blocks them. The steps then test only cluster IPs.
+    pub(super) node_port_obstacle: Option<Stop>,
 }
 
 impl Survey {
@@ -63,6 +63,7 @@ impl Survey {
         let ports = if allocates_later {
             port_ranges
                 .iter()
+                .filter(|range| range.metadata.deletion_timestamp.is_none())
                 .filter_map(|range| port_range(range.spec.first_port, range.spec.last_port))
                 .collect()
         } else {
@@ -95,7 +96,8 @@ impl Survey {
                 find_cooling_values(services, &mut bands, kind).await?;
             }
         }
-        let node_port_obstacle = denial.or_else(|| bands.shortage(Kind::Port));
+        let node_port_obstacle =
+            denial.map(Stop::Skip).or_else(|| bands.shortage(Kind::Port).map(Stop::Blocked));
         Ok(Self { primary, families, service_cidrs, allocates_later, bands, node_port_obstacle })
     }
 
@@ -104,7 +106,7 @@ impl Survey {
     }
 
     pub(super) fn require_node_ports(&self) -> Outcome<()> {
-        self.node_port_obstacle.as_ref().map_or(Ok(()), |obstacle| Err(Stop::skip(obstacle)))
+        self.node_port_obstacle.clone().map_or(Ok(()), Err)
     }
 
     /// The kinds of values that the run uses: the IP families, and then node ports.
@@ -116,19 +118,6 @@ impl Survey {
     pub(super) fn needing_every_kind(&self) -> Json {
         let service_type = if self.uses_node_ports() { "NodePort" } else { "ClusterIP" };
         json!({"type": service_type, "ipFamilyPolicy": "PreferDualStack"})
-    }
-
-    /// Adds to the description of a step that it left out node ports, if it did.
-    pub(super) fn qualify(&self, detail: String) -> String {
-        if self.uses_node_ports() { detail } else { format!("{detail} (node ports were not tested)") }
-    }
-
-    /// Skips a step that learns from the API server's response whether a value is free.
-    pub(super) fn require_rejections(&self) -> Outcome<()> {
-        if self.allocates_later {
-            return Err(Stop::skip("the API server does not allocate, so it accepts every requested value"));
-        }
-        Ok(())
     }
 
     pub(super) fn require_service_cidrs(&self) -> Outcome<()> {

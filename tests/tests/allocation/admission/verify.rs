@@ -1,12 +1,17 @@
 //! `verify` on kube-apiserver, without kubelets or kube-controller-manager.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use rstest::rstest;
 use serde_json::{Value, json};
+use service_controllers::webhook::CLAIM_NOT_WRITTEN;
 use service_tests::account::{self, Account};
 use service_tests::{launch::kubeconfig_as, person::has, process::clear_settings};
 use tokio::process::Command;
 
-use super::{Cluster, binary, define, eventually, node_port, remove, service, services, span, succeed};
+use super::{
+    Cluster, binary, define, eventually, node_port, remove, service, services, span, succeed, test_webhook,
+};
 
 const MANUAL: &str = include_str!("../../../../docs/verify.md");
 const USER: &str = "verifier";
@@ -108,6 +113,19 @@ impl Cluster {
         .await;
     }
 
+    /// Installs a mutating webhook that sets `PreferDualStack` where a Service has no `ipFamilyPolicy`.
+    async fn default_to_dual_stack(&self) {
+        let review = |request: Value| async move {
+            let spec = &request["object"]["spec"];
+            if spec["type"] == "ExternalName" || spec["ipFamilyPolicy"].is_string() {
+                return json!({"allowed": true});
+            }
+            let patch = json!([{"op": "add", "path": "/spec/ipFamilyPolicy", "value": "PreferDualStack"}]);
+            json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(patch.to_string())})
+        };
+        test_webhook::install(&self.server.client, "Mutating", "dual-stack", review).await;
+    }
+
     async fn set_status(&self, path: &str, status: Value) {
         succeed(&self.server.client, "PATCH", &format!("{path}/status"), &json!({"status": status})).await;
     }
@@ -202,6 +220,20 @@ async fn it_passes_with_working_components_or_none_and_fails_with_stopped_ones(
         "pass  dual-stack",
     ];
     cluster.assert_command(user, ALLOCATION, 0, &stock).await;
+}
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn a_default_of_dual_stack_passes_and_a_webhook_without_its_lease_fails() {
+    let cluster = Cluster::start("KUBE_BIN", 1).await;
+    cluster.default_to_dual_stack().await;
+    cluster
+        .assert_command(None, ALLOCATION, 0, &["pass  dual-stack", "pass  health-check-port", "pass  pool"])
+        .await;
+
+    let binding = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/service-webhook";
+    remove(&cluster.server.client, binding).await;
+    cluster.assert_command(None, "verify --steps=pool --pools", 1, &[CLAIM_NOT_WRITTEN]).await;
 }
 
 /// A pod that times out has passed admission.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use serde_json::{Value, json};
+use service_controllers::webhook::CLAIM_NOT_WRITTEN;
 
 use super::harness::{Exchange, Fault, Lab, NO_FAULT};
 
@@ -43,6 +44,11 @@ const NAMESPACED: &[Case] = &[
         }
     }),
     ("upper-band", "31000 twice", |exchange| exchange.replace("/spec/ports/0/nodePort", json!(31000))),
+    ("upper-band", ": \"x\" is forbidden\n", |exchange| {
+        if exchange.creates("upper-band-1") {
+            exchange.warning = Some(format!("{CLAIM_NOT_WRITTEN}: \"x\" is forbidden"));
+        }
+    }),
     ("requested", "the requested value 300", |exchange| {
         exchange.replace("/spec/ports/0/nodePort", json!(31000));
     }),
@@ -92,6 +98,12 @@ const NAMESPACED: &[Case] = &[
     ("type-changes", "a node port in the upper band", |exchange| {
         exchange.replace("/spec/ports/0/nodePort", json!(30001));
     }),
+    ("slice-labels", "proxies ignore, because it has the label service.kubernetes.io/headless", |exchange| {
+        label_slices(exchange, "service.kubernetes.io/headless");
+    }),
+    ("slice-labels", "the label service.kubernetes.io/service-proxy-name", |exchange| {
+        label_slices(exchange, "service.kubernetes.io/service-proxy-name");
+    }),
     ("conditions", "ready=true serving=false", |exchange| {
         exchange.replace("/items/0/endpoints/0/conditions/ready", json!(true));
     }),
@@ -130,6 +142,12 @@ fn accept(exchange: &mut Exchange, name: &str) {
     if exchange.creates(name) && exchange.code >= 400 {
         exchange.code = 201;
         exchange.response.clone_from(&exchange.request);
+    }
+}
+
+fn label_slices(exchange: &mut Exchange, label: &str) {
+    if exchange.is("GET", "/endpointslices") {
+        exchange.replace("/items/0/metadata/labels", json!({label: ""}));
     }
 }
 

@@ -3,9 +3,13 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
+use axum::response::AppendHeaders;
 use axum::{Json, Router};
 use bytes::Bytes;
-use http::{HeaderMap, Method, StatusCode, Uri, header::CONTENT_TYPE};
+use http::{
+    HeaderMap, Method, StatusCode, Uri,
+    header::{CONTENT_TYPE, WARNING},
+};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use service_tests::beside::OWN;
@@ -28,6 +32,7 @@ pub(super) struct Exchange {
     pub(super) request: Value,
     pub(super) code: u16,
     pub(super) response: Value,
+    pub(super) warning: Option<String>,
 }
 
 impl Exchange {
@@ -119,10 +124,19 @@ impl Lab {
             // The command may be killed during a request, which must not break the shared connection.
             let response = tokio::spawn(async move { client.send(forwarded).await.unwrap() }).await.unwrap();
             let request = serde_json::from_slice(&body).unwrap_or_default();
-            let mut exchange =
-                Exchange { method, uri, request, code: response.code, response: response.json() };
+            let mut exchange = Exchange {
+                method,
+                uri,
+                request,
+                code: response.code,
+                response: response.json(),
+                warning: None,
+            };
             fault(&mut exchange);
-            let response = (StatusCode::from_u16(exchange.code).unwrap(), Json(exchange.response.clone()));
+            let warning =
+                AppendHeaders(exchange.warning.as_ref().map(|text| (WARNING, format!("299 - {text:?}"))));
+            let response =
+                (StatusCode::from_u16(exchange.code).unwrap(), warning, Json(exchange.response.clone()));
             log.lock().push(exchange);
             response
         };

@@ -1,5 +1,6 @@
 //! `verify` on the lab. `allocation/admission/verify.rs` runs it on kube-apiserver.
 
+mod controllers;
 mod faults;
 mod harness;
 mod obstacles;

@@ -24,12 +24,13 @@ fn with_node_ports(name: &str, count: u16) -> Value {
 }
 
 #[tokio::test]
-async fn a_full_range_fails_and_cluster_ips_are_still_tested() {
+async fn a_shortage_of_node_ports_prevents_a_pass_and_cluster_ips_are_still_tested() {
     let lab = Lab::with_node_ports("30000-30019", &[]).await;
     lab.send("POST", SERVICES, with_node_ports("most", 19)).await;
     lab.verify("--pools", NO_FAULT)
         .await
-        .assert(0, &["fewer than 10 node ports", "pass  release", "pass  pool"]);
+        .assert(2, &["fewer than 10 node ports", "pass  release", "pass  pool"]);
+    lab.verify("--steps=release", NO_FAULT).await.assert(2, &["pass  release", "fewer than 10 node ports"]);
     lab.send("POST", SERVICES, with_node_ports("last", 1)).await;
     lab.verify("--pools", NO_FAULT)
         .await
@@ -45,6 +46,46 @@ async fn a_full_pool_fails_only_if_it_forbids_fallback() {
     lab.verify("--steps=ranges", NO_FAULT).await.assert(0, &["fewer than 10 node ports"]);
     lab.send("PATCH", &format!("{OWN}/servicepools/all"), json!({"spec": {"fallback": "Forbidden"}})).await;
     lab.verify("--steps=ranges", NO_FAULT).await.assert(1, &["free node ports for a new Service"]);
+}
+
+#[tokio::test]
+async fn a_pool_without_a_usable_value_fails() {
+    let lab = Lab::with(&[]).await;
+    let path = format!("{OWN}/servicepools");
+    for (spec, noun) in [
+        (json!({"addresses": ["10.43.0.0/16"]}), "IPv4 addresses"),
+        (json!({"addresses": ["10.96.0.0/16", "fd00:43::/112"]}), "IPv6 addresses"),
+        (json!({"nodePorts": [{"firstPort": 20000, "lastPort": 20999}]}), "node ports"),
+    ] {
+        lab.send("POST", &path, pool(&spec)).await;
+        let run = lab.verify("--steps=ranges,upper-band", NO_FAULT).await;
+        run.assert(1, &[&format!("ServicePool all to have usable {noun}")]);
+        lab.verify("--steps=mirroring,upper-band", NO_FAULT).await.assert(2, &["free in ServicePool all"]);
+        lab.send("DELETE", &format!("{path}/all"), json!({})).await;
+    }
+}
+
+#[tokio::test]
+async fn a_pool_that_is_much_larger_than_the_range_is_tested() {
+    let lab = Lab::with(&[]).await;
+    lab.send("POST", &format!("{OWN}/servicepools"), pool(&json!({"addresses": ["10.0.0.0/8"]}))).await;
+    lab.verify("--steps=ranges,upper-band,requested", NO_FAULT).await.assert(0, &["3 passed"]);
+}
+
+#[tokio::test]
+async fn a_run_that_cannot_start_prints_only_the_error_and_reports_every_step() {
+    let lab = Lab::with(&[]).await;
+    let faults: [Fault; 2] =
+        [|exchange| exchange.reject(401, "Unauthorized"), |exchange| deny(exchange, "Namespace")];
+    for fault in faults {
+        let text = lab.verify("", fault).await;
+        text.assert(2, &["error: "]);
+        assert!(!text.out.contains("skip") && !text.out.contains("failed"), "{}", text.out);
+        let json = lab.verify("--steps=ranges,release -o json", fault).await;
+        assert_eq!(json.steps("skip"), ["ranges", "release"]);
+        assert!(!json.err.contains("skip "), "{}", json.err);
+        lab.verify("--steps=ranges -o junit", fault).await.assert(2, &[r#"name="ranges""#, "<error "]);
+    }
 }
 
 #[tokio::test]
@@ -76,11 +117,7 @@ async fn every_step_is_in_every_report_of_a_denied_run() {
     let lab = Lab::with(&[]).await;
     let complete = lab.verify("-o json", NO_FAULT).await;
     let steps = [complete.steps("pass"), complete.steps("skip")].concat();
-    let policies: [Fault; 3] = [
-        |exchange| deny(exchange, "Namespace"),
-        |exchange| deny(exchange, "Service"),
-        |exchange| deny(exchange, "Endpoints"),
-    ];
+    let policies: [Fault; 2] = [|exchange| deny(exchange, "Service"), |exchange| deny(exchange, "Endpoints")];
     for policy in policies {
         for (format, pattern) in [
             ("text", "  STEP  "),

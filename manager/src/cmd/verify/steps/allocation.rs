@@ -6,11 +6,13 @@ use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value};
 
-use crate::cmd::verify::api::{IP_ADDRESSES, NODE_PORTS, name_of};
+use crate::args::Controller;
+use crate::cmd::verify::api::{IP_ADDRESSES, NAMESPACES, NODE_PORTS, items, name_of, text};
 use crate::cmd::verify::bands::Band;
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::{needing, requesting, values, values_of_kind};
+use crate::cmd::verify::services::{check_allocated, needing, requesting, values, values_of_kind};
+use crate::cmd::verify::survey::Survey;
 
 /// The number of Services that are created concurrently.
 pub(super) const CONCURRENT: u8 = 4;
@@ -18,6 +20,8 @@ pub(super) const CONCURRENT: u8 = 4;
 const ATTEMPTS: usize = 5;
 /// No controller implements this class, and cloud providers ignore a Service that has a class.
 const UNIMPLEMENTED_CLASS: &str = "verify.service-control-plane.io/none";
+/// The reasons of the Events with which the allocation controller reports that it cannot allocate.
+const FAILURE_REASONS: [&str; 3] = ["ServiceCIDRFull", "PortRangeFull", "AllocationFailed"];
 
 pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
@@ -27,7 +31,7 @@ pub(super) async fn upper_band(run: &Context<'_>) -> Outcome {
         let expected = format!("a value in the upper band of {}", listed(survey.bands.ranges(value.kind())));
         ensure(survey.bands.may_be_chosen(*value), expected, value.to_string())?;
     }
-    Ok(survey.qualify(format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len())))
+    Ok(run.qualify(survey, format!("{CONCURRENT} concurrent Services got {} distinct values", chosen.len())))
 }
 
 pub(super) async fn requested(run: &Context<'_>) -> Outcome {
@@ -37,22 +41,24 @@ pub(super) async fn requested(run: &Context<'_>) -> Outcome {
         let mut granted = Vec::new();
         for kind in survey.kinds() {
             let name = name_for(&format!("requested-{label}"), kind);
-            granted.extend(request_one_of(run, &name, survey.bands.free(kind, band, run.seed)).await?);
+            if let Some(value) = request_one_of(run, &name, survey.bands.free(kind, band, run.seed)).await? {
+                wait_for_record(run, survey, &name, value).await?;
+                granted.push(value);
+            }
         }
         lines.push(format!("granted in the {label} band: {}", listed(granted)));
     }
-    Ok(survey.qualify(lines.join("\n")))
+    Ok(run.qualify(survey, lines.join("\n")))
 }
 
 pub(super) async fn duplicates(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    survey.require_rejections()?;
     let spec = survey.needing_every_kind();
     let held = values(&run.services.create("duplicates", spec).await?);
     for value in &held {
         ensure_taken(run, "duplicates-rival", *value).await?;
     }
-    Ok(survey.qualify(format!("a second Service was denied {}", listed(held))))
+    Ok(run.qualify(survey, format!("a second Service was denied {}", listed(held))))
 }
 
 pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
@@ -60,9 +66,12 @@ pub(super) async fn dual_stack(run: &Context<'_>) -> Outcome {
     if survey.families.len() < 2 {
         return Err(Stop::skip(format!("the cluster has only {}", survey.primary.noun())));
     }
-    survey.require_rejections()?;
     let name = "dual-stack";
-    let single = values(&run.services.create(name, json!({})).await?);
+    let service = run.services.create(name, needing(survey.primary)).await?;
+    if service["spec"]["ipFamilyPolicy"] != "SingleStack" {
+        return Err(Stop::skip("admission does not allow a Service to have only one IP family"));
+    }
+    let single = values(&service);
     let dual = values(&run.services.patch(name, json!({"ipFamilyPolicy": "RequireDualStack"})).await?);
     let has_both = dual.iter().map(|address| address.kind()).eq(survey.families.iter().copied());
     let expected = format!("{} and an address of the other family", listed(&single));
@@ -85,9 +94,10 @@ pub(super) async fn type_changes(run: &Context<'_>) -> Outcome {
     }
     let external = json!({"type": "ExternalName", "externalName": "verify.invalid"});
     ensure_values(&run.services.patch(name, external).await?, &[])?;
+    wait_for_release(run, survey, name, &held).await?;
     run.services.patch(name, json!({"type": "ClusterIP", "externalName": null})).await?;
     ensure_released(run, name, &held).await?;
-    Ok(survey.qualify("values followed each change of a Service's type".to_owned()))
+    Ok(run.qualify(survey, "values followed each change of a Service's type".to_owned()))
 }
 
 pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
@@ -97,7 +107,6 @@ pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
     let spec = json!({
         "type": "LoadBalancer",
         "loadBalancerClass": UNIMPLEMENTED_CLASS,
-        "allocateLoadBalancerNodePorts": false,
         "externalTrafficPolicy": "Local",
     });
     let admitted = run.services.dry_run(&run.services.manifest(name, spec.clone())).await?;
@@ -107,25 +116,25 @@ pub(super) async fn health_check_port(run: &Context<'_>) -> Outcome {
         ));
     }
     let service = run.services.create(name, spec).await?;
-    let ports = values_of_kind(&service, Kind::Port);
-    let [port] = ports[..] else { return Err(Stop::fail("only a health check node port", listed(ports))) };
+    // The health check node port is the last of a Service's values.
+    let mut others = values(&service);
+    let port = others.pop().ok_or_else(|| Stop::fail("a health check node port", "none"))?;
+    ensure(!others.contains(&port), "a health check node port of its own", format!("{port} twice"))?;
     ensure(survey.bands.may_be_chosen(port), "a health check node port in the upper band", port.to_string())?;
-    if !survey.allocates_later {
-        ensure_taken(run, "health-check-port-rival", port).await?;
-    }
+    ensure_taken(run, "health-check-port-rival", port).await?;
     let changed = run.services.patch(name, json!({"externalTrafficPolicy": "Cluster"})).await?;
-    ensure_values(&changed, &values_of_kind(&service, survey.primary))?;
-    ensure_released(run, name, &ports).await?;
+    ensure_values(&changed, &others)?;
+    wait_for_release(run, survey, name, &[port]).await?;
+    ensure_released(run, name, &[port]).await?;
     Ok(format!("{port} was held only while externalTrafficPolicy was Local"))
 }
 
 pub(super) async fn release(run: &Context<'_>) -> Outcome {
     let survey = run.survey_with_headroom().await?;
-    survey.require_rejections()?;
     let spec = survey.needing_every_kind();
     let held = values(&run.services.create("release", spec).await?);
     ensure_released(run, "release", &held).await?;
-    Ok(survey.qualify(format!("deleting a Service freed {}", listed(held))))
+    Ok(run.qualify(survey, format!("deleting a Service freed {}", listed(held))))
 }
 
 pub(super) async fn address_records(run: &Context<'_>) -> Outcome {
@@ -165,6 +174,32 @@ pub(super) async fn create_concurrently(
         }
     }
     Ok(chosen)
+}
+
+/// Creates a Service that may get no values, and then returns why: the API server's rejection, or the allocation controller's Event.
+pub(super) async fn allocation_failure(
+    run: &Context<'_>,
+    survey: &Survey,
+    name: &str,
+    spec: Json,
+) -> Outcome<Option<String>> {
+    let service = match run.services.try_create(name, spec).await? {
+        Ok(service) if survey.allocates_later => service,
+        Ok(_) => return Ok(None),
+        Err(rejection) => return Ok(Some(rejection.to_string())),
+    };
+    let check = async || {
+        let Err(pending) = check_allocated(&run.api.get(&run.services.path_of(name)).await?) else {
+            return Ok(None);
+        };
+        let events = run.api.get(&format!("{NAMESPACES}/{}/events", name_of(run.namespace))).await?;
+        let failure = items(&events["items"]).find(|event| {
+            event["involvedObject"]["uid"] == service["metadata"]["uid"]
+                && FAILURE_REASONS.contains(&text(&event["reason"]))
+        });
+        failure.map(|event| Some(text(&event["message"]).to_owned())).ok_or(pending)
+    };
+    run.controllers.wait_for(Controller::ServiceAllocation, check).await
 }
 
 /// Creates a Service with the first of the candidates that is still free. Returns nothing if there are no candidates.
@@ -226,22 +261,43 @@ async fn ensure_released(run: &Context<'_>, name: &str, former: &[Value]) -> Out
 
 /// Checks that each value's record names the Service until the Service is deleted.
 async fn ensure_recorded(run: &Context<'_>, name: &str, held: &[Value]) -> Outcome<()> {
-    let check = async |should_exist: bool| {
-        for value in held {
-            let record = record_of(run, *value).await?;
-            let parent = &record["spec"]["parentRef"];
-            let exists = parent["name"] == name && parent["namespace"] == name_of(run.namespace);
-            let expected =
-                if should_exist { "to name its Service" } else { "to be removed with its Service" };
-            let seen =
-                if record.is_null() { "no record".to_owned() } else { format!("a record for {parent}") };
-            ensure(exists == should_exist, format!("the record of {value} {expected}"), seen)?;
-        }
-        Ok(())
-    };
-    run.api.eventually(async || check(true).await).await?;
+    run.api.eventually(async || check_records(run, name, held, true).await).await?;
     run.services.delete(name).await?;
-    run.api.eventually(async || check(false).await).await
+    run.api.eventually(async || check_records(run, name, held, false).await).await
+}
+
+/// The allocation controller records a requested value only after the API server has stored the Service.
+pub(super) async fn wait_for_record(
+    run: &Context<'_>,
+    survey: &Survey,
+    name: &str,
+    value: Value,
+) -> Outcome<()> {
+    if !survey.allocates_later {
+        return Ok(());
+    }
+    let check = async || check_records(run, name, &[value], true).await;
+    run.controllers.wait_for(Controller::ServiceAllocation, check).await
+}
+
+/// The allocation controller releases values after the update that drops them. Deleting the Service would hide a failure to do so.
+async fn wait_for_release(run: &Context<'_>, survey: &Survey, name: &str, former: &[Value]) -> Outcome<()> {
+    if !survey.allocates_later {
+        return Ok(());
+    }
+    run.api.eventually(async || check_records(run, name, former, false).await).await
+}
+
+async fn check_records(run: &Context<'_>, name: &str, values: &[Value], should_exist: bool) -> Outcome<()> {
+    for value in values {
+        let record = record_of(run, *value).await?;
+        let parent = &record["spec"]["parentRef"];
+        let exists = parent["name"] == name && parent["namespace"] == name_of(run.namespace);
+        let expected = if should_exist { "to name its Service" } else { "to be removed" };
+        let seen = if record.is_null() { "no record".to_owned() } else { format!("a record for {parent}") };
+        ensure(exists == should_exist, format!("the record of {value} {expected}"), seen)?;
+    }
+    Ok(())
 }
 
 async fn record_of(run: &Context<'_>, value: Value) -> Outcome<Json> {

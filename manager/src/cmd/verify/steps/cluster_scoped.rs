@@ -4,13 +4,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 use service_allocators::pools::{Kind, Value};
 use service_api::crds::Fallback;
 
-use super::allocation::{CONCURRENT, create_concurrently};
+use super::allocation::{CONCURRENT, allocation_failure, create_concurrently, wait_for_record};
 use super::components::WEBHOOK_CALLS;
-use crate::cmd::verify::api::{Api, SERVICE_CIDRS, SERVICE_POOLS, name_of};
+use crate::args::Controller;
+use crate::cmd::verify::api::{SERVICE_CIDRS, SERVICE_POOLS, name_of};
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
 use crate::cmd::verify::scratch::{RUN_LABEL, owned_by};
@@ -25,12 +26,14 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
         return Err(Stop::skip("the webhook is not installed"));
     }
     let survey = run.survey_with_headroom().await?;
-    survey.require_rejections()?;
     let kind = if survey.uses_node_ports() {
         Kind::Port
     } else if survey.service_cidrs.len() > 1 {
         // A dry run then returns a placeholder address, so it cannot show when the webhook has seen the pool.
-        return Err(Stop::skip("with several ServiceCIDRs, this step needs node ports"));
+        return Err(match &survey.node_port_obstacle {
+            Some(shortage @ Stop::Blocked(_)) => shortage.clone(),
+            _ => Stop::skip("with several ServiceCIDRs, this step needs node ports"),
+        });
     } else {
         survey.require_service_cidrs()?;
         survey.primary
@@ -39,27 +42,49 @@ pub(super) async fn pool(run: &Context<'_>) -> Outcome {
     let members = create_pool(run, survey).await?;
 
     let expected = format!("values of ServicePool {name}: {}", listed(&members));
-    let sample = run.services.manifest("pool", needing(kind));
-    let is_applied = async |_| {
-        let chosen = values_of_kind(&run.services.dry_run(&sample).await?, kind);
-        ensure(chosen.iter().any(|value| members.contains(value)), &expected, listed(&chosen))
+    let is_applied = async || {
+        for service in sample_services(run, survey, kind).await? {
+            let chosen = values_of_kind(&service, kind);
+            ensure(chosen.iter().any(|value| members.contains(value)), &expected, listed(&chosen))?;
+        }
+        Ok(())
     };
-    run.api.eventually(async || try_join_all((0..WEBHOOK_CALLS).map(&is_applied)).await).await?;
+    run.api.eventually(is_applied).await?;
     let chosen = create_concurrently(run, "pool", &needing(kind)).await?;
     ensure(members.iter().all(|value| chosen.contains(value)), expected, listed(&chosen))?;
 
     let expected = "the full pool to reject another Service";
-    match run.services.try_create("pool-surplus", needing(kind)).await? {
-        Ok(_) => return Err(Stop::fail(expected, "that the Service was created")),
-        Err(rejection) => ensure(rejection.message.contains(name), expected, rejection.to_string())?,
-    }
+    let failure = allocation_failure(run, survey, "pool-surplus", needing(kind)).await?;
+    let failure = failure.ok_or_else(|| Stop::fail(expected, "that the Service got its values"))?;
+    ensure(failure.contains(&format!("ServicePool {name}")), expected, failure)?;
     if run.installed.has_ledger {
-        run.api.wait_for_condition(&format!("{SERVICE_POOLS}/{name}"), "Filling", "True").await?;
+        let path = format!("{SERVICE_POOLS}/{name}");
+        let is_filling = async || run.api.check_condition(&path, "Filling", "True").await;
+        run.controllers.wait_for(Controller::ServicePool, is_filling).await?;
     }
-    let allocator = if run.installed.is_lab { "the lab" } else { "the webhook" };
+    let allocator = if survey.allocates_later {
+        Controller::ServiceAllocation.name()
+    } else if run.installed.is_lab {
+        "the lab"
+    } else {
+        "the webhook"
+    };
     let detail =
         format!("{allocator} filled a pool with {CONCURRENT} concurrent Services, and rejected another");
-    Ok(survey.qualify(detail))
+    Ok(run.qualify(survey, detail))
+}
+
+/// Returns Services with the values that a new one would get now. None of them exists afterwards.
+async fn sample_services(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<Vec<Json>> {
+    let name = "pool";
+    if survey.allocates_later {
+        // The allocation controller does not see dry runs.
+        let service = run.services.create(name, needing(kind)).await?;
+        run.services.delete(name).await?;
+        return Ok(vec![service]);
+    }
+    let manifest = run.services.manifest(name, needing(kind));
+    try_join_all((0..WEBHOOK_CALLS).map(|_| run.services.dry_run(&manifest))).await
 }
 
 /// Creates a pool that selects only the scratch namespace, and returns its values.
@@ -80,7 +105,7 @@ async fn create_pool(run: &Context<'_>, survey: &Survey) -> Outcome<Vec<Value>> 
             [Value::Port(first), .., Value::Port(last)] => {
                 spec["nodePorts"] = json!([{"firstPort": first, "lastPort": last}]);
             }
-            _ => return Err(Stop::skip(format!("no {CONCURRENT} consecutive {} are free", kind.noun()))),
+            _ => return Err(Stop::Blocked(format!("no {CONCURRENT} consecutive {} are free", kind.noun()))),
         }
         members.extend(block);
     }
@@ -113,13 +138,14 @@ pub(super) async fn service_cidr(run: &Context<'_>) -> Outcome {
     });
     let path = format!("{SERVICE_CIDRS}/{}", name_of(&object));
     run.api.create(SERVICE_CIDRS, &object).await?;
-    run.api.wait_for_condition(&path, "Ready", "True").await?;
+    let is_ready = async || run.api.check_condition(&path, "Ready", "True").await;
+    run.controllers.wait_for(Controller::ServiceCidr, is_ready).await?;
     run.api.eventually(async || run.services.create("service-cidr", requesting(address)).await).await?;
+    wait_for_record(run, survey, "service-cidr", address).await?;
     run.api.delete(&path).await?;
     run.api.wait_for_condition(&path, "Ready", "False").await?;
     run.services.delete("service-cidr").await?;
-    let patient = Api { timeout: run.api.timeout + DELETION_GRACE, ..run.api.clone() };
-    patient.wait_until_gone(&path).await?;
+    run.api.with_timeout(run.api.timeout + DELETION_GRACE).wait_until_gone(&path).await?;
     Ok(format!("{cidr} became ready, stayed while a Service used it, and was then removed"))
 }
 

@@ -18,7 +18,7 @@ use crate::cmd::verify::outcome::{Outcome, Stop, ensure};
 use crate::cmd::verify::services::{headless, values};
 use crate::cmd::verify::{installed, workload};
 
-/// Concurrent admission requests use separate connections, so they are likely to reach every replica.
+/// Concurrent admission requests may reach several replicas. The API server prefers its open connections, so they need not reach all.
 pub(super) const WEBHOOK_CALLS: usize = 8;
 const MARKED_PORT: u16 = 999;
 
@@ -52,7 +52,7 @@ async fn pods_of(run: &Context<'_>, workload: &Json) -> Outcome<Vec<Json>> {
 
 pub(super) async fn webhook(run: &Context<'_>) -> Outcome {
     if run.installed.is_lab {
-        return Err(Stop::skip("the lab applies pools itself"));
+        return Err(Stop::skip("the lab does not call webhooks"));
     }
     if !run.installed.has_webhook {
         return Err(Stop::skip("the webhook is not installed"));

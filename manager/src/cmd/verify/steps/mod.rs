@@ -19,13 +19,8 @@ const SHOW_SLICES: &str = "service-controller-manager check -A";
 const SHOW_WEBHOOK: &str = "kubectl describe pods -A -l app=service-webhook";
 
 const SLICES: Permission = (&["list"], "endpointslices.discovery.k8s.io");
-const PODS: &[Permission] = &[
-    SLICES,
-    (&["create", "get", "delete"], "pods"),
-    (&["patch"], "pods/status"),
-    (&["get"], "serviceaccounts"),
-    (&["list"], "nodes"),
-];
+const PODS: &[Permission] =
+    &[SLICES, (&["create", "get", "delete"], "pods"), (&["patch"], "pods/status"), (&["list"], "nodes")];
 
 pub(super) const STEPS: &[Step] = &[
     Step::new(
@@ -72,6 +67,7 @@ pub(super) const STEPS: &[Step] = &[
     Step::new("slice-writer", |run| Box::pin(slices::slice_writer(run)), SHOW_SLICES).needs(&[SLICES]),
     Step::new("endpoints-writer", |run| Box::pin(slices::endpoints_writer(run)), SHOW_SLICES)
         .needs(&[(&["get"], "endpoints")]),
+    Step::new("slice-labels", |run| Box::pin(slices::slice_labels(run)), SHOW_SLICES).needs(PODS),
     Step::new("conditions", |run| Box::pin(slices::conditions(run)), SHOW_SLICES).needs(PODS),
     Step::new("named-ports", |run| Box::pin(slices::named_ports(run)), SHOW_SLICES).needs(PODS),
     Step::new("mirroring", |run| Box::pin(slices::mirroring(run)), SHOW_SLICES)

@@ -3,6 +3,7 @@
 use service_allocators::pools::Kind;
 use service_allocators::port::DEFAULT_RANGE;
 
+use super::allocation::allocation_failure;
 use super::components::call_webhook;
 use crate::cmd::verify::api::name_of;
 use crate::cmd::verify::bands::port_range;
@@ -18,8 +19,13 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
     let mut lines = Vec::new();
     for kind in survey.families.iter().copied().chain([Kind::Port]) {
         let ranges = survey.bands.ranges(kind);
-        if survey.bands.is_full(kind) {
-            ensure_allocatable(run, kind).await?;
+        if let Some(pool) = survey.bands.unusable_pool(kind) {
+            return Err(unusable_pool(survey, pool, kind));
+        }
+        // Only a Service that gets its values shows that the allocation controller is running.
+        let tests_controller = survey.allocates_later && survey.bands.shortage(kind).is_none();
+        if tests_controller || survey.bands.is_full(kind) {
+            ensure_allocatable(run, survey, kind).await?;
         }
         let pool =
             survey.bands.own_pool_name(kind).map(|pool| format!(", ServicePool {pool}")).unwrap_or_default();
@@ -34,15 +40,25 @@ pub(super) async fn ranges(run: &Context<'_>) -> Outcome {
     Ok(lines.join("\n"))
 }
 
-/// Lets the API server confirm that no value is left, because a full pool may fall back to other values.
-async fn ensure_allocatable(run: &Context<'_>, kind: Kind) -> Outcome<()> {
-    match run.services.create("ranges", needing(kind)).await {
-        Ok(_) => run.services.delete("ranges").await,
+fn unusable_pool(survey: &Survey, pool: &str, kind: Kind) -> Stop {
+    let own = listed(survey.bands.ranges(kind).into_iter().map(|range| range.name));
+    let server = survey.bands.server.iter().filter(|range| range.kind == kind).map(|range| &range.name);
+    Stop::fail(
+        format!("ServicePool {pool} to have usable {}", kind.noun()),
+        format!(
+            "only {own}, which is outside the API server's {} or belongs to another pool",
+            listed(server)
+        ),
+    )
+}
+
+/// Creates a Service, which can succeed even if its pool is full, because the pool may fall back to other values.
+async fn ensure_allocatable(run: &Context<'_>, survey: &Survey, kind: Kind) -> Outcome<()> {
+    match allocation_failure(run, survey, "ranges", needing(kind)).await {
+        Ok(None) => run.services.delete("ranges").await,
+        Ok(Some(failure)) => Err(Stop::fail(format!("free {} for a new Service", kind.noun()), failure)),
         // A policy forbids such Services, so the cluster needs no values for them.
         Err(Stop::Skip(_)) => Ok(()),
-        Err(Stop::Fail { seen, .. }) => {
-            Err(Stop::fail(format!("free {} for a new Service", kind.noun()), seen))
-        }
         Err(stop) => Err(stop),
     }
 }

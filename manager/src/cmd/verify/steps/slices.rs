@@ -4,22 +4,27 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 use service_allocators::Family;
-use service_controllers::keys::{SERVICE_NAME, ZONE};
+use service_controllers::keys::{HEADLESS, SERVICE_NAME, ZONE};
 
+use crate::args::Controller;
 use crate::cmd::verify::api::{NAMESPACES, items, name_of, text};
 use crate::cmd::verify::backends::PORT_NAME;
 use crate::cmd::verify::context::Context;
 use crate::cmd::verify::installed::CONTROLLERS;
 use crate::cmd::verify::outcome::{Outcome, Stop, ensure, listed};
-use crate::cmd::verify::services::headless;
+use crate::cmd::verify::services::{STEP_LABEL, headless};
 
 const PORT: u16 = 8080;
 /// If two controllers run, either may be the first to write for one Service, but hardly for this many.
 const WRITER_SAMPLES: usize = 32;
+/// The slice controller sees a new Service before the allocation controller has updated it in about half of all cases or more.
+const PENDING_SAMPLES: usize = 12;
+/// Proxies do not watch slices that have one of these labels.
+const IGNORED_LABELS: [&str; 2] = [HEADLESS, "service.kubernetes.io/service-proxy-name"];
 
 pub(super) async fn slice_writer(run: &Context<'_>) -> Outcome {
     let read = async |service: &Json| slices_of(run, service).await;
-    let seen = find_writers(run, "endpointslice-controller", "an EndpointSlice", read).await?;
+    let seen = find_writers(run, Controller::EndpointSlice, "an EndpointSlice", read).await?;
     Ok(format!("EndpointSlices are written by {seen}"))
 }
 
@@ -29,37 +34,64 @@ pub(super) async fn endpoints_writer(run: &Context<'_>) -> Outcome {
         let endpoints = run.api.get(&path).await?;
         Ok(if endpoints.is_null() { Vec::new() } else { vec![endpoints] })
     };
-    let seen = find_writers(run, "endpoints-controller", "an Endpoints object", read).await?;
+    let seen = find_writers(run, Controller::Endpoints, "an Endpoints object", read).await?;
     Ok(format!("Endpoints are written by {seen}"))
 }
 
 /// Returns who writes the objects that `read` finds for a Service. One without pods gets an empty object, so this needs no node.
 async fn find_writers(
     run: &Context<'_>,
-    controller: &str,
+    controller: Controller,
     noun: &str,
     read: impl AsyncFn(&Json) -> Outcome<Vec<Json>>,
 ) -> Outcome {
-    let is_replaced = run.installed.replaces(controller);
+    let name = controller.name();
+    let is_replaced = run.installed.replaces(name);
     let samples = if is_replaced { WRITER_SAMPLES } else { 1 };
     let mut written = Vec::new();
     for index in 0..samples {
-        let service = run.services.create(&format!("{controller}-{index}"), headless("none")).await?;
+        let service = run.services.create(&format!("{name}-{index}"), headless("none")).await?;
         let check = async || {
             let objects = read(&service).await?;
             ensure(!objects.is_empty(), format!("{noun} for a Service with a selector"), "none")?;
             Ok(objects)
         };
-        written.extend(run.api.eventually(check).await?);
+        written.extend(run.controllers.wait_for(controller, check).await?);
         // Upstream's controller would pass every step in place of an installed one that does not work.
         ensure(
             !(is_replaced && managers(&written).contains("kube-controller-manager")),
-            format!("only the installed {CONTROLLERS} to run {controller}"),
-            format!("{noun} written by kube-controller-manager; add -{controller} to its --controllers"),
+            format!("only the installed {CONTROLLERS} to run {name}"),
+            format!("{noun} written by kube-controller-manager; add -{name} to its --controllers"),
         )?;
         run.services.delete(name_of(&service)).await?;
     }
     Ok(writers(&written))
+}
+
+/// The pod is ready before the Service exists, because a later change of the endpoints could repair a wrong label.
+pub(super) async fn slice_labels(run: &Context<'_>) -> Outcome {
+    let survey = run.survey_with_headroom().await?;
+    let step = "slice-labels";
+    let pods = run.backends.start(step, &[PORT], None).await?;
+    run.backends.set_ready(&pods[0], true).await?;
+    let samples = if survey.allocates_later { PENDING_SAMPLES } else { 1 };
+    for index in 0..samples {
+        let spec = json!({"ipFamilyPolicy": "PreferDualStack", "selector": {STEP_LABEL: step}});
+        let service = run.services.create(&format!("{step}-{index}"), spec).await?;
+        let describe = |slice: &Json, endpoint: &Json| match label_that_hides(slice, &service) {
+            Some(label) => format!("in a slice that proxies ignore, because it has the label {label}"),
+            None => format!("ready={}", endpoint["conditions"]["ready"]),
+        };
+        expect_endpoints(run, &service, endpoints_of(&service, &pods[0], "ready=true"), describe).await?;
+        run.services.delete(name_of(&service)).await?;
+    }
+    Ok("a new Service with a cluster IP has its ready pod in a slice that proxies watch".to_owned())
+}
+
+/// A slice inherits the labels of its Service, so a label that the Service has too is intended.
+fn label_that_hides(slice: &Json, service: &Json) -> Option<&'static str> {
+    let has = |object: &Json, label: &str| !object["metadata"]["labels"][label].is_null();
+    IGNORED_LABELS.into_iter().find(|label| has(slice, label) && !has(service, label))
 }
 
 pub(super) async fn conditions(run: &Context<'_>) -> Outcome {
@@ -166,6 +198,14 @@ async fn slices_of(run: &Context<'_>, service: &Json) -> Outcome<Vec<Json>> {
     Ok(items(&list["items"]).cloned().collect())
 }
 
+async fn wait_for_a_slice(run: &Context<'_>, service: &Json) -> Outcome<()> {
+    let is_mirrored = service["spec"]["selector"].is_null();
+    let controller = if is_mirrored { Controller::EndpointSliceMirroring } else { Controller::EndpointSlice };
+    let check =
+        async || ensure(!slices_of(run, service).await?.is_empty(), "an EndpointSlice for a Service", "none");
+    run.controllers.wait_for(controller, check).await
+}
+
 /// Waits until the Service has exactly these endpoints, and returns its slices. An endpoint is written as its address, followed
 /// by what `describe` returns for its slice and itself.
 async fn expect_endpoints(
@@ -174,6 +214,9 @@ async fn expect_endpoints(
     mut expected: Vec<String>,
     describe: impl Fn(&Json, &Json) -> String,
 ) -> Outcome<Vec<Json>> {
+    if !expected.is_empty() {
+        wait_for_a_slice(run, service).await?;
+    }
     expected.sort();
     let check = async || {
         let slices = slices_of(run, service).await?;

@@ -1,0 +1,78 @@
+//! Waits for the work of a controller that may not be running.
+//!
+//! A cluster does not publish which controllers it runs, so a missing one shows only as a timeout. The run waits for it once.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::api::Api;
+use super::outcome::{Outcome, Stop};
+use crate::args::Controller;
+
+/// A lab's controllers are often disabled, and otherwise respond within milliseconds. So until one has responded, the run waits
+/// for only a third of `--timeout`, but for at least this long, because `run` may still be starting.
+const SHORTEST_WAIT_IN_A_LAB: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+enum State {
+    Responded,
+    Silent,
+}
+
+pub(super) struct Controllers<'a> {
+    api: &'a Api,
+    is_lab: bool,
+    states: RefCell<BTreeMap<Controller, State>>,
+}
+
+impl<'a> Controllers<'a> {
+    pub(super) fn new(api: &'a Api, is_lab: bool) -> Self {
+        Self { api, is_lab, states: RefCell::default() }
+    }
+
+    /// Repeats a check that passes once the controller has acted. If it never has, this step fails and later ones are blocked.
+    pub(super) async fn wait_for<T>(
+        &self,
+        controller: Controller,
+        check: impl AsyncFn() -> Outcome<T>,
+    ) -> Outcome<T> {
+        let state = self.states.borrow().get(&controller).copied();
+        match state {
+            Some(State::Responded) => self.api.eventually(check).await,
+            Some(State::Silent) => Err(Stop::Blocked(format!("{} did not respond", controller.name()))),
+            None => self.wait_for_first_response(controller, check).await,
+        }
+    }
+
+    async fn wait_for_first_response<T>(
+        &self,
+        controller: Controller,
+        check: impl AsyncFn() -> Outcome<T>,
+    ) -> Outcome<T> {
+        let mut timeout = self.api.timeout;
+        if self.is_lab {
+            timeout = timeout.min(SHORTEST_WAIT_IN_A_LAB.max(timeout / 3));
+        }
+        match self.api.with_timeout(timeout).eventually(check).await {
+            Ok(result) => {
+                self.states.borrow_mut().insert(controller, State::Responded);
+                Ok(result)
+            }
+            Err(Stop::Fail { expected, seen }) => {
+                self.states.borrow_mut().insert(controller, State::Silent);
+                Err(Stop::fail(expected, format!("{seen}; {}", self.advice(controller))))
+            }
+            Err(stop) => Err(stop),
+        }
+    }
+
+    fn advice(&self, controller: Controller) -> String {
+        let name = controller.name();
+        if self.is_lab {
+            format!("if {name} is not running, start `run` with --controllers '*,{name}'")
+        } else {
+            format!("check that {name} is running")
+        }
+    }
+}
